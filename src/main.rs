@@ -8,8 +8,8 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // `kagero pause` is the idle process that keeps a pod's namespaces alive. Handle it before any other setup, because
-    // it runs as long as its pod, and every memory page that it has touched stays in use.
+    // `kagero pause` is the idle process that keeps a pod's namespaces alive. Handle this subcommand before any setup.
+    // The process runs as long as its pod, so any memory that the setup used would stay in use.
     if std::env::args_os()
         .nth(1)
         .is_some_and(|command| command == "pause")
@@ -17,6 +17,8 @@ fn main() -> ExitCode {
         kagero::cli::pause::pause();
         return ExitCode::SUCCESS;
     }
+    // To create a container, a node runs this program as a child process with the helper subcommand. The helper must
+    // start before any file is opened or any thread is started.
     if std::env::args_os()
         .nth(1)
         .is_some_and(|command| command == kagero::env::native::HELPER_SUBCOMMAND)

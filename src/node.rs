@@ -1,6 +1,9 @@
-//! Assembles one node from its actors and servers, on top of the given [`Env`].
+//! Assembles one node from its actors and servers, on top of the given [`Env`] (network, clock, container runtime and
+//! other external dependencies).
 //!
 //! The simulation also builds its nodes with [`start`]; only their [`Env`] differs.
+//!
+//! The "archive" is an optional object store that holds snapshots of the cluster's state, and saved volumes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -53,7 +56,7 @@ mod contact;
 mod registry;
 
 use consensus::{Consensus, OutboundActors};
-use contact::{bound_address, build_contact, cannot_listen, listen_for_pods, node_info};
+use contact::{bound_address, build_contact, listen_error_mapper, listen_for_pods, node_info};
 pub use registry::RegistryOptions;
 
 /// An operator's options for a node (`kagero run`).
@@ -67,10 +70,10 @@ pub struct Options {
     pub advertise: Option<String>,
     /// Address of the Kubernetes API, `host:port`; port 0 picks a free one.
     pub api: String,
-    /// Peer addresses (`host:port`) of the seeds: the nodes that a starting node contacts to find its cluster. If this
-    /// node is a seed, the list includes its own address.
+    /// The seeds are the nodes that a starting node contacts to find its cluster. These are their peer addresses
+    /// (`host:port`), at which they listen for other nodes. If this node is a seed, the list includes its own address.
     pub seeds: Vec<String>,
-    /// Number of voters wanted: 1, 3 or 5.
+    /// The desired number of Raft voters: 1, 3 or 5.
     pub voters: usize,
     /// Whether this node may vote.
     pub may_vote: bool,
@@ -91,13 +94,13 @@ pub struct Options {
     /// The address ranges from which each node gets its pod range, e.g. `10.42.0.0/16,fd00:42::/56`; the same on all
     /// nodes.
     pub pod_cidr: String,
-    /// Additional addresses of the node, in the IP family that its peer address does not use.
+    /// The node's addresses in its second IP family, e.g. IPv6 addresses if its peer address is IPv4.
     pub node_ips: Vec<std::net::IpAddr>,
     /// The settings for starting and stopping machines in the cloud; the same on all nodes.
     pub machines: MachineOptions,
     /// Recover without an operator when a majority of the voters is lost, once all missing members are proven dead.
     pub auto_recover: bool,
-    /// Time between two snapshots, if there is an object store for them.
+    /// The time between two snapshots, if there is an archive.
     pub snapshot_interval: Duration,
     /// The ranges of addresses for Services. Used only if this node is the first leader of a new cluster.
     pub service_cidr: Vec<String>,
@@ -132,7 +135,7 @@ pub struct Node {
     pub api_address: SocketAddr,
     /// The id of this run of the process (an "incarnation"). A restarted node gets a new id.
     pub id: PeerId,
-    /// The node's current view of its cluster. Readiness and the simulation's checkers read it.
+    /// The node's current view of its cluster; `None` until it has one. The readiness check and the simulation read it.
     pub cluster_view: watch::Receiver<Option<ClusterView>>,
     /// The node's Raft metrics, as in `/metrics`.
     pub raft_metrics: RaftMetrics,
@@ -140,13 +143,13 @@ pub struct Node {
     pub watch: Recipient<Watch>,
     /// Becomes `Some` when this process must exit.
     pub exit_reason: watch::Receiver<Option<String>>,
-    /// Looks up the addresses of members.
-    pub replicas: Recipient<FindReplicas>,
+    /// Looks up the peer addresses of the nodes that hold a Raft replica.
+    pub find_replicas: Recipient<FindReplicas>,
     set_leaving: Recipient<SetLeaving>,
-    session: Addr<LeaderSession>,
+    leader_session: Addr<LeaderSession>,
     save_now: Option<Recipient<SaveNow>>,
-    /// Returns whether this node still has to save a movable volume. Such a volume follows its pods to other nodes
-    /// through the archive.
+    /// Returns whether this node still has to save a movable volume. Such a volume follows its pods: the old node saves
+    /// it to the archive, and the new node restores it from there.
     has_unsaved_volumes: Box<dyn Fn() -> bool>,
 }
 
@@ -169,10 +172,12 @@ impl Node {
     pub async fn drain(&self, time_limit: Duration) {
         const POLL_INTERVAL: Duration = Duration::from_millis(200);
         let deadline = Instant::now() + time_limit;
-        self.session.do_send(TerminationNotice(Some(deadline)));
-        self.set_leaving.do_send(SetLeaving(Leaving::Announced));
+        self.leader_session
+            .do_send(TerminationNotice(Some(deadline)));
+        self.set_leaving
+            .do_send(SetLeaving(Leaving::TerminationAnnounced));
         let wait_until_drained = async {
-            while matches!(self.session.send(IsDrained).await, Ok(false))
+            while matches!(self.leader_session.send(IsDrained).await, Ok(false))
                 || (self.has_unsaved_volumes)()
             {
                 sleep(POLL_INTERVAL).await;
@@ -215,7 +220,7 @@ impl Node {
             return FinalSave::NoArchive;
         };
         match timeout(time_limit, save_now.send(SaveNow)).await {
-            // The three results are those of the timeout, the mailbox and the save.
+            // From the outside in, the three nested `Result`s come from the timeout, the actor's mailbox and the save.
             Ok(Ok(Ok(true))) => FinalSave::Saved,
             // `false` means that this node does not lead. A mailbox error means that the node is stopping.
             Ok(Ok(Ok(false)) | Err(_)) => FinalSave::NotLeader,
@@ -257,32 +262,32 @@ pub enum StartError {
 /// node then looks for its cluster in the background.
 pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
     let peer_listener = env.network.listen(&options.listen).await;
-    let peer_listener = peer_listener.map_err(cannot_listen("--listen", &options.listen))?;
+    let peer_listener = peer_listener.map_err(listen_error_mapper("--listen", &options.listen))?;
     let api = env.network.listen_for_clients(&options.api).await;
-    let api = api.map_err(cannot_listen("--api", &options.api))?;
+    let api = api.map_err(listen_error_mapper("--api", &options.api))?;
     let id = PeerId(env.entropy.clone().next_u64());
     let (peer_address, api_address) = (
         bound_address(peer_listener.as_ref(), "--listen")?,
         bound_address(api.as_ref(), "--api")?,
     );
     let mut contact = build_contact(&options, peer_address, api_address);
-    let (api, at_gateway) = listen_for_pods(&env, api, &contact)?;
-    (contact.api_at_gateway, contact.pod_network) = (at_gateway, env.data_plane.info());
+    let (api, is_api_at_gateway) = listen_for_pods(&env, api, &contact)?;
+    (contact.api_at_gateway, contact.pod_network) = (is_api_at_gateway, env.data_plane.info());
     tracing::info!(name = options.name, %id, address = contact.address, "incarnation starts");
 
-    let registry = Registry::new();
-    env.machine.register(&registry)?;
-    env.machine.measure_event_loop_lag(&registry)?;
-    let actors = NodeActors::start(&env, &options, id, &contact, &registry)?;
-    let images = registry::start(&env, &options, &actors).await?;
-    let peer_router = actors.peer_router(&env, id, contact, images);
+    let metrics_registry = Registry::new();
+    env.machine.register(&metrics_registry)?;
+    env.machine.measure_event_loop_lag(&metrics_registry)?;
+    let actors = NodeActors::start(&env, &options, id, &contact, &metrics_registry)?;
+    let image_service = registry::start(&env, &options, &actors).await?;
+    let peer_router = actors.peer_router(&env, id, contact, image_service);
     tokio::task::spawn_local(server::serve(peer_listener, peer_router));
     background::start_folders(&env, &options.name, &actors.store_service);
     let has_unsaved_volumes =
         background::unsaved_volumes_check(&env, &options.name, actors.cluster_view.clone());
     background::start_pod_network(&actors, &env, &options.name, id);
     let (audit, login) = (options.audit.clone(), options.login.clone());
-    actors.serve_ingresses(&env, options, id, &registry)?;
+    actors.serve_ingresses(&env, options, id, &metrics_registry)?;
     let proxy = ApiProxy::new(
         api,
         env.network.clone(),
@@ -295,7 +300,7 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
         http::State {
             login,
             audit,
-            ..actors.http_state(&env, registry, api_address)
+            ..actors.http_state(&env, metrics_registry, api_address)
         },
     ));
     Ok(Node {
@@ -306,9 +311,9 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
         raft_metrics: actors.raft_metrics,
         watch: actors.store_service.recipient(),
         exit_reason: actors.exit_reason,
-        replicas: actors.joiner.recipient(),
+        find_replicas: actors.joiner.recipient(),
         set_leaving: actors.membership.recipient(),
-        session: actors.leader_session,
+        leader_session: actors.leader_session,
         save_now: actors.save_now,
         has_unsaved_volumes,
     })
@@ -327,14 +332,16 @@ struct NodeActors {
     outbound: OutboundActors,
     raft_metrics: RaftMetrics,
     cluster_view: watch::Receiver<Option<ClusterView>>,
-    /// The small part of the cluster's state that members send to this node while it holds no Raft replica itself.
+    /// The small part of the cluster's state that this node copies from other nodes while it holds no Raft replica
+    /// itself.
     partial_view: watch::Receiver<Option<View>>,
     cluster_id: watch::Receiver<Option<ClusterId>>,
     exit_reason: watch::Receiver<Option<String>>,
     save_now: Option<Recipient<SaveNow>>,
 }
 
-/// Starts the agent and the session with the leader. Each of the two actors needs the other's address.
+/// Starts the agent, which runs this node's pods, and the actor for this node's connection to the leader. They start
+/// together because each needs the other's address.
 fn start_agent(
     env: &Env,
     info: NodeInfo,
@@ -356,8 +363,8 @@ fn start_agent(
         let node_agent = node_agent.with_machine(env.machine.clone());
         let node_agent = node_agent.with_cloud(env.cloud.clone());
         let node_agent = node_agent.with_policy_wait(env.data_plane.clone());
-        let probe_notes = ctx.address().recipient();
-        let node_agent = node_agent.with_probes(env.prober.clone(), probe_notes);
+        let pod_events = ctx.address().recipient();
+        let node_agent = node_agent.with_probes(env.prober.clone(), pod_events);
         let node_agent = node_agent.with_tokens(TokenIssuer {
             signer: Signer::new(env.network.clone()),
             cluster_view,
@@ -385,6 +392,7 @@ fn build_joiner(
     peer: &Addr<RaftPeer>,
     archive: Option<Archive>,
 ) -> Joiner {
+    // A restore starts a new epoch (a generation of the cluster). `start_epoch` asks the Raft peer to do that.
     let (raft_peer, start_epoch) = (peer.clone().recipient(), peer.clone().recipient());
     let joiner = Joiner::new(joiner_config, rpc_client, raft_peer, env.entropy.clone())
         .with_pod_gateway(env.runtime.gateway());
@@ -403,7 +411,7 @@ impl NodeActors {
         options: &Options,
         id: PeerId,
         contact: &Contact,
-        registry: &Registry,
+        metrics: &Registry,
     ) -> Result<Self, StartError> {
         let rpc_client = RpcClient::new(env.network.clone()).start();
         let Consensus {
@@ -415,7 +423,7 @@ impl NodeActors {
             archive_owner,
             save_now,
             outbound,
-        } = Consensus::start(env, options, (id, contact), rpc_client.clone(), registry)?;
+        } = Consensus::start(env, options, (id, contact), rpc_client.clone(), metrics)?;
         let joiner_config = JoinerConfig {
             id,
             contact: contact.clone(),
@@ -469,23 +477,29 @@ impl NodeActors {
         })
     }
 
-    fn http_state(&self, env: &Env, registry: Registry, address: SocketAddr) -> http::State {
-        let (for_readiness, for_newest) = (self.cluster_view.clone(), self.cluster_view.clone());
+    fn http_state(
+        &self,
+        env: &Env,
+        metrics_registry: Registry,
+        address: SocketAddr,
+    ) -> http::State {
+        let (view_for_readiness, cluster_view) =
+            (self.cluster_view.clone(), self.cluster_view.clone());
         http::State {
             submit: self.store_service.clone().recipient(),
             admission: self.outbound.admission.clone(),
             get_view: self.store_service.clone().recipient(),
-            newest_view: Rc::new(move || Some(for_newest.borrow().as_ref()?.view.clone())),
+            newest_view: Rc::new(move || Some(cluster_view.borrow().as_ref()?.view.clone())),
             watch: self.store_service.clone().recipient(),
             logs: self.outbound.pod_connector.clone().recipient(),
             streams: self.outbound.pod_connector.clone().recipient(),
             cluster: self.store_service.clone().recipient(),
             usage: self.store_service.clone().recipient(),
             recovery: self.recovery_coordinator.clone().recipient(),
-            registry,
+            registry: metrics_registry,
             clock: env.clock.clone(),
             entropy: env.entropy.clone(),
-            readiness: Rc::new(move || match for_readiness.borrow().as_ref() {
+            readiness: Rc::new(move || match view_for_readiness.borrow().as_ref() {
                 None => Err("not yet part of a cluster".to_owned()),
                 Some(cluster_view) if cluster_view.soft_state.leader.is_none() => {
                     Err("the cluster has no leader".to_owned())
@@ -507,7 +521,7 @@ impl NodeActors {
         env: &Env,
         options: Options,
         id: PeerId,
-        registry: &Registry,
+        metrics_registry: &Registry,
     ) -> prometheus::Result<()> {
         let Some(ingress) = options.ingress else {
             return Ok(());
@@ -519,7 +533,7 @@ impl NodeActors {
             submit: self.store_service.clone().recipient(),
             clock: env.clock.clone(),
             entropy: env.entropy.clone(),
-            metrics: IngressMetrics::new(registry)?,
+            metrics: IngressMetrics::new(metrics_registry)?,
         };
         ingress::start(
             ingress,

@@ -1,5 +1,6 @@
-//! Measures the memory of the leader's cache: all its actors must share one copy of ten thousand decoded pods. Also
-//! measures the total memory for a state of a given size, which the default of `--state-quota` must allow for.
+//! Measures the memory of the leader's cache: all actors of the leader must share one copy of ten thousand decoded
+//! pods. Also measures how much memory a leader needs for a state of a given size. The default of `--state-quota`
+//! assumes at most eight times the size of the state.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 #![cfg(target_os = "linux")]
@@ -17,7 +18,7 @@ fn resident_bytes() -> u64 {
     Process::myself().unwrap().stat().unwrap().rss_bytes().get()
 }
 
-/// The write of a running pod, as a Deployment creates it.
+/// An operation that writes a typical running pod of a Deployment.
 fn pod(index: u64) -> Operation {
     let (name, owner, node) = (
         format!("web-{:05}-{index:05}", index / 100),
@@ -93,7 +94,7 @@ fn mib(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 
-/// Writes every pod once more; returns the events.
+/// Creates or overwrites every pod; returns the events.
 fn put_all_pods(store: &mut Store) -> Vec<Event> {
     let first_sequence = store.revision() + 1;
     let commands = (0..PODS).map(|index| command(first_sequence + index, pod(index)));
@@ -114,7 +115,7 @@ fn readers_share_one_copy_while_every_object_changes() {
 
     let bytes_before = resident_bytes();
     let mut cache = Cache::fill(&view).0;
-    let filled_bytes = resident_bytes() - bytes_before;
+    let bytes_after_fill = resident_bytes() - bytes_before;
     let mut readers = [cache.clone(), cache.clone(), cache.clone()];
     for batch in changes.chunks(BATCH_SIZE) {
         cache.apply(batch);
@@ -124,14 +125,14 @@ fn readers_share_one_copy_while_every_object_changes() {
     println!(
         "{PODS} pods, {} of JSON: {} decoded; after {} changes, with {} readers: {}",
         mib(view.value_bytes()),
-        mib(filled_bytes),
+        mib(bytes_after_fill),
         changes.len(),
         readers.len(),
         mib(bytes_with_readers),
     );
     assert!(
-        bytes_with_readers < filled_bytes + filled_bytes / 4,
-        "{filled_bytes} → {bytes_with_readers} bytes"
+        bytes_with_readers < bytes_after_fill + bytes_after_fill / 4,
+        "{bytes_after_fill} → {bytes_with_readers} bytes"
     );
 }
 
@@ -177,22 +178,23 @@ fn pod_with_volumes(index: u64) -> Operation {
     }
 }
 
-/// Shows why the leader also checks its process's memory: the ratio of decoded to stored size depends on the object.
+/// Some objects are far larger when decoded than when stored. So a quota on the stored size is not enough, and the
+/// leader also checks the memory of its process.
 #[test]
 fn some_objects_need_much_more_memory_when_decoded() {
     let mut store = Store::new();
     store.apply(&command(1, pod_with_volumes(1)));
     let (view, bytes_before) = (store.view(), resident_bytes());
     let cache = Cache::fill(&view).0;
-    let decoded = resident_bytes() - bytes_before;
-    let stored = view.value_bytes();
+    let decoded_bytes = resident_bytes() - bytes_before;
+    let stored_bytes = view.value_bytes();
     println!(
         "a pod of 50,000 volumes: {} of JSON, {} decoded",
-        mib(stored),
-        mib(decoded)
+        mib(stored_bytes),
+        mib(decoded_bytes)
     );
     assert!(
-        decoded > 8 * stored,
+        decoded_bytes > 8 * stored_bytes,
         "decoding must take over 8 times the stored size"
     );
     drop(cache);
@@ -201,6 +203,7 @@ fn some_objects_need_much_more_memory_when_decoded() {
 /// Prints and checks the memory of a leader that stores `count` objects, decodes them, and encodes a snapshot.
 fn check_leader_memory(label: &str, count: u64, object: fn(u64) -> Operation) {
     let mut store = Store::new();
+    // Store one extra object first, so that one-time allocations are not measured.
     store.apply(&command(1, object(u64::from(u32::MAX))));
     let bytes_before = resident_bytes();
     for index in 0..count {
@@ -211,26 +214,27 @@ fn check_leader_memory(label: &str, count: u64, object: fn(u64) -> Operation) {
         let value = Bytes::copy_from_slice(&value);
         store.apply(&command(index + 2, Operation::Put { key, value }));
     }
-    // `counted` is the store's own estimate of its size. `stored` is the measured size.
-    let (counted, stored) = (store.view().memory_bytes(), resident_bytes() - bytes_before);
+    // `estimated_bytes` is the store's own estimate of its size. `stored_bytes` is the measured size.
+    let (estimated_bytes, stored_bytes) =
+        (store.view().memory_bytes(), resident_bytes() - bytes_before);
     let cache = Cache::fill(&store.view()).0;
-    let decoded = resident_bytes() - bytes_before - stored;
+    let decoded_bytes = resident_bytes() - bytes_before - stored_bytes;
     let snapshot = store.snapshot().encode();
-    let total = resident_bytes() - bytes_before;
+    let total_bytes = resident_bytes() - bytes_before;
     println!(
         "{count} {label}: {} counted; {} stored, {} decoded, {} as a snapshot; {:.1} times in all",
-        mib(counted),
-        mib(stored),
-        mib(decoded),
-        mib(total - stored - decoded),
-        total as f64 / counted as f64
+        mib(estimated_bytes),
+        mib(stored_bytes),
+        mib(decoded_bytes),
+        mib(total_bytes - stored_bytes - decoded_bytes),
+        total_bytes as f64 / estimated_bytes as f64
     );
     assert!(
-        stored < counted + counted / 4,
-        "{label}: the store uses more memory than it counts"
+        stored_bytes < estimated_bytes + estimated_bytes / 4,
+        "{label}: the store uses more memory than it estimates"
     );
     assert!(
-        total < 8 * counted,
+        total_bytes < 8 * estimated_bytes,
         "{label}: the leader needs more than the default quota allows for"
     );
     drop((cache, snapshot));

@@ -27,7 +27,7 @@ fn result_of(output: Output) -> (i32, String, String) {
 }
 
 #[test]
-fn help_shows_examples_and_hides_what_is_internal() {
+fn help_shows_examples_and_hides_internal_commands() {
     let (code, out, err) = result_of(kagero(&["--help"], &[]));
     assert_eq!((code, err.as_str()), (0, ""));
     for expected in [
@@ -52,8 +52,9 @@ fn help_shows_examples_and_hides_what_is_internal() {
 }
 
 #[test]
-fn bad_usage_exits_with_2_and_names_flag_and_value() {
-    let table: [(&[&str], &[&str]); 17] = [
+fn bad_usage_exits_with_2_and_the_error_names_the_flag_and_its_value() {
+    // Each case is (arguments, texts that the error must contain).
+    let cases: [(&[&str], &[&str]); 17] = [
         (
             &["run", "--init", "--auto-recover"],
             &["--auto-recover", "--snapshots"],
@@ -75,7 +76,7 @@ fn bad_usage_exits_with_2_and_names_flag_and_value() {
         ),
         (&["run"], &["--seeds", "--init"]),
         (&["demo", "--nodes", "2"], &["--nodes", "'2'"]),
-        // Standard input is not a terminal in this test.
+        // Standard input is not a terminal in this test, so `recover` cannot ask for confirmation.
         (&["recover", "--dead", "n2"], &["--yes", "--dry-run"]),
         (&["recover", "--yes", "--dry-run"], &["--yes", "--dry-run"]),
         (&["evict"], &["NODE"]),
@@ -91,7 +92,7 @@ fn bad_usage_exits_with_2_and_names_flag_and_value() {
             &["--node-labels", "a=b=c"],
         ),
     ];
-    for (arguments, expected_texts) in table {
+    for (arguments, expected_texts) in cases {
         let (code, out, err) = result_of(kagero(arguments, &[]));
         assert_eq!((code, out.as_str()), (2, ""), "{arguments:?}: {err}");
         for expected_text in expected_texts {
@@ -108,7 +109,7 @@ fn bad_usage_exits_with_2_and_names_flag_and_value() {
     reason = "the listener stands for another program that has the port"
 )]
 #[test]
-fn a_node_whose_port_is_taken_leaves_nothing_behind() {
+fn a_node_whose_port_is_taken_exits_and_leaves_no_files() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken_address = listener.local_addr().unwrap().to_string();
     let folder = tempfile::tempdir().unwrap();
@@ -147,7 +148,7 @@ fn a_flag_overrides_the_environment() {
 }
 
 #[test]
-fn the_environment_overrides_the_file() {
+fn the_environment_overrides_the_configuration_file() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("kagero.yaml");
     std::fs::write(&file, "init: true\napi: 192.0.2.3:3\n").unwrap();
@@ -171,7 +172,7 @@ fn status_without_a_server_exits_with_1_and_names_the_address() {
 }
 
 #[test]
-fn an_invalid_server_is_bad_usage() {
+fn an_invalid_server_url_is_a_usage_error() {
     for server in ["127.0.0.1:6443", "ftp://127.0.0.1:6443", "http://a:b"] {
         let (code, out, err) = result_of(kagero(&["status", "--server", server], &[]));
         assert_eq!((code, out.as_str()), (2, ""), "{server}: {err}");
@@ -195,7 +196,9 @@ fn a_flag_that_names_the_cluster_overrides_the_environment() {
     };
     let kubeconfig_env = ("KAGERO_KUBECONFIG", file);
     let server_env = ("KAGERO_SERVER", server);
-    let table: [(&[&str], Environment<'_>, &str); 5] = [
+    // Each case is (flags, environment, text that the error must contain). No server listens on either port, so the
+    // error shows which address was chosen.
+    let cases: [(&[&str], Environment<'_>, &str); 5] = [
         (
             &["--server", server],
             &[kubeconfig_env],
@@ -214,7 +217,7 @@ fn a_flag_that_names_the_cluster_overrides_the_environment() {
             "use only one of them",
         ),
     ];
-    for (flags, environment, expected) in table {
+    for (flags, environment, expected) in cases {
         let err = status_error(flags, environment);
         assert!(err.contains(expected), "{flags:?} {environment:?}: {err}");
     }
@@ -292,8 +295,8 @@ fn completions_and_version_go_to_standard_output() {
     );
 }
 
-/// Builds an archive like that of `docker save`, with one image of one layer. Returns the archive and the image's id.
-fn saved_image(name: &str) -> (Vec<u8>, Digest) {
+/// Builds a tar file like that of `docker save`, with one image of one layer. Returns the tar file and the image's id.
+fn image_tar(name: &str) -> (Vec<u8>, Digest) {
     let tar_of = |files: &[(&str, &[u8])]| {
         let mut tar = tar::Builder::new(Vec::new());
         for (path, content) in files {
@@ -313,12 +316,12 @@ fn saved_image(name: &str) -> (Vec<u8>, Digest) {
         "rootfs": {"type": "layers", "diff_ids": [Digest::of(&layer)]}});
     let config = config.to_string().into_bytes();
     let manifest = json!([{"Config": "c.json", "RepoTags": [name], "Layers": ["1/layer.tar"]}]);
-    let saved = tar_of(&[
+    let tar_bytes = tar_of(&[
         ("1/layer.tar", &layer),
         ("c.json", &config),
         ("manifest.json", manifest.to_string().as_bytes()),
     ]);
-    (saved, Digest::of(&config))
+    (tar_bytes, Digest::of(&config))
 }
 
 #[test]
@@ -326,42 +329,46 @@ fn images_are_imported_listed_and_removed() {
     const NAMES: [&str; 2] = ["docker.io/library/app:1", "docker.io/library/app:2"];
     let folder = tempfile::tempdir().unwrap();
     let (images, file) = (folder.path().join("images"), folder.path().join("app.tar"));
-    let (saved, id) = saved_image("app:1");
-    std::fs::write(&file, saved).unwrap();
-    // Runs `kagero image …`, with the archive as standard input.
-    let image = |arguments: &[&str]| {
+    let (tar_bytes, id) = image_tar("app:1");
+    std::fs::write(&file, tar_bytes).unwrap();
+    // Runs `kagero run_image_command …`, with the tar file as standard input.
+    let run_image_command = |arguments: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_kagero"));
         command.args(["image", "--image-dir"]).arg(&images);
         let input = std::fs::File::open(&file).unwrap();
         result_of(command.args(arguments).stdin(input).output().unwrap())
     };
-    let list_as_json = || serde_json::from_str::<Value>(&image(&["ls", "-o", "json"]).1).unwrap();
+    let list_as_json =
+        || serde_json::from_str::<Value>(&run_image_command(&["ls", "-o", "json"]).1).unwrap();
     let success = |out: String| (0, out, String::new());
 
-    assert_eq!(image(&["import", "-"]), success(format!("{}\n", NAMES[0])));
-    let reimported = image(&["import", file.to_str().unwrap(), "--name", "app:2"]);
+    assert_eq!(
+        run_image_command(&["import", "-"]),
+        success(format!("{}\n", NAMES[0]))
+    );
+    let reimported = run_image_command(&["import", file.to_str().unwrap(), "--name", "app:2"]);
     assert_eq!(reimported, success(NAMES.join("\n") + "\n"));
-    let (code, _, err) = image(&["import", "/no/such.tar"]);
+    let (code, _, err) = run_image_command(&["import", "/no/such.tar"]);
     assert!(code == 1 && err.contains("/no/such.tar"), "{err}");
     assert_eq!(list_as_json()[0]["id"], id.as_str());
     assert_eq!(list_as_json()[0]["names"], json!(NAMES));
-    let table = image(&["ls"]).1;
+    let table = run_image_command(&["ls"]).1;
     for name in NAMES {
         let row = table.lines().find(|row| row.contains(name));
         assert!(row.unwrap().contains(&id.hex()[..12]), "{table}");
     }
 
-    let (code, out, err) = image(&["rm", "other:1", "app:2"]);
+    let (code, out, err) = run_image_command(&["rm", "other:1", "app:2"]);
     assert_eq!((code, out.as_str()), (1, "removed app:2\n"));
     assert!(err.contains("no such image: other:1"), "{err}");
     let store = ImageStore::open(&images, Options::default()).unwrap();
     // An image that a container uses cannot be removed.
     store.acquire("app:1", "web").unwrap().unwrap();
-    let (code, _, err) = image(&["rm", "app:1"]);
+    let (code, _, err) = run_image_command(&["rm", "app:1"]);
     assert!(code == 1 && err.contains("in use by web"), "{err}");
     store.release("web").unwrap();
     assert_eq!(
-        image(&["rm", "app:1"]),
+        run_image_command(&["rm", "app:1"]),
         success("removed app:1\n".to_owned())
     );
     assert_eq!(list_as_json(), json!([]));

@@ -1,6 +1,6 @@
 //! Our versions of Kubernetes' conformance tests that need only the API. A test has the name of the original, or names
-//! the original in a `Conformance:` line. Tests that run a pod are in `conformance_pods`, and tests of watches and long
-//! lists are in `http_lists`.
+//! the original in a `Conformance:` line. The suite `conformance_pods` has the tests that run a pod. The suite
+//! `http_lists` tests watches and long lists.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -37,7 +37,8 @@ fn assert_created(answer: &Answer) {
 const DEFAULT_NAMESPACE: &str = "/api/v1/namespaces/default";
 const STORAGE_API: &str = "/apis/storage.k8s.io/v1";
 
-/// Creates two objects, and changes and deletes them in every way. A watch sees each step.
+/// Creates two copies of `object` at `uri`. Patches, updates and deletes the first copy, and deletes the second by its
+/// label. Also checks the events of a watch.
 async fn assert_lifecycle(uri: &str, object: Value) {
     let (_backend, api) = start().await;
     let object = |name: &str| {
@@ -74,7 +75,8 @@ async fn assert_lifecycle(uri: &str, object: Value) {
     for uri in [&selector_uri, &all_namespaces_uri] {
         assert_eq!(names(&get(&api, uri).await.json()), ["a", "b"]);
     }
-    // Remove the finalizers by hand, because no controller runs here to remove them from claims and volumes.
+    // Remove the finalizers by hand, because no controller runs here to remove them from PersistentVolumes and their
+    // claims.
     let remove_finalizers = json!({"metadata": {"finalizers": null}});
     for name in ["a", "b"] {
         patch(
@@ -103,7 +105,7 @@ async fn assert_lifecycle(uri: &str, object: Value) {
 }
 
 /// Generates one test of [`assert_lifecycle`] for each row: the test's name, the collection's URI, and the object.
-macro_rules! lifecycles {
+macro_rules! lifecycle_tests {
     ($($(#[$doc:meta])* $test:ident: $uri:expr, $object:tt;)*) => {$(
         $(#[$doc])*
         #[actix::test]
@@ -113,7 +115,7 @@ macro_rules! lifecycles {
     )*};
 }
 
-lifecycles! {
+lifecycle_tests! {
     csidriver_lifecycle: format!("{STORAGE_API}/csidrivers"), {"spec": {"attachRequired": false}};
     csinode_lifecycle: format!("{STORAGE_API}/csinodes"), {"spec": {"drivers": []}};
     csistoragecapacity_api: format!("{STORAGE_API}/namespaces/default/csistoragecapacities"), {"storageClassName": "c", "capacity": "1Gi"};
@@ -136,7 +138,7 @@ lifecycles! {
 }
 
 const VOLUMES: &str = "/api/v1/persistentvolumes";
-const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+const VOLUME_CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
 
 /// A PersistentVolume and a PersistentVolumeClaim, each with the URI of its collection.
 fn volume_and_claim() -> [(&'static str, Value); 2] {
@@ -144,7 +146,7 @@ fn volume_and_claim() -> [(&'static str, Value); 2] {
     let volume = json!({"spec": {"accessModes": modes, "capacity": {"storage": "1Gi"}, "hostPath": {"path": "/a"}}});
     let claim =
         json!({"spec": {"accessModes": modes, "resources": {"requests": {"storage": "1Gi"}}}});
-    [(VOLUMES, volume), (CLAIMS, claim)]
+    [(VOLUMES, volume), (VOLUME_CLAIMS, claim)]
 }
 
 /// Conformance: `pv-pvc-lifecycle`.
@@ -155,7 +157,8 @@ async fn volumes_and_claims_can_be_created_listed_changed_and_deleted() {
     }
 }
 
-/// Creates the object, patches its status with `first`, and then replaces the status with `second`. Reads back both.
+/// Creates the object, patches its status with `first`, and then replaces the status with `second`. Checks the stored
+/// status after each write.
 async fn assert_status_writes(uri: &str, mut object: Value, first: Value, second: Value) {
     let (_backend, api) = start().await;
     object["metadata"] = json!({"name": "a"});
@@ -207,8 +210,8 @@ async fn volumeattachment_status() {
     .await;
 }
 
-/// The data of an immutable object cannot change, but its labels can, and it can be deleted.
-macro_rules! immutable {
+/// Generates tests for immutable objects: the data cannot change, but the labels can, and the object can be deleted.
+macro_rules! immutable_object_tests {
     ($($test:ident: $uri:ident;)*) => {$(
         #[actix::test]
         async fn $test() {
@@ -225,25 +228,25 @@ macro_rules! immutable {
     )*};
 }
 
-immutable! {
+immutable_object_tests! {
     configmap_immutable: CONFIG_MAPS;
     secret_immutable: SECRETS;
 }
 
 /// Generates tests that a ConfigMap or a Secret with an empty key is refused.
-macro_rules! empty_keys {
+macro_rules! empty_key_tests {
     ($($test:ident: $uri:ident;)*) => {$(
         #[actix::test]
         async fn $test() {
             let (_backend, api) = start().await;
             let object = json!({"metadata": {"name": "a"}, "data": {"": "YQ=="}});
-            let refused = post(&api, $uri, &object).await.fails(422, "Invalid");
+            let refused = post(&api, $uri, &object).await.assert_fails(422, "Invalid");
             assert!(refused["message"].as_str().unwrap().contains("data"), "{refused}");
         }
     )*};
 }
 
-empty_keys! {
+empty_key_tests! {
     configmap_empty_key: CONFIG_MAPS;
     secret_empty_key: SECRETS;
 }
@@ -326,7 +329,7 @@ async fn strict_validation_refuses_unknown_and_duplicate_fields() {
         let uri =
             "/apis/apps/v1/namespaces/default/deployments?fieldManager=m&fieldValidation=Strict";
         let answer = send(&api, TestRequest::post().uri(uri).set_payload(body)).await;
-        answer.fails(400, "BadRequest")["message"]
+        answer.assert_fails(400, "BadRequest")["message"]
             .as_str()
             .unwrap()
             .to_owned()
@@ -351,8 +354,8 @@ async fn discovery_preferred_version() {
     let groups = groups["groups"].as_array().unwrap();
     assert!(groups.len() > 5);
     for group in groups {
-        let discovery = format!("/apis/{}", group["name"].as_str().unwrap());
-        let discovery = get(&api, &discovery).await.json();
+        let group_uri = format!("/apis/{}", group["name"].as_str().unwrap());
+        let discovery = get(&api, &group_uri).await.json();
         let versions = discovery["versions"].as_array().unwrap();
         assert!(
             versions.contains(&discovery["preferredVersion"]),
@@ -361,7 +364,7 @@ async fn discovery_preferred_version() {
     }
 }
 
-/// The server's major and minor versions consist only of digits.
+/// The server's major and minor version numbers consist only of digits.
 #[actix::test]
 async fn server_version() {
     let (_backend, api) = start().await;
@@ -388,6 +391,6 @@ async fn a_request_for_a_table_fails_if_the_resource_has_no_table_format() {
         send(&api, request.insert_header(("accept", accept)))
     };
     let table = "application/json;as=Table;v=v1;g=meta.k8s.io";
-    post(table).await.fails(406, "NotAcceptable");
+    post(table).await.assert_fails(406, "NotAcceptable");
     assert_eq!(post("application/json").await.code, 201);
 }

@@ -1,6 +1,6 @@
 //! Our versions of Kubernetes' conformance tests that need a running pod. A test has the name of the original, or names
-//! the original in a `Conformance:` line. The pods run in Kagero's own containers, which need root. Restarts, init
-//! containers and probes are tested in `src/agent/testscripts`.
+//! the original in a `Conformance:` line. The pods run in Kagero's own container runtime, which needs root. Restarts,
+//! init containers and probes are tested in `src/agent/testscripts`.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 

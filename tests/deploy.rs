@@ -15,7 +15,7 @@ use k8s_openapi::api::networking::v1::Ingress;
 use serde::de::{Deserialize, DeserializeOwned};
 use serde_json::Value;
 
-/// The documents of a manifest file.
+/// The YAML documents of a file in `deploy/manifests`.
 fn documents(file: &str) -> Vec<Value> {
     let text = fs::read_to_string(format!("deploy/manifests/{file}")).unwrap();
     let documents = serde_yaml_ng::Deserializer::from_str(&text);
@@ -26,7 +26,7 @@ fn documents(file: &str) -> Vec<Value> {
 
 /// Asserts that `T` has all fields of a document. A field that `T` lacks is lost when the document is converted to `T`
 /// and back.
-fn assert_fields_known<T: DeserializeOwned + serde::Serialize>(document: &Value) {
+fn assert_no_unknown_fields<T: DeserializeOwned + serde::Serialize>(document: &Value) {
     let typed: T = serde_json::from_value(document.clone()).unwrap();
     let round_tripped = serde_json::to_value(typed).unwrap();
     let missing = first_missing_field(document, &round_tripped, "");
@@ -47,30 +47,30 @@ fn first_missing_field(original: &Value, round_tripped: &Value, path: &str) -> O
 }
 
 #[test]
-fn the_web_manifest_is_a_deployment() {
+fn the_web_manifest_contains_one_deployment() {
     let documents = documents("web.yaml");
     assert_eq!(documents.len(), 1);
-    assert_fields_known::<Deployment>(&documents[0]);
+    assert_no_unknown_fields::<Deployment>(&documents[0]);
 }
 
 #[test]
-fn the_settings_manifest_is_a_config_map_a_secret_and_a_pod() {
+fn the_settings_manifest_contains_a_config_map_a_secret_and_a_pod() {
     let documents = documents("settings.yaml");
     assert_eq!(documents.len(), 3);
-    assert_fields_known::<ConfigMap>(&documents[0]);
-    assert_fields_known::<Secret>(&documents[1]);
-    assert_fields_known::<Pod>(&documents[2]);
+    assert_no_unknown_fields::<ConfigMap>(&documents[0]);
+    assert_no_unknown_fields::<Secret>(&documents[1]);
+    assert_no_unknown_fields::<Pod>(&documents[2]);
 }
 
 #[test]
 fn the_guestbook_manifest_has_no_unknown_fields() {
     for document in documents("guestbook.yaml") {
         match document["kind"].as_str().unwrap() {
-            "ConfigMap" => assert_fields_known::<ConfigMap>(&document),
-            "Deployment" => assert_fields_known::<Deployment>(&document),
-            "Ingress" => assert_fields_known::<Ingress>(&document),
-            "PersistentVolumeClaim" => assert_fields_known::<PersistentVolumeClaim>(&document),
-            "Service" => assert_fields_known::<Service>(&document),
+            "ConfigMap" => assert_no_unknown_fields::<ConfigMap>(&document),
+            "Deployment" => assert_no_unknown_fields::<Deployment>(&document),
+            "Ingress" => assert_no_unknown_fields::<Ingress>(&document),
+            "PersistentVolumeClaim" => assert_no_unknown_fields::<PersistentVolumeClaim>(&document),
+            "Service" => assert_no_unknown_fields::<Service>(&document),
             other => panic!("{other}"),
         }
     }
@@ -79,7 +79,7 @@ fn the_guestbook_manifest_has_no_unknown_fields() {
 #[test]
 #[should_panic(expected = "unknown field .spec.replica")]
 fn an_unknown_field_is_noticed() {
-    assert_fields_known::<Deployment>(&serde_json::json!({
+    assert_no_unknown_fields::<Deployment>(&serde_json::json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},
         "spec": {"replica": 3, "selector": {}, "template": {}},
     }));
@@ -120,9 +120,9 @@ const FLAGS_BEGIN: &str = "do not edit -->\n";
 const FLAGS_END: &str = "<!-- end of flags -->\n";
 
 /// A command's flags as a table (flag, default, help), followed by the tables of its subcommands.
-fn flag_tables(command: &clap::Command, parents: &str) -> String {
+fn flag_tables(command: &clap::Command, parent_commands: &str) -> String {
     let about = command.get_about().unwrap();
-    let name = format!("{parents} {}", command.get_name());
+    let name = format!("{parent_commands} {}", command.get_name());
     let mut text = format!("\n### `{name}`\n\n{about}.\n");
     let is_visible = |arg: &&clap::Arg| !arg.is_hide_set() && arg.get_id() != "help";
     let mut rows = command.get_arguments().filter(is_visible).peekable();
@@ -148,8 +148,8 @@ fn flag_tables(command: &clap::Command, parents: &str) -> String {
             |long| format!("--{long} {value}"),
         );
         let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
-        // clap appends a computed default to the help text.
-        let (help, computed_default) = help.split_once(" [default: ").unwrap_or((&help, "]"));
+        // If a default is computed at run time, the help text ends with ` [default: …]`.
+        let (help, default_in_help) = help.split_once(" [default: ").unwrap_or((&help, "]"));
         let declared_default = arg.get_default_values().iter();
         let declared_default = join_words(
             declared_default
@@ -157,7 +157,7 @@ fn flag_tables(command: &clap::Command, parents: &str) -> String {
                 .collect(),
         );
         let default = if declared_default.is_empty() || !takes_value {
-            computed_default.trim_end_matches(']').to_owned()
+            default_in_help.trim_end_matches(']').to_owned()
         } else {
             format!("`{declared_default}`")
         };
@@ -168,14 +168,14 @@ fn flag_tables(command: &clap::Command, parents: &str) -> String {
         let values: Vec<String> = values
             .map(|value| format!("`{}`", value.get_name()))
             .collect();
-        let one_of = if values.is_empty() {
+        let possible_values_text = if values.is_empty() {
             String::new()
         } else {
             format!(": {}", values.join(", "))
         };
         writeln!(
             text,
-            "| `{}` | {default} | {help}{one_of} |",
+            "| `{}` | {default} | {help}{possible_values_text} |",
             name.trim_end()
         )
         .unwrap();
@@ -210,7 +210,7 @@ fn the_readme_lists_the_flags_of_the_program() {
 }
 
 #[test]
-fn the_user_data_for_new_machines_is_complete_once_its_placeholders_are_replaced() {
+fn the_cloud_init_file_is_valid_after_its_placeholders_are_replaced() {
     let mut text = fs::read_to_string("deploy/cloud-init.yaml").unwrap();
     for (placeholder, value) in [
         ("SECRET", "kagero-secret"),
@@ -226,6 +226,7 @@ fn the_user_data_for_new_machines_is_complete_once_its_placeholders_are_replaced
     let files = data["write_files"].as_array().unwrap();
     assert_eq!(files[0]["content"], "kagero-secret\n");
     assert_eq!(files[1]["content"], "machines: {main: 3}\nvoters: 3\n");
+    // The first command has the form `[shell, option, script]`.
     let script = data["runcmd"][0][2].as_str().unwrap();
     assert!(
         script.contains("install.sh --seeds '10.0.0.20,10.0.0.21'"),

@@ -1,5 +1,5 @@
-//! Tests what is special to the Docker runtime, with a real engine; `tests/run` starts one. The suite `runtimes` checks
-//! what all runtimes do.
+//! Tests behaviour that only the Docker runtime has. The tests need a real Docker engine, which `tests/run` starts. The
+//! suite `runtimes` tests the behaviour that all runtimes share.
 //!
 //! The tests import Debian's busybox-static as their image. Each test marks its containers with its own value of the
 //! label `kagero.dev/scope`, and removes them at its end.
@@ -20,7 +20,7 @@ use pods::{
     BUSYBOX, TIMEOUT, container, docker, import_image, log, mount, pod, sandbox, wait_for_exit,
 };
 
-/// Removes the containers with this scope label when it is dropped, also after a failure.
+/// Holds a value of the label `kagero.dev/scope`. Dropping the guard removes all containers with that value.
 struct CleanUpGuard(String);
 
 impl Drop for CleanUpGuard {
@@ -98,17 +98,18 @@ async fn a_symlink_in_a_volume_does_not_expose_the_hosts_files() {
         successful_starts += 1;
     }
     println!("{successful_starts} of {STARTS} started");
+    // The runtime pauses the writer while it starts a container with the mount.
     let status = docker(&["inspect", "--format", "{{.State.Status}}", &writer_id]);
     assert_eq!(status.trim(), "running", "the writer must not stay paused");
-    // A container stays paused if the process that paused it has exited. The next `list` must resume the container.
+    // Imitate a runtime that exited while the writer was paused. The next `list` must resume the writer.
     docker(&["pause", &writer_id]);
     runtime.list().await.unwrap();
     let status = docker(&["inspect", "--format", "{{.State.Status}}", &writer_id]);
     assert_eq!(status.trim(), "running");
 }
 
-/// A broken event stream causes a notification every second. So a time without notifications proves that the stream is
-/// open.
+/// The runtime sends a change notification for each event of the Docker engine. If the event stream is broken, the
+/// runtime sends one every second instead. So a quiet period proves that the stream is open.
 #[actix_web::test]
 async fn the_engines_event_stream_reports_only_real_changes() {
     const QUIET_TIME: Duration = Duration::from_secs(3);
@@ -138,7 +139,7 @@ async fn the_engines_event_stream_reports_only_real_changes() {
 
 /// A "self image" is an image that the runtime builds from a local program, here busybox.
 #[actix_web::test]
-async fn an_image_of_the_program_has_its_entry_point() {
+async fn a_self_image_runs_the_given_entry_point() {
     let dir = tempfile::tempdir().unwrap();
     let (runtime, _clean_up) = runtime("test-image", dir.path()).await;
     let entrypoint = [
@@ -150,10 +151,10 @@ async fn an_image_of_the_program_has_its_entry_point() {
         .ensure_self_image("kagero.test/self", &entrypoint)
         .await
         .unwrap();
-    let again = runtime
+    let second_result = runtime
         .ensure_self_image("kagero.test/self", &entrypoint)
         .await;
-    assert_eq!(again.as_ref(), Ok(&image));
+    assert_eq!(second_result.as_ref(), Ok(&image));
     let sandbox_id = runtime.start_sandbox(&sandbox("u")).await.unwrap().id;
     let mut spec = container("u", &sandbox_id, "");
     (spec.command, spec.args) = (Vec::new(), Vec::new());
@@ -217,7 +218,8 @@ async fn a_build_replaces_the_image_of_the_previous_build() {
     assert_eq!(images(), "");
 }
 
-/// This test's binary is linked dynamically, so it runs only if the image has its libraries and its loader.
+/// Builds an image from this test binary, and runs it with `--list`. The binary is linked dynamically, so it runs only
+/// if the image contains the shared libraries and the loader.
 #[actix_web::test]
 async fn an_image_of_this_process_runs_with_its_libraries() {
     let dir = tempfile::tempdir().unwrap();

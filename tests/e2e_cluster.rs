@@ -1,4 +1,4 @@
-//! Tests a `kagero dev` cluster with kubectl in everyday use, and with killed processes.
+//! Tests a `kagero dev` cluster with everyday kubectl commands, and checks that it survives killed node processes.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -23,7 +23,7 @@ use dev::{
 
 /// The pods of a lost node must run elsewhere within this time. It takes 15 s to detect the loss; then new pods start.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(40);
-/// A killed node must vote again within this time: its process is started after 1 s and has 10 s to join.
+/// A killed node must vote again within this time: it is restarted after 1 s and has 10 s to join.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(11);
 
 /// Returns the web pods if there are exactly `expected` of them and all are running.
@@ -48,7 +48,7 @@ fn names(pods: &[Value]) -> BTreeSet<&str> {
         .collect()
 }
 
-fn cluster_with_web(nodes: usize) -> Dev {
+fn cluster_with_web_pods(nodes: usize) -> Dev {
     let dev = Dev::start(nodes, "process");
     let applied = dev.kubectl_ok(&["apply", "-f", &dev.manifest(&web_manifest())]);
     assert_eq!(applied, "deployment.apps/web created\n");
@@ -64,7 +64,7 @@ fn dev_prints_where_its_secret_is() {
 
 #[test]
 fn kubectl_manages_a_deployment() {
-    let dev = cluster_with_web(3);
+    let dev = cluster_with_web_pods(3);
     dev.kubectl_ok(&["rollout", "status", "deployment/web", "--timeout=30s"]);
     let applied = dev.kubectl_ok(&["apply", "-f", &dev.manifest(&web_manifest())]);
     assert_eq!(applied, "deployment.apps/web unchanged\n");
@@ -106,7 +106,7 @@ fn kubectl_manages_a_deployment() {
 /// Conformance: `two-schedulable-nodes`.
 #[test]
 fn all_nodes_are_schedulable_and_serve_the_same_api() {
-    let dev = cluster_with_web(3);
+    let dev = cluster_with_web_pods(3);
     for node in dev.get(&["nodes"])["items"].as_array().unwrap() {
         assert!(node["spec"]["taints"].is_null(), "{node}");
     }
@@ -116,17 +116,17 @@ fn all_nodes_are_schedulable_and_serve_the_same_api() {
         .collect::<BTreeSet<_>>();
     let contexts = ["", "-n1", "-n2", "-n3"].map(|node| format!("kagero-dev{node}"));
     for context in &contexts {
-        let wide = dev.kubectl_ok(&["--context", context, "get", "pods", "-o", "wide"]);
-        let header = wide.lines().next().unwrap();
+        let table = dev.kubectl_ok(&["--context", context, "get", "pods", "-o", "wide"]);
+        let header = table.lines().next().unwrap();
         assert!(
             header.starts_with("NAME") && header.contains("NODE"),
-            "{wide}"
+            "{table}"
         );
         assert!(
-            pod_names.iter().all(|name| wide.contains(name)),
-            "{context}:\n{wide}"
+            pod_names.iter().all(|name| table.contains(name)),
+            "{context}:\n{table}"
         );
-        assert_eq!(wide.lines().count(), 4, "{wide}");
+        assert_eq!(table.lines().count(), 4, "{table}");
     }
     let watch_output = tempfile::NamedTempFile::new().unwrap();
     let mut watch = dev
@@ -210,7 +210,7 @@ fn pids_by_pod(pods: &[Value]) -> BTreeMap<String, BTreeSet<u32>> {
 struct Victim {
     name: String,
     pid: u32,
-    incarnation: String,
+    incarnation: String, // identifies one run of the node's process
 }
 
 impl Victim {
@@ -228,7 +228,7 @@ impl Victim {
         signal(self.pid, Signal::KILL);
     }
 
-    /// Asks `api_node` whether the victim votes with a new Raft identity, and whether its old identity was removed.
+    /// Asks `api_node` whether the victim votes as a new incarnation, and whether its old incarnation was removed.
     /// Until both are true, the cluster cannot survive the loss of another voter.
     fn votes_again(&self, api_node: &NodeProcess) -> Result<(), String> {
         let status = status_of(api_node)?;
@@ -243,12 +243,12 @@ impl Victim {
 
 #[test]
 fn a_killed_agent_comes_back_and_adopts_its_pods() {
-    let dev = cluster_with_web(3);
+    let dev = cluster_with_web_pods(3);
     let pods = running_pods(&dev, 3).unwrap();
-    let (old_statuses, live_pids) = (container_statuses(&pods), pids_by_pod(&pods));
+    let (old_statuses, old_pids) = (container_statuses(&pods), pids_by_pod(&pods));
     assert!(
-        live_pids.values().all(|pids| pids.len() == 1),
-        "{live_pids:?}"
+        old_pids.values().all(|pids| pids.len() == 1),
+        "{old_pids:?}"
     );
     for should_kill_leader in [false, true] {
         let nodes = dev.nodes();
@@ -286,7 +286,7 @@ fn a_killed_agent_comes_back_and_adopts_its_pods() {
             old_statuses,
             "the containers should not have restarted"
         );
-        assert_eq!(pids_by_pod(&pods), live_pids, "the pids should not change");
+        assert_eq!(pids_by_pod(&pods), old_pids, "the pids should not change");
     }
     dev.stop();
 }
@@ -337,7 +337,7 @@ fn kubectl_describe_explains_why_a_pod_fails() {
 }
 
 #[test]
-fn a_namespace_is_deleted_with_all_that_is_in_it() {
+fn deleting_a_namespace_deletes_its_objects_and_processes() {
     let dev = Dev::start(1, "process");
     dev.kubectl_ok(&["create", "namespace", "other"]);
     dev.kubectl_ok(&["-n", "other", "apply", "-f", &dev.manifest(&web_manifest())]);
@@ -473,7 +473,7 @@ fn no_acknowledged_write_is_lost_when_the_leader_is_killed() {
         writer.acknowledged.len()
     );
     println!(
-        "{} of {WRITES} acknowledged, none lost, longest gap {:?}, a voter again at most {rejoin_time:?} after the kill",
+        "{} of {WRITES} acknowledged, none lost, longest gap {:?}, the killed node voted again within {rejoin_time:?}",
         writer.acknowledged.len(),
         writer.longest_gap()
     );
@@ -481,8 +481,8 @@ fn no_acknowledged_write_is_lost_when_the_leader_is_killed() {
 }
 
 #[test]
-fn the_pods_of_a_silent_node_are_replaced_on_other_nodes() {
-    let dev = cluster_with_web(3);
+fn the_pods_of_a_suspended_node_are_replaced_on_other_nodes() {
+    let dev = cluster_with_web_pods(3);
     let leader = status_of(&dev.nodes()[0]).unwrap().leader;
     let follower = dev
         .nodes()
@@ -528,10 +528,10 @@ fn the_web_manifest_runs_on_docker() {
 }
 
 /// Starts a cluster, and checks that the pod of `settings.yaml` reads its ConfigMap and its Secret.
-fn cluster_with_settings(runtime: &str) -> Dev {
+fn start_cluster_and_check_settings(runtime: &str) -> Dev {
     let dev = Dev::start(1, runtime);
     dev.kubectl_ok(&["apply", "-f", "deploy/manifests/settings.yaml"]);
-    let has_ended = || {
+    let check_pod_succeeded = || {
         let pod = dev.get(&["pod", "settings"]);
         if pod["status"]["phase"] == "Succeeded" {
             Ok(())
@@ -539,7 +539,7 @@ fn cluster_with_settings(runtime: &str) -> Dev {
             Err(pod["status"].to_string())
         }
     };
-    until("the pod has run", STEP_TIMEOUT, has_ended);
+    until("the pod has run", STEP_TIMEOUT, check_pod_succeeded);
     let logs = dev.kubectl_ok(&["logs", "settings"]);
     assert_eq!(logs, "hello\ntoken has 9 letters\nhello from a file\n9\n");
     dev.kubectl_ok(&["delete", "-f", "deploy/manifests/settings.yaml"]);
@@ -547,14 +547,14 @@ fn cluster_with_settings(runtime: &str) -> Dev {
 }
 
 #[test]
-fn settings_reach_a_pod_as_environment_and_files() {
-    cluster_with_settings("process").stop();
+fn a_pod_reads_its_settings_from_variables_and_files() {
+    start_cluster_and_check_settings("process").stop();
 }
 
 #[test]
 fn settings_reach_a_pod_on_docker_and_an_absent_image_is_reported() {
     import_busybox_image();
-    let dev = cluster_with_settings("docker");
+    let dev = start_cluster_and_check_settings("docker");
     dev.kubectl_ok(&["run", "absent", "--image=registry.invalid/absent:1"]);
     until("the failed pull is reported", STEP_TIMEOUT, || {
         let described = dev.kubectl_ok(&["describe", "pod", "absent"]);
@@ -567,7 +567,7 @@ fn settings_reach_a_pod_on_docker_and_an_absent_image_is_reported() {
 
 #[test]
 fn bad_input_is_refused_and_disturbs_nothing() {
-    let dev = cluster_with_web(1);
+    let dev = cluster_with_web_pods(1);
     let assert_refused = |manifest: &str, reason: &str| {
         let output = dev.kubectl(&["apply", "-f", &dev.manifest(manifest)]);
         let error = String::from_utf8_lossy(&output.stderr).into_owned();

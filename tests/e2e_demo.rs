@@ -29,7 +29,7 @@ const LISTING_DELAY: Duration = Duration::from_secs(3);
 /// The id of the user `nobody`, who has no privileges.
 const NOBODY: u32 = 65_534;
 
-/// Runs the program with a runtime directory of its own, in memory, so that leftovers are visible.
+/// Runs `kagero` with a separate `XDG_RUNTIME_DIR` in memory, so that a test can find the files that are left behind.
 struct Fixture {
     runtime_dir: TempDir,
     /// A directory with a copy of the program. It is set if the program runs as a non-root user with access to Docker.
@@ -45,7 +45,8 @@ impl Fixture {
         }
     }
 
-    /// Runs the program as a non-root user. That user may be unable to read root's directories, so new ones are made.
+    /// A fixture that runs the program as `nobody`. That user may be unable to read root's directories, so the fixture
+    /// creates directories that `nobody` owns.
     fn without_root() -> Self {
         let [runtime_dir, home] = ["/dev/shm", "/tmp"].map(|parent| {
             let directory = tempfile::tempdir_in(parent).unwrap();
@@ -59,7 +60,7 @@ impl Fixture {
         }
     }
 
-    fn command(&self, name: &str) -> Command {
+    fn command(&self, subcommand: &str) -> Command {
         let mut command = Command::new(KAGERO);
         if let Some(home) = &self.home {
             let docker_group = fs::metadata("/var/run/docker.sock").unwrap().gid();
@@ -67,7 +68,7 @@ impl Fixture {
             command.uid(NOBODY).gid(docker_group).current_dir(home);
         }
         command
-            .arg(name)
+            .arg(subcommand)
             .env("XDG_RUNTIME_DIR", self.runtime_dir.path());
         command
     }
@@ -78,8 +79,9 @@ impl Fixture {
         command
     }
 
-    /// Starts a demo with Docker and this many pods, and waits until its nodes have at least `at_least` containers.
-    fn demo_with_containers(&self, pods: &str, at_least: usize) -> Child {
+    /// Starts a demo with Docker and this many pods, and waits until its nodes have at least `min_containers`
+    /// containers.
+    fn demo_with_containers(&self, pods: &str, min_containers: usize) -> Child {
         let demo = self
             .demo(&["--pods", pods, "--runtime", "docker"])
             .stdout(Stdio::null())
@@ -88,9 +90,9 @@ impl Fixture {
             .unwrap();
         until("containers are created", FORMATION_TIMEOUT, || {
             let containers = self.container_count();
-            (containers >= at_least)
+            (containers >= min_containers)
                 .then_some(())
-                .ok_or_else(|| format!("{containers} of {at_least}"))
+                .ok_or_else(|| format!("{containers} of {min_containers}"))
         });
         demo
     }
@@ -156,7 +158,7 @@ fn assert_demo_succeeds(fixture: Fixture, runtime: &str) {
     for expected in [
         "12 pods running after",
         "the leader, by SIGKILL",
-        "led 0.",
+        "led 0.", // a new leader was elected in less than a second
         "3 of 3 voters",
     ] {
         assert!(
@@ -168,6 +170,7 @@ fn assert_demo_succeeds(fixture: Fixture, runtime: &str) {
         assert!(report.contains("Services do not work here"), "{report}");
     } else {
         assert_eq!(progress.matches("/ leads to web-").count(), 2, "{progress}");
+        // No request through the Service or the Ingress has failed.
         assert!(report.contains("Service   0 of "), "{report}");
         assert!(report.contains("Ingress   0 of "), "{report}");
     }
@@ -176,8 +179,8 @@ fn assert_demo_succeeds(fixture: Fixture, runtime: &str) {
             .lines()
             .find(|line| line.trim_start().starts_with(node));
         let line = line.unwrap_or_else(|| panic!("no line of {node} in:\n{report}"));
-        // Kagero's own runtime writes its lists of images and containers to disk. Docker does that in its own
-        // processes.
+        // The line ends with the number of bytes that the node wrote to disk. Only Kagero's own runtime may write
+        // there, because it stores its lists of images and containers.
         assert!(
             line.ends_with(" 0 bytes") || runtime == "kagero",
             "the control plane wrote to disk: {line}"
@@ -197,7 +200,7 @@ fn demo_runs_on_processes() {
 }
 
 #[test]
-fn demo_runs_without_an_engine() {
+fn demo_runs_on_the_kagero_runtime() {
     assert_demo_succeeds(Fixture::new(), "kagero");
 }
 
@@ -317,8 +320,8 @@ fn an_unavailable_image_ends_the_demo_early() {
     fixture.assert_no_leftovers();
 }
 
-/// Docker does not list a container that it is still creating, so the demo's cleanup could miss such a container. To
-/// test this, each round stops the demo while containers are being created.
+/// Docker does not list a container that it is still creating, so the demo's cleanup could miss such a container. This
+/// test repeatedly stops the demo while containers are being created.
 #[test]
 fn stopping_the_demo_at_any_point_leaves_nothing_in_docker() {
     for count in [1, 4, 9, 16] {
@@ -331,11 +334,11 @@ fn stopping_the_demo_at_any_point_leaves_nothing_in_docker() {
                 .ok_or_else(|| "the demo still runs".to_owned())
         });
         assert_eq!(status.code(), Some(1), "after {count} containers");
-        // Containers that were being created would appear within moments, if the demo had not waited for them.
-        let settled_at = Instant::now() + LISTING_DELAY;
+        // If the demo has missed a container that was being created, that container appears within `LISTING_DELAY`.
+        let wait_end = Instant::now() + LISTING_DELAY;
         until("late containers had time to appear", STEP_TIMEOUT, || {
             assert_eq!(fixture.container_count(), 0, "after {count} containers");
-            (Instant::now() > settled_at)
+            (Instant::now() > wait_end)
                 .then_some(())
                 .ok_or_else(String::new)
         });
@@ -346,19 +349,19 @@ fn stopping_the_demo_at_any_point_leaves_nothing_in_docker() {
 #[test]
 fn the_next_start_removes_the_leftovers_of_a_killed_demo() {
     let fixture = Fixture::new();
-    let mut killed = fixture.demo_with_containers("6", 4);
-    killed.kill().unwrap();
-    killed.wait().unwrap();
+    let mut killed_demo = fixture.demo_with_containers("6", 4);
+    killed_demo.kill().unwrap();
+    killed_demo.wait().unwrap();
     assert_ne!(
         fixture.container_count(),
         0,
         "a killed demo should leave its containers behind"
     );
-    let next = fixture
+    let next_demo = fixture
         .demo(&["--pods", "1", "--runtime", "process", "--deadline", "20"])
         .output()
         .unwrap();
-    let progress = String::from_utf8(next.stderr).unwrap();
+    let progress = String::from_utf8(next_demo.stderr).unwrap();
     let expected_line = "removed what a killed cluster left: ";
     assert_eq!(progress.matches(expected_line).count(), 1, "{progress}");
     fixture.assert_no_leftovers();

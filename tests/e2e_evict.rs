@@ -1,5 +1,6 @@
-//! Tests termination notices and SIGTERM with real processes: the leader must transfer its leadership and its pods
-//! before it ends.
+//! Tests termination notices and SIGTERM with real processes. A termination notice is a cloud's warning that a machine
+//! will soon be shut down; `kagero evict` sends one by hand. The leader must transfer its leadership before it exits.
+//! After a notice, its pods must move too.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -20,7 +21,8 @@ use machines::{Machines, free_addresses};
 
 /// The time between the notice and the termination. No cloud gives less time than this.
 const NOTICE_PERIOD: Duration = Duration::from_secs(30);
-/// Maximum time of a leadership transfer with a debug build on a busy machine. An election by timeout takes longer.
+/// Maximum time of a leadership transfer with a debug build on a busy machine. An election after a timeout would take
+/// longer, so this limit detects a missing transfer.
 const TRANSFER_TIME_MAX: Duration = Duration::from_millis(450);
 /// How often to check for a new leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -29,8 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 fn start_four_nodes() -> (Machines, String) {
     let peer_addresses: [String; 4] = free_addresses();
     let mut machines = Machines::new(&peer_addresses[..3]);
-    for (name, listen) in ["n1", "n2", "n3", "n4"].into_iter().zip(&peer_addresses) {
-        machines.start(name, listen, &[]);
+    for (name, peer_address) in ["n1", "n2", "n3", "n4"].into_iter().zip(&peer_addresses) {
+        machines.start(name, peer_address, &[]);
     }
     let leader = until("3 voters and 1 learner exist", FORMATION_TIMEOUT, || {
         let status = status_of(&machines.get("n1").node_process())?;
@@ -47,7 +49,24 @@ fn start_four_nodes() -> (Machines, String) {
     (machines, leader)
 }
 
-/// Checks that exactly three pods are ready on nodes other than `excluded`.
+/// Starts three nodes that save their snapshots at `url`, and waits until all of them vote.
+fn start_three_voters(url: &str) -> Machines {
+    let peer_addresses: [String; 3] = free_addresses();
+    let mut machines = Machines::new(&peer_addresses);
+    for (name, peer_address) in ["n1", "n2", "n3"].into_iter().zip(&peer_addresses) {
+        machines.start(name, peer_address, &["--snapshots", url]);
+    }
+    until("three nodes vote", FORMATION_TIMEOUT, || {
+        let status = status_of(&machines.get("n1").node_process())?;
+        let voters = status.members.iter().filter(|m| m.role != "learner");
+        (voters.count() == 3)
+            .then_some(())
+            .ok_or("not yet".to_owned())
+    });
+    machines
+}
+
+/// Checks that exactly three pods are ready on nodes other than `excluded`. Pass `""` to exclude no node.
 fn check_pods_ready(machines: &Machines, api_node: &str, excluded: &str) -> Result<(), String> {
     let pods = machines.list(api_node, &["pods"]);
     let runs_elsewhere = |pod: &&Value| is_running(pod) && pod["spec"]["nodeName"] != excluded;
@@ -61,13 +80,25 @@ fn check_pods_ready(machines: &Machines, api_node: &str, excluded: &str) -> Resu
     (count == 3).then_some(()).ok_or_else(describe_failure)
 }
 
+/// Checks that exactly three nodes vote, and that `victim` is not one of them.
+fn check_voters_replaced(machines: &Machines, api_node: &str, victim: &str) -> Result<(), String> {
+    let status = status_of(&machines.get(api_node).node_process())?;
+    let has_vote = |role: &str| matches!(role, "leader" | "voter");
+    let mut voters = status.members.iter().filter(|m| has_vote(&m.role));
+    let is_victim_voter = voters.clone().any(|member| member.name == victim);
+    let is_complete = voters.by_ref().count() == 3 && !is_victim_voter;
+    is_complete
+        .then_some(())
+        .ok_or_else(|| format!("{:?}", status.members))
+}
+
 /// The name of any node other than `excluded`.
 fn other_node<'a>(machines: &'a Machines, excluded: &str) -> &'a str {
-    let mut names = machines.all.iter().map(|machine| machine.name.as_str());
+    let mut names = machines.running.iter().map(|machine| machine.name.as_str());
     names.find(|name| *name != excluded).unwrap()
 }
 
-/// A Raft metric of a node; 0 if it is missing, because nothing was counted yet.
+/// The value of a node's metric. A counter is missing until its first event, so a missing metric counts as 0.
 async fn metric(api: &str, name: &str) -> u64 {
     let text = client(api).text("/metrics").await.unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix(name));
@@ -81,13 +112,13 @@ fn pre_vote_count(apis: &[String]) -> u64 {
     counts.sum()
 }
 
-/// Waits until one of these nodes reports that it leads; returns the time.
+/// Waits until one of these nodes reports that it is the leader. Returns the time of that report.
 async fn wait_for_leader(apis: &[String]) -> Timestamp {
     let deadline = Instant::now() + STEP_TIMEOUT;
     loop {
         for api in apis {
             if metric(api, "kagero_raft_is_leader").await == 1 {
-                return SystemClock::new().wall();
+                return SystemClock::new().wall_time();
             }
         }
         assert!(Instant::now() < deadline, "no other node leads");
@@ -98,7 +129,7 @@ async fn wait_for_leader(apis: &[String]) -> Timestamp {
 /// The API addresses of all nodes except `excluded`.
 fn other_apis(machines: &Machines, excluded: &str) -> Vec<String> {
     let others = machines
-        .all
+        .running
         .iter()
         .filter(|machine| machine.name != excluded);
     others.map(|machine| machine.api.clone()).collect()
@@ -109,24 +140,24 @@ fn a_leader_is_replaced_within_its_notice_period() {
     let (mut machines, victim) = start_four_nodes();
     let api_node = other_node(&machines, &victim).to_owned();
     let api = machines.get(&api_node).api.clone();
-    let (code, out, err) = machines.kagero(&["evict", "nobody", "--api", &api]);
-    assert_eq!((code, out.as_str()), (1, ""), "{err}");
-    assert!(err.contains(r#"no node "nobody""#), "{err}");
+    let (code, stdout, stderr) = machines.kagero(&["evict", "nobody", "--api", &api]);
+    assert_eq!((code, stdout.as_str()), (1, ""), "{stderr}");
+    assert!(stderr.contains(r#"no node "nobody""#), "{stderr}");
 
     let survivors = other_apis(&machines, &victim);
     let pre_votes_before = pre_vote_count(&survivors);
     let started_at = Instant::now();
-    let evict = ["evict", &victim, "--in", "30s", "-o", "json", "--api", &api];
+    let evict_arguments = ["evict", &victim, "--in", "30s", "-o", "json", "--api", &api];
     let (elected_at, eviction) = std::thread::scope(|scope| {
         let watcher = scope.spawn(|| block_on(wait_for_leader(&survivors)));
-        let (code, out, err) = machines.kagero(&evict);
-        assert_eq!(code, 0, "{err}");
-        let eviction: Value = serde_json::from_str(&out).unwrap();
+        let (code, stdout, stderr) = machines.kagero(&evict_arguments);
+        assert_eq!(code, 0, "{stderr}");
+        let eviction: Value = serde_json::from_str(&stdout).unwrap();
         (watcher.join().unwrap(), eviction)
     });
-    let announced_at: Timestamp = eviction["since"].as_str().unwrap().parse().unwrap();
-    let transfer_time = Duration::try_from(elected_at.duration_since(announced_at)).unwrap();
-    println!("another leader {transfer_time:?} after the announcement");
+    let notice_time: Timestamp = eviction["since"].as_str().unwrap().parse().unwrap();
+    let transfer_time = Duration::try_from(elected_at.duration_since(notice_time)).unwrap();
+    println!("another leader {transfer_time:?} after the notice");
     assert!(
         transfer_time < TRANSFER_TIME_MAX,
         "the leadership transfer took {transfer_time:?}"
@@ -135,18 +166,17 @@ fn a_leader_is_replaced_within_its_notice_period() {
     until("pods run elsewhere", STEP_TIMEOUT, || {
         check_pods_ready(&machines, &api_node, &victim)
     });
-    println!("pods run elsewhere {:?} after it", started_at.elapsed());
+    println!(
+        "pods run elsewhere {:?} after the notice",
+        started_at.elapsed()
+    );
     until("three other nodes vote", STEP_TIMEOUT, || {
-        let status = status_of(&machines.get(&api_node).node_process())?;
-        let has_vote = |role: &str| matches!(role, "leader" | "voter");
-        let mut voters = status.members.iter().filter(|m| has_vote(&m.role));
-        let is_victim_voter = voters.clone().any(|member| member.name == victim);
-        let is_complete = voters.by_ref().count() == 3 && !is_victim_voter;
-        is_complete
-            .then_some(())
-            .ok_or_else(|| format!("{:?}", status.members))
+        check_voters_replaced(&machines, &api_node, &victim)
     });
-    println!("three others vote {:?} after it", started_at.elapsed());
+    println!(
+        "three other nodes vote {:?} after the notice",
+        started_at.elapsed()
+    );
     assert!(
         started_at.elapsed() < NOTICE_PERIOD,
         "the eviction took longer than the notice period"
@@ -179,7 +209,7 @@ fn a_leader_transfers_its_leadership_on_sigterm() {
     let (mut machines, leader) = start_four_nodes();
     let survivors = other_apis(&machines, &leader);
     let pre_votes_before = pre_vote_count(&survivors);
-    let stopped_at = SystemClock::new().wall();
+    let stopped_at = SystemClock::new().wall_time();
     let (code, elected_at) = std::thread::scope(|scope| {
         let watcher = scope.spawn(|| block_on(wait_for_leader(&survivors)));
         (machines.stop(&leader), watcher.join().unwrap())
@@ -226,22 +256,11 @@ spec:
 fn a_volume_moves_with_its_pod_after_a_termination_notice() {
     let [object_store, manifest_dir] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let url = format!("file://{}", object_store.path().display());
-    let peer_addresses: [String; 3] = free_addresses();
-    let mut machines = Machines::new(&peer_addresses);
-    for (name, listen) in ["n1", "n2", "n3"].into_iter().zip(&peer_addresses) {
-        machines.start(name, listen, &["--snapshots", &url]);
-    }
-    until("three nodes vote", FORMATION_TIMEOUT, || {
-        let status = status_of(&machines.get("n1").node_process())?;
-        let voters = status.members.iter().filter(|m| m.role != "learner");
-        (voters.count() == 3)
-            .then_some(())
-            .ok_or("not yet".to_owned())
-    });
+    let machines = start_three_voters(&url);
     let manifest = manifest_dir.path().join("database.yaml");
     std::fs::write(&manifest, DATABASE).unwrap();
     machines.kubectl_ok("n1", &["apply", "-f", manifest.to_str().unwrap()]);
-    // Returns the pod's node, once the pod has found this number of lines in its file.
+    // Returns the pod's node if the pod has printed the line count `lines`, and the node is not `excluded`.
     let database_node = |api_node: &str, lines: &str, excluded: &str| {
         let pods = machines.list(api_node, &["pods"]);
         let pod = pods.iter().find(|pod| is_running(pod)).ok_or_else(|| {
@@ -271,18 +290,26 @@ fn a_volume_moves_with_its_pod_after_a_termination_notice() {
         || database_node(&api_node, "2", &victim),
     );
     println!(
-        "it runs elsewhere {:?} after the announcement",
+        "the database runs elsewhere {:?} after the notice",
         started_at.elapsed()
     );
-    let claim = machines.kubectl_ok(&api_node, &["get", "pvc", "data-db-0", "-o", "yaml"]);
-    assert!(!claim.contains("kagero.dev/restore"), "{claim}");
-    until("the old copy is removed", STEP_TIMEOUT, || {
-        let folders = machines.volume_folders(&victim);
-        folders
-            .is_empty()
-            .then_some(())
-            .ok_or(format!("{folders:?}"))
-    });
+    // The annotation `kagero.dev/restore` marks a volume that still must be restored from its saved copy.
+    let volume_claim = machines.kubectl_ok(&api_node, &["get", "pvc", "data-db-0", "-o", "yaml"]);
+    assert!(
+        !volume_claim.contains("kagero.dev/restore"),
+        "{volume_claim}"
+    );
+    until(
+        "the volume is removed from the old node",
+        STEP_TIMEOUT,
+        || {
+            let folders = machines.volume_folders(&victim);
+            folders
+                .is_empty()
+                .then_some(())
+                .ok_or(format!("{folders:?}"))
+        },
+    );
     machines.kubectl_ok(&api_node, &["delete", "statefulset", "db"]);
     until("no pod is left", STEP_TIMEOUT, || {
         let count = machines.list(&api_node, &["pods"]).len();

@@ -1,6 +1,6 @@
 //! Tests certificates for Ingresses with a real ACME server: the first certificate, its renewal, and a refused order.
 //!
-//! The proxy's handling of requests is tested beside the code, in `src/ingress` and `src/actors/ingress`.
+//! The unit tests of the Ingress proxy are in `src/ingress` and `src/actors/ingress`.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -23,7 +23,7 @@ use tempfile::NamedTempFile;
 
 /// Time limit for forming a cluster and then completing an ACME order with two challenges. Pebble, the ACME test
 /// server, also rejects a few requests on purpose, to test that clients retry.
-const ISSUE_TIMEOUT: Duration = Duration::from_secs(120);
+const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(120);
 const HOST: &str = "web.example.com";
 
 /// Two nodes, and their ACME server Pebble.
@@ -57,14 +57,19 @@ impl Cluster {
         });
         let mut machines = Machines::new(std::slice::from_ref(&first_peer));
         machines.variables = vec![("SSL_CERT_FILE".to_owned(), pebble.server_ca_file())];
-        for (name, listen, addresses) in [
+        for (name, peer_address, addresses) in [
             ("n1", &first_peer, format!("{first_http},{first_https}")),
             ("n2", &second_peer, format!("{second_http},{second_https}")),
         ] {
             let email = "me@example.com";
-            let acme = ["--acme-email", email, "--acme-server", &pebble.directory];
+            let acme = [
+                "--acme-email",
+                email,
+                "--acme-server",
+                &pebble.directory_url,
+            ];
             let node_flags = ["--voters", "1", "--ingress", &addresses];
-            machines.start(name, listen, &[acme, node_flags].concat());
+            machines.start(name, peer_address, &[acme, node_flags].concat());
         }
         Self {
             machines,
@@ -85,15 +90,15 @@ impl Cluster {
         let file = NamedTempFile::new().unwrap();
         fs::write(&file, ingress.to_string()).unwrap();
         let apply = ["apply", "-f", file.path().to_str().unwrap()];
-        until("the Ingress is accepted", ISSUE_TIMEOUT, || {
+        until("the Ingress is accepted", CERTIFICATE_TIMEOUT, || {
             let applied = self.machines.kubectl("n1", &apply);
             let errors = String::from_utf8_lossy(&applied.stderr).into_owned();
             applied.status.success().then_some(()).ok_or(errors)
         });
     }
 
-    /// Requests the page from each node, as a client that trusts Pebble. Each result ends with the certificates that
-    /// the client received. An error explains why a certificate is not trusted.
+    /// Requests the page from each node, as a client that trusts Pebble. Each returned string is a page followed by the
+    /// node's certificates. If a request fails, returns curl's error and the leader's log.
     fn fetch_from_all_nodes(&self) -> Result<Vec<String>, String> {
         let fetch_page = |address: &String| {
             let mut curl = Command::new("curl");
@@ -127,16 +132,19 @@ fn a_trusted_certificate_is_issued_and_renewed() {
     let machines = &cluster.machines;
     cluster.create_ingress("refused", REFUSED_HOST);
     cluster.create_ingress("web", HOST);
-    let first_pages = until("clients trust the host", ISSUE_TIMEOUT, || {
+    let first_pages = until("clients trust the host", CERTIFICATE_TIMEOUT, || {
         cluster.fetch_from_all_nodes()
     });
     for page in &first_pages {
         assert!(page.contains("there is no Service default/web"), "{page}");
         assert!(page.contains("BEGIN CERTIFICATE"), "{page}");
     }
-    let challenges = ["configmap", "kagero-acme-challenges"];
-    let get_in_system = ["-n", "kube-system", "get"];
-    let table = machines.kubectl_ok("n2", &[&get_in_system[..], &challenges].concat());
+    let challenge_config_map = ["configmap", "kagero-acme-challenges"];
+    let get_in_kube_system = ["-n", "kube-system", "get"];
+    let table = machines.kubectl_ok(
+        "n2",
+        &[&get_in_kube_system[..], &challenge_config_map].concat(),
+    );
     // The column `DATA` shows the number of keys, one for each open challenge.
     assert!(table.contains(" 0 "), "challenges are left: {table}");
 
@@ -145,13 +153,18 @@ fn a_trusted_certificate_is_issued_and_renewed() {
         "n1",
         &["annotate", "secret", "web", "--overwrite", renew_annotation],
     );
-    until("both nodes have a new certificate", ISSUE_TIMEOUT, || {
-        let pages = cluster.fetch_from_all_nodes().unwrap();
-        let is_new = pages.iter().all(|page| !first_pages.contains(page));
-        is_new.then_some(()).ok_or_else(|| machines.log("n1"))
-    });
+    until(
+        "both nodes have a new certificate",
+        CERTIFICATE_TIMEOUT,
+        || {
+            let pages = cluster.fetch_from_all_nodes().unwrap();
+            let is_new = pages.iter().all(|page| !first_pages.contains(page));
+            is_new.then_some(()).ok_or_else(|| machines.log("n1"))
+        },
+    );
 
-    // The refused order is retried after 2 min. Only after a second failure would the delay double.
+    // Pebble refuses the order for `REFUSED_HOST`. The retry delay is 2 min after the first failure, and 4 min after
+    // the second. The test ends before the second attempt is due.
     let events = machines.kubectl_ok("n1", &["get", "events"]);
     assert!(events.contains("CertificateIssued"), "{events}");
     assert!(events.contains("The next attempt is in 2 min"), "{events}");

@@ -1,7 +1,10 @@
 //! Tests pods, Services and DNS with real requests, on machines that have their own network namespaces. Needs root.
 //!
-//! Many checks share a cluster, because starting a cluster takes most of the time. Faster tests cover the kernel's
-//! rules (`src/pod_network/tests`) and the content of the rules (`src/actors/services`).
+//! A `Lab` is a set of such machines, numbered from 1 and connected by a router. `lab.get(1, …)` and `lab.kubectl(1,
+//! …)` use the API of machine 1. `lab.run_in(pod, …)` runs a script in a pod.
+//!
+//! Many checks share a cluster, because starting a cluster takes most of the time. Faster tests check how the kernel
+//! applies the packet rules (`src/pod_network/tests`), and which rules are generated (`src/actors/services`).
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -40,14 +43,14 @@ const PODS: [&str; NODES] = ["pod-1", "pod-2", "pod-3"];
 fn wait_for_pod_cidrs(lab: &Lab) -> Vec<Value> {
     until("all nodes are ready", FORMATION_TIMEOUT, || {
         let nodes = lab.get(1, "nodes")?;
-        let ready = |node: &&Value| {
+        let is_ready = |node: &&Value| {
             let conditions = node["status"]["conditions"].as_array();
             let mut conditions = conditions.into_iter().flatten();
             conditions.any(|item| item["type"] == "Ready" && item["status"] == "True")
         };
         let nodes = nodes["items"].as_array().unwrap();
-        let ready = nodes.iter().filter(ready);
-        let ranges: Vec<Value> = ready
+        let ready_nodes = nodes.iter().filter(is_ready);
+        let ranges: Vec<Value> = ready_nodes
             .filter_map(|node| node["spec"].get("podCIDRs").cloned())
             .collect();
         (ranges.len() == NODES)
@@ -61,21 +64,26 @@ fn cluster(setup: Setup) -> Lab {
     cluster_on(Lab::new(NODES, setup))
 }
 
-/// Like [`cluster`], on existing machines. Each pod has the labels `app: web` and `name`.
+/// Like [`cluster`], but uses the machines of an existing lab. Each pod has the labels `app=web` and `name=<pod name>`.
 fn cluster_on(mut lab: Lab) -> Lab {
     (1..=NODES).for_each(|number| lab.start(number));
     wait_for_pod_cidrs(&lab);
     for (name, number) in PODS.into_iter().zip(1..) {
-        let names = json!({"hostname": name, "subdomain": "peers"});
-        lab.start_pod(name, number, &json!({"app": "web", "name": name}), &names);
+        let dns_fields = json!({"hostname": name, "subdomain": "peers"});
+        lab.start_pod(
+            name,
+            number,
+            &json!({"app": "web", "name": name}),
+            &dns_fields,
+        );
     }
     lab
 }
 
 /// The field `ip` of each item of a list.
 fn ips(list: &Value) -> Vec<String> {
-    let members = list.as_array().into_iter().flatten();
-    members
+    let items = list.as_array().into_iter().flatten();
+    items
         .map(|item| item["ip"].as_str().unwrap().to_owned())
         .collect()
 }
@@ -125,7 +133,7 @@ fn assert_all_pods_connect(lab: &Lab) {
     }
 }
 
-/// Starts a pod on a machine's own network.
+/// Starts the pod `host` with `hostNetwork: true` on machine 1.
 fn start_host_network_pod(lab: &Lab) {
     let container = json!({"name": "c", "image": IMAGE, "command": ["/bin/sleep", "1000"]});
     let spec = json!({"hostNetwork": true, "containers": [container]});
@@ -134,7 +142,7 @@ fn start_host_network_pod(lab: &Lab) {
         .setup
         .machine_families
         .iter()
-        .map(|family| family.at(1, 0).ip().to_string());
+        .map(|family| family.machine_address(1, 0).ip().to_string());
     assert_eq!(addresses(lab, "host"), host_addresses.collect::<Vec<_>>());
 }
 
@@ -161,10 +169,11 @@ fn pods_reach_each_other(lab: &mut Lab) {
     assert_eq!(
         answer.unwrap(),
         "pod-3",
-        "a pod should run without its agent"
+        "a pod should keep running after its node's process is killed"
     );
     let old_annotations = lab.get(1, "node n3").unwrap()["metadata"]["annotations"].clone();
     lab.start(3);
+    // A new process of the node changes the Node's annotations.
     until("n3 is back", FORMATION_TIMEOUT, || {
         let annotations = lab.get(1, "node n3")?["metadata"]["annotations"].clone();
         (annotations != old_annotations)
@@ -188,15 +197,15 @@ fn service(name: &str, spec: Value) -> Value {
     json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec})
 }
 
-/// Sends twenty requests to this address and returns the pods that answered. The client is a pod, or the router, which
-/// is outside of the cluster.
+/// Sends twenty requests to this address and returns the pods that answered. `from` names the client: a pod, or
+/// `ROUTER` for a client outside of the cluster.
 fn responding_pods(lab: &Lab, from: &str, address: &str) -> BTreeSet<String> {
     let script = format!("curl -sS -m 5 --fail-early 'http://{address}/[1-20]'");
     let printed = until(
         &format!("{address} answers {from}"),
         STEP_TIMEOUT,
         || match from {
-            ROUTER => lab.try_on(ROUTER, &script),
+            ROUTER => lab.try_run_on(ROUTER, &script),
             pod => lab.run_in(pod, &script),
         },
     );
@@ -341,8 +350,8 @@ fn headless_and_ordinary_services_have_dns_records(lab: &Lab) {
     );
 }
 
-/// An ExternalName Service has a CNAME record that follows the Service's changes. As a ClusterIP Service, it gets an A
-/// record.
+/// An ExternalName Service has a CNAME record that follows the Service's changes. After its type changes to ClusterIP,
+/// the Service gets an A record.
 ///
 /// Conformance: `dns-externalname`.
 fn an_external_name_service_has_a_cname_record(lab: &Lab) {
@@ -380,8 +389,8 @@ fn pods_and_nodes_reach_every_pod_over_http_and_udp(lab: &Lab) {
 fn a_node_port_service_answers_on_every_node(lab: &Lab) {
     let port = node_port(lab);
     let address = lab.get(1, "service web").unwrap()["spec"]["clusterIP"].clone();
-    for inside in ["web", address.as_str().unwrap()] {
-        await_all_pods_answer(lab, "pod-1", inside);
+    for cluster_address in ["web", address.as_str().unwrap()] {
+        await_all_pods_answer(lab, "pod-1", cluster_address);
     }
     for number in 1..=NODES {
         for from in ["pod-1", ROUTER] {
@@ -446,7 +455,7 @@ fn cluster_with_services() -> Lab {
 }
 
 /// A Service stops sending requests to pods that are deleted or no longer match its selector.
-fn a_service_follows_its_pods(lab: &Lab) {
+fn a_service_stops_using_removed_pods(lab: &Lab) {
     let udp_reply = lab.run_in("pod-1", &udp_request_command("web")).unwrap();
     assert!(all_pod_names().contains(udp_reply.trim()), "{udp_reply}");
     lab.kubectl(1, "delete pod pod-1 pod-2 --now").unwrap();
@@ -458,7 +467,7 @@ fn a_service_follows_its_pods(lab: &Lab) {
         .unwrap();
     until("nobody answers", STEP_TIMEOUT, || {
         match lab.http_get_from("pod-3", "web") {
-            // After a timeout, curl prints a different message.
+            // This message means that the connection was refused. A timeout has a different message.
             Err(error) if error.contains("Couldn't connect") => Ok(()),
             other => Err(format!("{other:?}")),
         }
@@ -475,5 +484,5 @@ in_one_cluster! {
     a_node_port_service_answers_on_every_node
     session_affinity_can_be_switched_on_and_off
     new_services_get_their_endpoints_soon
-    a_service_follows_its_pods: services_are_reached_from_pods_and_from_outside cluster_with_services();
+    a_service_stops_using_removed_pods: services_are_reached_from_pods_and_from_outside cluster_with_services();
 }

@@ -1,5 +1,7 @@
-//! Tests `kagero recover` with real processes, after a majority of the voters was killed permanently. Checks when the
-//! command refuses, the plan that it prints, its confirmation prompt, and the recovered cluster.
+//! Tests `kagero recover` with real processes, after a majority of the voters was killed permanently. The tests check
+//! the command's refusals, its printed plan, its confirmation prompt, and the recovered cluster.
+//!
+//! Each recovery starts a new epoch, which is a numbered generation of the cluster.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -23,7 +25,7 @@ use machines::{Machines, Proxy, free_addresses, pids_by_pod, pids_of};
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// Waits until this many nodes vote; returns the leader.
+/// Waits until `api_node` reports the expected number of voters. Returns the leader's name.
 fn await_voters(machines: &Machines, api_node: &str, expected: usize) -> String {
     until("enough voters", FORMATION_TIMEOUT, || {
         let status = status_of(&machines.get(api_node).node_process())
@@ -49,9 +51,9 @@ fn await_running_pods(machines: &Machines, api_node: &str, expected: usize) -> V
     })
 }
 
-/// Starts a web server on a node.
+/// Starts a web server pod on `node`, through the API of `api_node`. Returns the running pod.
 fn run_pod_on(machines: &Machines, api_node: &str, name: &str, node: &str) -> Value {
-    // Wait first: a pod that is bound to an unknown node is soon removed.
+    // Wait for the node first, because the cluster soon deletes a pod that is bound to an unknown node.
     until("the node is ready", STEP_TIMEOUT, || {
         let ready = r#"-o=jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
         let output = machines.kubectl(api_node, &["get", "node", node, ready]);
@@ -72,10 +74,10 @@ fn run_pod_on(machines: &Machines, api_node: &str, name: &str, node: &str) -> Va
     })
 }
 
-/// Runs `kagero recover` until the surviving node has noticed that there is no leader. The command must refuse each
-/// time. Returns the last error message.
+/// Runs `kagero recover` repeatedly, until the surviving node has noticed that there is no leader. The command must
+/// refuse each time. Returns the last error message.
 fn await_refusal(machines: &Machines, api: &str, flags: &[&str]) -> String {
-    until("the node misses its leader", STEP_TIMEOUT, || {
+    until("the node has no leader", STEP_TIMEOUT, || {
         let arguments = [&["recover", "--api", api], flags].concat();
         let (code, out, err) = machines.kagero(&arguments);
         assert_eq!((code, out.as_str()), (1, ""), "{err}");
@@ -106,7 +108,7 @@ fn run_on_terminal(arguments: &str, answer: &str) -> (i32, String) {
     (output.status.code().unwrap(), output_text)
 }
 
-/// Starts three nodes that all vote, with a ConfigMap `before` and three web servers.
+/// Starts three voters. Then creates a ConfigMap named `before` and three web server pods.
 fn start_three_voters() -> Machines {
     let seeds: [String; 3] = free_addresses();
     let mut machines = Machines::new(&seeds);
@@ -124,17 +126,17 @@ fn start_three_voters() -> Machines {
 }
 
 fn assert_refused_without_proof_of_death(machines: &Machines, api: &str) {
-    let refused = await_refusal(machines, api, &["--dry-run"]);
+    let refusal = await_refusal(machines, api, &["--dry-run"]);
     let expected = "n2 (voter), n3 (voter) do not answer and are not proven dead";
-    assert!(refused.contains(expected), "{refused}");
-    assert!(refused.contains("--dead n2,n3"), "{refused}");
-    let refused = await_refusal(machines, api, &["--dead", "n2", "--yes"]);
+    assert!(refusal.contains(expected), "{refusal}");
+    assert!(refusal.contains("--dead n2,n3"), "{refusal}");
+    let refusal = await_refusal(machines, api, &["--dead", "n2", "--yes"]);
     let expected = "n3 (voter) does not answer and is not proven dead";
-    assert!(refused.contains(expected), "{refused}");
-    let refused = await_refusal(machines, api, &["--dead", "n1,n2,n3", "--yes"]);
+    assert!(refusal.contains(expected), "{refusal}");
+    let refusal = await_refusal(machines, api, &["--dead", "n1,n2,n3", "--yes"]);
     assert!(
-        refused.contains("n1 was said to be dead, but it answers"),
-        "{refused}"
+        refusal.contains("n1 was said to be dead, but it answers"),
+        "{refusal}"
     );
     let (code, _, err) = machines.kagero(&["recover", "--api", api, "--dead", "n2,n3"]);
     assert_eq!(code, 2, "{err}");
@@ -196,7 +198,8 @@ fn recover_with_an_open_watch(api: &str) {
     });
 }
 
-/// Checks that the old state exists, that writes succeed, and that the recovery is visible to users.
+/// Checks that data from before the recovery still exists, that writes succeed, and that the recovery is visible to
+/// users.
 fn assert_cluster_serves_again(machines: &Machines, api: &str) {
     assert_eq!(
         machines.kubectl_ok(
@@ -324,10 +327,10 @@ fn unreplicated_writes_are_lost_and_running_pods_are_adopted() {
     for name in ["n2", "n3"] {
         machines.kill(name, &[]);
     }
-    proxy.open();
+    proxy.restore();
     let api = machines.get("n1").api.clone();
-    let refused = await_refusal(&machines, &api, &["--dry-run"]);
-    assert!(refused.contains("n2 (voter), n3 (voter)"), "{refused}");
+    let refusal = await_refusal(&machines, &api, &["--dry-run"]);
+    assert!(refusal.contains("n2 (voter), n3 (voter)"), "{refusal}");
     let (code, out, err) = machines.kagero(&["recover", "--api", &api, "--dead", "n2,n3", "--yes"]);
     assert_eq!(code, 0, "{err}");
     assert!(out.contains("may be lost: every write"), "{out}");
@@ -338,8 +341,8 @@ fn unreplicated_writes_are_lost_and_running_pods_are_adopted() {
         "{get_output:?}"
     );
     await_adoption(&machines, &orphan);
-    // A node starts a new pod only after it has handled its existing pods. So once `next` runs, the node has already
-    // killed every pod that it was going to kill.
+    // A node starts a new pod only after it has handled its existing pods. So once the pod `next` runs, the node has
+    // already killed every pod that it was going to kill.
     run_pod_on(&machines, "n1", "next", "n4");
     assert_eq!(
         [pids_of(&older_pod), pids_of(&orphan)],

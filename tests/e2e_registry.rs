@@ -17,9 +17,10 @@ use kagero_images::{Blobs, Digest};
 /// A node's process. Dropping this value kills the process.
 struct Node {
     child: Child,
-    peer: String,
-    api: String,
-    registry: String,
+    /// The address at which other nodes connect to this node.
+    peer_address: String,
+    api_address: String,
+    registry_address: String,
 }
 
 impl Node {
@@ -29,11 +30,11 @@ impl Node {
             [listen().await, listen().await, listen().await]
                 .map(|listener| listener.local_addr().unwrap().port())
         });
-        let peer = format!("127.0.0.1:{peer_port}");
-        let api = format!("127.0.0.1:{api_port}");
+        let peer_address = format!("127.0.0.1:{peer_port}");
+        let api_address = format!("127.0.0.1:{api_port}");
         let command_line = format!(
             "run --runtime process --die-with-parent --voters 1 --name {name} --machine-id {name} --run-dir {name} \
-             --data-dir {name} --listen {peer} --api {api} --registry-port {registry_port} {flags}"
+             --data-dir {name} --listen {peer_address} --api {api_address} --registry-port {registry_port} {flags}"
         );
         let node = Self {
             child: Command::new(KAGERO)
@@ -41,14 +42,14 @@ impl Node {
                 .current_dir(dir)
                 .spawn()
                 .unwrap(),
-            peer,
-            api,
-            registry: format!("localhost:{registry_port}"),
+            peer_address,
+            api_address,
+            registry_address: format!("localhost:{registry_port}"),
         };
         until("the node's registry answers", FORMATION_TIMEOUT, || {
             let printed = shell(
                 dir,
-                &format!("curl -sS {}/v2/app/manifests/1", node.registry),
+                &format!("curl -sS {}/v2/app/manifests/1", node.registry_address),
             )?;
             printed
                 .contains("app:1 was not pushed")
@@ -58,9 +59,9 @@ impl Node {
         node
     }
 
-    /// Pushes an image. Its tag is removed from Docker again, whether the push succeeds or not.
+    /// Pushes busybox to this node as `shop/app:1`. The temporary Docker tag is removed, even if the push fails.
     fn push(&self, dir: &Path) -> Result<String, String> {
-        let name = format!("{}/shop/app:1", self.registry);
+        let name = format!("{}/shop/app:1", self.registry_address);
         shell(
             dir,
             &format!(
@@ -69,11 +70,11 @@ impl Node {
         )
     }
 
-    /// Pulls the image and runs a program from it. `version` is `:TAG` or `@DIGEST`.
+    /// Pulls `shop/app` from this node and runs a program from the image. `version` is `:TAG` or `@DIGEST`.
     fn pull(&self, dir: &Path, version: &str) -> Result<String, String> {
         let pull = format!(
             "{KAGERO} image pull --image-dir images {}/shop/app{version}",
-            self.registry
+            self.registry_address
         );
         shell(
             dir,
@@ -108,7 +109,7 @@ fn assert_contains(printed: &str, expected: &str) {
 }
 
 #[test]
-fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to() {
+fn other_nodes_serve_a_pushed_image_even_after_the_receiving_node_dies() {
     import_busybox_image();
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
@@ -117,7 +118,7 @@ fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to
         "umask 077; {KAGERO} secret > secret; {KAGERO} token t --nodes worker --secret secret > token"
     ));
     let voter = Node::start(dir, "voter", "--secret secret --init");
-    let seeds = format!("--seeds {}", voter.peer);
+    let seeds = format!("--seeds {}", voter.peer_address);
     let other = Node::start(
         dir,
         "other",
@@ -145,15 +146,16 @@ fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to
     worker.pull(dir, &format!("@{}", digest.unwrap())).unwrap();
     shell_ok(format!(
         "docker pull {0}/shop/app:1; docker rmi {0}/shop/app:1",
-        worker.registry
+        worker.registry_address
     ));
     assert!(!dir.join("worker/registry").exists());
 
+    // The cluster stores the name of each pushed image in a ConfigMap.
     let delete_image_names =
         "kubectl --kubeconfig config -n kube-system delete configmaps -l kagero.dev/pushed-image";
     shell_ok(format!(
         "{KAGERO} kubeconfig --secret secret --server {} > config; {delete_image_names}",
-        voter.api
+        voter.api_address
     ));
     assert_contains(
         &worker.pull(dir, ":1").unwrap_err(),
@@ -166,16 +168,17 @@ fn only_root_may_push_and_only_complete_images_are_tagged() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let node = Node::start(dir, "n1", "--init");
-    let curl = format!("curl -sS {}/v2/app", node.registry);
+    let curl = format!("curl -sS {}/v2/app", node.registry_address);
     let shell_ok = |script: String| shell(dir, &script).unwrap();
     let blob_digest = Digest::of(b"{}");
-    let upload = format!("{curl}/blobs/uploads/?digest={blob_digest} -d");
+    // The blob's content must be appended to this command.
+    let upload_command = format!("{curl}/blobs/uploads/?digest={blob_digest} -d");
     assert_contains(
-        &shell_ok(format!("setpriv --reuid 65534 {upload} {{}}")),
+        &shell_ok(format!("setpriv --reuid 65534 {upload_command} {{}}")),
         "only root",
     );
     // The content `other` does not match the digest.
-    assert_contains(&shell_ok(format!("{upload} other")), "came as");
+    assert_contains(&shell_ok(format!("{upload_command} other")), "came as");
     assert_eq!(fs::read_dir(dir.join("n1/registry")).unwrap().count(), 0);
 
     let put_manifest = |version: &str, text: &str| {
@@ -195,7 +198,7 @@ fn only_root_may_push_and_only_complete_images_are_tagged() {
         &format!("has {blob_digest}: push its image again"),
     );
     assert_contains(&shell_ok(format!("{curl}/manifests/1")), "was not pushed");
-    assert_eq!(shell_ok(format!("{upload} {{}}")), "");
+    assert_eq!(shell_ok(format!("{upload_command} {{}}")), "");
     for (text, media_type) in [(index, "oci.image.index"), (image, "oci.image.manifest")] {
         assert_eq!(put_manifest("1", &text), "");
         let answer = shell_ok(format!("{curl}/manifests/1 -i"));
@@ -211,19 +214,24 @@ fn concurrent_first_pushes_of_one_name_all_succeed() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     shell(dir, &format!("umask 077; {KAGERO} secret > secret")).unwrap();
-    // Push through a second node. The leader alone would store each image name so fast that the pushes would not
-    // overlap.
+    // Push through a second node. A direct push to the leader finishes so fast that the pushes would not overlap.
     let voter = Node::start(dir, "voter", "--secret secret --init");
-    let flags = format!("--secret secret --voter never --seeds {}", voter.peer);
+    let flags = format!(
+        "--secret secret --voter never --seeds {}",
+        voter.peer_address
+    );
     let node = Node::start(dir, "other", &flags);
-    let (app, blob_digest) = (format!("{}/v2/app", node.registry), Digest::of(b"{}"));
+    let (app_url, blob_digest) = (
+        format!("{}/v2/app", node.registry_address),
+        Digest::of(b"{}"),
+    );
     let image = format!(
         r#"{{"schemaVersion": 2, "layers": [], "config": {{"digest": "{blob_digest}", "size": 2}}}}"#
     );
     let script = format!(
-        "curl -sS {app}/blobs/uploads/?digest={blob_digest} -d {{}}
+        "curl -sS {app_url}/blobs/uploads/?digest={blob_digest} -d {{}}
         curl -sS --parallel --parallel-immediate -X PUT -d '{image}' -w '%{{http_code}} ' \
-            '{app}/manifests/[1-{TAGS}]?push=[1-{PARALLEL_PUSHES}]'"
+            '{app_url}/manifests/[1-{TAGS}]?push=[1-{PARALLEL_PUSHES}]'"
     );
     let printed = shell(dir, &script).unwrap();
     assert_eq!(printed, "201 ".repeat(TAGS * PARALLEL_PUSHES));

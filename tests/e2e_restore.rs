@@ -1,5 +1,7 @@
 //! Kills all processes of a cluster at once. The cluster must then be restored from a folder of snapshots and a folder
-//! of manifests.
+//! of manifests. Each restore starts a new epoch, which is a numbered generation of the cluster.
+//!
+//! The last test checks that credentials still work after all machines are replaced.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -25,7 +27,7 @@ use vms::Vms;
 
 /// The pods of a lost node must run elsewhere within this time. It takes 15 s to detect the loss; then new pods start.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
-/// A change must be in a snapshot within this time: the interval is 1 s, and a busy machine takes longer.
+/// A change must be in a snapshot within this time. The snapshot interval is 1 s, but a busy machine takes longer.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 const NODE_NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const POD_COUNT: usize = 3;
@@ -33,7 +35,7 @@ const POD_COUNT: usize = 3;
 /// The content of the `--manifests` folder. The ConfigMap comes before the Namespace that it needs.
 const MANIFESTS: &str = "apiVersion: v1
 kind: ConfigMap
-metadata: {name: said, namespace: mine}
+metadata: {name: settings, namespace: mine}
 data: {by: operator}
 ---
 apiVersion: v1
@@ -45,6 +47,7 @@ metadata: {name: mine}
 struct Cluster {
     machines: Machines,
     seeds: [String; 3],
+    /// The folder that `--snapshots` names.
     archive: TempDir,
     manifests: TempDir,
 }
@@ -60,11 +63,11 @@ impl Cluster {
             archive: tempfile::tempdir().unwrap(),
             manifests,
         };
-        cluster.start_all();
+        cluster.start_members();
         cluster
     }
 
-    fn start_all(&mut self) {
+    fn start_members(&mut self) {
         let archive = format!("file://{}", self.archive.path().display());
         let manifests = self.manifests.path().to_str().unwrap();
         let flags = [
@@ -77,7 +80,7 @@ impl Cluster {
         }
     }
 
-    /// Kills all processes with SIGKILL, one right after the other. Pods keep running, except those in `pods`.
+    /// Kills all nodes with SIGKILL, one right after the other. Also kills `pods`; all other pods keep running.
     fn kill_all(&mut self, pods: &[Value]) {
         for name in NODE_NAMES {
             self.machines.kill(name, pods);
@@ -108,7 +111,7 @@ impl Cluster {
     }
 
     /// Waits until a snapshot contains the current state; returns its file.
-    fn wait_for_snapshot(&self) -> PathBuf {
+    fn await_snapshot(&self) -> PathBuf {
         let node_process = self.machines.get("n1").node_process();
         let current_revision = status_of(&node_process).unwrap().revision;
         until("a snapshot is current", SNAPSHOT_TIMEOUT, || {
@@ -163,7 +166,7 @@ fn await_manifests_applied(cluster: &Cluster) {
             "-n",
             "mine",
             "configmap",
-            "said",
+            "settings",
             "-o=jsonpath={.data.by}",
         ];
         let output = cluster.machines.kubectl("n2", &get);
@@ -182,7 +185,7 @@ fn assert_restore_keeps_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value
         "{pids_before:?}"
     );
     cluster.kill_all(&[]);
-    cluster.start_all();
+    cluster.start_members();
     cluster.await_voters();
     let restored_pods = cluster.await_running_pods();
     assert_eq!(
@@ -223,7 +226,7 @@ fn assert_restore_is_reported(cluster: &Cluster) {
         );
     }
     await_manifests_applied(cluster);
-    cluster.wait_for_snapshot();
+    cluster.await_snapshot();
     let metrics = NODE_NAMES.map(|name| {
         let api = cluster.machines.get(name).api.clone();
         block_on(client(&api).text("/metrics")).unwrap()
@@ -240,9 +243,9 @@ fn assert_restore_is_reported(cluster: &Cluster) {
 /// Kills all nodes and pods, and damages the newest snapshot. The cluster must be restored from the previous snapshot.
 fn assert_damaged_snapshot_is_skipped(cluster: &mut Cluster, pods: &[Value]) {
     create_config_map(cluster, "again");
-    let older = cluster.wait_for_snapshot();
+    let older = cluster.await_snapshot();
     create_config_map(cluster, "damaged");
-    let newer = cluster.wait_for_snapshot();
+    let newer = cluster.await_snapshot();
     assert_ne!(older, newer);
     cluster.kill_all(pods);
     let newer =
@@ -251,7 +254,7 @@ fn assert_damaged_snapshot_is_skipped(cluster: &mut Cluster, pods: &[Value]) {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(&newer, bytes).unwrap();
-    cluster.start_all();
+    cluster.start_members();
     cluster.await_voters();
     cluster.await_running_pods();
     let status_text = cluster.status();
@@ -279,7 +282,7 @@ fn the_cluster_is_restored_with_its_pods_after_all_nodes_are_killed() {
         .kubectl_ok("n1", &["apply", "-f", "deploy/manifests/web.yaml"]);
     let pods = cluster.await_running_pods();
     create_config_map(&cluster, "before");
-    cluster.wait_for_snapshot();
+    cluster.await_snapshot();
     let pods = assert_restore_keeps_pods(&mut cluster, &pods);
     assert_restore_is_reported(&cluster);
     assert_damaged_snapshot_is_skipped(&mut cluster, &pods);
@@ -289,7 +292,7 @@ fn the_cluster_is_restored_with_its_pods_after_all_nodes_are_killed() {
 }
 
 #[test]
-fn a_missing_store_or_invalid_manifest_is_refused_at_the_start() {
+fn a_node_refuses_to_start_with_an_invalid_snapshot_url_or_manifest() {
     let machines = Machines::new(&[]);
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("bad.yaml"), "---\nkind: Pod\n").unwrap();
@@ -316,15 +319,15 @@ fn a_missing_store_or_invalid_manifest_is_refused_at_the_start() {
     }
 }
 
-/// Runs a command of this program that needs no node; returns what it printed.
+/// Runs a `kagero` command that needs no node. Returns the command's output.
 fn run_offline(arguments: &[&str]) -> String {
     let output = Command::new(KAGERO).args(arguments).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Each round starts a new cluster from the same secret. The kubeconfig that was made before the first round must work
-/// in both.
+/// The test has two rounds, and each starts a new cluster from the same secret. The kubeconfig that was made before the
+/// first round must work in both rounds.
 #[test]
 fn a_kubeconfig_still_works_after_all_machines_are_replaced() {
     let mut vms = Vms::new();
@@ -337,7 +340,7 @@ fn a_kubeconfig_still_works_after_all_machines_are_replaced() {
     fs::write(&secret, run_offline(&["secret"])).unwrap();
     fs::write(&kubeconfig, make_kubeconfig(&secret)).unwrap();
     for round in 0..2 {
-        vms.start_all(&secret);
+        vms.start_members(&secret);
         until("the operator sees three nodes", FORMATION_TIMEOUT, || {
             let nodes =
                 vms.run_as_operator(&kubeconfig, "kubectl", &["get", "nodes", "-o", "name"]);
@@ -353,7 +356,7 @@ fn a_kubeconfig_still_works_after_all_machines_are_replaced() {
         });
         let status = vms.run_as_operator(&kubeconfig, KAGERO, &["status"]);
         assert!(status.status.success(), "{status:?}");
-        // A client that has only the address learns nothing.
+        // A client that uses plain HTTP and has no credentials gets no data.
         let plain = format!("http://{server}/api/v1/secrets");
         let plain =
             vms.run_as_operator(&kubeconfig, "curl", &["--silent", "--noproxy", "*", &plain]);
@@ -370,7 +373,8 @@ fn a_kubeconfig_still_works_after_all_machines_are_replaced() {
         }
         assert_worker_joins_and_is_revoked(&mut vms, &kubeconfig, &secret);
         if round == 1 {
-            let old_kubeconfig = foreign_kubeconfig; // reuses the file
+            // The foreign kubeconfig is no longer needed. Its file now gets a kubeconfig for the current secret.
+            let old_kubeconfig = foreign_kubeconfig;
             fs::write(&old_kubeconfig, make_kubeconfig(&secret)).unwrap();
             assert_secret_can_be_rotated(
                 &vms,
@@ -400,8 +404,8 @@ fn assert_empty_machine_gets_state(vms: &mut Vms, kubeconfig: &Path, secret: &Pa
     });
 }
 
-/// Rotates the cluster's secret. All nodes of this test read the same file as the operator, so the new secret need not
-/// be copied to them.
+/// Rotates the cluster's secret. All nodes of this test read the same secret file as the operator, so the new secret
+/// need not be copied to them.
 fn assert_secret_can_be_rotated(
     vms: &Vms,
     secret: &Path,
@@ -432,8 +436,8 @@ fn assert_secret_can_be_rotated(
     assert_eq!(fs::read_to_string(secret).unwrap().lines().count(), 1);
 }
 
-/// A worker joins with a token instead of the secret, runs a pod, and is then revoked. This must also work in a cluster
-/// whose machines were all replaced.
+/// A worker (a node that only runs pods) joins with a token instead of the secret, runs a pod, and is then revoked.
+/// This must also work in a cluster whose machines were all replaced.
 fn assert_worker_joins_and_is_revoked(vms: &mut Vms, kubeconfig: &Path, secret: &Path) {
     let token = vms.file("token");
     let (secret, server) = (

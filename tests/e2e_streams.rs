@@ -1,5 +1,6 @@
-//! Tests long-lived connections to a cluster. Kubectl's exec, cp, logs and port-forward reach a pod through a node that
-//! does not run it. An open stream and an operator program keep working when the leader is lost.
+//! Tests long-lived connections to a cluster. The kubectl commands `exec`, `cp`, `logs` and `port-forward` reach a pod
+//! through a node that does not run the pod. An open stream and a Kubernetes operator keep working when the leader is
+//! lost.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -72,8 +73,8 @@ fn check_log_options(dev: &Dev) {
     });
 }
 
-/// `kubectl exec` passes on standard input, output and the exit code. `kubectl logs` follows its options, and `kubectl
-/// cp` works in both directions.
+/// `kubectl exec` forwards standard input, output and the exit code. The options of `kubectl logs` take effect.
+/// `kubectl cp` works in both directions.
 ///
 /// Conformance: `pod-exec-websocket`, `kubectl-logs`.
 #[test]
@@ -94,7 +95,8 @@ fn kubectl_exec_logs_and_cp_work() {
     let errors = String::from_utf8(output.stderr).unwrap();
     assert!(errors.starts_with("err\n"), "{errors}");
 
-    // Send a mebibyte and read it back: `cat` must see the end of its input, and no byte may be lost.
+    // Send 1 MiB of pseudo-random bytes and read them back. `cat` must see the end of its input, and no byte may be
+    // lost.
     let sent: Vec<u8> = (0..1_u32 << 20)
         .map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8)
         .collect();
@@ -119,10 +121,10 @@ fn kubectl_exec_logs_and_cp_work() {
 
     check_log_options(&dev);
 
-    // `kubectl cp` runs tar.
-    let files = tempfile::tempdir().unwrap();
-    let (in_pod, copy) = (files.path().join("there"), files.path().join("back"));
-    let original = files.path().join("near");
+    // Copy a file into the pod and back.
+    let temp_dir = tempfile::tempdir().unwrap();
+    let (in_pod, copy) = (temp_dir.path().join("in-pod"), temp_dir.path().join("copy"));
+    let original = temp_dir.path().join("original");
     fs::write(&original, &sent).unwrap();
     let path = |path: &std::path::Path| path.to_str().unwrap().to_owned();
     dev.kubectl_ok(&["cp", &path(&original), &format!("web:{}", path(&in_pod))]);
@@ -210,8 +212,8 @@ impl InteractiveProcess {
         stdin.write_all(text.as_bytes()).unwrap();
     }
 
-    /// Returns the output so far, as an error if it does not contain `text`.
-    fn output_with(&self, text: &str) -> Result<String, String> {
+    /// Returns the output so far: as `Ok` if it contains `text`, and otherwise as `Err`.
+    fn output_containing(&self, text: &str) -> Result<String, String> {
         let output = fs::read_to_string(self.stdout.path()).unwrap();
         if output.contains(text) {
             Ok(output)
@@ -257,7 +259,7 @@ fn a_stream_survives_the_loss_of_the_leader() {
         InteractiveProcess::start(&mut dev.kubectl_command(&["exec", "-i", "first", "--", "cat"]));
     cat.send("before\n");
     until("the stream echoes", STEP_TIMEOUT, || {
-        cat.output_with("before\n")
+        cat.output_containing("before\n")
     });
 
     signal(dev.node(&old_status.leader).pid, Signal::KILL);
@@ -267,11 +269,11 @@ fn a_stream_survives_the_loss_of_the_leader() {
             .then_some(())
             .ok_or_else(|| format!("term {term}"))
     });
-    // Once this pod runs, the new leader has a session with the node and has sent the node's assignment.
+    // A second pod can only start after the new leader has connected to the node and has sent it the list of its pods.
     run_idle_pod(&dev, "second", &pod_node.name);
     cat.send("after\n");
     until("the stream still echoes", STEP_TIMEOUT, || {
-        cat.output_with("before\nafter\n")
+        cat.output_containing("before\nafter\n")
     });
     drop(cat.child.0.stdin.take());
     assert_eq!(cat.await_exit_code(), Some(0));
@@ -292,15 +294,18 @@ fn exec_has_a_terminal_that_follows_the_clients_size() {
             .env("HOME", home.path())
             .env("KUBECONFIG", dev.kubeconfig()),
     );
-    let printed = until("tty names kubectl's terminal", STEP_TIMEOUT, || {
-        shell.output_with("\n")
-    });
+    let printed = until(
+        "`tty` prints the path of kubectl's terminal",
+        STEP_TIMEOUT,
+        || shell.output_containing("\n"),
+    );
     let client_terminal = printed.lines().next().unwrap();
-    // Sizes and input travel on different channels, so ask until the size has arrived.
+    // kubectl sends the terminal size and the input on different channels, so repeat `stty size` until it shows the
+    // size.
     let await_size = |size: &str| {
         until("the pod's terminal has the size", STEP_TIMEOUT, || {
             shell.send("stty size\n");
-            shell.output_with(size)
+            shell.output_containing(size)
         })
     };
     await_size("31 101\r");
@@ -316,8 +321,8 @@ fn exec_has_a_terminal_that_follows_the_clients_size() {
     dev.stop();
 }
 
-/// The example operator in `deploy/examples` defines a custom resource. The operator connects to the first node, which
-/// may be the leader that this test kills.
+/// The example operator in `deploy/examples` defines the custom resource `Site`, and runs a Deployment of web servers
+/// for each Site. The operator connects to the first node, which may be the leader that this test kills.
 #[test]
 fn an_operator_survives_the_loss_of_the_leader() {
     /// The pods of a lost node are replaced after 15 s of silence.
@@ -337,7 +342,7 @@ fn an_operator_survives_the_loss_of_the_leader() {
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
         output.status.success().then_some(()).ok_or(errors)
     };
-    let check_ready = |expected: i64| {
+    let check_ready_count = |expected: i64| {
         let site = dev.kubectl(&["get", "site", "shop", "-o", "jsonpath={.status.ready}"]);
         let count = String::from_utf8_lossy(&site.stdout).into_owned();
         (count == expected.to_string()).then_some(()).ok_or(count)
@@ -345,7 +350,9 @@ fn an_operator_survives_the_loss_of_the_leader() {
     until("the kind Site is served", STEP_TIMEOUT, || {
         kubectl(&["apply", "-f", "deploy/examples/site.yaml"])
     });
-    until("two servers are ready", STEP_TIMEOUT, || check_ready(2));
+    until("two servers are ready", STEP_TIMEOUT, || {
+        check_ready_count(2)
+    });
     let leader = status_of(&dev.nodes()[0]).unwrap().leader;
     signal(dev.node(&leader).pid, Signal::KILL);
     let patch = r#"{"spec": {"copies": 3}}"#;
@@ -353,7 +360,7 @@ fn an_operator_survives_the_loss_of_the_leader() {
         kubectl(&["patch", "site", "shop", "--type=merge", "-p", patch])
     });
     until("three servers are ready", REPLACEMENT_TIMEOUT, || {
-        check_ready(3)
+        check_ready_count(3)
     });
     dev.kubectl_ok(&["delete", "site", "shop"]);
     until("the Deployment is deleted too", STEP_TIMEOUT, || {

@@ -46,7 +46,8 @@ const METRICS: [&str; 27] = [
     "process_resident_memory_bytes",
     "up",
 ];
-/// All panels must show data within this time. A rate needs two scrapes, and a histogram needs a request between them.
+/// All panels must show data within this time. A rate needs two scrapes, and a latency histogram needs an API or
+/// Ingress request between the two scrapes.
 const DATA_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn dashboard() -> Value {
@@ -62,7 +63,7 @@ fn panels(dashboard: &Value) -> Vec<&Value> {
         .collect()
 }
 
-/// Each query expression with the title of its panel. Grafana's variables are replaced with fixed values.
+/// Returns (panel title, expression) for each query. Grafana's variables are replaced with fixed values.
 fn expressions(dashboard: &Value) -> Vec<(String, String)> {
     let mut expressions = Vec::new();
     for panel in panels(dashboard) {
@@ -128,7 +129,7 @@ fn the_dashboard_follows_grafanas_conventions() {
 #[test]
 fn panels_do_not_overlap_and_fit_the_width() {
     let dashboard = dashboard();
-    let mut occupied = BTreeSet::new();
+    let mut occupied_cells = BTreeSet::new();
     for panel in dashboard["panels"].as_array().unwrap() {
         let [x, y, w, h] =
             ["x", "y", "w", "h"].map(|side| panel["gridPos"][side].as_u64().unwrap());
@@ -136,7 +137,7 @@ fn panels_do_not_overlap_and_fit_the_width() {
         assert!(x + w <= 24, "{} is too wide", panel["title"]);
         for cell in (y..y + h).flat_map(|row| (x..x + w).map(move |column| (row, column))) {
             assert!(
-                occupied.insert(cell),
+                occupied_cells.insert(cell),
                 "{} overlaps at {cell:?}",
                 panel["title"]
             );
@@ -156,7 +157,7 @@ fn dashboard_shows_every_metric_and_no_other() {
 }
 
 #[test]
-fn values_that_must_be_equal_on_all_nodes_have_one_panel_each() {
+fn the_dashboard_shows_replicated_values_per_node_and_pods_per_phase() {
     let dashboard = dashboard();
     let expressions = expressions(&dashboard);
     for metric in [
@@ -165,12 +166,12 @@ fn values_that_must_be_equal_on_all_nodes_have_one_panel_each() {
         "raft_applied_index",
         "store_keys",
     ] {
-        let bare_metric = format!("kagero_{metric}{{cluster=~\".*\", instance=~\".*\"}}");
+        let per_node_query = format!("kagero_{metric}{{cluster=~\".*\", instance=~\".*\"}}");
         assert!(
             expressions
                 .iter()
-                .any(|(_, expression)| *expression == bare_metric),
-            "{bare_metric}"
+                .any(|(_, expression)| *expression == per_node_query),
+            "{per_node_query}"
         );
     }
     for phase in ["pending", "unknown", "running"] {
@@ -241,7 +242,7 @@ fn provisioning_files_agree_with_the_dashboard() {
     );
 }
 
-/// A Prometheus on loopback, which ends with its test.
+/// A Prometheus server on loopback. Dropping this value kills the server.
 struct Prometheus {
     child: Child,
     address: String,
@@ -342,20 +343,20 @@ fn every_panel_shows_data_of_a_live_cluster() {
     let targets: Vec<_> = nodes.iter().map(|node| node.api.clone()).collect();
     let access = Access::from_kubeconfig(&dev.kubeconfig()).unwrap();
     let prometheus = Prometheus::start(&targets, &access.credentials.unwrap());
-    let mut without_data = expressions(&dashboard());
+    let mut queries_without_data = expressions(&dashboard());
     until("every panel shows data", DATA_TIMEOUT, || {
-        // Send one request to the API and one to the Ingress in each round, so that the request rates have data.
+        // Send one request to the API and one to the Ingress in each attempt, so that the request rates have data.
         dev.kubectl_ok(&["get", "pods"]);
         let mut curl = Command::new("curl");
         curl.args(["-s", "-m", "1", "-o", "/dev/null", "http://127.0.0.1/"]);
-        // The Service does not exist, but the error response is counted too.
+        // The Ingress points to a Service that does not exist, but the error response is counted too.
         curl.status().unwrap();
-        without_data
+        queries_without_data
             .retain(|(_, expression)| !matches!(prometheus.count_series(expression), Ok(1..)));
-        if without_data.is_empty() {
+        if queries_without_data.is_empty() {
             Ok(())
         } else {
-            Err(format!("{without_data:#?}"))
+            Err(format!("{queries_without_data:#?}"))
         }
     });
     let series_count = prometheus.count_series("kagero_raft_term").unwrap();

@@ -62,7 +62,7 @@ async fn an_object_is_created_read_changed_and_deleted() {
     assert_eq!(get(&api, &uri).await.json(), created);
     post(&api, CONFIG_MAPS, &config_map("a", &json!({})))
         .await
-        .fails(409, "AlreadyExists");
+        .assert_fails(409, "AlreadyExists");
 
     let merge_patch = "application/merge-patch+json";
     let changed = patch(&api, &uri, merge_patch, &json!({"data": {"k": "w"}}))
@@ -75,7 +75,7 @@ async fn an_object_is_created_read_changed_and_deleted() {
     );
 
     let stale = send(&api, TestRequest::put().uri(&uri).set_json(&created)).await;
-    let status = stale.fails(409, "Conflict");
+    let status = stale.assert_fails(409, "Conflict");
     assert_eq!(status["details"]["name"], "a");
     let replaced = send(&api, TestRequest::put().uri(&uri).set_json(&changed)).await;
     assert_eq!(replaced.code, 200);
@@ -85,7 +85,7 @@ async fn an_object_is_created_read_changed_and_deleted() {
         (deleted.code, &deleted.json()["status"]),
         (200, &json!("Success"))
     );
-    get(&api, &uri).await.fails(404, "NotFound");
+    get(&api, &uri).await.assert_fails(404, "NotFound");
 }
 
 #[actix_web::test]
@@ -101,17 +101,17 @@ async fn a_body_may_be_yaml_and_may_lack_content_type_and_kind() {
     .await;
     assert_eq!(created.code, 201, "{}", created.text());
     assert_eq!(created.json()["kind"], "ConfigMap");
-    let untyped = TestRequest::post()
+    let without_content_type = TestRequest::post()
         .uri(CONFIG_MAPS)
         .set_payload(r#"{"metadata":{"name":"z"}}"#);
-    assert_eq!(send(&api, untyped).await.code, 201);
-    let bad = TestRequest::post().uri(CONFIG_MAPS).set_payload("a: [");
+    assert_eq!(send(&api, without_content_type).await.code, 201);
+    let invalid_yaml = TestRequest::post().uri(CONFIG_MAPS).set_payload("a: [");
     send(
         &api,
-        bad.insert_header(("content-type", "application/yaml")),
+        invalid_yaml.insert_header(("content-type", "application/yaml")),
     )
     .await
-    .fails(400, "BadRequest");
+    .assert_fails(400, "BadRequest");
 }
 
 #[actix_web::test]
@@ -124,7 +124,7 @@ async fn field_validation_decides_how_a_duplicate_key_is_handled() {
     };
     let strict = send(&api, create("a", "Strict"))
         .await
-        .fails(400, "BadRequest");
+        .assert_fails(400, "BadRequest");
     assert!(
         strict["message"]
             .as_str()
@@ -147,48 +147,56 @@ async fn field_validation_decides_how_a_duplicate_key_is_handled() {
 #[actix_web::test]
 async fn errors_are_status_objects() {
     let (_backend, api) = start().await;
-    get(&api, "/nowhere").await.fails(404, "NotFound");
-    get(&api, "/api/v1/frogs").await.fails(404, "NotFound");
-    get(&api, "/apis/apps/v9").await.fails(404, "NotFound");
+    get(&api, "/nowhere").await.assert_fails(404, "NotFound");
+    get(&api, "/api/v1/frogs")
+        .await
+        .assert_fails(404, "NotFound");
+    get(&api, "/apis/apps/v9")
+        .await
+        .assert_fails(404, "NotFound");
     get(&api, &format!("{CONFIG_MAPS}/nobody"))
         .await
-        .fails(404, "NotFound");
+        .assert_fails(404, "NotFound");
     send(&api, TestRequest::put().uri(CONFIG_MAPS))
         .await
-        .fails(405, "MethodNotAllowed");
+        .assert_fails(405, "MethodNotAllowed");
     send(&api, TestRequest::delete().uri("/version"))
         .await
-        .fails(405, "MethodNotAllowed");
+        .assert_fails(405, "MethodNotAllowed");
     post(&api, "/api/v1/configmaps", &config_map("a", &json!({})))
         .await
-        .fails(405, "MethodNotAllowed");
+        .assert_fails(405, "MethodNotAllowed");
     get_with_accept(&api, CONFIG_MAPS, "application/cbor")
         .await
-        .fails(406, "NotAcceptable");
+        .assert_fails(406, "NotAcceptable");
     let text = TestRequest::post().uri(CONFIG_MAPS).set_payload("x");
     let text = text.insert_header(("content-type", "text/plain"));
-    send(&api, text).await.fails(415, "UnsupportedMediaType");
+    send(&api, text)
+        .await
+        .assert_fails(415, "UnsupportedMediaType");
     let huge = TestRequest::post()
         .uri(CONFIG_MAPS)
         .set_payload(vec![b' '; 10_000_000]);
-    send(&api, huge).await.fails(413, "RequestEntityTooLarge");
+    send(&api, huge)
+        .await
+        .assert_fails(413, "RequestEntityTooLarge");
     let truncated = TestRequest::post()
         .uri(CONFIG_MAPS)
         .set_payload(r#"{"metadata":"#);
-    send(&api, truncated).await.fails(400, "BadRequest");
+    send(&api, truncated).await.assert_fails(400, "BadRequest");
     let dry_run_uri = format!("{CONFIG_MAPS}?dryRun=Some");
     post(&api, &dry_run_uri, &config_map("a", &json!({})))
         .await
-        .fails(400, "BadRequest");
+        .assert_fails(400, "BadRequest");
     get(&api, &format!("{CONFIG_MAPS}?resourceVersion=x"))
         .await
-        .fails(400, "BadRequest");
+        .assert_fails(400, "BadRequest");
     get(&api, &format!("{CONFIG_MAPS}?continue=x"))
         .await
-        .fails(400, "BadRequest");
+        .assert_fails(400, "BadRequest");
     get(&api, &format!("{CONFIG_MAPS}?labelSelector=a%20in"))
         .await
-        .fails(400, "BadRequest");
+        .assert_fails(400, "BadRequest");
     patch(
         &api,
         &format!("{CONFIG_MAPS}/a"),
@@ -196,13 +204,13 @@ async fn errors_are_status_objects() {
         &json!({}),
     )
     .await
-    .fails(415, "UnsupportedMediaType");
+    .assert_fails(415, "UnsupportedMediaType");
 }
 
 #[actix_web::test]
 async fn a_404_names_the_unsupported_resource() {
     let (_backend, api) = start().await;
-    let unserved = [
+    let paths_and_resource_names = [
         ("/nowhere", "/nowhere"),
         ("/apis/frogs.example.com", "frogs.example.com"),
         ("/apis/apps/v9", "apps/v9"),
@@ -214,8 +222,8 @@ async fn a_404_names_the_unsupported_resource() {
             "/openapi/v3/apis/frogs.example.com/v1",
         ),
     ];
-    for (path, resource_name) in unserved {
-        let status = get(&api, path).await.fails(404, "NotFound");
+    for (path, resource_name) in paths_and_resource_names {
+        let status = get(&api, path).await.assert_fails(404, "NotFound");
         let message = status["message"].as_str().unwrap();
         let expected_message = format!("Kagero does not serve {resource_name} (yet)");
         assert!(message.ends_with(&expected_message), "{path}: {message}");
@@ -236,11 +244,11 @@ async fn a_dry_run_writes_nothing() {
     );
     get(&api, &format!("{CONFIG_MAPS}/a"))
         .await
-        .fails(404, "NotFound");
+        .assert_fails(404, "NotFound");
 }
 
 #[actix_web::test]
-async fn tables_and_metadata_are_served_when_asked() {
+async fn the_accept_header_can_ask_for_a_table_or_for_metadata_only() {
     let (_backend, api) = start().await;
     post(&api, CONFIG_MAPS, &config_map("a", &json!({}))).await;
     let uri = format!("{CONFIG_MAPS}/a");
@@ -276,7 +284,7 @@ async fn run_pod(backend: &Addr<Backend>, api: &impl Api, log: &[&'static str]) 
     assert_eq!(bound.code, 201, "{}", bound.text());
     get(api, &format!("{PODS}/p/log?container=a"))
         .await
-        .fails(400, "BadRequest");
+        .assert_fails(400, "BadRequest");
     let running = json!({"status": {"containerStatuses": [{"name": "a", "state": {"running": {}}, "ready": true,
         "restartCount": 0, "image": "i", "imageID": ""}]}});
     let merge_patch = "application/merge-patch+json";
@@ -289,9 +297,9 @@ async fn run_pod(backend: &Addr<Backend>, api: &impl Api, log: &[&'static str]) 
         .unwrap();
 }
 
-/// Regression test: about 256 clients that followed idle logs used to block all other clients from reading any log.
+/// Regression test for a past bug: once about 256 clients followed idle logs, no other client could read any log.
 #[actix_web::test]
-async fn followers_of_an_idle_log_do_not_block_new_readers() {
+async fn clients_that_follow_an_idle_log_do_not_block_new_readers() {
     let (backend, api) = start().await;
     let pod =
         json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a", "image": "i"}]}});
@@ -319,7 +327,7 @@ async fn logs_are_streamed_from_the_pods_node() {
     assert_eq!(post(&api, PODS, &pod).await.code, 201);
     let status = get(&api, &format!("{PODS}/p/log"))
         .await
-        .fails(400, "BadRequest");
+        .assert_fails(400, "BadRequest");
     assert_eq!(
         status["message"],
         "a container name must be specified for pod p, choose one of: [a b]"
@@ -344,7 +352,7 @@ async fn logs_are_streamed_from_the_pods_node() {
     );
     get(&api, &format!("{PODS}/p/log?container=a&previous=true"))
         .await
-        .fails(400, "BadRequest");
+        .assert_fails(400, "BadRequest");
 }
 
 #[actix_web::test]
@@ -449,13 +457,15 @@ async fn schemas_can_be_cached_by_their_hash() {
     assert_eq!(send(&api, cached).await.code, 304);
     get(&api, "/openapi/v3/apis/nothing/v1")
         .await
-        .fails(404, "NotFound");
+        .assert_fails(404, "NotFound");
 }
 
+/// A node eviction is the loss of a node's machine at a known deadline, as when a cloud takes back a spot instance.
 #[actix_web::test]
 async fn an_announced_node_eviction_is_written_to_the_node_object() {
     const EVICTIONS: &str = "/kagero/v1/evictions";
     let (backend, api) = start().await;
+    // Register the node `n1`, as its Kagero process would.
     let contact = json!({
         "name": "n1", "address": "a:1", "api": "a:2", "machineId": "m", "bootId": "b", "mayVote": true, "labels": {},
     });
@@ -469,6 +479,7 @@ async fn an_announced_node_eviction_is_written_to_the_node_object() {
     let announced = post(&api, EVICTIONS, &evict("n1", 30_000)).await;
     assert_eq!(announced.code, 200, "{}", announced.text());
     let announced = announced.json();
+    // The incarnation is the id of the node's current process.
     assert_eq!(announced["incarnation"], "00000000000000aa");
     let node = get(&api, "/api/v1/nodes/n1").await.json();
     let written = &node["metadata"]["annotations"]["kagero.dev/eviction"];
@@ -481,16 +492,18 @@ async fn an_announced_node_eviction_is_written_to_the_node_object() {
     assert_eq!(time_left.as_secs(), 30);
 
     let refused = post(&api, EVICTIONS, &evict("n2", 0)).await;
-    let refused = refused.fails(404, "NotFound");
+    let refused = refused.assert_fails(404, "NotFound");
     assert_eq!(refused["message"], r#"nodes "n2" not found"#);
     let foreign = post(&api, EVICTIONS, &evict("foreign", 0)).await;
-    foreign.fails(409, "Conflict");
+    foreign.assert_fails(409, "Conflict");
     let over_one_day = post(&api, EVICTIONS, &evict("n1", 86_400_001)).await;
-    over_one_day.fails(400, "BadRequest");
+    over_one_day.assert_fails(400, "BadRequest");
     let unknown_field = json!({"node": "n1", "inMs": 1, "force": true});
     let unknown_field = post(&api, EVICTIONS, &unknown_field).await;
-    unknown_field.fails(400, "BadRequest");
-    get(&api, EVICTIONS).await.fails(405, "MethodNotAllowed");
+    unknown_field.assert_fails(400, "BadRequest");
+    get(&api, EVICTIONS)
+        .await
+        .assert_fails(405, "MethodNotAllowed");
 }
 
 /// Creates, reads, changes, watches and deletes an object. If `has_status` is true, also writes its `/status`.

@@ -32,11 +32,11 @@ const JSON_PATCH: &str = "application/json-patch+json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 const STRATEGIC_PATCH: &str = "application/strategic-merge-patch+json";
 
-/// In bytes: the default size of a thread's stack.
+/// The default size of a thread's stack.
 const STACK_BYTES: usize = 2 << 20;
 
-/// Time limit of every request here, in an unoptimised build on a busy machine. Without the bounds, some of the inputs
-/// would take minutes.
+/// The time limit of each request. It is long enough for an unoptimised build on a busy machine. Without the bounds,
+/// some of the inputs would take minutes.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs a test on a small stack.
@@ -131,6 +131,7 @@ fn the_depth_of_bodies_is_bounded() {
                 );
             }
         }
+        // Each of these texts opens one more level of nesting.
         for opening in [
             "[", "{\"a\":", "- ", "? ", "a:\n ", "&a [", "!a [", "{? ", "[? ",
         ] {
@@ -148,9 +149,9 @@ fn the_depth_of_a_patched_object_is_bounded() {
         let (_backend, api) = start().await;
         assert_accepted(&post(&api, CONFIG_MAPS, &config_map("x", &json!({}))).await);
         for media_type in [MERGE_PATCH, STRATEGIC_PATCH] {
-            let build = |depth| json!({"unknown": nested_objects(depth)});
-            assert_accepted(&patch(&api, "x", media_type, &build(DEPTH_MAX - 1)).await);
-            let beyond = patch(&api, "x", media_type, &build(DEPTH_MAX)).await;
+            let body_with_depth = |depth| json!({"unknown": nested_objects(depth)});
+            assert_accepted(&patch(&api, "x", media_type, &body_with_depth(DEPTH_MAX - 1)).await);
+            let beyond = patch(&api, "x", media_type, &body_with_depth(DEPTH_MAX)).await;
             assert_refused(&beyond, &["unknown", "Too deep"]);
         }
         // The last operation puts an object of half the maximum depth into the innermost part of another such object.
@@ -165,14 +166,14 @@ fn the_depth_of_a_patched_object_is_bounded() {
         ] {
             let half = DEPTH_MAX / 2;
             let inner = format!("/b{}", "/a".repeat(half - 1 + excess));
-            let last = match operation {
+            let last_operation = match operation {
                 "add" => json!({"op": "add", "path": inner, "value": nested_objects(half)}),
                 _ => json!({"op": operation, "from": "/c", "path": inner}),
             };
             let operations = json!([
                 {"op": "add", "path": "/b", "value": nested_objects(half + excess)},
                 {"op": "add", "path": "/c", "value": nested_objects(half)},
-                last,
+                last_operation,
             ]);
             let answer = patch(&api, "x", JSON_PATCH, &operations).await;
             if excess == 0 {
@@ -184,7 +185,8 @@ fn the_depth_of_a_patched_object_is_bounded() {
     });
 }
 
-/// Each copy of an object into itself doubles its depth. Such a patch once crashed every leader that planned it.
+/// Each copy of an object into itself doubles its depth. In an earlier version, such a patch crashed every leader that
+/// processed it.
 #[test]
 fn a_patch_that_keeps_copying_an_object_into_itself_is_refused() {
     on_a_small_stack(async || {
@@ -210,11 +212,13 @@ fn the_number_of_values_is_bounded() {
         let overhead = 4;
         for (media_type, items) in [(JSON, &["0", "[]", "{}"][..]), (YAML, &["{}"])] {
             for item in items {
-                let list = |items: usize| format!("[{}]", vec![*item; items].join(","));
-                let build =
-                    |items| format!(r#"{{"metadata":{{"name":"x"}},"unknown":{}}}"#, list(items));
-                assert_accepted(&create(&api, media_type, build(VALUES_MAX - overhead)).await);
-                let beyond = create(&api, media_type, build(VALUES_MAX - overhead + 1)).await;
+                let list = |count: usize| format!("[{}]", vec![*item; count].join(","));
+                let build_input =
+                    |count| format!(r#"{{"metadata":{{"name":"x"}},"unknown":{}}}"#, list(count));
+                assert_accepted(
+                    &create(&api, media_type, build_input(VALUES_MAX - overhead)).await,
+                );
+                let beyond = create(&api, media_type, build_input(VALUES_MAX - overhead + 1)).await;
                 let message = format!("unknown[{}]", VALUES_MAX - overhead);
                 assert_refused(&beyond, &[&message, "Too many"]);
             }
@@ -234,26 +238,26 @@ fn the_number_of_values_is_bounded() {
 }
 
 #[test]
-fn names_and_texts_are_bounded() {
+fn the_lengths_of_keys_texts_and_bodies_are_bounded() {
     on_a_small_stack(async || {
         let (_backend, api) = start().await;
         for media_type in [JSON, YAML] {
-            let build = |bytes| with_unknown_field(&json!({"k".repeat(bytes): 1}));
-            assert_accepted(&create(&api, media_type, build(KEY_BYTES_MAX)).await);
-            let beyond = create(&api, media_type, build(KEY_BYTES_MAX + 1)).await;
+            let build_input = |bytes| with_unknown_field(&json!({"k".repeat(bytes): 1}));
+            assert_accepted(&create(&api, media_type, build_input(KEY_BYTES_MAX)).await);
+            let beyond = create(&api, media_type, build_input(KEY_BYTES_MAX + 1)).await;
             assert_refused(&beyond, &["unknown.kkk", "Too long"]);
         }
         // A YAML alias repeats a text without sending it again.
         let text = "x".repeat(1 << 20);
-        let build = |aliases| {
+        let build_input = |aliases| {
             format!(
                 "metadata: {{name: x}}\nunknown: [&a {text}{}]",
                 ", *a".repeat(aliases)
             )
         };
-        assert_accepted(&create(&api, YAML, build(1)).await);
+        assert_accepted(&create(&api, YAML, build_input(1)).await);
         assert_refused(
-            &create(&api, YAML, build(2)).await,
+            &create(&api, YAML, build_input(2)).await,
             &["unknown[2]", "Too long"],
         );
         let padded = |bytes: usize| {
@@ -389,18 +393,18 @@ fn selectors_are_bounded() {
             ("labelSelector", "!a"),
             ("fieldSelector", "metadata.name!=a"),
         ] {
-            let build = |number: usize| {
+            let build_input = |number: usize| {
                 let terms = vec![term; number].join(",");
                 let terms: String =
                     url::form_urlencoded::byte_serialize(terms.as_bytes()).collect();
                 format!("{CONFIG_MAPS}?{parameter}={terms}")
             };
-            assert_accepted(&get(&api, &build(SELECTOR_REQUIREMENTS_MAX)).await);
-            let beyond = get(&api, &build(SELECTOR_REQUIREMENTS_MAX + 1)).await;
+            assert_accepted(&get(&api, &build_input(SELECTOR_REQUIREMENTS_MAX)).await);
+            let beyond = get(&api, &build_input(SELECTOR_REQUIREMENTS_MAX + 1)).await;
             assert_refused(&beyond, &[parameter, "Too many"]);
         }
         let deployments = "/apis/apps/v1/namespaces/default/deployments?dryRun=All";
-        let build = |requirements: usize, values: usize| {
+        let build_input = |requirements: usize, values: usize| {
             let values: Vec<String> = (0..values).map(|value| format!("v{value}")).collect();
             let expression = json!({"key": "a", "operator": "In", "values": values});
             json!({"metadata": {"name": "d"}, "spec": {
@@ -414,7 +418,7 @@ fn selectors_are_bounded() {
             (1, SELECTOR_VALUES_MAX, true),
             (1, SELECTOR_VALUES_MAX + 1, false),
         ] {
-            let answer = post(&api, deployments, &build(requirements, values)).await;
+            let answer = post(&api, deployments, &build_input(requirements, values)).await;
             if is_within {
                 assert_accepted(&answer);
             } else {
@@ -443,23 +447,30 @@ fn varint(mut number: usize) -> Vec<u8> {
 }
 
 /// A protobuf field that contains bytes. Such a field has the wire type 2.
-fn field(tag: usize, inner: &[u8]) -> Vec<u8> {
-    [varint(tag << 3 | 2), varint(inner.len()), inner.to_vec()].concat()
+fn field(field_number: usize, inner: &[u8]) -> Vec<u8> {
+    [
+        varint(field_number << 3 | 2),
+        varint(inner.len()),
+        inner.to_vec(),
+    ]
+    .concat()
 }
 
 #[test]
 fn protobuf_has_the_same_bounds() {
     on_a_small_stack(async || {
         let (_backend, api) = start().await;
-        let build = |raw: Vec<u8>| {
+        let build_input = |raw: Vec<u8>| {
             let type_meta = [field(1, b"v1"), field(2, b"ConfigMap")].concat();
             [b"k8s\0".to_vec(), field(1, &type_meta), field(2, &raw)].concat()
         };
         let metadata = |inner: Vec<u8>| field(1, &[field(1, b"x"), inner].concat());
         let protobuf = "application/vnd.kubernetes.protobuf";
-        // Entries of `data` without key and value take two bytes each, and only the last one is kept.
-        let data =
-            |entries: usize| build([metadata(Vec::new()), field(2, b"").repeat(entries)].concat());
+        // An entry of `data` with an empty key and value takes only two bytes. Within the bound, such a ConfigMap is
+        // refused too, but because of the empty key.
+        let data = |entries: usize| {
+            build_input([metadata(Vec::new()), field(2, b"").repeat(entries)].concat())
+        };
         let within = create(&api, protobuf, data(VALUES_MAX / 2)).await;
         assert_refused(&within, &["data"]);
         let beyond = create(&api, protobuf, data(VALUES_MAX + 1)).await;
@@ -467,7 +478,7 @@ fn protobuf_has_the_same_bounds() {
         // `managedFields` (field 17) contains JSON inside protobuf, in `fieldsV1` (field 7).
         let with_managed_fields = |depth: usize| {
             let fields = field(1, nested_objects(depth).to_string().as_bytes());
-            build(metadata(field(17, &field(7, &fields))))
+            build_input(metadata(field(17, &field(7, &fields))))
         };
         // Four levels enclose the JSON: the object, its metadata, the list and the list's element.
         assert_accepted(&create(&api, protobuf, with_managed_fields(DEPTH_MAX - 4)).await);
@@ -478,7 +489,7 @@ fn protobuf_has_the_same_bounds() {
     });
 }
 
-/// Short sequences of texts that have a special meaning for a YAML parser.
+/// Generates a short list of pieces. Each piece is a text that has a special meaning for a YAML parser.
 fn yaml_pieces() -> impl Strategy<Value = Vec<&'static str>> {
     let piece = prop::sample::select(vec![
         "[",
@@ -538,7 +549,7 @@ fn yaml_pieces() -> impl Strategy<Value = Vec<&'static str>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// A YAML body that repeats any piece many times must be parsed quickly.
+    /// A YAML body that repeats the same pieces many times must be parsed quickly.
     #[test]
     fn repeated_yaml_is_parsed_quickly(prefix in yaml_pieces(), pieces in yaml_pieces()) {
         let piece = pieces.concat();

@@ -16,7 +16,7 @@ use support::client::{
     Api, CONFIG_MAPS, TABLE, WatchStream, config_map, create_config_maps, event, get,
     get_with_accept, names, patch, post, send, start,
 };
-use support::{CutWatchersOff, ForgetHistory};
+use support::{EndWatches, ForgetHistory};
 
 /// All pages of a list come from the same revision, even if objects are created between the pages.
 ///
@@ -31,7 +31,7 @@ async fn all_pages_of_a_list_come_from_the_same_revision() {
     post(&api, CONFIG_MAPS, &config_map("c-00005x", &json!({}))).await;
     let unpaged = get(&api, &format!("{CONFIG_MAPS}?limit=0")).await.json();
     assert_eq!(names(&unpaged).len(), 11);
-    let (mut all, mut list) = (names(&first), first.clone());
+    let (mut all_names, mut list) = (names(&first), first.clone());
     while let Some(token) = list["metadata"]["continue"].as_str() {
         list = get(&api, &format!("{CONFIG_MAPS}?limit=4&continue={token}"))
             .await
@@ -40,10 +40,10 @@ async fn all_pages_of_a_list_come_from_the_same_revision() {
             list["metadata"]["resourceVersion"],
             first["metadata"]["resourceVersion"]
         );
-        all.extend(names(&list));
+        all_names.extend(names(&list));
     }
     let expected: Vec<String> = (0..10).map(|n| format!("c-{n:05}")).collect();
-    assert_eq!(all, expected);
+    assert_eq!(all_names, expected);
 }
 
 /// If the server no longer keeps the revision of a paged list, the request for the next page fails with `Expired`. The
@@ -68,21 +68,22 @@ async fn an_expired_continue_token_is_answered_with_a_new_token() {
     }
     post(&api, CONFIG_MAPS, &config_map("e", &json!({}))).await;
     let uri = format!("{CONFIG_MAPS}?limit=2&continue={}", token.as_str().unwrap());
-    let expired = get(&api, &uri).await.fails(410, "Expired");
+    let expired = get(&api, &uri).await.assert_fails(410, "Expired");
     let token = expired["metadata"]["continue"].as_str().unwrap();
     let rest = get(&api, &format!("{CONFIG_MAPS}?continue={token}"))
         .await
         .json();
-    // The rest has four `c-…`, eight `d-…`, and `e`.
+    // The remaining ConfigMaps are four named `c-…`, eight named `d-…`, and `e`.
     assert_eq!(names(&rest).len(), 4 + 8 + 1);
 }
 
 #[actix_web::test]
-async fn long_lists_are_streamed_whole() {
+async fn long_lists_arrive_complete() {
     let (backend, api) = start().await;
     create_config_maps(&backend, 3_000).await;
     let all = get(&api, "/api/v1/configmaps").await.json();
     assert_eq!(names(&all).len(), 3_000);
+    // Every second ConfigMap has the label `n=1`.
     let half = get(&api, "/api/v1/configmaps?labelSelector=n%3D1")
         .await
         .json();
@@ -135,7 +136,7 @@ async fn lists_honour_selectors_and_resource_versions() {
     );
     get(&api, &exact_revision_uri("1"))
         .await
-        .fails(410, "Expired");
+        .assert_fails(410, "Expired");
 }
 
 #[actix_web::test]
@@ -169,7 +170,7 @@ async fn a_watch_sends_existing_objects_and_then_changes() {
     };
     assert!(
         revision(&line["object"]) > revision(&changed),
-        "the revision is that of the deletion"
+        "the deleted object should have the revision of the deletion"
     );
 }
 
@@ -182,6 +183,7 @@ async fn update(api: &impl Api, name: &str, labels: &Value, data: &str) -> Strin
     version(&changed.json())
 }
 
+/// The `resourceVersion` of an object.
 fn version(object: &Value) -> String {
     let version = object["metadata"]["resourceVersion"].as_str();
     version.unwrap().to_owned()
@@ -201,8 +203,8 @@ async fn a_watch_reports_an_object_that_stops_matching_as_deleted() {
     let uri =
         format!("{CONFIG_MAPS}?watch=1&labelSelector=on%3Dyes&resourceVersion={start_version}");
     let mut watch = WatchStream::open(&api, &uri).await;
-    for on in ["yes", "no", "still-no", "yes"] {
-        update(&api, "a", &json!({"on": on}), on).await;
+    for label_value in ["yes", "no", "still-no", "yes"] {
+        update(&api, "a", &json!({"on": label_value}), label_value).await;
     }
     assert_eq!(watch.event().await, event("ADDED", "a"));
     let deletion = watch.next().await.unwrap();
@@ -246,7 +248,7 @@ async fn a_watch_gets_only_the_events_that_match_its_label_selector() {
         update(&api, name, &json!({"w": name}), "changed").await;
         remove(&api, name).await;
     }
-    // These final events prove that no other event came before them.
+    // Create two final objects. When a watch reaches the event of such an object, it has sent all earlier events.
     for name in ["a", "b"] {
         let last = config_map(&format!("last-{name}"), &json!({"w": name}));
         post(&api, CONFIG_MAPS, &last).await;
@@ -383,7 +385,7 @@ async fn a_streaming_list_marks_the_end_of_its_initial_objects() {
         &format!("{CONFIG_MAPS}?watch=true&sendInitialEvents=true"),
     )
     .await;
-    refused.fails(400, "BadRequest");
+    refused.assert_fails(400, "BadRequest");
 }
 
 #[actix_web::test]
@@ -421,7 +423,7 @@ async fn a_table_watch_sends_its_column_definitions_once() {
 }
 
 #[actix_web::test]
-async fn a_watcher_that_does_not_read_is_cut_off() {
+async fn the_server_ends_a_watch_whose_client_does_not_read() {
     let (backend, api) = start().await;
     let mut watch = WatchStream::open(&api, &format!("{CONFIG_MAPS}?watch=true")).await;
     create_config_maps(&backend, WATCH_BATCHES_MAX + 10).await;
@@ -436,14 +438,14 @@ async fn a_watcher_that_does_not_read_is_cut_off() {
 }
 
 #[actix_web::test]
-async fn a_watch_that_was_cut_off_ends_without_a_bookmark() {
+async fn a_watch_that_the_server_ends_early_gets_no_bookmark() {
     let (backend, api) = start().await;
     let uri = format!("{CONFIG_MAPS}?watch=true&allowWatchBookmarks=true&timeoutSeconds=1");
     let mut watch = WatchStream::open(&api, &uri).await;
     create_config_maps(&backend, 1).await;
-    backend.send(CutWatchersOff).await.unwrap();
+    backend.send(EndWatches).await.unwrap();
     post(&api, CONFIG_MAPS, &config_map("unseen", &json!({}))).await;
-    // Wait past the timeout. A bookmark at the timeout would name a revision whose change the watch has missed.
+    // Wait past the timeout. A bookmark would now be wrong: it would claim that the client has seen the last ConfigMap.
     tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
     assert_eq!(watch.event().await, event("ADDED", "c-00000"));
     assert!(watch.next().await.is_none());
@@ -457,7 +459,7 @@ async fn a_large_object_is_sent_to_every_client_in_small_pieces_without_being_co
     let mut object = config_map("large", &json!({}));
     object["data"]["k"] = "x".repeat(OBJECT_BYTES).into();
     assert_eq!(post(&api, CONFIG_MAPS, &object).await.code, 201);
-    let mut pointers = Vec::new();
+    let mut buffer_addresses = Vec::new();
     for uri in [
         "?watch=true",
         "?watch=true&resourceVersion=1",
@@ -468,7 +470,7 @@ async fn a_large_object_is_sent_to_every_client_in_small_pieces_without_being_co
         let uri = format!("{CONFIG_MAPS}{uri}");
         let response = api.call(TestRequest::get().uri(&uri).to_request()).await;
         let mut body = response.unwrap().into_body();
-        let (mut bytes, mut pointer) = (0, None);
+        let (mut bytes, mut buffer_address) = (0, None);
         while bytes < OBJECT_BYTES {
             let piece = poll_fn(|cx| Pin::new(&mut body).poll_next(cx)).await;
             let piece = piece.unwrap().unwrap();
@@ -477,11 +479,15 @@ async fn a_large_object_is_sent_to_every_client_in_small_pieces_without_being_co
             bytes += piece.len();
             // A piece of exactly 64 KiB is a slice of the object's buffer.
             if piece.len() == 64 << 10 {
-                pointer.get_or_insert(piece.as_ptr());
+                buffer_address.get_or_insert(piece.as_ptr());
             }
         }
-        pointers.push(pointer.unwrap());
+        buffer_addresses.push(buffer_address.unwrap());
     }
-    pointers.dedup();
-    assert_eq!(pointers.len(), 1, "all responses should share one buffer");
+    buffer_addresses.dedup();
+    assert_eq!(
+        buffer_addresses.len(),
+        1,
+        "all responses should share one buffer"
+    );
 }

@@ -63,7 +63,7 @@ fn json_of(body: &Bytes) -> Value {
 }
 
 #[actix_web::test]
-async fn one_connection_serves_many_requests_failures_included() {
+async fn one_connection_serves_many_requests_even_if_some_fail() {
     let server = Server::start();
     let mut client = server.client().await;
     for _ in 0..3 {
@@ -168,7 +168,7 @@ async fn watch_count(client: &mut SendRequest<Full<Bytes>>) -> u64 {
 #[actix_web::test]
 async fn an_idle_watch_ends_with_its_client() {
     let server = Server::start();
-    let mut observer = server.client().await;
+    let mut metrics_client = server.client().await;
     let mut client = server.client().await;
     let watch = request("GET", "/api/v1/namespaces?watch=true", "");
     let response = send(&mut client, watch).await;
@@ -177,9 +177,9 @@ async fn an_idle_watch_ends_with_its_client() {
         200,
         "the response head should arrive before the first event"
     );
-    assert_eq!(watch_count(&mut observer).await, 1);
+    assert_eq!(watch_count(&mut metrics_client).await, 1);
     drop((client, response));
-    let closed = async { while watch_count(&mut observer).await > 0 {} };
+    let closed = async { while watch_count(&mut metrics_client).await > 0 {} };
     tokio::time::timeout(TIMEOUT, closed)
         .await
         .expect("the watch should end with its client");
@@ -188,23 +188,25 @@ async fn an_idle_watch_ends_with_its_client() {
 #[actix_web::test]
 async fn a_watch_ends_even_if_its_client_reads_nothing() {
     let server = Server::start();
-    let mut observer = server.client().await;
+    let mut metrics_client = server.client().await;
     // Create more data than fits into the stream, so that the server cannot finish writing.
     for n in 0..20 {
         let annotations = json!({"a": "x".repeat(100_000)});
         let body = json!({"metadata": {"name": format!("n{n}"), "annotations": annotations}});
         let create = request("POST", "/api/v1/namespaces", body.to_string());
         assert_eq!(
-            code_and_body(send(&mut observer, create).await).await.0,
+            code_and_body(send(&mut metrics_client, create).await)
+                .await
+                .0,
             201
         );
     }
     let mut stream = server.stream().await;
     let head = "GET /api/v1/namespaces?watch=true&timeoutSeconds=1 HTTP/1.1\r\nhost: test\r\n\r\n";
     stream.write_all(head.as_bytes()).await.unwrap();
-    let opened = async { while watch_count(&mut observer).await == 0 {} };
+    let opened = async { while watch_count(&mut metrics_client).await == 0 {} };
     tokio::time::timeout(TIMEOUT, opened).await.unwrap();
-    let ended = async { while watch_count(&mut observer).await > 0 {} };
+    let ended = async { while watch_count(&mut metrics_client).await > 0 {} };
     tokio::time::timeout(TIMEOUT, ended)
         .await
         .expect("the unread watch should end");
@@ -232,7 +234,7 @@ async fn events_arrive_as_they_happen() {
 }
 
 /// Sends these bytes and reads until the server closes the connection.
-async fn exchange(server: &Server, bytes: &[u8]) -> String {
+async fn send_raw(server: &Server, bytes: &[u8]) -> String {
     let (mut read, mut write) = tokio::io::split(server.stream().await);
     let mut answer = Vec::new();
     let send = async {
@@ -252,18 +254,19 @@ async fn assert_alive(server: &Server) {
     assert_eq!(code_and_body(healthy).await.0, 200);
 }
 
-/// A header with a name of 65,536 bytes once crashed the process.
+/// The head of a request is its request line and its headers. In an earlier version, a header name of 65,536 bytes
+/// crashed the process.
 #[actix_web::test]
 async fn an_overlong_request_head_is_refused() {
     let server = Server::start();
-    let head = |name: usize, value: usize| {
-        let (name, value) = ("a".repeat(name), "b".repeat(value));
+    let head = |name_bytes: usize, value_bytes: usize| {
+        let (name, value) = ("a".repeat(name_bytes), "b".repeat(value_bytes));
         format!("GET /healthz HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{name}: {value}\r\n\r\n")
     };
     let overhead = head(0, 0).len();
     let longest = HEAD_BYTES_MAX - overhead - 1;
     for (name, value) in [(1, longest), (longest, 1)] {
-        let within = exchange(&server, head(name, value).as_bytes()).await;
+        let within = send_raw(&server, head(name, value).as_bytes()).await;
         assert!(within.starts_with("HTTP/1.1 200 "), "{name}: {within}");
     }
     for (name, value) in [
@@ -275,7 +278,7 @@ async fn an_overlong_request_head_is_refused() {
         (130_000, 1),
         (1, 10_000_000),
     ] {
-        let beyond = exchange(&server, head(name, value).as_bytes()).await;
+        let beyond = send_raw(&server, head(name, value).as_bytes()).await;
         assert!(beyond.starts_with("HTTP/1.1 431 "), "{name}: {beyond}");
         assert_alive(&server).await;
     }
@@ -305,8 +308,8 @@ async fn urls_are_bounded_before_they_are_parsed() {
     }
 }
 
-/// In an earlier version, 128 KB of requests that followed a watch on the same connection took 30 MB of memory, and the
-/// server kept reading more.
+/// An earlier version kept reading the requests that followed a watch on the same connection. 128 KB of such requests
+/// took 30 MB of memory.
 #[actix_web::test]
 async fn requests_pipelined_after_a_watch_are_not_read() {
     let server = Server::start();
@@ -323,7 +326,7 @@ async fn requests_pipelined_after_a_watch_are_not_read() {
         send_result.is_err(),
         "the server read all pipelined requests"
     );
-    // The server reads at most 16 KiB at once, and then reads at most 1 KiB ahead.
+    // The stream buffers `PIPE_BYTES`. The server takes at most 16 KiB in one read, plus 1 KiB of read-ahead.
     assert!(
         sent_bytes <= PIPE_BYTES + 17 * 1024,
         "{sent_bytes} bytes were read"
@@ -336,20 +339,24 @@ async fn requests_pipelined_after_a_watch_are_not_read() {
 async fn other_tasks_run_between_the_requests_of_one_client() {
     const REQUESTS: usize = 300;
     let server = Server::start();
-    let turns = Rc::new(Cell::new(0));
-    let shared_turns = turns.clone();
-    let turn_counter = actix_rt::spawn(async move {
+    let other_task_turns = Rc::new(Cell::new(0));
+    let turns = other_task_turns.clone();
+    let other_task = actix_rt::spawn(async move {
         loop {
-            shared_turns.set(shared_turns.get() + 1);
+            turns.set(turns.get() + 1);
             tokio::task::yield_now().await;
         }
     });
     let mut requests = "GET /healthz HTTP/1.1\r\nhost: a\r\n\r\n".repeat(REQUESTS - 1);
     requests += "GET /healthz HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
-    let answers = exchange(&server, requests.as_bytes()).await;
-    turn_counter.abort();
+    let answers = send_raw(&server, requests.as_bytes()).await;
+    other_task.abort();
     assert_eq!(answers.matches("HTTP/1.1 200 ").count(), REQUESTS);
-    assert!(turns.get() > REQUESTS / 2, "{} turns", turns.get());
+    assert!(
+        other_task_turns.get() > REQUESTS / 2,
+        "{} turns",
+        other_task_turns.get()
+    );
 }
 
 /// A clock that advances each time it is read, as if all work took a long time.
@@ -364,8 +371,8 @@ impl Clock for AdvancingClock {
         Duration::from_millis(20) * self.readings.get()
     }
 
-    fn wall(&self) -> jiff::Timestamp {
-        self.system.wall()
+    fn wall_time(&self) -> jiff::Timestamp {
+        self.system.wall_time()
     }
 
     fn since_boot(&self) -> Duration {
@@ -383,10 +390,10 @@ async fn other_tasks_run_between_the_requests_of_many_clients() {
     for _ in 0..CLIENTS {
         streams.push(server.stream().await);
     }
-    let turns = Rc::new(Cell::new(0));
-    let shared_turns = turns.clone();
-    let turn_counter = actix_rt::spawn(poll_fn::<(), _>(move |cx| {
-        shared_turns.set(shared_turns.get() + 1);
+    let other_task_turns = Rc::new(Cell::new(0));
+    let turns = other_task_turns.clone();
+    let other_task = actix_rt::spawn(poll_fn::<(), _>(move |cx| {
+        turns.set(turns.get() + 1);
         cx.waker().wake_by_ref();
         Poll::Pending
     }));
@@ -397,8 +404,12 @@ async fn other_tasks_run_between_the_requests_of_many_clients() {
     for stream in &mut streams {
         assert_answered(stream).await;
     }
-    turn_counter.abort();
-    assert!(turns.get() >= CLIENTS, "{} turns", turns.get());
+    other_task.abort();
+    assert!(
+        other_task_turns.get() >= CLIENTS,
+        "{} turns",
+        other_task_turns.get()
+    );
 }
 
 #[actix_web::test]
@@ -443,28 +454,28 @@ async fn assert_answered(stream: &mut DuplexStream) {
     assert_eq!(&head, b"HTTP/1.1 200");
 }
 
-/// hyper notices a closed connection only if no unread bytes follow the request.
+/// Without help, hyper does not notice that a client has disconnected if unread bytes follow the request.
 #[actix_web::test]
 async fn an_idle_watch_ends_with_its_client_despite_trailing_bytes() {
     let server = Server::start();
-    let mut observer = server.client().await;
+    let mut metrics_client = server.client().await;
     for (headers, trailing) in [
         ("", "x"),
         ("", "GET /healthz HTTP/1.1\r\nhost: a\r\n\r\n"),
         ("content-length: 1\r\n", "xy"),
     ] {
         let stream = open_watch(&server, headers, trailing).await;
-        assert_eq!(watch_count(&mut observer).await, 1);
+        assert_eq!(watch_count(&mut metrics_client).await, 1);
         drop(stream);
-        let closed = async { while watch_count(&mut observer).await > 0 {} };
+        let closed = async { while watch_count(&mut metrics_client).await > 0 {} };
         let closed = tokio::time::timeout(TIMEOUT, closed).await;
         assert!(closed.is_ok(), "{headers:?} {trailing:?}");
     }
 }
 
 /// The server limits the total size of the request heads (request line and headers) that are still arriving. The head
-/// of an open watch has arrived, so it must no longer count. Together, the 800 heads in this test exceed the limit, and
-/// `open_watch` asserts that each watch is answered.
+/// of an open watch has arrived completely, so it must no longer count towards that limit. Together, the 800 heads in
+/// this test exceed the limit, and `open_watch` asserts that each watch is answered.
 #[actix_web::test]
 async fn open_watches_do_not_count_against_the_limit_for_request_heads() {
     let server = Server::start_with_limit(1_000);
@@ -499,7 +510,7 @@ async fn clients_that_connect_at_once_to_a_full_server_are_all_answered() {
 async fn a_client_gets_its_answer_although_its_body_is_not_read() {
     let server = Server::start();
     let head = "POST /version HTTP/1.1\r\nhost: a\r\ncontent-length: 9000000\r\n\r\n";
-    let answer = exchange(
+    let answer = send_raw(
         &server,
         (head.to_owned() + &" ".repeat(9_000_000)).as_bytes(),
     )
@@ -529,13 +540,13 @@ fn pipelined_requests() -> (String, Vec<String>) {
     };
     let (mut requests, mut expected_texts) = (Vec::new(), Vec::new());
     for n in 0..4 {
-        let (one, other) = (format!("Bad_{n}"), format!("Worse_{n}"));
+        let (first_name, second_name) = (format!("Bad_{n}"), format!("Worse_{n}"));
         requests.extend([
-            with_length(&one),
+            with_length(&first_name),
             "GET /version HTTP/1.1\r\nhost: a\r\n\r\n".to_owned(),
-            in_chunks(&other),
+            in_chunks(&second_name),
         ]);
-        expected_texts.extend([one, "gitVersion".to_owned(), other]);
+        expected_texts.extend([first_name, "gitVersion".to_owned(), second_name]);
     }
     requests.push("GET /healthz HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n".to_owned());
     (requests.concat(), expected_texts)
@@ -544,7 +555,7 @@ fn pipelined_requests() -> (String, Vec<String>) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Requests are answered in their order, however the client's bytes are split.
+    /// Requests are answered in their order, no matter how the client splits its bytes.
     #[test]
     fn split_requests_are_answered_in_order(piece_sizes in prop::collection::vec(1_usize..400, 1..20)) {
         let (requests, expected_texts) = pipelined_requests();

@@ -10,14 +10,14 @@ use support::client::{Api, WatchStream, event, get, names, patch, post, send, st
 use support::kubectl::{Kubectl, kubectl_programs};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
-const MERGE: &str = "application/merge-patch+json";
+const MERGE_PATCH: &str = "application/merge-patch+json";
 
 fn service(name: &str, labels: &Value) -> Value {
     json!({"metadata": {"name": name, "labels": labels}, "spec": {"selector": {"app": name}, "ports": [{"port": 80}]}})
 }
 
 /// Uses every verb on a resource while a watch is open: create, get, list, watch, patch, update, delete and
-/// deletecollection. `change` is a merge patch.
+/// deletecollection. `group` is the path of the API group and version. `change` is a merge patch.
 async fn assert_every_verb_works(
     api: &impl Api,
     group: &str,
@@ -48,7 +48,7 @@ async fn assert_every_verb_works(
     assert_eq!(watch.event().await, event("ADDED", &name));
     let object_uri = format!("{uri}/{name}");
     assert_eq!(get(api, &object_uri).await.json(), created.json());
-    let patched = patch(api, &object_uri, MERGE, &change).await;
+    let patched = patch(api, &object_uri, MERGE_PATCH, &change).await;
     assert_eq!(patched.code, 200, "{}", patched.text());
     let change_event = watch.next().await.unwrap();
     assert_eq!(change_event["type"], "MODIFIED");
@@ -63,7 +63,7 @@ async fn assert_every_verb_works(
     assert_eq!(updated.code, 200, "{}", updated.text());
     assert_eq!(watch.event().await, event("MODIFIED", &name));
     let labels = json!({"metadata": {"labels": {"one": "of-these"}}});
-    patch(api, &object_uri, MERGE, &labels).await;
+    patch(api, &object_uri, MERGE_PATCH, &labels).await;
     assert_eq!(watch.event().await, event("MODIFIED", &name));
     assert_eq!(names(&get(api, &uri).await.json()), [name.as_str()]);
     let selector_uri = format!("{uri}?labelSelector=one%3Dof-these");
@@ -79,7 +79,7 @@ async fn assert_every_verb_works(
         send(api, TestRequest::delete().uri(&object_uri)).await.code,
         200
     );
-    get(api, &object_uri).await.fails(404, "NotFound");
+    get(api, &object_uri).await.assert_fails(404, "NotFound");
 }
 
 fn without_server_metadata(object: &Value) -> Value {
@@ -122,24 +122,26 @@ async fn ip_addresses_and_service_cidrs_support_all_verbs() {
     let condition = json!({"type": "Ready", "status": "True", "reason": "r", "message": "m",
         "lastTransitionTime": "2026-01-01T00:00:00Z"});
     let status = json!({"status": {"conditions": [condition]}});
-    let written = patch(&api, &format!("{uri}/more/status"), MERGE, &status).await;
-    assert_eq!(written.json()["status"], status["status"]);
+    let patched = patch(&api, &format!("{uri}/more/status"), MERGE_PATCH, &status).await;
+    assert_eq!(patched.json()["status"], status["status"]);
 }
 
 /// The status of a Service can be patched and updated, and a watch shows each change.
+///
+/// Conformance: `service-status`.
 #[actix_web::test]
-async fn service_status() {
+async fn the_status_of_a_service_can_be_patched_and_updated() {
     let (_backend, api) = start().await;
     let mut watch = WatchStream::open(&api, &format!("{SERVICES}?watch=true")).await;
     post(&api, SERVICES, &service("a", &json!({}))).await;
     assert_eq!(watch.event().await, event("ADDED", "a"));
     let uri = format!("{SERVICES}/a/status");
-    let condition = |kind: &str| {
-        json!({"type": kind, "status": "True", "reason": "r", "message": "m",
+    let condition = |condition_type: &str| {
+        json!({"type": condition_type, "status": "True", "reason": "r", "message": "m",
             "lastTransitionTime": "2026-01-01T00:00:00Z"})
     };
     let status = json!({"status": {"conditions": [condition("Patched")]}});
-    let patched = patch(&api, &uri, MERGE, &status).await.json();
+    let patched = patch(&api, &uri, MERGE_PATCH, &status).await.json();
     let change_event = watch.next().await.unwrap();
     assert_eq!(
         change_event["object"]["status"]["conditions"][0]["type"],
@@ -162,9 +164,9 @@ async fn service_status() {
     assert_eq!(get(&api, &uri).await.json(), change_event["object"]);
 }
 
-/// One request lists the Services of all namespaces.
+/// Conformance: `service-list-all-namespaces`.
 #[actix_web::test]
-async fn service_list_all_namespaces() {
+async fn one_request_lists_the_services_of_all_namespaces() {
     let (_backend, api) = start().await;
     post(
         &api,
@@ -185,7 +187,7 @@ async fn service_list_all_namespaces() {
     assert_eq!(namespaces, ["default", "other"]);
 }
 
-/// Creates a Service with one type and changes it to another. `from` and `to` are merge patches of the spec. Returns
+/// Creates a Service, and then changes its type. `from` and `to` are merge patches of the spec. Returns
 /// the spec before and after the change.
 async fn change_type(from: Value, to: Value) -> [Value; 2] {
     let (_backend, api) = start().await;
@@ -272,7 +274,7 @@ async fn deleting_services_by_label_releases_their_cluster_ips() {
 }
 
 /// Creates a pod `p` with a named port, a Service `web`, and an EndpointSlice that links the Service to the pod. In the
-/// test backend, the pod's ports echo each request.
+/// test backend, the pod answers each request with its name and port, followed by the request's method, path and body.
 async fn create_pod_and_service(api: &impl Api) {
     let ports = json!([{"name": "http", "containerPort": 8080}]);
     let spec =
@@ -371,7 +373,7 @@ async fn a_proxy_target_can_have_a_scheme_and_a_port() {
         ("services/web:c", 503, "ServiceUnavailable"),
     ] {
         let uri = format!("/api/v1/namespaces/default/{name}/proxy/");
-        get(&api, &uri).await.fails(code, reason);
+        get(&api, &uri).await.assert_fails(code, reason);
     }
 }
 
@@ -411,7 +413,7 @@ async fn kubectl_creates_and_shows_services() {
         let err = kubectl
             .run("create service nodeport e --tcp=80 --node-port=30080")
             .await;
-        let err = err.fails();
+        let err = err.assert_fails();
         let expected =
             "spec.ports[0].nodePort: Invalid value: 30080: provided port is already allocated";
         assert!(err.contains(expected), "{err}");

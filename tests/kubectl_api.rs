@@ -1,8 +1,7 @@
 //! Tests the API with unmodified kubectl: its output and its exit codes.
 //!
-//! No controllers run here, so the tests write statuses and ReplicaSets themselves. Each test runs with `kubectl.1.28`
-//! and `kubectl.1.33`, if these are installed beside the `kubectl` in `PATH`. Otherwise it runs with that `kubectl`.
-//! The tests fail if `PATH` has no `kubectl`.
+//! No controllers run here, so the tests write statuses and ReplicaSets themselves. `PATH` must contain a `kubectl`. If
+//! its directory also has `kubectl.1.28` and `kubectl.1.33`, each test runs with these two versions instead.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -13,7 +12,7 @@ mod support;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use support::SetLog;
-use support::kubectl::{Kubectl, kubectl_programs, write_program};
+use support::kubectl::{Kubectl, kubectl_programs, write_script};
 
 fn deployment(image: &str) -> Value {
     json!({
@@ -31,11 +30,11 @@ fn deployment(image: &str) -> Value {
 }
 
 /// The ReplicaSet for one revision of `deployment/web`, as its controller would create it.
-fn replica_set(owner_object: &Value, revision: u32, image: &str) -> Value {
+fn replica_set(deployment_object: &Value, revision: u32, image: &str) -> Value {
     let hash = format!("hash{revision}");
     let labels = json!({"app": "web", "pod-template-hash": hash});
     let owner = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "controller": true,
-        "uid": owner_object["metadata"]["uid"]});
+        "uid": deployment_object["metadata"]["uid"]});
     json!({
         "apiVersion": "apps/v1", "kind": "ReplicaSet",
         "metadata": {
@@ -69,7 +68,7 @@ async fn a_config_map_is_created_changed_and_deleted() {
         kubectl
             .run("create configmap a --from-literal=k=v")
             .await
-            .fails();
+            .assert_fails();
         kubectl.run("get cm").await.prints("a      1");
         kubectl.run("get configmaps -A").await.prints("default");
         kubectl.run("get cm a -o yaml").await.prints("k: v");
@@ -95,7 +94,7 @@ async fn a_config_map_is_created_changed_and_deleted() {
         assert_eq!(data, json!({"k": "v", "m": "1", "s": "2", "j": "3"}));
 
         let editor = "#!/bin/sh\nsed -i 's/k: v/k: edited/' \"$1\"\n";
-        write_program(&kubectl.file("editor"), editor);
+        write_script(&kubectl.file("editor"), editor);
         kubectl.run("edit cm a").await.prints("edited");
         assert_eq!(kubectl.get("cm a").await["data"]["k"], "edited");
 
@@ -110,11 +109,11 @@ async fn a_config_map_is_created_changed_and_deleted() {
         let err = kubectl
             .run_with_input(&["replace", "-f", "-"], &object.to_string())
             .await
-            .fails();
+            .assert_fails();
         assert!(err.contains("the object has been modified"), "{err}");
 
         kubectl.run("delete cm a").await.prints("deleted");
-        let err = kubectl.run("get cm a").await.fails();
+        let err = kubectl.run("get cm a").await.assert_fails();
         assert!(err.contains(r#"configmaps "a" not found"#), "{err}");
         kubectl
             .run("create secret generic s --from-literal=k=v")
@@ -129,7 +128,7 @@ async fn a_config_map_is_created_changed_and_deleted() {
 }
 
 #[actix_web::test]
-async fn manifests_are_applied_diffed_and_checked() {
+async fn manifests_are_applied_diffed_and_validated() {
     for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         kubectl
@@ -161,12 +160,12 @@ async fn manifests_are_applied_diffed_and_checked() {
 
         let mut with_unknown_field = deployment("i:2");
         with_unknown_field["spec"]["replics"] = 3.into();
-        let err = kubectl.apply(&with_unknown_field).await.fails();
+        let err = kubectl.apply(&with_unknown_field).await.assert_fails();
         assert!(err.contains(r#"unknown field "spec.replics""#), "{err}");
         let mut with_wrong_type = deployment("i:2");
         with_wrong_type["metadata"]["name"] = "other".into();
         with_wrong_type["spec"]["replicas"] = "three".into();
-        let err = kubectl.apply(&with_wrong_type).await.fails();
+        let err = kubectl.apply(&with_wrong_type).await.assert_fails();
         assert!(err.contains("replicas"), "{err}");
         let list = json!({"apiVersion": "v1", "kind": "List", "items": [deployment("i:3"),
             {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c", "namespace": "default"}}]});
@@ -326,7 +325,7 @@ async fn a_pod_is_watched_and_described_and_its_log_is_read() {
         let mut pod_watch = kubectl.start("get pod web -w");
         pod_watch.await_line("Pending").await;
         bind_to_node(&kubectl, "web").await;
-        let err = kubectl.run("logs web").await.fails();
+        let err = kubectl.run("logs web").await.assert_fails();
         assert!(err.contains("web"), "{err}");
         kubectl.set_status("pod web", &running_status()).await;
         list_watch.await_line("Running").await;
@@ -342,10 +341,10 @@ async fn a_pod_is_watched_and_described_and_its_log_is_read() {
             .prints("condition met");
         kubectl.run("describe pod web").await.prints("n1/10.0.0.1");
 
-        let pieces = ["first\n", "second\n"].map(Bytes::from).to_vec();
+        let log_lines = ["first\n", "second\n"].map(Bytes::from).to_vec();
         kubectl
             .backend
-            .send(SetLog("default/web/web".into(), pieces))
+            .send(SetLog("default/web/web".into(), log_lines))
             .await
             .unwrap();
         assert_eq!(kubectl.run("logs web").await.succeeds(), "first\nsecond\n");
@@ -359,12 +358,12 @@ async fn a_pod_is_watched_and_described_and_its_log_is_read() {
         kubectl.run("get pods").await.prints("Terminating");
         remove_pod(&kubectl, "web").await;
         delete_command.await_success().await;
-        let err = kubectl.run("get pod web").await.fails();
+        let err = kubectl.run("get pod web").await.assert_fails();
         assert!(err.contains(r#"pods "web" not found"#), "{err}");
     }
 }
 
-/// Removes a pod, as its node would after its containers have ended.
+/// Removes a pod, as a node does after the pod's containers have ended.
 async fn remove_pod(kubectl: &Kubectl, pod: &str) {
     let delete = format!("delete pod {pod} --grace-period=0 --force");
     kubectl.run(&delete).await.prints("deleted");
@@ -442,7 +441,7 @@ async fn discovery_and_explain_commands_work() {
             .run("get ns,nodes,leases -A")
             .await
             .prints("default");
-        let err = kubectl.run("get frogs").await.fails();
+        let err = kubectl.run("get frogs").await.assert_fails();
         assert!(
             err.contains(r#"doesn't have a resource type "frogs""#),
             "{err}"
@@ -461,7 +460,7 @@ async fn discovery_and_explain_commands_work() {
 }
 
 #[actix_web::test]
-async fn unsupported_resources_are_named_and_ignored_fields_give_warnings() {
+async fn an_ignored_field_gives_a_warning_and_an_unknown_subresource_gives_an_error() {
     for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         let pod = json!({
@@ -477,7 +476,7 @@ async fn unsupported_resources_are_named_and_ignored_fields_give_warnings() {
         kubectl.set_status("pod p", &running_status()).await;
         kubectl.apply(&deployment("a")).await.succeeds();
         let get_unknown_subresource = "get --raw /api/v1/namespaces/default/pods/p/frogs";
-        let err = kubectl.run(get_unknown_subresource).await.fails();
+        let err = kubectl.run(get_unknown_subresource).await.assert_fails();
         assert!(
             err.contains("Kagero does not serve pods/frogs (yet)"),
             "{err}"
@@ -486,7 +485,7 @@ async fn unsupported_resources_are_named_and_ignored_fields_give_warnings() {
 }
 
 #[actix_web::test]
-async fn storage_is_shown_as_kubernetes_shows_it() {
+async fn storage_classes_claims_and_volumes_are_shown_as_in_kubernetes() {
     for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
         let annotations = json!({"storageclass.kubernetes.io/is-default-class": "true"});
@@ -530,7 +529,7 @@ async fn storage_is_shown_as_kubernetes_shows_it() {
         let err = kubectl
             .run_with_input(&["patch", "pvc", "data", "-p", &resize], "")
             .await
-            .fails();
+            .assert_fails();
         assert!(err.contains("spec is immutable after creation"), "{err}");
         let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "disk"}, "spec": {
             "accessModes": ["ReadWriteMany"], "capacity": {"storage": "5Gi"}, "nfs": {"server": "s", "path": "/"},

@@ -1,5 +1,5 @@
 //! Tests the node agent with the process runtime: it starts assigned pods, reports their status, serves logs, runs
-//! probes and hooks, deletes pods and adopts running ones.
+//! probes and hooks, deletes pods and adopts the running pods of an earlier agent.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -18,8 +18,8 @@ use std::time::Duration;
 use actix::prelude::*;
 use kagero::actors::protocol::messages::LogOptions;
 use kagero::actors::protocol::node_messages::{
-    AssignPods, AssignRefused, DescribeNode, PodEvent, PodReport, PodReports, ReadLog,
-    WireAssignment, WritePodEvents,
+    AssignPods, AssignRefused, DescribeNode, PodEvent, PodReport, PodReports, ReadLog, WirePod,
+    WritePodEvents,
 };
 use kagero::actors::worker::agent::NodeAgent;
 use kagero::agent::NodeInfo;
@@ -39,7 +39,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// The Raft term of the leader that the tests imitate.
 const LEADER_TERM: u64 = 1;
 
-/// Replaces the node's session with the leader. It forwards the agent's reports and Events to the test.
+/// A fake of the session, which is the node's connection to the leader. It forwards the agent's reports and Events to
+/// the test.
 struct FakeSession {
     reports: mpsc::UnboundedSender<PodReport>,
     events: mpsc::UnboundedSender<PodEvent>,
@@ -124,8 +125,13 @@ impl Node {
         self.assign(term, false, pods).await
     }
 
-    async fn assign(&self, term: u64, full: bool, pods: &[Value]) -> Result<(), AssignRefused> {
-        let to_assignment = |pod: &Value| WireAssignment {
+    async fn assign(
+        &self,
+        term: u64,
+        is_full_set: bool,
+        pods: &[Value],
+    ) -> Result<(), AssignRefused> {
+        let to_wire_pod = |pod: &Value| WirePod {
             uid: pod["metadata"]["uid"]
                 .as_str()
                 .unwrap_or_default()
@@ -137,9 +143,9 @@ impl Node {
         let assign = AssignPods {
             epoch: 0,
             term,
-            full,
+            full: is_full_set,
             maps: Vec::new(),
-            upsert: pods.iter().map(to_assignment).collect(),
+            upsert: pods.iter().map(to_wire_pod).collect(),
             remove: Vec::new(),
         };
         self.agent.send(assign).await.unwrap()
@@ -183,10 +189,10 @@ async fn a_pod_runs_serves_logs_and_is_deleted() {
     let dir = RuntimeDir::new();
     let mut node = start_node(dir.path());
     let pod = pod("lives", "echo hello; exec sleep 1000");
-    let before_full_set = node
+    let changes_before_full_set = node
         .assign_changes(LEADER_TERM, std::slice::from_ref(&pod))
         .await;
-    assert_eq!(before_full_set, Err(AssignRefused::FullSetWanted));
+    assert_eq!(changes_before_full_set, Err(AssignRefused::FullSetWanted));
     node.assign_all(LEADER_TERM, std::slice::from_ref(&pod))
         .await
         .unwrap();
@@ -243,7 +249,7 @@ async fn a_pod_runs_serves_logs_and_is_deleted() {
 }
 
 #[actix_web::test]
-async fn a_crash_is_noticed_and_counted() {
+async fn a_crashed_container_is_restarted_and_its_exit_code_is_reported() {
     let dir = RuntimeDir::new();
     let mut node = start_node(dir.path());
     let pod = pod("crashes", "exit 3");
@@ -272,7 +278,7 @@ async fn a_new_agent_adopts_running_pods_and_obeys_only_the_newest_leader() {
         .assign_all(LEADER_TERM, std::slice::from_ref(&pod))
         .await
         .unwrap();
-    let before = old_node
+    let status_before = old_node
         .await_report(|_, status| status["phase"] == "Running")
         .await;
 
@@ -281,11 +287,14 @@ async fn a_new_agent_adopts_running_pods_and_obeys_only_the_newest_leader() {
         .assign_all(LEADER_TERM + 1, std::slice::from_ref(&pod))
         .await
         .unwrap();
-    let after = new_node
+    let status_after = new_node
         .await_report(|_, status| status["phase"] == "Running")
         .await;
     let container_status = |status: &Value| status["containerStatuses"][0].clone();
-    assert_eq!(container_status(&before), container_status(&after));
+    assert_eq!(
+        container_status(&status_before),
+        container_status(&status_after)
+    );
     let from_old_leader = new_node.assign_all(LEADER_TERM, &[]).await;
     let refused = AssignRefused::Superseded { epoch: 0, term: 2 };
     assert_eq!(from_old_leader, Err(refused));

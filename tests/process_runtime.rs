@@ -1,4 +1,5 @@
-//! Tests behaviour that only the process runtime has. The suite `runtimes` tests the behaviour that all runtimes share.
+//! Tests behaviour that only the process runtime has. This runtime runs each container as a plain process. The suite
+//! `runtimes` tests the behaviour that all runtimes share.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -18,7 +19,7 @@ use kagero::env::runtime::{ContainerRuntime, LogQuery, StartError};
 use rustix::process::{Pid, Signal, kill_process};
 
 use common::RuntimeDir;
-use pods::{TIMEOUT, await_text, container, log, mount, pod, sandbox, wait_for_exit};
+use pods::{TIMEOUT, container, log, mount, pod, sandbox, wait_for_exit, wait_for_log_text};
 
 fn runtime(dir: &Path) -> ProcessRuntime {
     ProcessRuntime::with_program(
@@ -47,7 +48,7 @@ async fn wait_until_gone(pid: &str) {
 async fn background_processes_end_with_their_container() {
     let dir = RuntimeDir::new();
     let runtime = runtime(dir.path());
-    let spec = container("left", "left.0", "sleep 3600 & echo $!; exit 4");
+    let spec = container("background", "background.0", "sleep 3600 & echo $!; exit 4");
     let id = runtime.start_container(&spec).await.unwrap().id;
     assert_eq!(wait_for_exit(&runtime, &id).await.code, 4);
     wait_until_gone(log(&runtime, &id, LogQuery::default()).await.trim()).await;
@@ -58,12 +59,14 @@ async fn background_processes_end_with_their_container() {
 async fn an_endless_log_takes_little_memory() {
     let dir = RuntimeDir::new();
     let runtime = runtime(dir.path());
-    // The pauses limit the output between two checks of the log's size, which otherwise depends on the machine's speed.
+    // The runtime checks the log's size at intervals. The pauses keep a fast machine from writing too much between two
+    // checks.
     let script = "i=0; while [ $i -lt 200 ]; do head -c 1000000 /dev/zero | tr '\\0' x; echo; \
         i=$((i+1)); sleep 0.01; done; echo last";
     let spec = container("long", "long.0", script);
     let id = runtime.start_container(&spec).await.unwrap().id;
     assert_eq!(wait_for_exit(&runtime, &id).await.code, 0);
+    // The run directory is normally in memory, so the size of its files counts as memory use.
     let files = std::fs::read_dir(dir.path().join("run/pods/long/containers/c.0")).unwrap();
     let blocks = |file: std::io::Result<std::fs::DirEntry>| {
         std::os::unix::fs::MetadataExt::blocks(&file.unwrap().metadata().unwrap())
@@ -88,7 +91,7 @@ async fn stopping_a_container_also_ends_processes_that_outlive_its_main_process(
     let script = "(trap '' TERM; sleep 3600) & echo $!; trap 'exit 0' TERM; echo ready; wait";
     let spec = container("outlive", "outlive.0", script);
     let id = runtime.start_container(&spec).await.unwrap().id;
-    await_text(&runtime, &id, "ready").await;
+    wait_for_log_text(&runtime, &id, "ready").await;
     runtime.stop_container(&id, TIMEOUT).await.unwrap();
     let text = log(&runtime, &id, LogQuery::default()).await;
     wait_until_gone(text.lines().next().unwrap()).await;
@@ -97,7 +100,7 @@ async fn stopping_a_container_also_ends_processes_that_outlive_its_main_process(
 
 /// Only root may start a process as another user; without root this test expects the kernel's refusal.
 #[actix_web::test]
-async fn another_user_can_access_only_its_own_files() {
+async fn a_container_of_another_user_can_access_only_its_own_files() {
     let dir = RuntimeDir::new();
     // The directory was created for the current user only. Give it the same permissions as `/run`.
     let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o755);
@@ -138,11 +141,11 @@ async fn another_user_can_access_only_its_own_files() {
 async fn a_termination_message_behind_a_link_or_a_fifo_is_ignored() {
     let host_dir = tempfile::tempdir().unwrap();
     std::fs::write(host_dir.path().join("termination-log"), "of the host").unwrap();
-    let link_outside = format!("rm -r dev && ln -s {} dev", host_dir.path().display());
+    let link_to_host = format!("rm -r dev && ln -s {} dev", host_dir.path().display());
     let cases = [
         ("echo said >dev/termination-log", "said\n"),
         ("rm dev/termination-log && mkfifo dev/termination-log", ""),
-        (link_outside.as_str(), ""),
+        (link_to_host.as_str(), ""),
     ];
     for (script, message) in cases {
         let dir = RuntimeDir::new();
@@ -156,17 +159,17 @@ async fn a_termination_message_behind_a_link_or_a_fifo_is_ignored() {
     }
 }
 
-/// The process runtime implements mounts as symbolic links, so it must follow those. But it must not follow a link that
-/// a container created and that points out of the volume.
+/// The process runtime implements mounts as symbolic links, so it must follow these links to read the message. But it
+/// must not follow a container's own link to a file outside the volume.
 #[actix_web::test]
 async fn a_termination_message_is_read_from_a_volume_but_never_from_a_host_file() {
     let host_dir = tempfile::tempdir().unwrap();
     let secret = host_dir.path().join("secret");
     std::fs::write(&secret, "of the host").unwrap();
-    let link_outside = format!("rm shared/msg && ln -s {} shared/msg", secret.display());
+    let link_to_host = format!("rm shared/msg && ln -s {} shared/msg", secret.display());
     let cases = [
         ("echo said >shared/msg", "said\n"),
-        (link_outside.as_str(), ""),
+        (link_to_host.as_str(), ""),
     ];
     for (script, message) in cases {
         let dir = RuntimeDir::new();
@@ -190,13 +193,13 @@ async fn a_termination_message_is_read_from_a_volume_but_never_from_a_host_file(
 
 /// The keeper is the parent process of the containers. If the keeper is killed, the runtime starts a new keeper.
 #[actix_web::test]
-async fn a_process_survives_its_keeper_and_the_next_keeper_ends_with_its_last_process() {
+async fn a_container_survives_a_killed_keeper_and_the_new_keeper_ends_with_its_last_container() {
     let dir = RuntimeDir::new();
     let runtime = runtime(dir.path());
     let start_container_and_get_keeper = async |uid: &str| {
         let spec = container(uid, "any.0", "echo $PPID; exec sleep 3600");
         let id = runtime.start_container(&spec).await.unwrap().id;
-        await_text(&runtime, &id, "\n").await;
+        wait_for_log_text(&runtime, &id, "\n").await;
         let keeper_pid = log(&runtime, &id, LogQuery::default()).await;
         (id, keeper_pid.trim().to_owned())
     };

@@ -1,6 +1,6 @@
 //! Tests the behaviour that all container runtimes share. Each check runs with plain processes, with a real Docker
-//! engine and with Kagero's own containers, which need root. A runtime must refuse features that it does not support,
-//! and the check verifies that refusal.
+//! engine and with Kagero's own containers, which need root. If a runtime does not support a feature, the check
+//! verifies that the runtime refuses the feature.
 //!
 //! Scripts find their mounts below `$CONTAINER_SANDBOX_MOUNT_POINT`. Only the process runtime sets this variable, so in
 //! real containers the same paths start at `/`. Features of a single runtime are tested in `process_runtime` and
@@ -26,7 +26,7 @@ use kagero::env::runtime::{ContainerRuntime, LogError, LogQuery, SandboxError, S
 use tokio::time::Instant;
 
 use node::{Node, RuntimeKind};
-use pods::{TIMEOUT, await_text, find_container, log, log_bytes, mount, pod, wait_for_exit};
+use pods::{TIMEOUT, find_container, log, log_bytes, mount, pod, wait_for_exit, wait_for_log_text};
 
 /// Generates a test for each check and each runtime, e.g. `a_container_ends_with_its_exit_code::docker`.
 macro_rules! with_each_runtime {
@@ -79,10 +79,10 @@ with_each_runtime! {
     every_operation_is_idempotent
     volumes_have_their_files_and_are_shared
     a_read_only_mount_cannot_be_written
-    a_group_member_writes_to_a_volume
+    a_member_of_a_volumes_group_can_write_to_the_volume
     the_termination_message_is_a_file_or_the_end_of_the_log
     a_command_that_does_not_exist_is_reported
-    a_pod_has_its_own_name_address_and_host_ports
+    a_pod_has_its_own_hostname_ip_address_and_host_ports
     a_pod_shares_the_namespaces_it_asks_for
     a_new_agent_finds_the_containers_of_an_earlier_agent
     a_container_above_its_memory_limit_is_killed
@@ -94,7 +94,7 @@ async fn ordinary_pods_run_with_another_oci_runtime() {
     node::on_new_node(RuntimeKind::Runc, volumes_have_their_files_and_are_shared).await;
     node::on_new_node(
         RuntimeKind::Runc,
-        a_pod_has_its_own_name_address_and_host_ports,
+        a_pod_has_its_own_hostname_ip_address_and_host_ports,
     )
     .await;
     node::on_new_node(
@@ -114,7 +114,7 @@ async fn container_in_pod(
     pods::container(&node.uid, &sandbox.unwrap().id, script)
 }
 
-/// The container's next attempt, with another script.
+/// The spec for a restart of the container, with another script.
 fn next_attempt(mut spec: ContainerSpec, script: &str) -> ContainerSpec {
     spec.attempt += 1;
     spec.args = vec![script.to_owned()];
@@ -164,6 +164,7 @@ async fn a_command_gets_its_environment_directory_and_arguments(
     .await;
     spec.args
         .extend(["zero", "two  words", "$HOME"].map(str::to_owned));
+    // The spec already sets `GREETING`. The later value must replace the earlier value.
     spec.env
         .push(("GREETING".to_owned(), "later ones win".to_owned()));
     spec.working_dir = Some("/proc".to_owned());
@@ -222,7 +223,7 @@ async fn following_a_log_ends_with_the_container(runtime: &dyn ContainerRuntime,
         ..LogQuery::default()
     };
     let stop = async {
-        await_text(runtime, &id, "first\n").await;
+        wait_for_log_text(runtime, &id, "first\n").await;
         runtime.stop_container(&id, TIMEOUT).await.unwrap();
     };
     let (text, ()) = tokio::join!(log(runtime, &id, follow), stop);
@@ -257,21 +258,23 @@ async fn a_pod_shares_the_namespaces_it_asks_for(runtime: &dyn ContainerRuntime,
         host_ipc: true,
         ..pods::container(&node.uid, &sandbox, script)
     };
-    // The brackets in the pattern make `grep` match only the other container's command line, not its own.
+    // One container searches for the command line of the other, which contains `of-UID`. The brackets in the pattern
+    // keep `grep` from matching its own command line.
     let (first_char, rest) = node.uid.split_at(1);
     let search = format!(
         "until grep -q 'of[-][{first_char}]{rest}' /proc/[0-9]*/cmdline 2>/dev/null; do sleep 0.1; done; readlink /proc/self/ns/ipc; hostname"
     );
-    let searcher = start(runtime, &container("looks", &search)).await;
+    let searcher = start(runtime, &container("searcher", &search)).await;
     let target = format!("sh -c 'sleep 1000; true' of-{}", node.uid);
-    start(runtime, &container("seen", &target)).await;
+    start(runtime, &container("target", &target)).await;
     assert_eq!(wait_for_exit(runtime, &searcher).await.code, 0);
     let printed = log(runtime, &searcher, LogQuery::default()).await;
-    let (ipc, name) = printed.split_once('\n').unwrap();
+    let (ipc_namespace, hostname) = printed.split_once('\n').unwrap();
     let host_ipc_namespace = std::fs::read_link("/proc/self/ns/ipc").unwrap();
-    assert_eq!(ipc, host_ipc_namespace.to_str().unwrap());
+    assert_eq!(ipc_namespace, host_ipc_namespace.to_str().unwrap());
     if node.kind != RuntimeKind::Process {
-        assert_eq!(name, "hosty.db.shop.svc\n");
+        // `pods::sandbox` sets the hostname `hosty`.
+        assert_eq!(hostname, "hosty.db.shop.svc\n");
     }
 }
 
@@ -283,13 +286,13 @@ async fn a_container_is_killed_only_after_its_grace_period(
     let exits_on_term = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.1; done";
     let spec = container_in_pod(runtime, node, exits_on_term).await;
     let id = start(runtime, &spec).await;
-    await_text(runtime, &id, "ready").await;
+    wait_for_log_text(runtime, &id, "ready").await;
     runtime.stop_container(&id, TIMEOUT).await.unwrap();
     assert_eq!(wait_for_exit(runtime, &id).await.code, 7);
 
     let ignores_term = "trap '' TERM; echo ready; while :; do sleep 0.1; done";
     let id = start(runtime, &next_attempt(spec, ignores_term)).await;
-    await_text(runtime, &id, "ready").await;
+    wait_for_log_text(runtime, &id, "ready").await;
     let stop_began = Instant::now();
     runtime.stop_container(&id, GRACE).await.unwrap();
     assert!(stop_began.elapsed() >= GRACE, "{:?}", stop_began.elapsed());
@@ -415,7 +418,10 @@ async fn a_read_only_mount_cannot_be_written(runtime: &dyn ContainerRuntime, nod
     }
 }
 
-async fn a_group_member_writes_to_a_volume(runtime: &dyn ContainerRuntime, node: &Node) {
+async fn a_member_of_a_volumes_group_can_write_to_the_volume(
+    runtime: &dyn ContainerRuntime,
+    node: &Node,
+) {
     let volume = Volume {
         name: "v".to_owned(),
         group: Some(2_000),
@@ -462,21 +468,22 @@ async fn a_command_that_does_not_exist_is_reported(runtime: &dyn ContainerRuntim
     assert!(runtime.list().await.unwrap().containers.is_empty());
 }
 
-async fn a_pod_has_its_own_name_address_and_host_ports(
+async fn a_pod_has_its_own_hostname_ip_address_and_host_ports(
     runtime: &dyn ContainerRuntime,
     node: &Node,
 ) {
     let mut sandbox_spec = pods::sandbox(&node.uid);
     sandbox_spec.ports.push(PortMapping {
         container_port: 80,
+        // Each runtime gets its own port, because the tests run in parallel.
         host_port: 18_090 + node.kind as u16,
         host_ip: Some("127.0.0.1".parse().unwrap()),
         protocol: "TCP".to_owned(),
     });
     let first = runtime.start_sandbox(&sandbox_spec).await.unwrap();
-    let mut other = sandbox_spec.clone();
-    other.pod.uid.push('2');
-    let second = runtime.start_sandbox(&other).await;
+    let mut other_pod_spec = sandbox_spec.clone();
+    other_pod_spec.pod.uid.push('2');
+    let second = runtime.start_sandbox(&other_pod_spec).await;
     if node.kind == RuntimeKind::Process {
         // This runtime's pods use the host's network, where each process can bind any port.
         assert!(
@@ -505,7 +512,7 @@ async fn a_new_agent_finds_the_containers_of_an_earlier_agent(
     let (sandbox, running_id, exited_id) = node.in_earlier_agent(async |earlier_runtime| {
         let spec = container_in_pod(earlier_runtime, node, exits_on_term).await;
         let running_id = start(earlier_runtime, &spec).await;
-        await_text(earlier_runtime, &running_id, "ready").await;
+        wait_for_log_text(earlier_runtime, &running_id, "ready").await;
         let exited_id = start(earlier_runtime, &next_attempt(spec.clone(), "exit 3")).await;
         wait_for_exit(earlier_runtime, &exited_id).await;
         (spec.sandbox_id, running_id, exited_id)
@@ -540,8 +547,8 @@ async fn a_container_above_its_memory_limit_is_killed(runtime: &dyn ContainerRun
     spec.limits.memory_bytes = Some(32 << 20);
     spec.limits.cpu_quota_us = Some(50_000);
     let mut exit = run(runtime, &spec).await.0;
-    // Docker 20.10 sometimes reports such an exit without its reason. Kagero can only pass on Docker's report, so try
-    // again.
+    // Docker 20.10 sometimes reports such an exit without its reason. Kagero has no other source for the reason, so the
+    // test tries again.
     while exit.reason.is_none() && runtime.name() == "docker" && spec.attempt < 2 {
         spec.attempt += 1;
         exit = run(runtime, &spec).await.0;

@@ -1,4 +1,4 @@
-//! After many objects are created and deleted at once, their memory must return to the operating system.
+//! A burst creates many objects at once and then deletes them. Their memory must return to the operating system.
 //!
 //! These tests use mimalloc, the allocator of the released program. The system's allocator would return nothing here,
 //! because long-lived objects are at the end of its heap. The first test's limit is generous, because mimalloc returns
@@ -16,7 +16,7 @@ use kagero::env::allocator::release_memory;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Number of objects in the burst: ten times the number of permanent objects.
+/// Number of objects in the burst. This is ten times the number of objects that the store holds before the burst.
 const BURST_OBJECTS: u64 = 50_000;
 
 /// Size of each object in bytes.
@@ -34,6 +34,7 @@ fn a_busy_store_returns_the_memory_of_a_burst() {
     for n in 0..BURST_OBJECTS {
         churn.delete(key(n));
     }
+    // Keep the store busy: each cycle creates and deletes one object.
     churn.run_cycles(WARM_UP_CYCLES);
     let after = resident_bytes();
     println!("a burst of {BURST_OBJECTS} objects: {before} → {peak} → {after} bytes resident");
@@ -67,7 +68,7 @@ fn an_idle_node_returns_the_memory_of_a_burst() {
     }
     let after_delete = resident_bytes();
     release_memory();
-    // mimalloc returns a page only when it is called again after the page has been free for one second.
+    // mimalloc returns a page only after the page has been free for one second, and only during a later call.
     sleep(Duration::from_millis(1_100));
     release_memory();
     let after = resident_bytes();

@@ -1,8 +1,8 @@
 //! Deletions must free memory: after a million cycles of put and delete, the process uses as much memory as before.
 //!
-//! This test uses the system's allocator, because its results vary by only 1 %. The allocator of the released program,
-//! mimalloc, keeps or returns about 8 MB, depending on timing. `store_burst.rs` tests that memory returns to the
-//! operating system.
+//! This test uses the system's allocator, because the measurements then vary by only 1 %. The allocator of the released
+//! program, mimalloc, keeps or returns about 8 MB, depending on timing. `store_burst.rs` tests that memory returns to
+//! the operating system.
 #![cfg(target_os = "linux")]
 
 mod churn;
@@ -31,5 +31,6 @@ fn memory_does_not_grow_during_a_million_cycles() {
     let usage = churn.store.usage();
     assert!(usage.history_events <= HISTORY_EVENTS_MAX);
     assert!(usage.history_bytes <= HISTORY_BYTES_MAX);
+    // The store remembers the outcomes of a limited number of recent commands.
     assert_eq!(usage.outcomes, OUTCOMES_REMEMBERED_MAX);
 }

@@ -1,5 +1,5 @@
-//! Checks style rules in every Rust file, e.g. the order of imports between rooms (top-level modules) and the length
-//! of files and functions. For each rule, a test shows that the rule detects a violation.
+//! Checks style rules in every Rust file, e.g. which rooms may import each other, and how long files and functions may
+//! be. (A room is a top-level module of `src`.) For each rule, a test shows that the rule detects a violation.
 //!
 //! The rules look only for words and braces. Rules that need types are lints (see `.clippy.toml`).
 
@@ -32,7 +32,7 @@ const ROOMS: [&[&str]; 9] = [
     &["node"],
     &["cli"],
 ];
-/// Pairs `(importer, imported)` of rooms that are forbidden, although the order of `ROOMS` would allow them.
+/// Imports between rooms, as `(importer, imported)`, that are forbidden although the order of `ROOMS` would allow them.
 const FORBIDDEN_IMPORTS: [(&str, &str); 2] = [("store", "raft"), ("resource", "raft")];
 /// The folders and files of `actors`, in order: each may import only from those before it. The other files of `actors`
 /// assemble these parts and may import all of them.
@@ -49,6 +49,7 @@ const ACTOR_MODULES: [&str; 11] = [
     "ingress",
     "recovery",
 ];
+/// The rooms that must not use any of the `IMPURE_WORDS`, except in tests.
 const PURE_ROOMS: [&str; 6] = ["raft", "store", "resource", "schedule", "control", "agent"];
 /// Words that make code impure: waiting, threads, clocks, random numbers, files and the environment.
 const IMPURE_WORDS: [&str; 16] = [
@@ -69,11 +70,11 @@ const IMPURE_WORDS: [&str; 16] = [
     "std::fs",
     "std::env",
 ];
-/// A module that the tests of several crates use, and that is therefore always compiled.
-const TEST_WORLD: &str = "src/control/world";
+/// This module counts as test code. It is not under `#[cfg(test)]`, because the tests of other crates use it, too.
+const SHARED_TEST_MODULE: &str = "src/control/world";
 const FILE_LINES_MAX: usize = 600;
 /// The only file that may be longer, and its limit.
-const RAFT_NODE: (&str, usize) = ("src/raft/node.rs", 1_000);
+const LONG_FILE_EXCEPTION: (&str, usize) = ("src/raft/node.rs", 1_000);
 const FUNCTION_LINES_MAX: usize = 70;
 /// Markers of unfinished code. Each is split in two, so that this file does not break its own rule.
 const UNFINISHED_MARKERS: [&str; 5] = [
@@ -83,11 +84,12 @@ const UNFINISHED_MARKERS: [&str; 5] = [
     concat!("to", "do!"),
     concat!("unimple", "mented!"),
 ];
-/// Collections with a random order. These names and the simulator's name below are split for the same reason.
+/// Collections with a random order. The names are split, like the markers above.
 const UNORDERED_TYPES: [&str; 2] = [concat!("Hash", "Map"), concat!("Hash", "Set")];
-const SIMULATOR: &str = concat!("tur", "moil");
-/// Allowed names at the top level, beside those that begin with a dot.
-const TOP_LEVEL: [&str; 9] = [
+/// The crate that simulates the network in `sim`. Its name is split, too.
+const SIMULATOR_CRATE: &str = concat!("tur", "moil");
+/// Allowed names at the top level, besides those that begin with a dot.
+const TOP_LEVEL_NAMES: [&str; 9] = [
     "Cargo.toml",
     "Cargo.lock",
     "LICENSE",
@@ -116,7 +118,8 @@ fn violation(source: &Source, offset: usize, rule: &str) -> String {
     format!("{}:{}: {rule}", source.path, source.line(offset))
 }
 
-/// The first segment of the path that starts at `from`. For a group such as `{a::b, c}`, returns `a` and `c`.
+/// The first segment of the import path that starts at the byte offset `from`. For a group such as `{a::b, c}`, returns
+/// `a` and `c`.
 fn imported_names(code: &str, from: usize) -> Vec<&str> {
     let rest = &code[from..];
     let names = if rest.starts_with('{') {
@@ -138,7 +141,7 @@ fn imported_names(code: &str, from: usize) -> Vec<&str> {
     trimmed.map(|name| &name[..word_length(name)]).collect()
 }
 
-fn imports_follow_the_rooms(source: &Source) -> Violations {
+fn rooms_import_in_order(source: &Source) -> Violations {
     const ROOT: &str = "crate::";
     let Some(importer) = room(&source.path) else {
         return Violations::new();
@@ -147,11 +150,14 @@ fn imports_follow_the_rooms(source: &Source) -> Violations {
         return Violations::new();
     };
     let mut violations = Violations::new();
-    for offset in source.words(ROOT).filter(|offset| !source.in_test(*offset)) {
+    for offset in source
+        .word_offsets(ROOT)
+        .filter(|offset| !source.in_test(*offset))
+    {
         for name in imported_names(&source.code, offset + ROOT.len()) {
-            let is_too_high = rank(name)
+            let breaks_order = rank(name)
                 .is_some_and(|other| other > own_rank || (other == own_rank && name != importer));
-            if is_too_high || FORBIDDEN_IMPORTS.contains(&(importer, name)) {
+            if breaks_order || FORBIDDEN_IMPORTS.contains(&(importer, name)) {
                 let rule = format!(
                     "`{importer}` may not import `{name}`: see the order of rooms in src/lib.rs"
                 );
@@ -171,12 +177,12 @@ fn actors_import_in_order(source: &Source) -> Violations {
     let Some(own_rank) = ACTOR_MODULES.iter().position(|name| Some(*name) == folder) else {
         return Violations::new();
     };
-    // Exactly this many `super::` lead from the file to `actors`.
+    // The path from this file up to `actors`: one `super::` for each module level.
     let relative_path = "super::".repeat(module.split('/').count());
     let mut names = Vec::new();
     for path in ["crate::actors::", relative_path.as_str()] {
-        let starts_path = |offset: &usize| !source.code[..*offset].ends_with("::");
-        let imports = source.words(path).filter(starts_path);
+        let is_start_of_path = |offset: &usize| !source.code[..*offset].ends_with("::");
+        let imports = source.word_offsets(path).filter(is_start_of_path);
         for offset in imports.filter(|offset| !source.in_test(*offset)) {
             let imported = imported_names(&source.code, offset + path.len());
             names.extend(imported.into_iter().map(|name| (offset, name)));
@@ -206,7 +212,7 @@ fn pure_rooms_are_pure(source: &Source) -> Violations {
     }
     let found = IMPURE_WORDS
         .iter()
-        .flat_map(|word| source.words(word).map(move |offset| (word, offset)));
+        .flat_map(|word| source.word_offsets(word).map(move |offset| (word, offset)));
     found
         .filter(|(_, offset)| !source.in_test(*offset))
         .map(|(word, offset)| {
@@ -219,10 +225,10 @@ fn pure_rooms_are_pure(source: &Source) -> Violations {
         .collect()
 }
 
-fn files_begin_with_their_purpose(source: &Source) -> Violations {
-    let has_purpose = source.text.starts_with("//! ");
+fn files_begin_with_a_module_doc(source: &Source) -> Violations {
+    let has_module_doc = source.text.starts_with("//! ");
     let rule = "the file does not begin with `//!`: say what it does and why it exists";
-    if has_purpose {
+    if has_module_doc {
         Violations::new()
     } else {
         vec![violation(source, 0, rule)]
@@ -230,7 +236,7 @@ fn files_begin_with_their_purpose(source: &Source) -> Violations {
 }
 
 fn files_are_short(source: &Source) -> Violations {
-    let (long_file, long_file_max) = RAFT_NODE;
+    let (long_file, long_file_max) = LONG_FILE_EXCEPTION;
     let lines_max = if source.path == long_file {
         long_file_max
     } else {
@@ -247,7 +253,7 @@ fn files_are_short(source: &Source) -> Violations {
 
 fn functions_are_short(source: &Source) -> Violations {
     let mut violations = Violations::new();
-    for offset in source.words("fn") {
+    for offset in source.word_offsets("fn") {
         let name = source.code[offset + 2..].trim_start();
         if !name.starts_with(|c: char| c.is_alphabetic() || c == '_') {
             continue; // the type of a function pointer
@@ -265,9 +271,9 @@ fn functions_are_short(source: &Source) -> Violations {
     violations
 }
 
-fn nothing_unwraps(source: &Source) -> Violations {
+fn only_tests_unwrap(source: &Source) -> Violations {
     let is_production = |offset: &usize| !source.in_test(*offset);
-    let found = source.words(".unwrap()").filter(is_production);
+    let found = source.word_offsets(".unwrap()").filter(is_production);
     found
         .map(|offset| {
             violation(
@@ -295,7 +301,9 @@ fn nothing_is_unfinished(source: &Source) -> Violations {
 }
 
 fn maps_are_ordered(source: &Source) -> Violations {
-    let found = UNORDERED_TYPES.iter().flat_map(|word| source.words(word));
+    let found = UNORDERED_TYPES
+        .iter()
+        .flat_map(|word| source.word_offsets(word));
     found
         .map(|offset| violation(source, offset, "a map of random order: BTreeMap, BTreeSet"))
         .collect()
@@ -305,7 +313,7 @@ fn src_does_not_name_the_simulator(source: &Source) -> Violations {
     if !source.path.starts_with("src/") {
         return Violations::new();
     }
-    let found = source.text.match_indices(SIMULATOR);
+    let found = source.text.match_indices(SIMULATOR_CRATE);
     found
         .map(|(offset, word)| violation(source, offset, &format!("production code names {word}")))
         .collect()
@@ -314,20 +322,20 @@ fn src_does_not_name_the_simulator(source: &Source) -> Violations {
 type Rule = fn(&Source) -> Violations;
 
 const RULES: [Rule; 10] = [
-    imports_follow_the_rooms,
+    rooms_import_in_order,
     actors_import_in_order,
     pure_rooms_are_pure,
-    files_begin_with_their_purpose,
+    files_begin_with_a_module_doc,
     files_are_short,
     functions_are_short,
-    nothing_unwraps,
+    only_tests_unwrap,
     nothing_is_unfinished,
     maps_are_ordered,
     src_does_not_name_the_simulator,
 ];
 
-/// Adds every Rust file below a directory, in order.
-fn rust_files(directory: &Path, files: &mut Vec<String>) {
+/// Adds the path of every Rust file below a directory to `files`, in sorted order.
+fn collect_rust_files(directory: &Path, files: &mut Vec<String>) {
     let mut entries: Vec<_> = fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -335,7 +343,7 @@ fn rust_files(directory: &Path, files: &mut Vec<String>) {
     entries.sort();
     for path in entries {
         if path.is_dir() && !path.ends_with("target") {
-            rust_files(&path, files);
+            collect_rust_files(&path, files);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             files.push(path.display().to_string());
         }
@@ -345,7 +353,7 @@ fn rust_files(directory: &Path, files: &mut Vec<String>) {
 fn sources() -> Vec<Source> {
     let mut files = Vec::new();
     for directory in ["src", "sim", "tests"] {
-        rust_files(Path::new(directory), &mut files);
+        collect_rust_files(Path::new(directory), &mut files);
     }
     let texts: Vec<_> = files
         .iter()
@@ -364,7 +372,7 @@ fn sources() -> Vec<Source> {
         let stem = path.strip_suffix(".rs").unwrap_or(path);
         let ancestors = Path::new(stem).ancestors().filter_map(Path::to_str);
         stem.ends_with("_tests")
-            || stem == TEST_WORLD
+            || stem == SHARED_TEST_MODULE
             || ancestors
                 .into_iter()
                 .any(|path| test_modules.contains(path))
@@ -382,23 +390,25 @@ fn every_file_follows_the_rules() {
     assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
 }
 
+/// The top-level names that are not allowed. `files` has one path per line.
 fn misplaced_names(files: &str) -> BTreeSet<&str> {
-    let top = files
+    let top_level = files
         .lines()
         .map(|path| path.split('/').next().unwrap_or(path));
-    top.filter(|name| !name.starts_with('.') && !TOP_LEVEL.contains(name))
+    top_level
+        .filter(|name| !name.starts_with('.') && !TOP_LEVEL_NAMES.contains(name))
         .collect()
 }
 
 #[test]
 fn the_top_level_is_tidy() {
-    let listed = Command::new("git").args(["ls-files"]).output().unwrap();
+    let git_output = Command::new("git").args(["ls-files"]).output().unwrap();
     assert!(
-        listed.status.success(),
+        git_output.status.success(),
         "{}",
-        String::from_utf8_lossy(&listed.stderr)
+        String::from_utf8_lossy(&git_output.stderr)
     );
-    let files = String::from_utf8(listed.stdout).unwrap();
+    let files = String::from_utf8(git_output.stdout).unwrap();
     assert!(files.lines().any(|path| path == "Cargo.toml"));
     let misplaced = misplaced_names(&files);
     assert!(
@@ -413,7 +423,7 @@ fn the_top_level_is_tidy() {
 
 #[test]
 fn the_package_does_not_depend_on_the_simulator() {
-    let names_simulator = |manifest: &str| manifest.contains(SIMULATOR);
+    let names_simulator = |manifest: &str| manifest.contains(SIMULATOR_CRATE);
     assert!(!names_simulator(&fs::read_to_string("Cargo.toml").unwrap()));
     assert!(
         names_simulator(&fs::read_to_string("sim/Cargo.toml").unwrap()),
@@ -421,7 +431,7 @@ fn the_package_does_not_depend_on_the_simulator() {
     );
 }
 
-/// Asserts that the rule refuses `bad` and accepts `good` at this path.
+/// Asserts that the rule rejects the text `bad` and accepts the text `good`, as the content of the file at `path`.
 fn assert_rule(rule: Rule, path: &str, bad: &str, good: &str) {
     let found_violations = rule(&Source::new(path, bad, false));
     assert_eq!(
@@ -441,8 +451,8 @@ fn assert_rule(rule: Rule, path: &str, bad: &str, good: &str) {
 }
 
 #[test]
-fn imports_against_the_order_are_found() {
-    let check = |path, bad, good| assert_rule(imports_follow_the_rooms, path, bad, good);
+fn forbidden_imports_between_rooms_are_found() {
+    let check = |path, bad, good| assert_rule(rooms_import_in_order, path, bad, good);
     check(
         "src/raft/log.rs",
         "use crate::store::View;",
@@ -501,21 +511,24 @@ fn an_import_cycle_in_actors_is_found() {
 }
 
 #[test]
-fn impurity_is_found() {
+fn impure_words_in_pure_rooms_are_found() {
     let check = |bad, good| assert_rule(pure_rooms_are_pure, "src/control/plan.rs", bad, good);
     check("async fn f() {}", "fn asynchronous() {}");
     check("let now = Timestamp::now();", "fn f(now: Timestamp) {}");
     check("use tokio::time;", "//! knows no tokio\n");
     check("let x = rand::rng();", "let x = \"rand::rng\";");
-    let actors = Source::new("src/actors/a.rs", "async fn f() { g().await }", false);
-    assert!(pure_rooms_are_pure(&actors).is_empty(), "actors may wait");
+    let actor = Source::new("src/actors/a.rs", "async fn f() { g().await }", false);
+    assert!(
+        pure_rooms_are_pure(&actor).is_empty(),
+        "actors may be impure"
+    );
 }
 
 #[test]
-fn missing_purpose_and_excess_length_are_found() {
+fn missing_module_docs_and_overlong_code_are_found() {
     let path = "src/raft/node.rs";
     assert_rule(
-        files_begin_with_their_purpose,
+        files_begin_with_a_module_doc,
         path,
         "use a;\n//! late\n",
         "//! What.\n",
@@ -532,10 +545,10 @@ fn missing_purpose_and_excess_length_are_found() {
         &"\n".repeat(601),
         &"\n".repeat(600),
     );
-    let function = |lines: usize| {
+    let function = |newlines: usize| {
         format!(
             "fn f(a: [u8; 2]) {{{}}}\ntrait T {{ fn g(); }}",
-            "\n".repeat(lines)
+            "\n".repeat(newlines)
         )
     };
     assert_rule(functions_are_short, path, &function(70), &function(69));
@@ -546,7 +559,7 @@ fn forbidden_words_are_found() {
     let path = "src/env/tcp.rs";
     let in_test_code = "#[test]\n#[cfg(test)]\nfn t() { x.unwrap(); }";
     assert_rule(
-        nothing_unwraps,
+        only_tests_unwrap,
         path,
         "fn f() { x.unwrap(); }",
         in_test_code,
@@ -558,8 +571,8 @@ fn forbidden_words_are_found() {
         &format!("// {word} later"),
         "// done",
     );
-    let panics = format!("fn f() {{ {}() }}", UNFINISHED_MARKERS[4]);
-    assert_rule(nothing_is_unfinished, path, &panics, "fn f() {}");
+    let unfinished_code = format!("fn f() {{ {}() }}", UNFINISHED_MARKERS[4]);
+    assert_rule(nothing_is_unfinished, path, &unfinished_code, "fn f() {}");
     let hash_import = format!("use std::collections::{};", UNORDERED_TYPES[0]);
     assert_rule(
         maps_are_ordered,
@@ -567,7 +580,7 @@ fn forbidden_words_are_found() {
         &hash_import,
         "use std::collections::BTreeMap;",
     );
-    let simulator_import = format!("use {SIMULATOR}::net;");
+    let simulator_import = format!("use {SIMULATOR_CRATE}::net;");
     assert_rule(
         src_does_not_name_the_simulator,
         path,

@@ -37,7 +37,7 @@ struct SiteStatus {
 async fn reconcile(site: Arc<Site>, client: Arc<Client>) -> Result<Action, Error> {
     let (name, namespace) = (site.name_any(), site.namespace().unwrap_or_default());
     let container = json!({"name": "web", "image": "kagero.dev/web:built-in", "env": [{"name": "PORT", "value": "0"}]});
-    let desired = Patch::Apply(json!({
+    let deployment_patch = Patch::Apply(json!({
         "apiVersion": "apps/v1", "kind": "Deployment",
         "metadata": {"name": name, "ownerReferences": [site.controller_owner_ref(&())]},
         "spec": {"replicas": site.spec.copies, "selector": {"matchLabels": {"site": name}},
@@ -46,7 +46,7 @@ async fn reconcile(site: Arc<Site>, client: Arc<Client>) -> Result<Action, Error
     let deployments: Api<Deployment> = Api::namespaced(client.as_ref().clone(), &namespace);
     let apply_params = PatchParams::apply(FIELD_MANAGER).force();
     let deployment_status = deployments
-        .patch(&name, &apply_params, &desired)
+        .patch(&name, &apply_params, &deployment_patch)
         .await?
         .status;
     let ready = deployment_status
@@ -54,9 +54,9 @@ async fn reconcile(site: Arc<Site>, client: Arc<Client>) -> Result<Action, Error
         .ready_replicas
         .unwrap_or(0);
     let sites: Api<Site> = Api::namespaced(client.as_ref().clone(), &namespace);
-    let (merge, status) = (PatchParams::default(), json!({"status": {"ready": ready}}));
-    let status = Patch::Merge(status);
-    sites.patch_status(&name, &merge, &status).await?;
+    let params = PatchParams::default();
+    let status_patch = Patch::Merge(json!({"status": {"ready": ready}}));
+    sites.patch_status(&name, &params, &status_patch).await?;
     Ok(Action::await_change()) // Reconcile again only when the Site or its Deployment changes.
 }
 

@@ -1,5 +1,5 @@
-//! [`History`]: the clients' requests with their answers and the watchers' events, in order. Checkers judge it after a
-//! run.
+//! [`History`]: records, in order, the clients' requests with their answers, and the events that watchers received.
+//! Checkers examine the history after a run.
 
 pub mod applied;
 pub mod epochs;
@@ -67,7 +67,7 @@ pub enum Answer {
     Exists,
     /// HTTP 409 to anything else.
     Conflict,
-    /// The revision of the list; then name, revision and content of each object.
+    /// The list's revision, and its objects as (name, revision, content).
     Listed(Revision, Vec<(String, Revision, Content)>),
     /// No answer: the request may have taken effect, may take effect later, or may never do so.
     Unknown,
@@ -76,11 +76,11 @@ pub enum Answer {
 /// One request with its answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// Number of the client.
+    /// The number that identifies the client.
     pub client: usize,
     /// The node that was asked.
     pub node: String,
-    /// Name of the object; empty if the request concerns many.
+    /// Name of the object; empty for a list and for `DeleteAll`.
     pub name: String,
     /// The moment just before the request was sent.
     pub called: Moment,
@@ -112,21 +112,21 @@ pub enum WatchEvent {
 pub struct Connection {
     /// The node that was asked.
     pub node: String,
-    /// The revision after which this connection began; `None` if the watcher asked for the initial objects.
+    /// The watcher asked for the changes after this revision; `None` if the watcher asked for the initial objects.
     pub after: Option<Revision>,
     /// The events that it received.
     pub events: Vec<WatchEvent>,
-    /// Set if the server refused with 410 Gone. The server's history begins after this revision. The value is 0 if the
-    /// response named no revision.
+    /// Set if the server refused the watch with 410 Gone. The server has only the changes after this revision. The
+    /// value is 0 if the response named no revision.
     pub compacted_up_to: Option<Revision>,
 }
 
 /// A watch over several connections: each connection continues where the previous one ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Watch {
-    /// Number of the watcher.
+    /// The number that identifies the watcher.
     pub watcher: usize,
-    /// The label by which it selects objects, if it does.
+    /// The key and value of the watcher's label selector, if it has one.
     pub selector: Option<(String, String)>,
     /// Its connections, in order.
     pub connections: Vec<Connection>,
@@ -135,7 +135,7 @@ pub struct Watch {
 /// The progress of a watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatcherPosition {
-    /// The label by which it selects objects, if it does.
+    /// The key and value of the watcher's label selector, if it has one.
     pub selector: Option<(String, String)>,
     /// The watcher has received all changes up to this revision.
     pub revision: Revision,
@@ -147,7 +147,7 @@ pub struct History {
     last_moment: Moment,
     /// Requests in the order of their answers.
     pub operations: Vec<Operation>,
-    /// Watches that have ended, with the run or with a 410.
+    /// Watches that have ended, because the run ended or the server answered 410 Gone.
     pub watches: Vec<Watch>,
     /// The progress of each watcher, by its number.
     pub positions: BTreeMap<usize, WatcherPosition>,

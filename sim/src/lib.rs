@@ -1,10 +1,10 @@
-//! Simulates whole Kagero clusters. The product's own `kagero::node::start` runs in the simulator turmoil, with a
-//! simulated network, clocks, random numbers and container runtimes. The simulation injects faults, and checks what
-//! clients and replicas saw.
+//! Simulates whole Kagero clusters. The product's own `kagero::node::start` runs inside `turmoil` (a simulation
+//! library), with a simulated network, clocks, random numbers and container runtimes. The simulation injects faults,
+//! and checks what clients and replicas saw.
 //!
-//! A run is a function of its scenario and its seed: two runs give traces that are equal byte for byte (`sim repeat`
-//! and a test check this). The module `core` runs only the consensus core and the store. The module `chaos` uses the
-//! same clients and checkers with real processes.
+//! A run depends only on its scenario and its seed. Repeating the run gives the same trace (log), byte for byte (`sim
+//! repeat` and a test check this). The module `core` runs only the consensus core and the store. The module `chaos`
+//! uses the same clients and checkers with real processes.
 
 #[cfg(not(tokio_unstable))]
 compile_error!(

@@ -1,4 +1,4 @@
-//! The command `sim`: runs scenarios with many seeds, and prints for each failure the command that repeats it.
+//! The command `sim`: runs scenarios with many seeds, and prints a command to reproduce each failure.
 
 mod commands;
 

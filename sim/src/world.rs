@@ -7,6 +7,7 @@
 pub mod edges;
 pub mod faults;
 pub mod machine;
+mod measurements;
 pub mod plan;
 mod quiet;
 
@@ -28,8 +29,7 @@ use crate::checkers::acknowledged::Acknowledged;
 use crate::history::History;
 use crate::history::applied::AppliedHistory;
 use crate::measure::coverage::{Coverage, EventCounter};
-use crate::measure::figures::{Figure, Figures};
-use crate::measure::meter::{Meter, ProcessState};
+use crate::measure::meter::Meter;
 use crate::measure::trace::Trace;
 use crate::world::edges::{Bucket, CutLinks, SimCloud, SimNetwork, credentials};
 pub use crate::world::faults::action::DriverAction;
@@ -41,7 +41,7 @@ use crate::world::quiet::QuietPeriod;
 pub const API_PORT: u16 = 6443;
 /// The host that runs the scenario and the background clients.
 pub(crate) const CLIENT_HOST: &str = "client";
-/// Is mixed into the seed, so that the scenario gets other random numbers than the network and the nodes.
+/// A number that is mixed into the seed, so that the scenario's random numbers differ from the network's and nodes'.
 const SCENARIO_SEED_SALT: u64 = 0x5ce2_a210;
 
 /// A running Kagero process.
@@ -78,7 +78,7 @@ struct Inner {
     is_writing: Cell<bool>,
     is_watching: Cell<bool>,
     is_workload_changing: Cell<bool>,
-    storm: Cell<StormPhase>,
+    storm_phase: Cell<StormPhase>,
     self_exits: RefCell<Vec<(String, String)>>,
     coverage: RefCell<Coverage>,
     raft_events: RefCell<EventCounter>,
@@ -127,7 +127,7 @@ impl World {
             is_writing: Cell::new(true),
             is_watching: Cell::new(true),
             is_workload_changing: Cell::new(false),
-            storm: Cell::default(),
+            storm_phase: Cell::default(),
             self_exits: RefCell::default(),
             coverage: RefCell::default(),
             raft_events: RefCell::default(),
@@ -149,7 +149,8 @@ impl World {
 
     /// Asks the driver to begin or end a fault. The driver does so before the next simulation step.
     pub fn ask_driver(&self, fault: DriverAction) {
-        if let DriverAction::LoseMachine(name) | DriverAction::Announce(name, _) = &fault {
+        if let DriverAction::LoseMachine(name) | DriverAction::AnnounceTermination(name, _) = &fault
+        {
             self.allow_container_stops(name);
         }
         self.inner.requested_actions.borrow_mut().push(fault);
@@ -194,7 +195,7 @@ impl World {
             .collect()
     }
 
-    /// Published state of each running node, by name; nodes without a replica are absent.
+    /// The state that each running node last published, by name. Nodes without a replica of the store are absent.
     pub fn cluster_views(&self) -> BTreeMap<String, ClusterView> {
         let processes = self.inner.processes.borrow();
         processes
@@ -232,18 +233,18 @@ impl World {
     }
 
     /// How often an event happened in the Raft code of all processes, ended ones included.
-    pub fn raft_events(&self, event: &str) -> u64 {
-        self.raft_total().of(event)
+    pub fn raft_event_count(&self, event: &str) -> u64 {
+        self.total_raft_events().of(event)
     }
 
     /// Resets the Raft and membership coverage counters, so that they do not include the formation of the cluster.
     pub(crate) fn reset_event_counters(&self) {
-        let total = self.raft_total();
+        let total = self.total_raft_events();
         self.inner.raft_events.borrow_mut().set_baseline(total);
-        self.inner.coverage.borrow_mut().forget("membership");
+        self.inner.coverage.borrow_mut().reset_group("membership");
     }
 
-    /// Whether this node's process got its whole history from applied changes, and none from a snapshot.
+    /// Whether this node's process runs and has never installed a Raft snapshot.
     pub(crate) fn was_never_restored(&self, node: &str) -> bool {
         let processes = self.inner.processes.borrow();
         let events = processes.get(node).map(|process| process.metrics.events());
@@ -256,14 +257,15 @@ impl World {
 
     /// Adds the Raft counters to the coverage. Must be called once, at the end.
     pub(crate) fn add_raft_events_to_coverage(&self) {
-        let counts = self.inner.raft_events.borrow().counts(&self.raft_total());
+        let total = self.total_raft_events();
+        let counts = self.inner.raft_events.borrow().since_baseline(&total);
         for (event, times) in counts {
             self.count(&format!("raft: {event}"), times);
         }
     }
 
     /// Raft counters of all processes, ended ones included, under the event names that the product uses.
-    fn raft_total(&self) -> Coverage {
+    fn total_raft_events(&self) -> Coverage {
         let mut total = self.inner.raft_events.borrow().ended_processes().clone();
         for process in self.inner.processes.borrow().values() {
             total.add_all(process.metrics.events());
@@ -291,7 +293,7 @@ impl World {
                 Rc::new(self.network(CLIENT_HOST)),
                 credentials::administrator(),
             );
-            match self.plan().tls_workers {
+            match self.plan().tls_worker_count {
                 Some(_) => credentials::user_network(tcp, &admin.user, &admin.groups),
                 None => tcp,
             }
@@ -350,107 +352,24 @@ impl World {
         self.inner.history.borrow_mut()
     }
 
-    /// What the replicas applied.
+    /// The changes that the replicas have applied to their stores.
     pub(crate) fn applied_history(&self) -> std::cell::RefMut<'_, AppliedHistory> {
         self.inner.applied_history.borrow_mut()
     }
 
-    /// Tells the [`Meter`] that the node's previous process (if any) died, and that a new process (if any) started.
-    fn record_process_change(&self, node: &str, started_id: Option<PeerId>) {
-        let now = self.elapsed();
-        let ended_id = self.incarnations().get(node).copied();
-        if let Some(id) = ended_id {
-            self.with_meter(|meter, states| meter.on_death(now, id, states));
-        }
-        if let Some(id) = started_id {
-            self.inner.meter.borrow_mut().on_start(now, id);
-        }
-    }
-
-    /// Checks after each step whether an outage that is being measured is over.
-    pub(crate) fn measure_outage(&self) {
-        if !self.inner.meter.borrow().is_measuring() {
-            return;
-        }
-        let alive = self.incarnations().into_values().collect();
-        let (now, voters) = (self.elapsed(), self.plan().voters);
-        self.with_meter(|meter, states| meter.observe(now, states, &alive, voters));
-    }
-
-    fn with_meter(&self, f: impl FnOnce(&mut Meter, &[ProcessState<'_>])) {
-        let processes = self.inner.processes.borrow();
-        let views: Vec<_> = processes
-            .values()
-            .map(|process| process.cluster_view.borrow())
-            .collect();
-        let views = views.iter().filter_map(|view| view.as_ref());
-        let states: Vec<ProcessState<'_>> = views
-            .map(|state| (&state.soft_state, state.view.revision()))
-            .collect();
-        f(&mut self.inner.meter.borrow_mut(), &states);
-    }
-
-    /// Records that a client's write was acknowledged.
-    pub(crate) fn measure_write(&self, revision: u64) {
-        let now = turmoil::sim_elapsed().unwrap_or_default();
-        self.inner.quiet_period.borrow_mut().on_served(now);
-        self.inner.meter.borrow_mut().on_acknowledged(now, revision);
-    }
-
-    /// Whether an outage is being measured.
-    pub(crate) fn has_outage(&self) -> bool {
-        self.inner.meter.borrow().has_outage()
-    }
-
-    /// Records that a majority or all nodes are lost now. The recovery point (how much is lost) refers to this moment.
-    pub fn record_disaster(&self) {
-        self.inner.meter.borrow_mut().on_disaster(self.elapsed());
-    }
-
-    /// Starts to measure a recovery. Call it when all preconditions are met, including the operator's command. The
-    /// measurement ends with the first write that is acknowledged in the new epoch.
-    pub fn start_measuring_recovery(&self) {
-        let now = self.elapsed();
-        self.inner.quiet_period.borrow_mut().mark_able_to_serve(now);
-        self.with_meter(|meter, states| meter.on_recovery(now, states));
-    }
-
-    /// Records that the cluster is able to serve from now on, e.g. because the object store has stopped failing.
-    pub fn record_able_to_serve(&self) {
-        self.inner
-            .quiet_period
-            .borrow_mut()
-            .mark_able_to_serve(self.elapsed());
-    }
-
-    /// Reports the acknowledged writes that are missing at the end.
-    pub(crate) fn record_lost_writes(&self, lost: &[u64]) {
-        self.inner.meter.borrow_mut().on_lost_writes(lost);
-    }
-
-    /// Adds a time that the scenario measured.
-    pub fn record_figure(&self, figure: Figure, took: Duration) {
-        self.inner.meter.borrow_mut().add(figure, took);
-    }
-
-    /// All measurements of this run.
-    pub(crate) fn figures(&self) -> Figures {
-        self.inner.meter.borrow().figures().clone()
-    }
-
     /// Starts the plan's fault schedule.
     pub(crate) fn start_faults(&self) {
-        self.set_storm(StormPhase::Requested);
+        self.set_storm_phase(StormPhase::Requested);
     }
 
     /// Progress of the fault schedule.
-    pub(crate) fn storm(&self) -> StormPhase {
-        self.inner.storm.get()
+    pub(crate) fn storm_phase(&self) -> StormPhase {
+        self.inner.storm_phase.get()
     }
 
     /// Sets the progress of the fault schedule.
-    pub(crate) fn set_storm(&self, storm: StormPhase) {
-        self.inner.storm.set(storm);
+    pub(crate) fn set_storm_phase(&self, storm_phase: StormPhase) {
+        self.inner.storm_phase.set(storm_phase);
     }
 
     /// Simulated time at the last step.
@@ -458,12 +377,12 @@ impl World {
         self.inner.elapsed.get()
     }
 
-    /// Sets the simulated time, when a step begins.
+    /// Sets the simulated time. The driver calls this before each step.
     pub(crate) fn set_elapsed(&self, elapsed: Duration) {
         self.inner.elapsed.set(elapsed);
     }
 
-    /// Records that a fault began or ended; the quiet period begins after the last one.
+    /// Records that a fault began or ended. The time after the last fault is called the quiet period.
     pub(crate) fn record_fault(&self, now: Duration, fault: &DriverAction) {
         self.inner.quiet_period.borrow_mut().on_fault(now, fault);
     }
@@ -471,7 +390,10 @@ impl World {
     /// Records that the cluster has all its members.
     pub(crate) fn record_cluster_complete(&self) {
         let now = self.elapsed();
-        self.inner.quiet_period.borrow_mut().on_complete(now);
+        self.inner
+            .quiet_period
+            .borrow_mut()
+            .on_all_members_seen(now);
     }
 
     /// The active faults, and when the last one began or ended.
@@ -559,8 +481,8 @@ impl World {
     /// Whether a container on this machine that started at `started_at` may stop now.
     pub(crate) fn may_stop(&self, machine: &str, started_at: Duration) -> bool {
         let (now, quiet_period) = (self.elapsed(), self.quiet_period());
-        let is_allowed =
-            quiet_period.may_stop(now, machine) || quiet_period.may_be_surplus(now, started_at);
+        let is_allowed = quiet_period.may_stop_containers(now, machine)
+            || quiet_period.may_be_surplus(now, started_at);
         self.inner.is_workload_changing.get() || is_allowed
     }
 
@@ -575,7 +497,8 @@ impl World {
         self.inner.self_exits.take()
     }
 
-    /// Takes the unique pods that were lost with their machines since the last call, as namespace and name.
+    /// Takes the namespace and name of each unique pod (a pod that must never run twice at the same time) that was lost
+    /// with its machine since the last call.
     pub(crate) fn take_lost_unique_pods(&self) -> Vec<(String, String)> {
         let machines = self.inner.machines.values();
         let taken = machines
@@ -584,7 +507,7 @@ impl World {
     }
 
     /// Takes the running containers that nodes have stopped since the last call, each with its machine's name.
-    pub(crate) fn take_stops(&self) -> Vec<(String, ContainerStop)> {
+    pub(crate) fn take_container_stops(&self) -> Vec<(String, ContainerStop)> {
         let mut stops = Vec::new();
         for (name, machine) in &self.inner.machines {
             let machine_stops = machine.with(|contents| std::mem::take(&mut contents.stops));

@@ -1,8 +1,8 @@
-//! Runs some seeds of the core tier, which simulates only Raft and the store. Also checks that a seed gives the same
-//! timeline (trace of events) twice.
+//! Runs the core simulation, which covers only Raft and the store, with some random seeds. Also checks that a seed
+//! gives the same timeline (trace of events) twice.
 //!
-//! The number of seeds is small because the test build is slow; `sim core --runs 100000` runs many. `sim mutants` shows
-//! that the checkers can fail.
+//! The number of seeds is small because the test build is slow; the command `sim core --runs 100000` runs many more.
+//! The command `sim mutants` inserts bugs on purpose, to show that the simulation detects them.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,14 +11,14 @@ use sim::core::coverage::Kind;
 use sim::core::{batch, describe, play};
 
 /// Number of seeds that an unoptimised build runs in about twenty seconds on one core.
-const SEEDS: u64 = 1_000;
+const SEED_COUNT: u64 = 1_000;
 /// Number of seeds whose timelines are compared.
-const COMPARED_SEEDS: u64 = 20;
+const COMPARED_SEED_COUNT: u64 = 20;
 
 #[test]
 fn all_seeds_pass_and_every_kind_of_fault_is_injected() {
     let threads = 1;
-    let batch = batch::run(0..SEEDS, threads, &|_finished_runs| {});
+    let batch = batch::run(0..SEED_COUNT, threads, &|_finished_runs| {});
     if let Some(failure) = &batch.failure {
         panic!("{}", describe(failure));
     }
@@ -35,11 +35,12 @@ fn all_seeds_pass_and_every_kind_of_fault_is_injected() {
     );
 }
 
+/// Runs a seed, which must pass, and returns the lines of its timeline.
 fn timeline(seed: u64) -> Vec<String> {
     let lines = Rc::new(RefCell::new(Vec::new()));
-    let sink_lines = Rc::clone(&lines);
-    let sink = move |line: &str| sink_lines.borrow_mut().push(line.to_owned());
-    let outcome = play(seed, Some(Box::new(sink)));
+    let shared_lines = Rc::clone(&lines);
+    let record_line = move |line: &str| shared_lines.borrow_mut().push(line.to_owned());
+    let outcome = play(seed, Some(Box::new(record_line)));
     if let Some(failure) = &outcome.failure {
         panic!("{}", describe(failure));
     }
@@ -48,7 +49,7 @@ fn timeline(seed: u64) -> Vec<String> {
 
 #[test]
 fn a_seed_gives_the_same_timeline_twice() {
-    for seed in 1..=COMPARED_SEEDS {
+    for seed in 1..=COMPARED_SEED_COUNT {
         let first = timeline(seed);
         assert!(first.len() > 20, "seed {seed} has {} lines", first.len());
         assert_eq!(first, timeline(seed), "seed {seed}");

@@ -1,33 +1,35 @@
 //! Random seeds that once failed. The comment of each test describes the bug that its seed found. These tests make sure
 //! that the bugs do not return.
+//!
+//! A *standby* is a member that has a replica of the state but does not vote. A *worker* has no replica. *Seed nodes* are the nodes through which others join the cluster; they have nothing to do with random seeds.
 
 use sim::run::play::{play_with, repeat_command};
 use sim::run::scenarios::find;
 use sim::world::faults::{Fault, Schedule};
 
 /// Kinds of faults that were added to the simulation after the older seeds in this file had failed.
-const ADDED_LATER: [Fault; 2] = [Fault::Split, Fault::Link];
+const ADDED_LATER: [Fault; 2] = [Fault::Split, Fault::CutLink];
 
 /// Plays an older seed as it was when it failed, without the faults in [`ADDED_LATER`].
-fn assert_passes(name: &str, seed: u64) {
-    assert_passes_without(&ADDED_LATER, name, seed);
+fn assert_passes(scenario_name: &str, seed: u64) {
+    assert_passes_without(&ADDED_LATER, scenario_name, seed);
 }
 
-/// Plays a seed without the given kinds of faults, because they did not exist when the seed failed. Newer seeds pass an
-/// empty list.
-fn assert_passes_without(added_later: &[Fault], name: &str, seed: u64) {
-    let scenario = find(name).expect("the scenario should exist");
+/// Plays a seed without the given kinds of faults, because they did not exist when the seed failed. For newer seeds,
+/// the list is empty.
+fn assert_passes_without(omitted_faults: &[Fault], scenario_name: &str, seed: u64) {
+    let scenario = find(scenario_name).expect("the scenario should exist");
     let full_schedule = scenario.plan(seed).schedule;
     let faults = full_schedule.faults().iter().copied();
     let old_schedule = Schedule::new(
         faults
-            .filter(|planned| !added_later.contains(&planned.fault))
+            .filter(|planned| !omitted_faults.contains(&planned.fault))
             .collect(),
     );
     let records_trace = true;
     if let Some(failure) = play_with(scenario, seed, Some(&old_schedule), records_trace).failure {
         let command = repeat_command(scenario, seed);
-        panic!("{name} {seed}: {failure}\n{command} --schedule '{old_schedule}'");
+        panic!("{scenario_name} {seed}: {failure}\n{command} --schedule '{old_schedule}'");
     }
 }
 
@@ -76,15 +78,15 @@ fn deleting_a_collection_spares_objects_created_later() {
     assert_passes("spot_storm", 36);
 }
 
-/// The session of a node's previous process marked the node as silent after the next process had connected, and the
-/// node stayed NotReady forever.
+/// A node's new process had already connected when the leader's connection to the old process marked the node as
+/// silent. The node stayed NotReady forever.
 #[test]
 fn a_node_that_answers_becomes_ready() {
     assert_passes("noticed_storm", 60_021);
 }
 
-/// A process restarted on a machine with a termination notice; before the new process had reported the notice again,
-/// the replacements of the machine's pods were stopped.
+/// A process restarted on a machine with a termination notice (the cloud's warning before it removes a machine). Before
+/// the new process had reported the notice again, the replacements of the machine's pods were stopped.
 #[test]
 fn a_termination_notice_outlives_a_process_restart() {
     assert_passes("noticed_storm", 60_053);
@@ -93,7 +95,7 @@ fn a_termination_notice_outlives_a_process_restart() {
 /// A dead voter and a voter with a termination notice were replaced by two standbys, although both standbys had just
 /// died.
 #[test]
-fn living_voters_are_a_quorum_of_the_next_configuration() {
+fn the_next_configuration_must_have_a_majority_of_living_voters() {
     assert_passes("noticed_storm", 80_072);
 }
 
@@ -110,7 +112,8 @@ fn a_pod_whose_deletion_was_lost_starts_again() {
     assert_passes("unique_over", 4);
 }
 
-/// The scenario expected epoch 1, but the object store had saved the claim for that epoch and reported an error.
+/// To recover a cluster, a node claims the next epoch (generation) in the object store. The store saved the claim for
+/// epoch 1 but reported an error, so that epoch was skipped. The scenario still expected epoch 1.
 #[test]
 fn an_epoch_whose_claim_reported_an_error_is_skipped() {
     assert_passes("late_survivor", 800_039);
@@ -132,7 +135,7 @@ fn a_peer_with_a_closed_connection_does_not_become_a_voter() {
 /// Two silent voters were replaced. They then stayed standbys for another ten seconds, because their Nodes were still
 /// Ready.
 #[test]
-fn a_voter_replaced_for_silence_does_not_become_a_standby() {
+fn a_silent_voter_that_was_replaced_does_not_become_a_standby() {
     assert_passes_without(&[], "minority_lost", 1_100_060);
 }
 
@@ -151,6 +154,6 @@ fn the_checker_ignores_a_paused_leader_of_an_earlier_term() {
 
 /// A machine was lost before its announced termination, and returned. A replacement for one of its pods became surplus.
 #[test]
-fn a_replacement_is_surplus_when_its_machine_returns() {
+fn a_replacement_pod_is_surplus_when_the_lost_machine_returns() {
     assert_passes_without(&[], "noticed_storm", 1_300_201);
 }

@@ -1,4 +1,5 @@
-//! Checks that a run depends only on its seed: two processes give the same trace, byte for byte.
+//! Checks that a simulation run depends only on its random seed: two processes must print the same trace of events,
+//! byte for byte.
 
 use std::process::Command;
 

@@ -1,5 +1,7 @@
-//! Plays one to three seeds of most scenarios (`pinned.rs` plays some of the others), and checks that a seed gives the
-//! same trace twice.
+//! Plays most simulation scenarios with one to three random seeds, and checks that a seed gives the same trace twice.
+//! `pinned.rs` plays some of the other scenarios.
+//!
+//! A *storm* is a minute of random faults. A *termination notice* is the cloud's warning before it removes a machine. A *unique pod* must never run on two machines at once. An *epoch* is a generation of the cluster; a recovery begins a new epoch.
 
 use sim::run::play::{divergence, play, repeat_command};
 use sim::run::scenarios::find;
@@ -28,7 +30,7 @@ fn assert_trace_contains(lines: &[String], expected: &str) {
 }
 
 #[test]
-fn the_leaders_machine_vanishes_and_all_pods_run_again() {
+fn all_pods_run_again_after_the_leaders_machine_vanishes() {
     let lines = play_passing_seed("leader_lost", SEED);
     assert_trace_contains(&lines, "fault LoseMachine");
     assert_trace_contains(&lines, "fault ReturnMachine");
@@ -36,7 +38,7 @@ fn the_leaders_machine_vanishes_and_all_pods_run_again() {
 }
 
 #[test]
-fn a_follower_vanishes_and_the_leader_stays() {
+fn the_leader_stays_when_a_follower_vanishes() {
     play_passing_seed("follower_lost", SEED);
 }
 
@@ -68,7 +70,7 @@ fn a_job_keeps_its_retries_in_a_storm_with_evictions() {
 }
 
 #[test]
-fn budget_and_quota_hold_on_full_machines_in_a_storm() {
+fn disruption_budgets_and_quotas_are_respected_on_full_machines_in_a_storm() {
     assert_trace_contains(
         &play_passing_seed("full_house", SEED),
         "seen: a relaxed budget",
@@ -86,7 +88,7 @@ fn a_changed_config_map_reaches_its_pod() {
 }
 
 #[test]
-fn the_clouds_report_of_stopped_machines_allows_replacement_and_recovery() {
+fn the_cluster_recovers_when_the_cloud_reports_that_machines_have_stopped() {
     // Three consecutive seeds select all three providers: Azure, AWS and Google Cloud.
     for seed in SEED..=SEED + 2 {
         play_passing_seed("cloud_tells", seed);
@@ -164,7 +166,7 @@ fn equal_seeds_give_equal_traces_and_different_seeds_do_not() {
 }
 
 #[test]
-fn a_storm_with_real_tls_is_deterministic_and_the_leader_gets_forged_reports() {
+fn a_storm_with_real_tls_and_forged_pod_reports_is_deterministic() {
     let [first, second] = [SEED; 2].map(|seed| play_passing_seed("tls_storm", seed));
     assert_trace_contains(&first, "a worker spoke of pods that it does not have");
     assert_eq!(divergence(&first, &second), None);

@@ -39,15 +39,15 @@ const WRITER: Writer = Writer {
 const SECRETS_PREFIX: &str = "secrets/";
 /// How often all token Secrets are checked, because a ServiceAccount may be created after its Secret.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of Secrets that get a token in one batch. Signing one token takes a millisecond on the thread
-/// that Raft uses.
+/// The maximum number of Secrets that get a token in one batch. The limit exists because signing a token blocks Raft's
+/// thread for a millisecond.
 const TOKENS_PER_BATCH_MAX: usize = 16;
 
-/// What the task keeps about a token Secret, so that a Secret is parsed only when it changes or gets a token.
+/// Cached facts about a token Secret. With this cache, a Secret is parsed only when it changes or gets a token.
 struct TokenSecret {
     /// The store key of the Secret's ServiceAccount.
     account: String,
-    /// The fingerprint of the cluster secret that signed its token.
+    /// The fingerprint of the cluster secret that signed the Secret's token; `None` if there is no token.
     signed_by: Option<String>,
 }
 
@@ -87,7 +87,7 @@ impl AccountSecrets {
     /// Runs until the node stops.
     pub async fn run(self) {
         let mut replica = Replica::new(self.cluster_view.clone());
-        // Most clusters have no token Secrets.
+        // This map usually stays empty, because most clusters have no token Secrets.
         let mut token_secrets = TokenSecrets::new();
         let mut next_check = Instant::now();
         loop {
@@ -107,8 +107,8 @@ impl AccountSecrets {
                 .borrow()
                 .as_ref()
                 .and_then(|cluster_view| {
-                    let leads = cluster_view.soft_state.leads;
-                    (leads && !token_secrets.is_empty()).then(|| cluster_view.view.clone())
+                    let is_leading = cluster_view.soft_state.is_leading;
+                    (is_leading && !token_secrets.is_empty()).then(|| cluster_view.view.clone())
                 });
             let Some(view) = view else { continue };
             let (keys, writes) = self.next_writes(&view, &token_secrets).await;
@@ -141,14 +141,14 @@ impl AccountSecrets {
             if secret.signed_by == fingerprint || view.get(&secret.account).is_none() {
                 continue;
             }
-            if let Some(write) = self.token_write(view, key) {
+            if let Some(write) = self.build_token_write(view, key) {
                 keys.push(key.clone());
                 writes.push(write);
             }
             if writes.len() == TOKENS_PER_BATCH_MAX {
                 break;
             }
-            // Signing takes a millisecond, so always yield after it.
+            // Signing takes a millisecond, so count enough bytes to make the counter yield.
             work.add(LONG_BYTES_MIN).await;
         }
         (keys, writes)
@@ -156,15 +156,15 @@ impl AccountSecrets {
 
     /// Returns the write that stores a token in a Secret. Returns `None` if the Secret already has a token that was
     /// signed with the newest cluster secret.
-    fn token_write(&self, view: &View, key: &str) -> Option<Request> {
+    fn build_token_write(&self, view: &View, key: &str) -> Option<Request> {
         let secret: Secret = serde_json::from_slice(&view.get(key)?.value).ok()?;
         let signed_by = signed_by(&secret);
         if signed_by.is_some() && signed_by == self.signer.fingerprint() {
             return None;
         }
         let (_, object_key) = split_key(key)?;
-        let now = self.clock.wall();
-        let claims = claims(view, &object_key, &secret, now, &mut self.entropy.clone())?;
+        let now = self.clock.wall_time();
+        let claims = token_claims(view, &object_key, &secret, now, &mut self.entropy.clone())?;
         // `sign` returns a map of named tokens. There is only one token here, so its name is empty.
         let tokens = self.signer.sign(vec![(String::new(), claims)])?;
         let bytes = |text: &str| ByteString(text.as_bytes().to_vec());
@@ -181,8 +181,8 @@ impl AccountSecrets {
     }
 }
 
-/// The token's claims. `None` while the ServiceAccount does not exist.
-fn claims(
+/// Builds the JWT claims of a Secret's token. Returns `None` while the ServiceAccount does not exist.
+fn token_claims(
     view: &View,
     secret_key: &ObjectKey,
     secret: &Secret,
@@ -197,7 +197,7 @@ fn claims(
     let uid = secret.metadata.uid.clone()?;
     let params = TokenParams {
         audiences: Vec::new(),
-        seconds: LIFETIME_SECONDS_MAX,
+        lifetime_seconds: LIFETIME_SECONDS_MAX,
         bound: Some(("Secret".to_owned(), secret_key.name.clone(), uid)),
     };
     Claims::new(view, (&secret_key.namespace, account), params, now, entropy).ok()
@@ -210,7 +210,7 @@ fn signed_by(secret: &Secret) -> Option<String> {
 }
 
 /// Parses a stored Secret; `None` if it is not a token Secret.
-fn token_secret(key: &str, record: &Record) -> Option<TokenSecret> {
+fn parse_token_secret(key: &str, record: &Record) -> Option<TokenSecret> {
     // A quick text search avoids parsing Secrets of other types.
     memmem::find(&record.value, TOKEN_SECRET_TYPE.as_bytes())?;
     let secret: Secret = serde_json::from_slice(&record.value).ok()?;
@@ -244,7 +244,7 @@ async fn update_token_secrets(
     };
     let (mut has_changed, mut work) = (false, WorkCounter::default());
     for (key, record) in changed {
-        if let Some(secret) = record.and_then(|record| token_secret(key, record)) {
+        if let Some(secret) = record.and_then(|record| parse_token_secret(key, record)) {
             token_secrets.insert(key.to_owned(), secret);
             has_changed = true;
         } else {
@@ -264,7 +264,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::actors::testing::secured::{TlsNetwork, WriteRecorder};
+    use crate::actors::testing::secured::{SecretOnlyNetwork, WriteRecorder};
     use crate::actors::testing::store;
     use crate::env::clock::SystemClock;
     use crate::raft::{PeerId, Role};
@@ -273,8 +273,8 @@ mod tests {
     #[actix::test]
     async fn a_secret_gets_a_token_once_its_account_exists() {
         let mut state = Store::new();
-        let meta = json!({"name": "ci", "namespace": "default", "uid": "u1", "annotations": {ACCOUNT_NAME_ANNOTATION: "ci"}});
-        let secret = json!({"metadata": meta, "type": TOKEN_SECRET_TYPE});
+        let metadata_json = json!({"name": "ci", "namespace": "default", "uid": "u1", "annotations": {ACCOUNT_NAME_ANNOTATION: "ci"}});
+        let secret = json!({"metadata": metadata_json, "type": TOKEN_SECRET_TYPE});
         let key = "secrets/default/ci";
         store::write(&mut state, key, Some(&secret.to_string()));
         let other = json!({"metadata": {"name": "x"}, "type": "Opaque"});
@@ -282,7 +282,7 @@ mod tests {
         let published = |state: &Store| Some(store::published(state, PeerId(1), Role::Leader));
         let (publisher, cluster_view) = watch::channel(published(&state));
         let (sender, mut writes) = mpsc::unbounded_channel();
-        let signer = Signer::new(Rc::new(TlsNetwork));
+        let signer = Signer::new(Rc::new(SecretOnlyNetwork));
         let task = AccountSecrets {
             cluster_view,
             signer: signer.clone(),

@@ -7,8 +7,7 @@
 //! that is named after the epoch. The object store lets only one node create that object. Claims are never removed. If
 //! a claimed epoch never began, a second object marks the claim as void.
 //!
-//! Every operation has a timeout. `snapshots.rs`, the joiner and the recovery coordinator decide when to save,
-//! bootstrap and recover.
+//! Every operation has a timeout. This file does not decide when to save, bootstrap or recover; its callers do.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -17,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use crate::env::objects::{OPERATION_OPEN, Objects, ObjectsError};
+use crate::env::objects::{OPERATION_DECRYPT, Objects, ObjectsError};
 use crate::raft::ClusterId;
 use crate::store::Store;
 
@@ -33,7 +32,7 @@ mod tests;
 mod volumes;
 
 pub use claim::{Claim, ClaimRefused, EpochClaims, Purpose};
-pub use format::{Header, SnapshotName, Unreadable, decode, encode};
+pub use format::{Header, SnapshotError, SnapshotName, decode, encode};
 pub use node_list::{ListedNode, NodeList, NodeListName, listed_nodes};
 
 /// The timeout for listing, claiming and deleting. These operations transfer only a few KB.
@@ -45,7 +44,7 @@ const SNAPSHOT_TIMEOUT_MS: u64 = 200_000;
 const SMALL_OBJECT_BYTES_MAX: u64 = 16 << 20;
 /// The size limit for reading and writing a snapshot. The whole snapshot is held in memory, next to the decoded state.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
-/// The number of snapshots that are kept of the current epoch. The same number is kept of the previous epoch. The older
+/// How many snapshots the current epoch and the previous epoch each keep. The older
 /// snapshots are fallbacks in case the newest snapshot is damaged.
 const SNAPSHOTS_KEPT: usize = 3;
 /// How many earlier epochs keep at least their newest snapshot, in case a restore was a mistake.
@@ -98,7 +97,7 @@ pub enum ArchiveError {
         "none of the snapshots in {store} can be read ({}); to start without them, remove them or use another URL",
         .skipped.join("; ")
     )]
-    Unreadable {
+    NoReadableSnapshot {
         /// The store's URL.
         store: String,
         /// The name of each snapshot, with its error.
@@ -142,29 +141,29 @@ impl Archive {
     }
 
     /// All epochs that were ever claimed.
-    pub async fn claims(&self) -> Result<EpochClaims, ArchiveError> {
+    pub async fn epoch_claims(&self) -> Result<EpochClaims, ArchiveError> {
         Ok(EpochClaims::of(&self.list(claim::FOLDER).await?))
     }
 
-    /// Reads the claim of an epoch. The epoch must be one that [`Archive::claims`] has returned.
+    /// Reads the claim of an epoch. The epoch must be one that [`Archive::epoch_claims`] has returned.
     pub async fn claim_of(&self, epoch: u64) -> Result<Claim, ArchiveError> {
         let name = claim::name(epoch);
         let found = self.read_claim(&name).await?;
         found.ok_or_else(|| self.damaged_error(&name, "it was just listed, and is gone"))
     }
 
-    /// Claims an epoch, and returns the winning claim, which is `new_claim` or an earlier claim.
+    /// Claims an epoch. Returns the winning claim: `new_claim`, or the claim that another node made first.
     ///
     /// If the archive is empty, epoch 0 is claimed first. Two clusters that find the archive empty may want different
     /// epochs. But both compete for epoch 0, so only one of them can use the archive.
     pub async fn claim(&self, new_claim: &Claim) -> Result<Claim, ArchiveError> {
-        if new_claim.epoch > 0 && self.claims().await?.latest.is_none() {
+        if new_claim.epoch > 0 && self.epoch_claims().await?.latest.is_none() {
             let epoch = 0;
-            let first = Claim {
+            let first_claim = Claim {
                 epoch,
                 ..new_claim.clone()
             };
-            let winner = self.create_claim(&first).await?;
+            let winner = self.create_claim(&first_claim).await?;
             if winner.cluster != new_claim.cluster {
                 return Ok(winner);
             }
@@ -172,9 +171,9 @@ impl Archive {
         self.create_claim(new_claim).await
     }
 
-    /// Creates a claim, and reads it back to find out which node won. The read is needed if the response to the write
-    /// was lost. The read usually also finds the winner if the object store ignores the condition "create only if
-    /// absent".
+    /// Creates a claim, and reads it back to find out which node won. Reading back is necessary because the response to
+    /// the write may be lost. Also, some object stores ignore the condition "create only if absent"; there, reading
+    /// back usually still finds the winner.
     async fn create_claim(&self, new_claim: &Claim) -> Result<Claim, ArchiveError> {
         let name = claim::name(new_claim.epoch);
         let created = self.objects.create(&name, vec![new_claim.encode()]);
@@ -186,7 +185,7 @@ impl Archive {
             // The read failed, but the object store has confirmed that this call created the object.
             (Err(_), Ok(true)) => Ok(new_claim.clone()),
             (Ok(None), Ok(_)) => Err(self.damaged_error(&name, "it was just written, and is gone")),
-            // The winner is unknown. `Ok(false)` means that the object existed already.
+            // The winner is unknown. `Ok(false)` from the write means that the object existed already.
             (Ok(None) | Err(_), Err(error)) | (Err(error), Ok(false)) => Err(error),
         }
     }
@@ -202,21 +201,25 @@ impl Archive {
 
     /// Whether the archive holds a snapshot or a node list of this epoch or a later one.
     pub async fn has_data_since(&self, epoch: u64) -> Result<bool, ArchiveError> {
-        let snapshots = self.snapshots().await?;
-        let node_lists = self.node_lists(node_list::FOLDER).await?;
-        let snapshot_epochs = snapshots.iter().map(|name| name.epoch);
-        let mut epochs = snapshot_epochs.chain(node_lists.iter().map(|name| name.0.epoch));
+        let snapshot_names = self.snapshot_names().await?;
+        let node_list_names = self.node_list_names(node_list::FOLDER).await?;
+        let snapshot_epochs = snapshot_names.iter().map(|name| name.epoch);
+        let mut epochs = snapshot_epochs.chain(node_list_names.iter().map(|name| name.0.epoch));
         Ok(epochs.any(|saved_epoch| saved_epoch >= epoch))
     }
 
     /// The newest snapshot's name, even if that snapshot cannot be read.
     pub async fn newest_snapshot_name(&self) -> Result<Option<SnapshotName>, ArchiveError> {
-        Ok(self.snapshots().await?.pop())
+        Ok(self.snapshot_names().await?.pop())
     }
 
     /// The newest node list of a cluster, if there is any.
     pub async fn newest_node_list(&self, cluster: u64) -> Result<Option<NodeList>, ArchiveError> {
-        let Some(name) = self.node_lists(&node_list::folder(cluster)).await?.pop() else {
+        let Some(name) = self
+            .node_list_names(&node_list::folder(cluster))
+            .await?
+            .pop()
+        else {
             return Ok(None);
         };
         let path = name.path();
@@ -241,7 +244,7 @@ impl Archive {
         self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", &path, created)
             .await?;
         let names = self
-            .node_lists(&node_list::folder(node_list.cluster))
+            .node_list_names(&node_list::folder(node_list.cluster))
             .await?;
         for earlier in names.into_iter().filter(|other| *other < name) {
             self.delete(&earlier.path()).await?;
@@ -250,14 +253,14 @@ impl Archive {
     }
 
     /// Returns the newest readable snapshot, or `None` if there are no snapshots. Fails if no snapshot is readable, or
-    /// if the archive holds several clusters. `claimed_by` is the id of the cluster that claimed the epochs. Snapshots
-    /// with any other cluster id count as a second cluster.
+    /// if the archive holds several clusters. `claimed_by` is the id of the cluster that claimed the epochs, if there
+    /// are claims. A snapshot with another cluster id means that there are several clusters.
     pub async fn newest_snapshot(
         &self,
         claimed_by: Option<u64>,
     ) -> Result<Option<FoundSnapshot>, ArchiveError> {
         let mut skipped = Vec::new();
-        let names = self.snapshots().await?;
+        let names = self.snapshot_names().await?;
         self.ensure_one_cluster(claimed_by, &names)?;
         for name in names.into_iter().rev() {
             let path = name.path();
@@ -268,7 +271,7 @@ impl Archive {
             {
                 // The snapshot cannot be decrypted: it was written without the cluster's secret, or the secret has been
                 // replaced since.
-                Err(ArchiveError::Objects(error)) if error.operation == OPERATION_OPEN => {
+                Err(ArchiveError::Objects(error)) if error.operation == OPERATION_DECRYPT => {
                     tracing::error!(%error, "a snapshot cannot be used");
                     skipped.push(format!("{path}: {}", error.reason));
                     continue;
@@ -288,7 +291,7 @@ impl Archive {
                             skipped,
                         }));
                     }
-                    Err(unreadable) => unreadable.to_string(),
+                    Err(error) => error.to_string(),
                 },
             };
             tracing::error!(snapshot = path, problem, "a snapshot cannot be used");
@@ -298,12 +301,12 @@ impl Archive {
             return Ok(None);
         }
         let store = self.url().to_owned();
-        Err(ArchiveError::Unreadable { store, skipped })
+        Err(ArchiveError::NoReadableSnapshot { store, skipped })
     }
 
-    /// Saves a snapshot. If an object of the same name exists, it has the same content, because all replicas have the
-    /// same state at the same log index.
-    pub async fn save(&self, header: &Header, body: Bytes) -> Result<(), ArchiveError> {
+    /// Saves a snapshot. It is no error if an object with the same name exists. That object holds the same state,
+    /// because all replicas have the same state at the same log index.
+    pub async fn save_snapshot(&self, header: &Header, body: Bytes) -> Result<(), ArchiveError> {
         let path = header.name().path();
         let object = encode(header, body);
         let bytes: u64 = object.iter().map(|piece| piece.len() as u64).sum();
@@ -321,10 +324,10 @@ impl Archive {
         Ok(())
     }
 
-    /// Removes this cluster's snapshots that are no longer needed. Snapshots of later epochs than `cluster.epoch` are
-    /// kept. Returns the number of removed snapshots.
-    pub async fn prune(&self, cluster: ClusterId) -> Result<usize, ArchiveError> {
-        let mut names = self.snapshots().await?;
+    /// Removes this cluster's snapshots that are no longer needed. Snapshots of epochs after `cluster.epoch` are kept.
+    /// Returns the number of removed snapshots.
+    pub async fn prune_snapshots(&self, cluster: ClusterId) -> Result<usize, ArchiveError> {
+        let mut names = self.snapshot_names().await?;
         names.retain(|name| name.cluster == cluster.id && name.epoch <= cluster.epoch);
         let obsolete = obsolete_snapshots(&names);
         for name in &obsolete {
@@ -339,7 +342,7 @@ impl Archive {
             .await
     }
 
-    /// Fails if the objects belong to more than one cluster.
+    /// Fails unless all snapshots in `names` and the claims (`claimed_by`) belong to the same cluster.
     fn ensure_one_cluster(
         &self,
         claimed_by: Option<u64>,
@@ -356,7 +359,7 @@ impl Archive {
     }
 
     /// Names of all snapshots, the newest last.
-    async fn snapshots(&self) -> Result<Vec<SnapshotName>, ArchiveError> {
+    async fn snapshot_names(&self) -> Result<Vec<SnapshotName>, ArchiveError> {
         let paths = self.list(format::FOLDER).await?;
         let mut names: Vec<SnapshotName> = paths
             .iter()
@@ -367,7 +370,7 @@ impl Archive {
     }
 
     /// Names of all node lists below a folder, the newest last.
-    async fn node_lists(&self, folder: &str) -> Result<Vec<NodeListName>, ArchiveError> {
+    async fn node_list_names(&self, folder: &str) -> Result<Vec<NodeListName>, ArchiveError> {
         let paths = self.list(folder).await?;
         let names = paths.iter().filter_map(|path| NodeListName::parse(path));
         let mut names: Vec<NodeListName> = names.collect();
@@ -404,12 +407,12 @@ impl Archive {
 
     async fn with_timeout<T>(
         &self,
-        millis: u64,
+        timeout_ms: u64,
         operation: &'static str,
         name: &str,
         future: impl Future<Output = Result<T, ObjectsError>>,
     ) -> Result<T, ArchiveError> {
-        let within = Duration::from_millis(millis);
+        let within = Duration::from_millis(timeout_ms);
         let timeout_error = |_| ArchiveError::Timeout {
             store: self.url().to_owned(),
             operation,
@@ -421,22 +424,22 @@ impl Archive {
 }
 
 /// Reads a snapshot, and checks that its content matches its name.
-fn decode_snapshot(name: &SnapshotName, bytes: &Bytes) -> Result<(Header, Store), Unreadable> {
+fn decode_snapshot(name: &SnapshotName, bytes: &Bytes) -> Result<(Header, Store), SnapshotError> {
     let (header, body) = decode(bytes)?;
     if header.name() != *name {
-        return Err(Unreadable::Misnamed);
+        return Err(SnapshotError::Misnamed);
     }
     let store = Store::restore(&body)?;
     if store.revision() != header.revision {
-        return Err(Unreadable::Misnamed);
+        return Err(SnapshotError::Misnamed);
     }
     Ok((header, store))
 }
 
-/// Selects from a sorted list the snapshots that are no longer needed.
+/// Returns the snapshots that are no longer needed. `names` must be sorted from the oldest to the newest.
 fn obsolete_snapshots(names: &[SnapshotName]) -> Vec<SnapshotName> {
-    let mut epochs: Vec<&[SnapshotName]> = names.chunk_by(|a, b| a.epoch == b.epoch).collect();
-    let Some(current) = epochs.pop() else {
+    let mut by_epoch: Vec<&[SnapshotName]> = names.chunk_by(|a, b| a.epoch == b.epoch).collect();
+    let Some(current_snapshots) = by_epoch.pop() else {
         return Vec::new();
     };
     let mut obsolete = Vec::new();
@@ -444,14 +447,14 @@ fn obsolete_snapshots(names: &[SnapshotName]) -> Vec<SnapshotName> {
         names[..names.len().saturating_sub(keep_count)].to_vec()
     };
     // `age` is 0 for the previous epoch, 1 for the epoch before it, and so on.
-    for (age, earlier) in epochs.iter().rev().enumerate() {
+    for (age, epoch_snapshots) in by_epoch.iter().rev().enumerate() {
         let keep_count = match age {
             0 => SNAPSHOTS_KEPT,
             _ if age < EARLIER_EPOCHS_KEPT => 1,
             _ => 0,
         };
-        obsolete.extend(all_but_last(earlier, keep_count));
+        obsolete.extend(all_but_last(epoch_snapshots, keep_count));
     }
-    obsolete.extend(all_but_last(current, SNAPSHOTS_KEPT));
+    obsolete.extend(all_but_last(current_snapshots, SNAPSHOTS_KEPT));
     obsolete
 }

@@ -1,5 +1,5 @@
-//! [`CertificateSigner`] signs approved CertificateSigningRequests for users of the API. Every member has the cluster's
-//! secret, but only the leader signs.
+//! [`CertificateSigner`] signs approved CertificateSigningRequests for users of the API. The signing key is derived
+//! from the cluster's secret. Every Raft member has that secret, but only the leader signs.
 //!
 //! As in Kubernetes, a user who may approve such requests can create users with any name. But no certificate is issued
 //! for the group `system:masters`, because that group's rights do not come from a role and cannot be revoked by
@@ -34,7 +34,8 @@ const VALIDITY_SECONDS_MAX: u64 = 365 * 24 * 3_600;
 const BACKDATE: Duration = Duration::from_secs(300);
 /// How often the leader looks for unsigned requests, even if nothing has changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of requests signed in one batch. Each takes a millisecond on the thread that Raft uses.
+/// The maximum number of requests signed in one batch. Each signature takes a millisecond on the thread that also runs
+/// Raft.
 const BATCH_SIZE_MAX: usize = 16;
 /// The maximum size of a PKCS #10 request in PEM, in bytes. A request with the largest RSA key has 3 KB. Parsing a
 /// megabyte can take a tenth of a second.
@@ -62,30 +63,30 @@ impl CertificateSigner {
         let mut replica = Replica::new(self.cluster_view.clone());
         let prefix = "certificatesigningrequests.certificates.k8s.io";
         let mut requests = Objects::<CertificateSigningRequest>::new(prefix);
-        let mut pending = BTreeSet::new();
+        let mut unsigned_keys = BTreeSet::new();
         loop {
             match tokio::time::timeout(CHECK_INTERVAL, replica.next()).await {
                 Ok(None) => return,
                 Ok(Some(state_update)) => {
-                    pending.extend(requests.update_yielding(&state_update).await);
+                    unsigned_keys.extend(requests.update_yielding(&state_update).await);
                 }
                 // The timeout means that the periodic check is due.
                 Err(_) => {}
             }
-            pending.retain(|key| {
+            unsigned_keys.retain(|key| {
                 requests
                     .get(key)
                     .is_some_and(|request| needs_signing(request))
             });
-            let leads = self
+            let is_leader = self
                 .cluster_view
                 .borrow()
                 .as_ref()
-                .map(|cluster_view| cluster_view.soft_state.leads);
-            if leads != Some(true) || pending.is_empty() {
+                .map(|cluster_view| cluster_view.soft_state.is_leading);
+            if is_leader != Some(true) || unsigned_keys.is_empty() {
                 continue;
             }
-            let writes = pending.iter().filter_map(|key| {
+            let writes = unsigned_keys.iter().filter_map(|key| {
                 let patch = self.status_patch(requests.get(key)?)?;
                 Some((
                     key.clone(),
@@ -93,12 +94,12 @@ impl CertificateSigner {
                 ))
             });
             let (keys, writes): (Vec<_>, Vec<_>) = writes.take(BATCH_SIZE_MAX).unzip();
-            // A failed write is tried again if the next state shows that it is still needed. An invalid write is tried
-            // again only after the request has changed.
+            // If a write fails, the next pass of the loop tries it again. But if the write is rejected as invalid, it
+            // is tried again only after the CertificateSigningRequest has changed.
             let replies = self.submit.send(Submit(writes)).await.unwrap_or_default();
             for (key, reply) in keys.iter().zip(replies) {
                 if reply.is_err_and(|status| status.is_invalid_write()) {
-                    pending.remove(key);
+                    unsigned_keys.remove(key);
                 }
             }
         }
@@ -108,7 +109,7 @@ impl CertificateSigner {
     /// the cluster has no secret.
     fn status_patch(&self, request: &CertificateSigningRequest) -> Option<Value> {
         let secret = self.network.secret()?;
-        let now = self.clock.wall();
+        let now = self.clock.wall_time();
         let authorities = Authorities::new(&secret, Realm::Api);
         match issue_certificate(&authorities, request, now.into(), self.entropy.bytes()) {
             Ok(pem) => {
@@ -178,7 +179,8 @@ fn issue_certificate(
     if request.user.is_empty() {
         return Err("the request names no user: its subject needs a common name".to_owned());
     }
-    // The list of revoked users has one name per line, so a name must be usable as a line of that list.
+    // The list of revoked users has one name per line, and a name with control characters or surrounding spaces cannot
+    // be listed there.
     if request.user.trim() != request.user || request.user.contains(char::is_control) {
         return Err("a user name must not have surrounding spaces or control characters: it could not be revoked".to_owned());
     }
@@ -227,7 +229,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::actors::testing::secured::{TlsNetwork, WriteRecorder};
+    use crate::actors::testing::secured::{SecretOnlyNetwork, WriteRecorder};
     use crate::actors::testing::store;
     use crate::env::clock::SystemClock;
     use crate::raft::{PeerId, Role};
@@ -247,7 +249,7 @@ mod tests {
         let (sender, mut writes) = mpsc::unbounded_channel();
         let signer = CertificateSigner {
             cluster_view,
-            network: Rc::new(TlsNetwork),
+            network: Rc::new(SecretOnlyNetwork),
             submit: WriteRecorder(sender).start().recipient(),
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),
@@ -266,8 +268,9 @@ mod tests {
         assert!(patch["status"]["certificate"].is_string(), "{patch}");
     }
 
-    /// Builds a CertificateSigningRequest from a test file. Any subject except Alice's selects the request for the
-    /// group `system:masters`. The files were created with `openssl req -new -newkey ed25519 -nodes -keyout /dev/null
+    /// Builds a CertificateSigningRequest from one of two test files. Alice's subject selects her file. Any other
+    /// subject selects the file that asks for the group `system:masters`. The files were created with `openssl req -new
+    /// -newkey ed25519 -nodes -keyout /dev/null
     /// -subj SUBJECT | base64 -w0`.
     fn request(subject: &str, usages: &[&str]) -> CertificateSigningRequest {
         let pem = match subject {

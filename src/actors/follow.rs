@@ -1,9 +1,9 @@
 //! Copies a small part of the state to nodes without a replica (workers), so that their pods can use the network.
 //!
-//! The copied objects are Nodes, Services, EndpointSlices, and the cluster-scoped objects that pods read. While any
+//! The copied objects are Nodes, Services, EndpointSlices, ClusterTrustBundles and RuntimeClasses. While any
 //! NetworkPolicy exists, the policies, pods and namespaces are copied too. Any member of the Raft group can send these
-//! objects ([`serve_follower`]). The receiving node ([`Follower`], not to be confused with a Raft follower) keeps them
-//! in a local store, which its actors read like a replica.
+//! objects ([`serve_follower`]). In this file, a *follower* is a node that receives these objects, and not a Raft
+//! follower. The [`Follower`] keeps them in a local store, which its actors read like a replica.
 //!
 //! An attacker may control a worker, so these objects contain no Secret, no ConfigMap and no environment variable. The
 //! leader sends such data to a worker only for the worker's own pods.
@@ -56,8 +56,8 @@ const PART_OBJECTS_MAX: usize = 256;
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause before a follower connects to another member.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
-/// The epoch number of a follower's local store. No cluster reaches this number, so a follower's revisions always
-/// differ from a replica's.
+/// The epoch number of a follower's local store. The epoch (a cluster's generation) forms the high bits of each
+/// revision. No cluster reaches this epoch, so a follower's revisions always differ from a replica's.
 const MIRROR_EPOCH: u64 = 1 << 23;
 
 /// Streams all changes to a node until it disconnects, or until this member loses contact with the leader.
@@ -108,7 +108,8 @@ async fn send_changes(mut replica: Replica, outbox: &Outbox<FromListener>, queue
             let objects = objects.filter_map(|(key, record)| {
                 filter_for_follower(key, Some(&record.value), has_policies)
             });
-            // Wait for a turn in the queue, because a worker may ask for the whole state on hundreds of connections.
+            // A worker may ask for the whole state on hundreds of connections. The shared queue makes these connections
+            // take turns, so that they do not block this thread.
             queue.wait().await;
             send_parts(outbox, split_into_parts(true, objects), Some(queue)).await
         };
@@ -154,8 +155,8 @@ fn filter_for_follower(
     {
         return Some((key.to_owned(), value.cloned()));
     }
-    let is_pod = has_policies && key.starts_with(PODS_PREFIX);
-    is_pod.then(|| (key.to_owned(), value.map(|pod| trim_pod(pod))))
+    let is_needed_pod = has_policies && key.starts_with(PODS_PREFIX);
+    is_needed_pod.then(|| (key.to_owned(), value.map(|pod| trim_pod(pod))))
 }
 
 /// The fields of a pod that NetworkPolicies need: its labels, addresses and ports.
@@ -181,7 +182,8 @@ fn trim_pod(pod: &[u8]) -> Bytes {
     trimmed.to_string().into()
 }
 
-/// Splits changes into parts. Returns no parts if nothing has changed.
+/// Splits one message into parts. If `is_full_state` is true, `changes` holds all copied objects, and there is at least
+/// one part. Otherwise there are no parts if nothing has changed.
 fn split_into_parts(
     is_full_state: bool,
     changes: impl Iterator<Item = (String, Option<Bytes>)>,
@@ -214,7 +216,7 @@ fn split_into_parts(
 pub struct Follower {
     /// Connects to members.
     pub network: Rc<dyn Network>,
-    /// Provides the addresses of the members.
+    /// The actor that joined this node to the cluster. It provides the addresses of the members.
     pub joiner: Addr<Joiner>,
     /// This node's own replica, if it has one.
     pub cluster_view: watch::Receiver<Option<ClusterView>>,
@@ -327,7 +329,7 @@ impl Mirror {
 mod tests {
     use super::*;
 
-    fn update(key: &str, value: Option<&str>) -> (String, Option<Bytes>) {
+    fn change(key: &str, value: Option<&str>) -> (String, Option<Bytes>) {
         (key.to_owned(), value.map(|value| value.to_owned().into()))
     }
 
@@ -339,35 +341,35 @@ mod tests {
     #[test]
     fn a_full_state_replaces_the_mirror_and_unchanged_objects_keep_their_revision() {
         let mut mirror = Mirror::default();
-        let objects = [update("nodes//a", Some("1")), update("nodes//b", Some("1"))];
+        let objects = [change("nodes//a", Some("1")), change("nodes//b", Some("1"))];
         for part in split_into_parts(true, objects.into_iter()) {
             assert!(mirror.add_part(part));
         }
         let revision = |mirror: &Mirror| mirror.store.view().get("nodes//a").unwrap().mod_revision;
-        let before = revision(&mirror);
+        let first_revision = revision(&mirror);
         // The revisions of epoch `n` start at `n << 40`.
-        assert!(before >= MIRROR_EPOCH << 40);
-        for part in split_into_parts(false, [update("nodes//b", None)].into_iter()) {
+        assert!(first_revision >= MIRROR_EPOCH << 40);
+        for part in split_into_parts(false, [change("nodes//b", None)].into_iter()) {
             assert!(mirror.add_part(part));
         }
         assert_eq!(keys(&mirror), ["nodes//a"]);
         // Another member sends its whole state, in two parts.
         let large = "x".repeat(PART_BYTES_MAX);
         let objects = [
-            update("nodes//a", Some("1")),
-            update("nodes//c", Some(&large)),
-            update("nodes//d", Some("1")),
+            change("nodes//a", Some("1")),
+            change("nodes//c", Some(&large)),
+            change("nodes//d", Some("1")),
         ];
         let parts = split_into_parts(true, objects.into_iter());
         let is_last_part: Vec<_> = parts.map(|part| mirror.add_part(part)).collect();
         assert_eq!(is_last_part, [false, true]);
         assert_eq!(keys(&mirror), ["nodes//a", "nodes//c", "nodes//d"]);
-        assert_eq!(revision(&mirror), before);
+        assert_eq!(revision(&mirror), first_revision);
         assert!(split_into_parts(false, std::iter::empty()).next().is_none());
     }
 
     #[test]
-    fn a_follower_receives_pod_addresses_but_no_pod_contents() {
+    fn a_follower_receives_only_allowed_kinds_and_trimmed_pods() {
         let pod = json!({
             "metadata": { "labels": { "app": "db" }, "annotations": { "a": "private" } },
             "spec": {

@@ -44,8 +44,9 @@ pub struct RaftMetrics {
     events: IntCounterVec,
     /// The Raft core's counters at the last call of `add_counters`.
     last_counters: Rc<RefCell<Counters>>,
+    /// The number of log entries by which each member is behind this leader.
     lag: IntGaugeVec,
-    /// The gauge in `lag` for each member.
+    /// Each member's gauge, cached from `lag`.
     lag_gauges: RefCell<BTreeMap<PeerId, IntGauge>>,
     last_leader: Cell<Option<(Term, PeerId)>>,
 }
@@ -116,7 +117,7 @@ impl RaftMetrics {
         })
     }
 
-    /// Updates the metrics after a step of the Raft core.
+    /// Updates the metrics after a step of the Raft core. `epoch` counts the cluster's recoveries and restores.
     pub(super) fn observe(&self, epoch: u64, status: &Status, view: &View) {
         self.epoch.set(epoch as i64);
         self.term.set(status.term as i64);
@@ -180,8 +181,7 @@ impl RaftMetrics {
         (read(&self.commit), read(&self.applied))
     }
 
-    /// The replica's progress when it was last observed: its epoch, its highest known term, its applied index, and the
-    /// store's revision.
+    /// The node's progress at the last call of `observe`: (epoch, term, applied index, the store's revision).
     pub fn progress(&self) -> (u64, u64, u64, u64) {
         let read = |gauge: &IntGauge| u64::try_from(gauge.get()).unwrap_or_default();
         let (epoch, term) = (read(&self.epoch), read(&self.term));
@@ -301,7 +301,7 @@ fn counts_by_label(counters: &Counters) -> [(&'static str, u64); 13] {
     ]
 }
 
-/// Metrics of all pods and nodes, which only the leader has.
+/// Metrics of all pods and nodes. Only the leader sets them.
 #[derive(Clone)]
 pub struct ClusterMetrics {
     /// Pods by phase.
@@ -361,7 +361,7 @@ impl ClusterMetrics {
     }
 }
 
-/// Metrics of the cloud's machines. Only the leader sets them.
+/// Metrics of the virtual machines that the cluster rents from a cloud. Only the leader sets them.
 #[derive(Clone)]
 pub struct MachineMetrics {
     machines: IntGaugeVec,
@@ -430,7 +430,7 @@ impl MachineMetrics {
 #[derive(Clone, Debug)]
 pub struct IngressMetrics {
     requests: IntCounterVec,
-    seconds: Histogram,
+    latency_seconds: Histogram,
 }
 
 impl IngressMetrics {
@@ -448,7 +448,7 @@ impl IngressMetrics {
         let seconds = seconds.buckets(vec![0.001, 0.005, 0.025, 0.1, 0.5, 2.5, 10.0, 60.0]);
         Ok(Self {
             requests: register_metric(registry, IntCounterVec::new(requests, &["code"]))?,
-            seconds: register_metric(registry, Histogram::with_opts(seconds))?,
+            latency_seconds: register_metric(registry, Histogram::with_opts(seconds))?,
         })
     }
 }
@@ -456,7 +456,7 @@ impl IngressMetrics {
 impl Observer for IngressMetrics {
     fn on_response(&self, code: u16, latency: Duration) {
         self.requests.with_label_values(&[code.to_string()]).inc();
-        self.seconds.observe(latency.as_secs_f64());
+        self.latency_seconds.observe(latency.as_secs_f64());
     }
 }
 

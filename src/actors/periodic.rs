@@ -10,7 +10,8 @@ use futures::stream::unfold;
 use crate::env::timers;
 
 /// Calls `work` once in each `period`, until the actor stops or the returned handle is cancelled. Unlike actix's
-/// `run_interval`, this timer fires at the same moments as the node's other timers ([`timers`]).
+/// `run_interval`, this timer fires at the same moments as the node's other timers ([`timers`]), so that an idle node
+/// wakes up less often.
 pub(super) fn every<A: Actor<Context = Context<A>>>(
     ctx: &mut Context<A>,
     period: Duration,
@@ -41,7 +42,7 @@ pub(super) fn every_varying<A: Actor<Context = Context<A>>>(
 pub(super) struct VaryingTimer(Rc<Cell<SpawnHandle>>);
 
 impl VaryingTimer {
-    /// Stops the timer. This has no effect inside the timer's own `work`.
+    /// Stops the timer. This has no effect if it is called from the timer's own `work` function.
     pub(super) fn cancel<A: Actor<Context = Context<A>>>(&self, ctx: &mut Context<A>) {
         ctx.cancel_future(self.0.get());
     }

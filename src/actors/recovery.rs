@@ -1,5 +1,7 @@
-//! [`RecoveryCoordinator`] recovers a cluster that lost its majority: it asks all nodes, makes a plan, and carries it
-//! out once an operator confirms it.
+//! [`RecoveryCoordinator`] recovers a cluster that lost its majority: it collects reports from the nodes, makes a plan,
+//! and carries it out once an operator confirms it. The plan picks a *winner*: the survivor whose log the cluster
+//! continues in a new *epoch* (generation). If there is an *archive* (an object store with backups), the epoch is
+//! *claimed* (reserved for the winner) there.
 //!
 //! `raft/recovery.rs` makes the recovery safe. Any node may coordinate, and several nodes may coordinate at once. A
 //! coordinator that dies midway leaves nothing to clean up. A member counts as dead if another process answers in its
@@ -48,17 +50,17 @@ use crate::store::Revision;
 
 /// A node that does not answer within this time counts as unreachable. This is twice the timeout for dialling.
 const REPORT_TIMEOUT_MS: u64 = 2_000;
-/// The timeout for a promise, and for beginning an epoch. A promise stops a Raft peer, and beginning an epoch copies the
-/// store. Either step may take some seconds on a machine that is swapping.
+/// The timeout for each of the two steps of a recovery: the survivors promise to leave the old epoch, and the winner
+/// begins the new epoch. Either step may take some seconds on a machine that is swapping.
 const STEP_TIMEOUT_MS: u64 = 15_000;
-/// The timeout for reading the epoch claims in the object store, and for writing a claim. The CLI waits 60 s for a
+/// The timeout for reading the claims in the archive, and for writing a claim. The CLI waits 60 s for a
 /// recovery. Two of these timeouts, two step timeouts and all query rounds together must be shorter than 60 s.
 const ARCHIVE_TIMEOUT_MS: u64 = 8_000;
 /// The maximum number of query rounds. Each round queries the members named in the previous round's reports. Members
 /// named after the last round are ignored.
 const ROUNDS_MAX: usize = 4;
-/// The maximum number of non-members to ask whether they are in contact with a leader. This is enough to find a leader
-/// without flooding the network.
+/// The maximum number of witnesses: further nodes that are asked whether they have a leader. This is enough to find a
+/// leader without flooding the network.
 const WITNESSES_MAX: usize = 64;
 
 /// Asks for this node's identity and its Raft state.
@@ -69,7 +71,7 @@ pub struct GetRecoveryReport;
 /// The actors and services that the coordinator uses. The steps of a recovery are methods of this type.
 #[derive(Clone)]
 pub struct Dependencies {
-    /// This incarnation.
+    /// The Raft id of this process.
     pub id: PeerId,
     /// This node's name and addresses.
     pub contact: Contact,
@@ -83,7 +85,7 @@ pub struct Dependencies {
     pub joiner: Addr<Joiner>,
     /// Sends requests to other nodes.
     pub rpc_client: Addr<RpcClient>,
-    /// The archive in which the next epoch is claimed, if there is one.
+    /// Claims the next epoch in the archive; `None` if there is no archive.
     pub archive_owner: Option<ArchiveOwner>,
     /// This node's view of its cluster.
     pub cluster_view: watch::Receiver<Option<ClusterView>>,
@@ -194,8 +196,8 @@ impl RecoveryAnswers {
         silent.map(|(id, contact)| (*id, contact.clone().into()))
     }
 
-    /// Whether an incarnation has answered. `id` is its id as text. The name must match too, because a worker can
-    /// report any id, but only its own name.
+    /// Whether the process with this Raft id (as text) has answered. The name must match too, because an untrusted
+    /// worker node can report any id, but only its own name.
     fn has_answered(&self, id: &str, name: &str) -> bool {
         let mut reports = self.reports.values();
         reports.any(|report| report.id.to_string() == id && report.process.name == name)
@@ -214,10 +216,10 @@ impl Dependencies {
             .collect_reports(known_nodes.values().map(|node| node.address.clone()))
             .await?;
         let gone = cloud::gone_members(&*self.cloud, answers.silent_members()).await;
-        let silent = known_nodes
+        let silent_nodes = known_nodes
             .into_iter()
             .filter(|(id, node)| !answers.has_answered(id, &node.name));
-        self.ensure_dead(silent.collect(), &answers).await?;
+        self.ensure_dead(silent_nodes.collect(), &answers).await?;
         let processes = answers.contacts.iter();
         let processes = processes
             .map(|(id, contact)| (*id, process_of(contact)))
@@ -225,24 +227,24 @@ impl Dependencies {
         let plan = plan_recovery(self.id, &answers.reports, &processes, &gone, &request.dead);
         let mut plan = plan.map_err(|refused| conflict(refused.to_string()))?;
         self.choose_epoch(&mut plan).await?;
-        let confirm = plan.token();
+        let plan_token = plan.token();
         let Some(confirmed_token) = request.confirm else {
             return Ok(Recovery {
                 record: recovery_record::describe(&plan, &self.contact.name),
-                confirm,
+                confirm: plan_token,
                 revision: None,
             });
         };
-        if confirmed_token != confirm {
+        if confirmed_token != plan_token {
             return Err(conflict(
                 "the plan has changed since it was confirmed: look at the new plan",
             ));
         }
         plan.position = self.collect_promises(&plan).await?;
-        self.claim(&plan).await?;
+        self.claim_epoch(&plan).await?;
         let mut record = recovery_record::describe(&plan, &self.contact.name);
-        record.time = time::text(self.clock.wall());
-        let revision = Some(self.begin(&plan, &record).await?);
+        record.time = time::text(self.clock.wall_time());
+        let revision = Some(self.begin_epoch(&plan, &record).await?);
         tracing::warn!(
             record.epoch,
             record.winner,
@@ -250,7 +252,7 @@ impl Dependencies {
         );
         Ok(Recovery {
             record,
-            confirm,
+            confirm: plan_token,
             revision,
         })
     }
@@ -270,7 +272,7 @@ impl Dependencies {
     }
 
     /// Claims the planned epoch for the winner, after all survivors have promised it.
-    async fn claim(&self, plan: &RecoveryPlan) -> Result<(), Status> {
+    async fn claim_epoch(&self, plan: &RecoveryPlan) -> Result<(), Status> {
         let Some(archive_owner) = &self.archive_owner else {
             return Ok(());
         };
@@ -284,7 +286,7 @@ impl Dependencies {
             address: winner.address.clone(),
             machine: winner.machine.clone(),
             seeds: self.seeds.iter().cloned().collect(),
-            time: time::text(self.clock.wall()),
+            time: time::text(self.clock.wall_time()),
         };
         let time_limit = Duration::from_millis(ARCHIVE_TIMEOUT_MS);
         let claimed = timeout(time_limit, archive_owner.claim_recovery(&claim)).await;
@@ -352,8 +354,8 @@ impl Dependencies {
         Ok(collected)
     }
 
-    /// The addresses of the witnesses: nodes that may have a leader even if no known member has. Ready nodes come
-    /// first.
+    /// The addresses of the witnesses. They may be in contact with a leader that no known member can reach. Ready nodes
+    /// come first.
     ///
     /// Fails if this node has no replica. Such a node is not a member, and cannot verify that there is no leader.
     fn witness_addresses(&self) -> Result<Vec<String>, Status> {
@@ -395,8 +397,8 @@ impl Dependencies {
         answer.unwrap_or_else(|_| Err(RpcError::Refused(stopping())))
     }
 
-    /// Collects the promises of all survivors. A log no longer changes after a promise, but it may have grown since the
-    /// plan was made. So this also checks that the winner's log is still the most up to date.
+    /// Collects the promises of all survivors, and returns the end of the winner's log. A log may have grown between
+    /// the plan and the promise. So this also checks that the winner's log is still the most up to date.
     async fn collect_promises(&self, plan: &RecoveryPlan) -> Result<Position, Status> {
         let promise = |id: PeerId| MakePromise {
             cluster: plan.from.id,
@@ -450,12 +452,12 @@ impl Dependencies {
     }
 
     /// Asks the winner to begin the epoch.
-    async fn begin(
+    async fn begin_epoch(
         &mut self,
         plan: &RecoveryPlan,
         record: &super::protocol::messages::RecoveryRecord,
     ) -> Result<Revision, Status> {
-        let operations = recovery_record::writes_to_store(record, &mut self.entropy);
+        let operations = recovery_record::config_map_writes(record, &mut self.entropy);
         let survivors = plan.survivors();
         let survivors = survivors.map(|(id, member, _)| (id, member.contact.clone()));
         let cluster = ClusterId {

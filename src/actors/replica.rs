@@ -1,8 +1,9 @@
 //! [`Replica`] lets a node's own actors read and follow the cluster's state, on any node.
 //!
-//! A member holds the whole state in memory. An actor on a member reads the state that the node's Raft peer has
-//! published, and decodes only the objects that the actor needs ([`Objects`]). On a node that is not a member, the actor
-//! reads the partial state that `follow.rs` receives. The partial state has only the kinds needed for networking.
+//! A Raft member holds the whole state in memory. An actor on such a node reads the state that the node's Raft peer has
+//! published, and decodes only the objects that the actor needs ([`Objects`]). On a node that is not a member, the
+//! actor reads a *partial state*, which `follow.rs` receives from a member. The partial state has only the kinds of
+//! objects that are needed for networking.
 //!
 //! Changes that arrive while the actor is busy are merged into one update, so there is no queue that could overflow.
 //!
@@ -64,8 +65,8 @@ pub struct Replica {
     /// The state in the last [`StateUpdate`]. The next state is compared with it to find the changes. `None` before the first
     /// update, and after a time in which the node had no state.
     last_view: Option<View>,
-    /// The key of this process's Node, and this process's incarnation. If set, states that do not yet contain this
-    /// registration are skipped.
+    /// The store key of this node's Node object, and the Raft id of this process. If set, states are skipped until this
+    /// process has registered, that is, until the Node carries this id.
     registration: Option<(String, PeerId)>,
     /// Whether the registration has appeared in a state from the current source (`cluster_view` or `partial_state`).
     is_registered: bool,
@@ -148,7 +149,7 @@ impl Replica {
         }
     }
 
-    /// Waits until the state differs from the previous update. Returns `None` if the node stops.
+    /// Waits until the state has changed since the previous update. Returns `None` if the node stops.
     pub async fn next(&mut self) -> Option<StateUpdate> {
         loop {
             let (view, is_partial) = self.newest();
@@ -204,8 +205,8 @@ impl<T: DeserializeOwned> Objects<T> {
     /// Applies an update. Returns the keys of the objects that were added, changed or deleted.
     pub fn update(&mut self, state_update: &StateUpdate) -> BTreeSet<ObjectKey> {
         let prefix = format!("{}/", self.prefix);
-        let found = self.changed_records(state_update, &prefix).into_iter();
-        found
+        let records = self.changed_records(state_update, &prefix).into_iter();
+        records
             .filter_map(|(key, record)| self.set(key, record))
             .collect()
     }
@@ -235,11 +236,13 @@ impl<T: DeserializeOwned> Objects<T> {
         prefix: &'a str,
     ) -> BTreeMap<ObjectKey, Option<&'a Record>> {
         let Some(changes) = &state_update.changes else {
-            // Each stored key first counts as deleted. The keys that still exist then overwrite these entries.
+            // The whole state is new. Mark all decoded objects as deleted, and then overwrite the entries of the
+            // objects that still exist.
             let old_keys = self.objects.keys().map(|key| (key.clone(), None));
-            let found = state_update.view.range(prefix);
-            let found = found.filter_map(|(key, record)| Some((split_key(key)?.1, Some(record))));
-            return old_keys.chain(found).collect();
+            let current_records = state_update.view.range(prefix);
+            let current_records =
+                current_records.filter_map(|(key, record)| Some((split_key(key)?.1, Some(record))));
+            return old_keys.chain(current_records).collect();
         };
         let changes = changes.range(prefix.to_owned()..);
         changes
@@ -343,17 +346,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn states_from_before_the_registration_are_skipped_from_each_source() {
-        let register = |id| {
+    async fn states_older_than_the_registration_are_skipped_again_when_the_source_changes() {
+        let node_json_with_id = |id| {
             let Verb::Create(node) = registration::register(None, PeerId(id), &contact(1)).verb
             else {
                 panic!("expected a create request");
             };
             node.to_string()
         };
-        let mut newest = Store::new();
-        store::write(&mut newest, "nodes//n1", Some(&register(2)));
-        let (_sender, partial_state) = watch::channel(Some(newest.view()));
+        let mut partial_store = Store::new();
+        store::write(&mut partial_store, "nodes//n1", Some(&node_json_with_id(2)));
+        let (_sender, partial_state) = watch::channel(Some(partial_store.view()));
         let mut node = Node::new();
         node.replica = node
             .replica
@@ -361,7 +364,7 @@ mod tests {
             .after_registration("n1", PeerId(2));
         assert!(node.replica.next().await.is_some());
         for (id, should_be_read) in [(1, false), (2, true)] {
-            node.write("nodes//n1", Some(&register(id)));
+            node.write("nodes//n1", Some(&node_json_with_id(id)));
             node.publish();
             let read = tokio::time::timeout(Duration::from_secs(1), node.replica.next()).await;
             assert_eq!(read.is_ok(), should_be_read, "incarnation {id}");

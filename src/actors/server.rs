@@ -2,6 +2,8 @@
 //! (`protocol/roles.rs`), and passes the frame to the actor that handles it.
 //!
 //! [`PeerRouter`] holds the addresses of these actors, and has no state of its own.
+//!
+//! A *member* is a node that has the cluster's secret. A *worker* is a less trusted node that joined with a token.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -25,7 +27,7 @@ use super::membership::voters::Membership;
 use super::membership::workers::WorkerService;
 use super::protocol::client::{RpcClient, RpcError, RpcRequest};
 use super::protocol::commit::Commit;
-use super::protocol::dial::{AcceptedConnection, greet_with_budget};
+use super::protocol::dial::{AcceptedConnection, receive_hello_with_budget};
 use super::protocol::errors;
 use super::protocol::messages::OpenLog;
 use super::protocol::roles::Role;
@@ -55,17 +57,17 @@ const COMMIT_TIMEOUT_MS: u64 = 10_000;
 /// The pause after a failed accept, so that the loop does not spin, for example while no file descriptor is free.
 const ACCEPT_DELAY_MS: u64 = 100;
 
-/// The maximum number of open connections: three from each of 5,000 nodes, plus a reserve. Further connections wait
-/// until they can be accepted.
+/// The maximum number of open connections: three from each of 5,000 nodes, plus a margin. Further connections wait
+/// until one of these slots is free.
 const CONNECTIONS_MAX: usize = 16_384;
 /// The maximum number of unauthenticated connections. Each may use 150 KB of memory. A legitimate unauthenticated client
 /// disconnects after one request.
-const UNAUTHENTICATED_MAX: usize = 512;
+const UNAUTHENTICATED_CONNECTIONS_MAX: usize = 512;
 /// The number of connections reserved for members, so that workers cannot lock them out.
-const CONNECTIONS_RESERVED: usize = 512;
+const SLOTS_RESERVED_FOR_MEMBERS: usize = 512;
 /// The maximum number of connections from workers. At this limit, a new connection evicts a connection from the address
 /// that has the most connections. So one worker cannot lock the other workers out.
-const WORKERS_MAX: usize = CONNECTIONS_MAX / 2;
+const WORKER_CONNECTIONS_MAX: usize = CONNECTIONS_MAX / 2;
 /// The maximum number of concurrent calls per connection. Further calls stay unread, which slows down the sender.
 const CALLS_MAX: usize = 1_024;
 /// The size limit of a request from a worker or an unauthenticated client. The limit is twice the size of the longest join
@@ -75,7 +77,7 @@ const UNTRUSTED_FRAME_BYTES_MAX: usize = 32 << 10;
 /// The actors that handle frames.
 #[derive(Clone)]
 pub struct PeerRouter {
-    /// This incarnation.
+    /// The Raft id of this process.
     pub id: PeerId,
     /// This node's name and addresses.
     pub contact: Contact,
@@ -105,7 +107,8 @@ pub struct PeerRouter {
 pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let budget = Budget::default();
-    let [unauthenticated, workers] = [UNAUTHENTICATED_MAX, WORKERS_MAX].map(ConnectionLimiter::new);
+    let unauthenticated_limiter = ConnectionLimiter::new(UNAUTHENTICATED_CONNECTIONS_MAX);
+    let worker_limiter = ConnectionLimiter::new(WORKER_CONNECTIONS_MAX);
     loop {
         let slot = slots.clone().acquire_owned().await;
         match listener.accept().await {
@@ -120,7 +123,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                 let is_member = peer_role == PeerRole::Member;
                 let task = async move {
                     let _slot = slot;
-                    match greet_with_budget(stream, &budget).await {
+                    match receive_hello_with_budget(stream, &budget).await {
                         Ok(AcceptedConnection {
                             outbox,
                             mut inbox,
@@ -157,9 +160,9 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                 if is_member {
                     tokio::task::spawn_local(task);
                 } else if is_unauthenticated {
-                    tokio::task::spawn_local(unauthenticated.admit(address.ip(), task));
+                    tokio::task::spawn_local(unauthenticated_limiter.admit(address.ip(), task));
                 } else {
-                    tokio::task::spawn_local(workers.admit(address.ip(), task));
+                    tokio::task::spawn_local(worker_limiter.admit(address.ip(), task));
                 }
             }
             Err(error) => {
@@ -172,7 +175,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
 
 /// Whether a new connection is accepted while `free_slots` connection slots are left.
 fn has_slot(peer_role: &PeerRole, free_slots: usize) -> bool {
-    *peer_role == PeerRole::Member || free_slots >= CONNECTIONS_RESERVED
+    *peer_role == PeerRole::Member || free_slots >= SLOTS_RESERVED_FOR_MEMBERS
 }
 
 /// Logs why a connection ended. Disconnects are normal, but invalid data indicates another version, or a client that is
@@ -201,8 +204,8 @@ async fn answer_once(
     }
 }
 
-/// Serves one connection until it ends. `peer_role` comes from the certificate. `role` also takes revocations into
-/// account.
+/// Serves one connection until it ends. `peer_role` is the role in the remote node's certificate. `role` is the role
+/// that applies now, which is lower if the node was revoked.
 async fn serve_connection(
     outbox: Outbox<FromListener>,
     mut inbox: Inbox<FromDialler>,
@@ -242,9 +245,9 @@ async fn serve_connection(
                 });
             }
             Some(Ok(FromDialler::Session(open @ ToNode::Open { .. }))) if session_id.is_none() => {
-                let (answers, queued) = mpsc::channel(OUTBOX_CAPACITY);
+                let (to_leader, queued) = mpsc::channel(OUTBOX_CAPACITY);
                 tokio::task::spawn_local(send_to_leader(queued, outbox.clone(), closed.clone()));
-                if let Some(opened) = session_opened(open, answers) {
+                if let Some(opened) = session_opened(open, to_leader) {
                     session_id = leader_session.send(opened).await.ok();
                 }
             }
@@ -302,7 +305,7 @@ fn permits_for(call: &Call, role: Role) -> u32 {
 }
 
 /// Converts the leader's first message into [`SessionOpened`]. Returns `None` for any other message.
-fn session_opened(message: ToNode, answers: mpsc::Sender<ToLeader>) -> Option<SessionOpened> {
+fn session_opened(message: ToNode, to_leader: mpsc::Sender<ToLeader>) -> Option<SessionOpened> {
     let ToNode::Open {
         cluster,
         term,
@@ -319,7 +322,7 @@ fn session_opened(message: ToNode, answers: mpsc::Sender<ToLeader>) -> Option<Se
         to,
         leader,
         pod_range,
-        outbox: answers,
+        outbox: to_leader,
     })
 }
 
@@ -482,7 +485,9 @@ impl PeerRouter {
             .await
             .map_err(stopping)?;
         let session = session.filter(|session| !session.address.is_empty());
-        let view_if_leading = cluster_view.as_ref().filter(|view| view.soft_state.leads);
+        let view_if_leading = cluster_view
+            .as_ref()
+            .filter(|view| view.soft_state.is_leading);
         let members = view_if_leading.map(|view| &view.soft_state.configuration.contacts);
         Ok(Identity {
             id: self.id,
@@ -497,11 +502,11 @@ impl PeerRouter {
         })
     }
 
-    /// Admits an incarnation if this node leads; otherwise forwards the request to the leader, once.
-    async fn join(&self, admit: Admit, forward: bool) -> Result<ClusterId, Status> {
+    /// Admits a process to the cluster if this node leads; otherwise forwards the request to the leader, once.
+    async fn join(&self, admit: Admit, may_forward: bool) -> Result<ClusterId, Status> {
         let admitted = self.membership.send(admit.clone()).await;
         match admitted.map_err(stopping)? {
-            Err(status) if errors::is_not_leader(&status) && forward => {}
+            Err(status) if errors::is_not_leader(&status) && may_forward => {}
             admitted => return admitted,
         }
         let Admit {
@@ -556,10 +561,13 @@ mod tests {
     #[test]
     fn the_last_slots_are_reserved_for_members() {
         assert!(has_slot(&PeerRole::Member, 0));
-        assert!(has_slot(&PeerRole::Unauthenticated, CONNECTIONS_RESERVED));
+        assert!(has_slot(
+            &PeerRole::Unauthenticated,
+            SLOTS_RESERVED_FOR_MEMBERS
+        ));
         assert!(!has_slot(
             &PeerRole::Unauthenticated,
-            CONNECTIONS_RESERVED - 1
+            SLOTS_RESERVED_FOR_MEMBERS - 1
         ));
     }
 }

@@ -7,7 +7,7 @@ use futures::FutureExt;
 ///
 /// Use this instead of `ctx.spawn` if `work` sends the actor a message whose handler starts more work. actix keeps
 /// polling an actor for as long as the actor spawns new futures. So if each future ends quickly, no other task runs on
-/// the thread until the whole chain has ended, and Raft misses its heartbeats.
+/// the thread until the last future has ended, and Raft misses its heartbeats.
 pub(super) fn spawn_task<A: Actor<Context = Context<A>>>(
     ctx: &mut Context<A>,
     work: impl Future<Output = ()> + 'static,
@@ -27,14 +27,14 @@ mod tests {
 
     use super::*;
 
-    const CHAIN_LENGTH: usize = 1_000;
+    const REPETITIONS: usize = 1_000;
 
     /// An actor that starts more work each time its work ends.
-    struct Chain {
-        links: Rc<Cell<usize>>,
+    struct RepeatingActor {
+        ended_count: Rc<Cell<usize>>,
     }
 
-    impl Actor for Chain {
+    impl Actor for RepeatingActor {
         type Context = Context<Self>;
     }
 
@@ -42,13 +42,13 @@ mod tests {
     #[rtype(result = "()")]
     struct WorkEnded;
 
-    impl Handler<WorkEnded> for Chain {
+    impl Handler<WorkEnded> for RepeatingActor {
         type Result = ();
 
         fn handle(&mut self, _: WorkEnded, ctx: &mut Context<Self>) {
-            self.links.set(self.links.get() + 1);
+            self.ended_count.set(self.ended_count.get() + 1);
             let me = ctx.address();
-            if self.links.get() < CHAIN_LENGTH {
+            if self.ended_count.get() < REPETITIONS {
                 spawn_task(ctx, async move { me.do_send(WorkEnded) });
             }
         }
@@ -56,27 +56,27 @@ mod tests {
 
     #[actix::test]
     async fn other_tasks_run_while_an_actor_keeps_starting_work() {
-        let links = Rc::new(Cell::new(0));
-        let chain = Chain {
-            links: links.clone(),
+        let ended_count = Rc::new(Cell::new(0));
+        let actor = RepeatingActor {
+            ended_count: ended_count.clone(),
         };
-        chain.start().do_send(WorkEnded);
-        let other_task = tokio::task::spawn_local(async move { links.get() });
+        actor.start().do_send(WorkEnded);
+        let other_task = tokio::task::spawn_local(async move { ended_count.get() });
         assert_eq!(other_task.await.unwrap(), 1);
     }
 
     #[actix::test]
     async fn the_work_is_dropped_when_the_actor_stops() {
-        let (held_by_work, dropped) = oneshot::channel::<()>();
-        Chain::create(|ctx| {
+        let (drop_sender, drop_receiver) = oneshot::channel::<()>();
+        RepeatingActor::create(|ctx| {
             spawn_task(ctx, async move {
-                let _held = held_by_work;
+                let _held = drop_sender;
                 std::future::pending::<()>().await;
             });
             ctx.stop();
-            let links = Rc::default();
-            Chain { links }
+            let ended_count = Rc::default();
+            RepeatingActor { ended_count }
         });
-        assert!(dropped.await.is_err());
+        assert!(drop_receiver.await.is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! [`TestLeader`] commits submitted requests to a real store through the real write path, and notifies the subscribed
 //! actors.
 //!
-//! It has no consensus. Tests can inject faults: reject or delay requests, delay replies, or withhold changes.
+//! It does not run Raft. Tests can inject faults: reject or delay requests, delay replies, or withhold changes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
-use super::epoch::initial_state::{EndedEpoch, initial_state_writes};
+use super::epoch::initial_state::{EpochTransition, initial_state_writes};
 use super::leader::informer::{
     CacheChanged, CacheCompleted, CacheEnded, CacheGrew, CacheReader, Informer,
 };
@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 type Replies = Vec<Result<Reply, Status>>;
 
-/// A fake leader for tests of the actors that work only on the leader.
+/// A fake leader for tests of actors that run only on the leader's node.
 pub(crate) struct TestLeader {
     store: Store,
     entropy: StdRng,
@@ -151,12 +151,12 @@ impl Handler<Submit> for TestLeader {
 /// Runs a closure on the leader.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Run(Box<dyn FnOnce(&mut TestLeader) + Send>);
+struct RunClosure(Box<dyn FnOnce(&mut TestLeader) + Send>);
 
-impl Handler<Run> for TestLeader {
+impl Handler<RunClosure> for TestLeader {
     type Result = ();
 
-    fn handle(&mut self, Run(closure): Run, _: &mut Context<Self>) {
+    fn handle(&mut self, RunClosure(closure): RunClosure, _: &mut Context<Self>) {
         closure(self);
     }
 }
@@ -175,7 +175,7 @@ impl LeaderHandle {
         closure: impl FnOnce(&mut TestLeader) -> R + Send + 'static,
     ) -> R {
         let (sender, receiver) = oneshot::channel();
-        let run = Run(Box::new(move |leader| {
+        let run = RunClosure(Box::new(move |leader| {
             let _ = sender.send(closure(leader));
         }));
         self.0.send(run).await.unwrap();
@@ -208,7 +208,7 @@ impl LeaderHandle {
         .await;
     }
 
-    /// Ends the leadership, and begins a new one at the present state.
+    /// Tells the subscribers that this node lost the leadership and was elected again. The state stays the same.
     pub(crate) async fn re_elect(&self) {
         self.run(|leader| {
             leader.unpublished_events.clear();
@@ -296,7 +296,7 @@ impl LeaderHandle {
         .await;
     }
 
-    /// Adds a ready Node with free resources, with the status that a session would report.
+    /// Adds a ready Node with free resources, as if the node had reported its status to the leader.
     pub(crate) async fn add_node(&self, name: &'static str) {
         let metadata = serde_json::json!({ "name": name });
         self.create("nodes", serde_json::json!({ "metadata": metadata }))
@@ -323,17 +323,18 @@ impl LeaderHandle {
         .await;
     }
 
-    /// Begins the next epoch with the present state, as a recovery does.
+    /// Begins the next epoch (generation of the cluster) with the current state, as a recovery from a lost majority
+    /// does.
     pub(crate) async fn begin_epoch(&self) {
         self.run(|leader| {
             let view = leader.store.view();
-            let ended_epoch = EndedEpoch {
+            let transition = EpochTransition {
                 epoch: 1,
                 committed: view.revision(),
                 tail: &[],
                 state: &view,
             };
-            let operations = initial_state_writes(&ended_epoch);
+            let operations = initial_state_writes(&transition);
             leader.store.begin_epoch(1, &operations);
         })
         .await;
@@ -417,17 +418,17 @@ impl LeaderHandle {
             .await
     }
 
-    /// Counts the objects under a prefix that match `predicate`, and waits until `is_enough` accepts the count.
+    /// Counts the objects under a prefix that match `predicate`, and waits until `is_expected_count` accepts the count.
     pub(crate) async fn wait_until(
         &self,
         prefix: &'static str,
-        is_enough: impl Fn(usize) -> bool,
+        is_expected_count: impl Fn(usize) -> bool,
         predicate: impl Fn(&Value) -> bool,
     ) -> Vec<Value> {
         let mut waited = Duration::ZERO;
         loop {
             let objects = self.objects(prefix).await;
-            if is_enough(objects.iter().filter(|o| predicate(o)).count()) {
+            if is_expected_count(objects.iter().filter(|o| predicate(o)).count()) {
                 return objects;
             }
             assert!(

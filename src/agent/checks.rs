@@ -44,7 +44,7 @@ pub enum Check {
         /// The TCP port.
         port: u16,
     },
-    /// Ask a server for its health by gRPC (`grpc.health.v1.Health/Check`).
+    /// Call the server's gRPC health check (`grpc.health.v1.Health/Check`).
     Grpc {
         /// The host's name or IP address.
         host: String,
@@ -107,7 +107,7 @@ pub struct PlannedProbe {
     pub id: String,
     /// The kind of probe.
     pub kind: ProbeKind,
-    /// When to begin, on the clock that is passed to [`super::Agent::step`]. At most one second in the future.
+    /// When the probe begins: at most one second from now. Uses the same clock as `now` in [`super::Agent::step`].
     pub at: Duration,
     /// The probe fails if it takes longer than this.
     pub timeout: Duration,
@@ -115,8 +115,8 @@ pub struct PlannedProbe {
     pub check: Check,
 }
 
-/// The content of an Event about a pod. A note is sent only for facts that the pod's status does not show. The leader
-/// derives all other Events from the status.
+/// The content of an Event about a pod. The agent sends an Event only for facts that the pod's status does not show.
+/// The leader derives all other Events from the status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventContent {
     /// The pod.

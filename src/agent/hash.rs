@@ -5,9 +5,9 @@ use serde::Serialize;
 
 use crate::resource::fnv;
 
-/// Hashes the fields of a container's definition that cannot change without a restart. CPU and memory are left out if
-/// they can be resized in place. Every Kagero release must compute the same hash, because a container whose hash
-/// differs is restarted.
+/// Hashes the fields of a container's definition that cannot change without a restart. CPU and memory are omitted if
+/// they can be resized without a restart. Every Kagero release must compute the same hash, because a container is
+/// restarted when its hash changes.
 pub fn spec_hash(container: &Container) -> String {
     let mut hashed_fields = container.clone();
     let policies = container.resize_policy.iter().flatten();

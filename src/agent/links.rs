@@ -12,7 +12,7 @@ use crate::resource::ObjectKey;
 /// The namespace and name of the Service for the Kubernetes API. Every pod gets the variables of this Service.
 const API_SERVICE: (&str, &str) = ("default", "kubernetes");
 
-/// The Services that have an address. Cheap to clone.
+/// All Services that have a cluster IP. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceLinks(OrdMap<ObjectKey, Arc<ServiceLink>>);
 
@@ -62,6 +62,7 @@ impl ServiceLinks {
         let namespace_links =
             namespace_links.take_while(move |(key, _)| links_enabled && key.namespace == namespace);
         let (api_namespace, api_name) = API_SERVICE;
+        // Add the API's Service, unless `namespace_links` already contains it.
         let is_not_in_namespace_links =
             |key: &ObjectKey| !links_enabled || namespace != api_namespace || key.name != api_name;
         let api_key = ObjectKey::new(api_namespace, api_name);

@@ -1,6 +1,6 @@
 //! The resources that all pods of a machine share, and the thresholds for a shortage. Resources and thresholds are the
-//! same as in the kubelet, with one exception: a large disk is short of space only below [`DISK_FREE_BYTES_MIN`], even
-//! if that is less than 10% of the disk.
+//! same as in the kubelet, with one exception: the kubelet wants 10% of the disk to be free, but here
+//! [`DISK_FREE_BYTES_MIN`] is always enough.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,12 +14,12 @@ pub const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the node still reports a shortage after the shortage has ended. This keeps new pods from being scheduled
 /// here at once (the kubelet's `evictionPressureTransitionPeriod`).
 pub(super) const PRESSURE_TRANSITION_PERIOD: Duration = Duration::from_secs(300);
-/// Less free memory than this is a shortage, in bytes.
+/// Memory is short if fewer bytes than this are free.
 const MEMORY_FREE_BYTES_MIN: u64 = 100 << 20;
-/// Less free disk than this is a shortage, in bytes.
+/// Disk space is short if fewer bytes than this are free.
 const DISK_FREE_BYTES_MIN: u64 = 2 << 30;
-/// On a small machine, the threshold is the capacity divided by this number, if the result is less than
-/// [`MEMORY_FREE_BYTES_MIN`] or [`DISK_FREE_BYTES_MIN`].
+/// A resource's threshold is its capacity divided by this number. For memory and disk, the threshold is at most
+/// [`MEMORY_FREE_BYTES_MIN`] and [`DISK_FREE_BYTES_MIN`].
 const THRESHOLD_DIVISOR: u64 = 10;
 
 /// The capacity of a resource, and the available amount.
@@ -46,7 +46,7 @@ impl Resource {
     /// All resources, the most urgent one first.
     pub const ALL: [Self; 3] = [Self::Memory, Self::Disk, Self::Pids];
 
-    /// The type of the Node's condition.
+    /// The type of the Node condition that reports a shortage of this resource.
     pub fn condition(self) -> &'static str {
         match self {
             Self::Memory => "MemoryPressure",
@@ -85,7 +85,7 @@ impl Resource {
 pub struct PodDiskUse {
     /// The bytes in each emptyDir volume, by volume name.
     pub volumes: BTreeMap<String, u64>,
-    /// The bytes of each container's logs and own files, by container name.
+    /// The bytes in each container's logs and writable layer, by container name.
     pub containers: BTreeMap<String, u64>,
 }
 
@@ -101,18 +101,18 @@ impl PodDiskUse {
 pub struct Measurement {
     /// The capacity and the available amount of each resource.
     pub resources: BTreeMap<Resource, Supply>,
-    /// The usage of the pods' containers; only needed if memory is short.
+    /// The resource usage of each pod's containers. It is only needed if memory is short.
     pub container_usage: Vec<PodUsage>,
     /// The disk usage of the pods that [`super::Agent::pods_to_measure`] lists.
     pub disk_usage: BTreeMap<Uid, PodDiskUse>,
 }
 
 /// Formats bytes as a Kubernetes quantity, such as `100Mi`.
-pub(super) fn quantity(bytes: u64) -> String {
+pub(super) fn format_quantity(bytes: u64) -> String {
     let units = [(30, "Gi"), (20, "Mi"), (10, "Ki")];
-    let divides_evenly = |(bits, _): &&(u32, &str)| bytes > 0 && bytes.trailing_zeros() >= *bits;
+    let divides_evenly = |(shift, _): &&(u32, &str)| bytes > 0 && bytes.trailing_zeros() >= *shift;
     units.iter().find(divides_evenly).map_or_else(
         || bytes.to_string(),
-        |(bits, unit)| format!("{}{unit}", bytes >> bits),
+        |(shift, unit)| format!("{}{unit}", bytes >> shift),
     )
 }

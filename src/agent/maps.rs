@@ -19,7 +19,7 @@ pub struct Data {
     entries: Box<[Entry]>,
 }
 
-/// The offsets at which one key ends in `Data::keys`, and its value ends in `Data::values`.
+/// Where one key ends in `Data::keys`, and where its value ends in `Data::values`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Entry {
     key_end: u32,
@@ -134,10 +134,11 @@ impl Data {
     }
 }
 
-/// The name under which a pod's tokens are stored among the pod's Secrets. No real Secret can have this name.
+/// The name under which a pod's service account tokens are stored among the pod's Secrets. No real Secret can have this
+/// name.
 pub const TOKENS: &str = "/tokens";
 
-/// Data by the name of its ConfigMap, Secret or claim.
+/// Data by the name of its ConfigMap, Secret or PersistentVolumeClaim.
 pub type DataByName = BTreeMap<String, Arc<Data>>;
 
 /// The objects that a pod refers to. Objects that do not exist are absent from the maps.
@@ -147,7 +148,7 @@ pub struct ReferencedObjects {
     pub config_maps: DataByName,
     /// Secrets.
     pub secrets: DataByName,
-    /// The volumes of claims, by the claim's name. A claim without a volume is absent.
+    /// The volume that is bound to each PersistentVolumeClaim, by the claim's name. A claim without a volume is absent.
     pub claims: DataByName,
 }
 
@@ -157,8 +158,8 @@ pub(super) struct Maps(BTreeMap<ReadTarget, Arc<Data>>);
 
 impl Maps {
     /// Stores the ConfigMaps and Secrets that the leader sent; `None` means deleted. If `full` is true, all objects
-    /// that are not in `received` are dropped. Returns only the objects whose data changed. Other changes, such as a
-    /// new annotation, do not affect a pod.
+    /// that are not in `received` are dropped. Returns the names of the objects whose data changed. Other changes, such
+    /// as a new annotation, do not affect a pod.
     pub(super) fn update(
         &mut self,
         full: bool,
@@ -170,41 +171,41 @@ impl Maps {
             BTreeMap::new()
         };
         let mut changed = BTreeSet::new();
-        for (read, data) in received {
+        for (target, data) in received {
             let stored = self
                 .0
-                .get(&read)
-                .or_else(|| previous_objects.get(&read))
+                .get(&target)
+                .or_else(|| previous_objects.get(&target))
                 .cloned();
             if stored != data {
-                changed.insert(read.clone());
+                changed.insert(target.clone());
             }
             // If the data is unchanged, keep the stored copy, which the pods already share.
             match stored
                 .filter(|stored| Some(stored) == data.as_ref())
                 .or(data)
             {
-                Some(data) => drop(self.0.insert(read, data)),
-                None => drop(self.0.remove(&read)),
+                Some(data) => drop(self.0.insert(target, data)),
+                None => drop(self.0.remove(&target)),
             }
         }
         changed
     }
 
     /// Looks up the given ConfigMaps, Secrets and volumes of claims. Missing ones are left out.
-    pub(super) fn lookup(&self, reads: &BTreeSet<ReadTarget>) -> ReferencedObjects {
+    pub(super) fn lookup(&self, targets: &BTreeSet<ReadTarget>) -> ReferencedObjects {
         let mut referenced = ReferencedObjects::default();
-        for read in reads {
-            let by_name = match read {
+        for target in targets {
+            let by_name = match target {
                 ReadTarget::ConfigMap(_) => &mut referenced.config_maps,
                 ReadTarget::Secret(_) | ReadTarget::NodeGenerated(_) => &mut referenced.secrets,
                 ReadTarget::Claim(_) => &mut referenced.claims,
             };
-            let name = match read {
+            let name = match target {
                 ReadTarget::NodeGenerated(_) => TOKENS,
-                read => &read.key().name,
+                target => &target.key().name,
             };
-            if let Some(data) = self.0.get(read) {
+            if let Some(data) = self.0.get(target) {
                 by_name.insert(name.to_owned(), Arc::clone(data));
             }
         }
@@ -241,13 +242,13 @@ mod tests {
 
     #[test]
     fn receiving_equal_data_reports_no_change_and_keeps_the_stored_copy() {
-        let read = ReadTarget::ConfigMap(ObjectKey::new("n", "m"));
+        let target = ReadTarget::ConfigMap(ObjectKey::new("n", "m"));
         let received = |text: &str| {
             let data = Arc::new(data(json!({"data": {"k": text}})));
-            vec![(read.clone(), Some(data))]
+            vec![(target.clone(), Some(data))]
         };
         let mut maps = Maps::default();
-        let changed = BTreeSet::from([read.clone()]);
+        let changed = BTreeSet::from([target.clone()]);
         assert_eq!(maps.update(true, received("1")), changed);
         let first = maps.lookup(&changed).config_maps;
         for full in [false, true] {
@@ -258,13 +259,13 @@ mod tests {
             ));
         }
         assert_eq!(maps.update(false, received("2")), changed);
-        assert_eq!(maps.update(false, vec![(read.clone(), None)]), changed);
+        assert_eq!(maps.update(false, vec![(target.clone(), None)]), changed);
         assert!(maps.lookup(&changed).config_maps.is_empty());
         maps.update(false, received("2"));
         maps.update(true, Vec::new());
         assert!(
             maps.0.is_empty(),
-            "a full set should drop all other objects"
+            "a full update should drop all objects that it does not list"
         );
     }
 }

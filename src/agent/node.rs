@@ -3,6 +3,7 @@
 //!
 //! Terms:
 //! - The *full set* is a leader's message that lists all pods that should run on this node.
+//! - An *epoch* is a generation of the cluster. A recovery from a lost majority begins a new epoch.
 //! - An *inventory* is the runtime's list of its sandboxes and containers.
 //! - A *unique* pod, such as a pod of a StatefulSet, must never run on two nodes at once. It may only run while the
 //!   node holds a *lease*: a permission from the leader that expires.
@@ -15,7 +16,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
-use super::bounds::{CONTAINERS_PER_POD, NODE_CONTAINERS_MIN, STEP_CONTAINERS_MAX};
+use super::bounds::{CONTAINERS_PER_POD, CONTAINERS_PER_TICK_MAX, NODE_CONTAINERS_MIN};
 use super::links::ServiceLinks;
 use super::machine_resources::Resource;
 use super::maps::Maps;
@@ -42,7 +43,7 @@ pub struct Agent {
     /// The newest leader from which a message was accepted.
     leader_term: Option<LeaderTerm>,
     /// The leader whose full set was received last.
-    synced_leader: Option<LeaderTerm>,
+    full_set_leader: Option<LeaderTerm>,
     has_inventory: bool,
     /// How many operations have ended.
     ended_operation_count: u64,
@@ -51,12 +52,13 @@ pub struct Agent {
     render_limiter: RenderLimiter,
     /// How many containers were checked since the last tick.
     containers_since_tick: u64,
+    /// The ConfigMaps, Secrets and volumes that the pods refer to.
     maps: Maps,
     pods: BTreeMap<Uid, PodState>,
     /// The newest lease for unique pods.
     lease: Option<LeaseGrant>,
-    /// Leases that the previous process of this node held. They are kept here until the first inventory shows which
-    /// pods still run.
+    /// The leases that the previous Kagero process on this node held. They are kept here until the first inventory
+    /// shows which pods still run.
     inherited_leases: Leases,
     /// For each resource: until when the node counts as under pressure.
     pressure_until: BTreeMap<Resource, Duration>,
@@ -75,7 +77,7 @@ pub struct NodeCounts {
     /// The active pods that are running.
     pub running: usize,
     /// Pods found on this node that no leader has asked for (yet).
-    pub unclaimed: usize,
+    pub unassigned: usize,
 }
 
 impl Agent {
@@ -84,7 +86,7 @@ impl Agent {
         Self {
             node,
             leader_term: None,
-            synced_leader: None,
+            full_set_leader: None,
             has_inventory: false,
             ended_operation_count: 0,
             last_ticket: 0,
@@ -105,7 +107,7 @@ impl Agent {
         self.inherited_leases = inherited_leases;
     }
 
-    /// The leases that a later process may take over, unless the machine reboots.
+    /// The leases that the next Kagero process on this node may take over, unless the machine reboots.
     pub fn leases(&self) -> Leases {
         let unique_pods = self
             .pods
@@ -130,7 +132,8 @@ impl Agent {
         !operation.starts_process() || pod.is_some_and(|pod| pod.may_still_start(now))
     }
 
-    /// How many operations have ended so far. Read this number when a listing begins, and pass it in [`Input::Listed`].
+    /// How many operations have ended so far. Read this number before taking an inventory, and pass it in
+    /// [`Input::Listed`].
     pub fn ended_operation_count(&self) -> u64 {
         self.ended_operation_count
     }
@@ -151,10 +154,10 @@ impl Agent {
     }
 
     /// Whether a message from this leader would be accepted. `full` says whether the message is a full set.
-    pub fn check(&self, leader_term: LeaderTerm, full: bool) -> Result<(), Refusal> {
+    pub fn check_leader(&self, leader_term: LeaderTerm, full: bool) -> Result<(), Refusal> {
         match self.leader_term {
             Some(seen) if leader_term < seen => Err(Refusal::Superseded { seen }),
-            _ if !full && self.synced_leader != Some(leader_term) => Err(Refusal::FullSetWanted),
+            _ if !full && self.full_set_leader != Some(leader_term) => Err(Refusal::FullSetWanted),
             _ => Ok(()),
         }
     }
@@ -162,9 +165,9 @@ impl Agent {
     /// The runtime's id of a container's newest instance. If `previous` is true, the id of the instance before it.
     pub fn container_id(&self, uid: &str, container: &str, previous: bool) -> Option<String> {
         let slot = self.pods.get(uid)?.slot(container)?;
-        let is_waiting = slot.current.as_ref().is_none_or(|c| c.id.is_empty());
+        let is_not_created = slot.current.as_ref().is_none_or(|c| c.id.is_empty());
         let instance = match previous {
-            false if is_waiting => slot.previous.as_ref(),
+            false if is_not_created => slot.previous.as_ref(),
             false => slot.current.as_ref(),
             true => slot.previous.as_ref(),
         };
@@ -193,7 +196,7 @@ impl Agent {
         let mut counts = NodeCounts::default();
         for state in self.pods.values().filter(|state| !state.gone) {
             match &state.desired {
-                None => counts.unclaimed += 1,
+                None => counts.unassigned += 1,
                 Some(_) if state.terminal_phase.is_some() => {}
                 Some(_) => {
                     counts.active += 1;
@@ -204,21 +207,21 @@ impl Agent {
         counts
     }
 
-    /// Takes an input and returns what to do. A refused [`Input::Desired`] (see [`Self::check`]) changes nothing.
-    pub fn step(&mut self, input: Input, now: Duration, wall: Timestamp) -> Vec<Action> {
+    /// Takes an input and returns what to do. A refused [`Input::Desired`] (see [`Self::check_leader`]) changes nothing.
+    pub fn step(&mut self, input: Input, now: Duration, wall_time: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();
         let is_tick = input == Input::Tick;
         self.render_limiter.begin_step(is_tick);
         let affected_uid: Option<Uid> = match input {
             Input::Desired(desired) => {
-                self.on_desired(desired, now, wall);
+                self.on_desired(desired, now, wall_time);
                 None
             }
             Input::Listed {
                 ended_operation_count,
                 inventory,
             } => {
-                if self.on_listed(ended_operation_count, inventory, now, wall) {
+                if self.on_listed(ended_operation_count, inventory, now, wall_time) {
                     actions.push(Action::Relist);
                 }
                 None
@@ -232,49 +235,49 @@ impl Agent {
                 self.render_limiter.on_performed(ticket);
                 let pod = self.pods.get_mut(&uid);
                 if pod.is_none_or(|pod| {
-                    pod.on_performed(ticket, self.ended_operation_count, outcome, now, wall)
+                    pod.on_performed(ticket, self.ended_operation_count, outcome, now, wall_time)
                 }) {
                     actions.push(Action::Relist);
                 }
                 Some(uid)
             }
-            Input::Probed { probing, verdict } => {
-                let pod = self.pods.get_mut(&probing.uid);
-                if !pod.is_some_and(|pod| pod.on_probed(&probing, &verdict, now)) {
+            Input::Probed { probe, verdict } => {
+                let pod = self.pods.get_mut(&probe.uid);
+                if !pod.is_some_and(|pod| pod.on_probed(&probe, &verdict, now)) {
                     return actions;
                 }
-                Some(probing.uid)
+                Some(probe.uid)
             }
             Input::LeaseGrant(grant) => {
                 self.on_lease_grant(grant);
                 None
             }
-            Input::Measured(supplies) => {
-                self.on_measured(&supplies, now);
+            Input::Measured(measurement) => {
+                self.on_measured(&measurement, now);
                 None
             }
             Input::Tick => None,
         };
-        self.advance_or_defer(affected_uid, is_tick, (now, wall), &mut actions);
+        self.advance_or_defer(affected_uid, is_tick, (now, wall_time), &mut actions);
         actions
     }
 
-    /// Advances one pod, or all pods if `affected_uid` is `None`. After [`STEP_CONTAINERS_MAX`] containers, leaves the
-    /// work to the next tick, which advances all pods.
+    /// Calls [`Self::advance`] for one pod, or for all pods if `affected_uid` is `None`. If [`CONTAINERS_PER_TICK_MAX`]
+    /// containers were checked since the last tick, the work is deferred to the next tick, which advances all pods.
     fn advance_or_defer(
         &mut self,
         affected_uid: Option<Uid>,
         is_tick: bool,
-        (now, wall): (Duration, Timestamp),
+        (now, wall_time): (Duration, Timestamp),
         actions: &mut Vec<Action>,
     ) {
-        if !is_tick && self.containers_since_tick >= STEP_CONTAINERS_MAX {
+        if !is_tick && self.containers_since_tick >= CONTAINERS_PER_TICK_MAX {
             return actions.push(Action::StepAgain);
         }
         let all_uids = || self.pods.keys().cloned().collect();
         for uid in affected_uid.map_or_else(all_uids, |uid| vec![uid]) {
             self.containers_since_tick += self.pods.get(&uid).map_or(0, PodState::container_count);
-            self.advance(&uid, now, wall, actions);
+            self.advance(&uid, now, wall_time, actions);
         }
         if is_tick {
             self.containers_since_tick = 0;
@@ -284,13 +287,16 @@ impl Agent {
         }
     }
 
-    fn on_desired(&mut self, desired: Desired, now: Duration, wall: Timestamp) {
-        if self.check(desired.leader_term, desired.full).is_err() {
+    fn on_desired(&mut self, desired: Desired, now: Duration, wall_time: Timestamp) {
+        if self
+            .check_leader(desired.leader_term, desired.full)
+            .is_err()
+        {
             return;
         }
         self.leader_term = Some(desired.leader_term);
         if desired.full {
-            self.synced_leader = Some(desired.leader_term);
+            self.full_set_leader = Some(desired.leader_term);
             for state in self.pods.values_mut() {
                 // The new leader has not received any status yet.
                 state.reported = None;
@@ -312,7 +318,7 @@ impl Agent {
             state.on_maps_changed(&changed, &self.maps);
         }
         let mut new_uids = Vec::new();
-        let mut free_containers = self.containers_max().saturating_sub(self.container_count());
+        let mut free_container_count = self.containers_max().saturating_sub(self.container_count());
         for mut wanted in desired.upsert {
             let Some(pod) = pod_ref(&wanted.pod) else {
                 continue;
@@ -328,9 +334,9 @@ impl Agent {
             }
             let state = self.pods.entry(pod.uid.clone());
             let unique = pod.unique;
-            let state = state.or_insert_with(|| PodState::new(pod, wall));
-            // A pod that an earlier agent has started is not new, and must not be rejected. Such a pod can only arrive
-            // in a full set. If a pod in another message has a start time, a client wrote that status.
+            let state = state.or_insert_with(|| PodState::new(pod, wall_time));
+            // Only new pods can be rejected for lack of room. A pod that an earlier agent has started is not new. Such
+            // a pod always arrives in a full set; in any other message, a start time was written by a client.
             if state.desired.is_none() && !(desired.full && has_started(&wanted.pod)) {
                 new_uids.push(state.pod.uid.clone());
             }
@@ -341,10 +347,10 @@ impl Agent {
             {
                 state.extend_lease(lease.until);
             }
-            state.admit_ephemeral(&mut wanted, &mut free_containers);
+            state.admit_ephemeral(&mut wanted, &mut free_container_count);
             state.set_desired(wanted, &self.maps);
             if self.has_inventory {
-                state.restore_from_status(now, wall);
+                state.restore_from_status(now, wall_time);
             }
         }
         self.reject_excess_pods(&new_uids);
@@ -375,7 +381,8 @@ impl Agent {
             };
             let requested = pod.container_count();
             if pods > pods_max {
-                pod.reject("pods", 1, pods_max, pods_max);
+                let (requested, used) = (1, pods_max);
+                pod.reject("pods", requested, used, pods_max);
             } else if containers > containers_max {
                 pod.reject(
                     "containers",
@@ -392,7 +399,9 @@ impl Agent {
     }
 
     fn on_lease_grant(&mut self, grant: LeaseGrant) {
-        if self.synced_leader != Some(grant.leader_term) || self.leader_term != self.synced_leader {
+        if self.full_set_leader != Some(grant.leader_term)
+            || self.leader_term != self.full_set_leader
+        {
             return;
         }
         let previous_lease = self
@@ -414,13 +423,13 @@ impl Agent {
         }
     }
 
-    /// Passes an inventory to each pod. Returns true if the inventory was too old for any pod.
+    /// Passes an inventory to each pod. Returns true if any pod ignored it as outdated, so that a new one is needed.
     fn on_listed(
         &mut self,
         ended_operation_count: u64,
         inventory: Inventory,
         now: Duration,
-        wall: Timestamp,
+        wall_time: Timestamp,
     ) -> bool {
         self.has_inventory = true;
         let mut found_by_uid: BTreeMap<Uid, (PodRef, Vec<SandboxRecord>, Vec<ContainerRecord>)> =
@@ -428,28 +437,24 @@ impl Agent {
         for sandbox in inventory.sandboxes {
             let pod = sandbox.pod.clone();
             let entry = found_by_uid.entry(pod.uid.clone());
-            entry
-                .or_insert((pod, Vec::new(), Vec::new()))
-                .1
-                .push(sandbox);
+            let (_, sandboxes, _) = entry.or_insert((pod, Vec::new(), Vec::new()));
+            sandboxes.push(sandbox);
         }
         for container in inventory.containers {
             let pod = container.pod.clone();
             let entry = found_by_uid.entry(pod.uid.clone());
-            entry
-                .or_insert((pod, Vec::new(), Vec::new()))
-                .2
-                .push(container);
+            let (_, _, containers) = entry.or_insert((pod, Vec::new(), Vec::new()));
+            containers.push(container);
         }
         for (uid, (pod, _, _)) in &found_by_uid {
             let state = self.pods.entry(uid.clone());
-            state.or_insert_with(|| PodState::new(pod.clone(), wall));
+            state.or_insert_with(|| PodState::new(pod.clone(), wall_time));
         }
         for (uid, until) in std::mem::take(&mut self.inherited_leases) {
             let is_present = found_by_uid.contains_key(&uid);
             if is_present && let Some(state) = self.pods.get_mut(&uid) {
-                // Only a unique pod has a lease. The containers' labels may say otherwise, if a StatefulSet adopted the
-                // pod after the containers were created.
+                // The pod has a lease, so it is unique. Its containers' labels may say that it is not, if a StatefulSet
+                // adopted the pod after the containers were created.
                 state.pod.unique = true;
                 if now < until {
                     state.extend_lease(until);
@@ -462,13 +467,14 @@ impl Agent {
             let (_, sandboxes, containers) = found_by_uid
                 .remove(uid)
                 .unwrap_or_else(|| (state.pod.clone(), Vec::new(), Vec::new()));
-            is_stale |= !state.observe(ended_operation_count, sandboxes, containers, now, wall);
+            is_stale |=
+                !state.on_inventory(ended_operation_count, sandboxes, containers, now, wall_time);
         }
         is_stale
     }
 
-    /// The resources allocated to all pods except `uid`. The sum is only needed if pod `uid` requests more than its
-    /// allocation; otherwise the result is `None`.
+    /// The resources allocated to all pods except `uid`. Returns `None` if pod `uid` requests no more than it already
+    /// has, because the sum is not needed then.
     fn allocated_to_others(&self, uid: &str) -> Option<Requests> {
         self.pods.get(uid)?.pending_increase()?;
         let mut sum = Requests::default();
@@ -483,8 +489,14 @@ impl Agent {
     }
 
     /// Plans a pod's next operations and reports its status. Forgets the pod once it is gone and unwanted.
-    fn advance(&mut self, uid: &str, now: Duration, wall: Timestamp, actions: &mut Vec<Action>) {
-        let may_kill = self.synced_leader.is_some() && self.synced_leader == self.leader_term;
+    fn advance(
+        &mut self,
+        uid: &str,
+        now: Duration,
+        wall_time: Timestamp,
+        actions: &mut Vec<Action>,
+    ) {
+        let may_kill = self.full_set_leader.is_some() && self.full_set_leader == self.leader_term;
         let lease = self
             .lease
             .filter(|lease| Some(lease.leader_term) == self.leader_term);
@@ -497,16 +509,16 @@ impl Agent {
         }
         let mut step = StepContext {
             now,
-            wall,
+            wall_time,
             node: &self.node,
             last_ticket: &mut self.last_ticket,
             actions,
-            may_start: lease.is_some_and(|lease| lease.start),
+            may_start_unique: lease.is_some_and(|lease| lease.start),
             render_limiter: &mut self.render_limiter,
         };
         state.plan(may_kill, &mut step);
         state.emit_events(actions);
-        report_status(state, &self.node, wall, actions);
+        report_status(state, &self.node, wall_time, actions);
         if state.is_forgettable() {
             self.pods.remove(uid);
         }
@@ -527,7 +539,7 @@ impl Agent {
 fn report_status(
     state: &mut PodState,
     node: &NodeInfo,
-    wall: Timestamp,
+    wall_time: Timestamp,
     actions: &mut Vec<Action>,
 ) {
     let Some(assignment) = &state.desired else {
@@ -536,14 +548,14 @@ fn report_status(
     if !state.is_state_known() || (state.is_report_final && state.reported.is_some()) {
         return;
     }
-    let status = status::status(state, assignment, node, wall);
+    let status = status::status(state, assignment, node, wall_time);
     let report = Report {
         pod: state.pod.clone(),
         resources: status::resources(state, &status),
         status,
         gone: state.gone && state.is_deleted(),
     };
-    state.is_report_final = state.has_settled();
+    state.is_report_final = state.has_fully_ended();
     if state.reported.as_ref() == Some(&report) {
         return;
     }

@@ -20,7 +20,7 @@ use crate::resource::cache::reads::ReadTarget;
 /// Identifies a leader. Once the agent has seen a higher `LeaderTerm`, it refuses messages with a lower one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderTerm {
-    /// The cluster's epoch.
+    /// The cluster's epoch: its generation, which increases with each recovery from a lost majority.
     pub epoch: u64,
     /// The leader's term.
     pub term: u64,
@@ -29,7 +29,7 @@ pub struct LeaderTerm {
 /// The pods that a leader wants on this node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Desired {
-    /// The leader that sent it.
+    /// The leader that sent this message.
     pub leader_term: LeaderTerm,
     /// If true, `upsert` is the complete set, and all other pods are unwanted. If false, the message only has changes.
     pub full: bool,
@@ -45,8 +45,8 @@ pub struct Desired {
     pub unreadable: Vec<Uid>,
 }
 
-/// A lease: a temporary permission to run unique pods (pods that must never run on two nodes at once). None of these
-/// pods starts on another node before the lease has ended.
+/// A lease: a temporary permission to run unique pods (pods that must never run on two nodes at once). The leader
+/// starts none of these pods on another node before the lease has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseGrant {
     /// The leader that granted the lease. The agent ignores the lease until that leader has sent its full set of pods.
@@ -88,7 +88,7 @@ pub enum Input {
     },
     /// An operation ended.
     Performed {
-        /// The operation's ticket, from [`Action::Perform`].
+        /// The number that identifies the operation, from [`Action::Perform`].
         ticket: u64,
         /// The UID of its pod.
         uid: Uid,
@@ -98,26 +98,27 @@ pub enum Input {
     /// A probe has ended.
     Probed {
         /// The probe, from [`Action::Probe`].
-        probing: Box<PlannedProbe>,
+        probe: Box<PlannedProbe>,
         /// Its result.
         verdict: Verdict,
     },
     /// The machine's available resources were measured. Send this input every [`super::MEASURE_INTERVAL`].
     Measured(Box<Measurement>),
-    /// Time has passed. Send this at least once a second, because the agent has no timers for back-offs and deadlines.
+    /// Time has passed. Send this at least once a second. The agent has no timers, and needs ticks to notice that a
+    /// back-off or a deadline has ended.
     Tick,
 }
 
-/// What the caller of [`super::Agent::step`] must do. Start the actions in the order of the vector; operations run in
-/// parallel.
+/// What the caller of [`super::Agent::step`] must do. The caller starts the actions in the returned order, and does not
+/// wait for one operation before it starts the next.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(
     clippy::large_enum_variant,
     reason = "most actions are operations, and each lives for a moment"
 )]
 pub enum Action {
-    /// Perform the operation, then send [`Input::Performed`], also if it failed. If the operation was queued, ask
-    /// [`super::Agent::may_begin`] before it begins.
+    /// Perform the operation, then send [`Input::Performed`], even if the operation failed. If the operation was
+    /// queued, ask [`super::Agent::may_begin`] before it begins.
     Perform {
         /// A number that identifies the operation. The agent never uses it twice.
         ticket: u64,
@@ -132,7 +133,7 @@ pub enum Action {
     WriteEvent(Box<EventContent>),
     /// Send this report to the leader.
     Report(Box<Report>),
-    /// List the runtime's sandboxes and containers again soon, because the last inventory is too old.
+    /// List the runtime's sandboxes and containers again soon, because the last listing is outdated.
     Relist,
     /// Send [`Input::Tick`] as soon as other tasks have had their turn. The agent has done as much work as is allowed
     /// between two ticks, and has more to do.
@@ -211,7 +212,7 @@ impl Operation {
         matches!(self, Self::StartSandbox(_) | Self::StartContainer(_))
     }
 
-    /// The size of the operation's rendered strings and files, in bytes.
+    /// The size of the strings and files that the operation contains, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let volume_bytes = |volume: &Volume| match &volume.content {
             VolumeContent::Files(files) => files.iter().map(|file| file.content.len()).sum(),
@@ -220,13 +221,13 @@ impl Operation {
         match self {
             Self::WriteVolumes { volumes, .. } => volumes.iter().map(volume_bytes).sum(),
             Self::StartContainer(spec) => {
-                let words = spec.command.iter().chain(&spec.args).map(String::len);
+                let arguments = spec.command.iter().chain(&spec.args).map(String::len);
                 let env = spec
                     .env
                     .iter()
                     .map(|(name, value)| name.len() + value.len());
                 let mounts = spec.mounts.iter().map(Mount::bytes);
-                words.chain(env).chain(mounts).sum()
+                arguments.chain(env).chain(mounts).sum()
             }
             Self::RunHook { check, .. } => check.bytes(),
             Self::StopContainer { hook, .. } => hook.as_ref().map_or(0, |hook| hook.bytes()),
@@ -276,7 +277,7 @@ pub enum Outcome {
         started_at: Timestamp,
     },
     /// The operation was skipped, because [`super::Agent::may_begin`] was false when the operation left the queue.
-    Withheld,
+    Skipped,
     /// It failed.
     Failed {
         /// The kind of failure.
@@ -297,7 +298,7 @@ pub enum Failure {
     ImageName,
     /// The container's configuration is invalid.
     Config,
-    /// The command could not be executed. Counts as an exit with code 128.
+    /// The container's command could not be executed. This counts as an exit with code 128.
     Start,
     /// Anything else, such as a runtime that does not answer, or a conflict. The agent tries again.
     Other,

@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 /// The DNS suffix of every Service and pod (Kubernetes' default).
 pub const CLUSTER_DOMAIN: &str = "cluster.local";
 
-/// The C library uses only this many name servers, the first ones in the file.
+/// The C library ignores all name servers in the file after this many.
 const SERVERS_MAX: usize = 3;
 
 /// How a pod looks up names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resolver {
-    /// Where the first name servers in the file come from. The pod's own `servers` follow them.
+    /// The source of the name servers that are listed first in the file. The pod's own `servers` are listed after them.
     pub source: ResolverSource,
     /// `dnsConfig.nameservers`.
     pub servers: Vec<String>,
@@ -42,7 +42,8 @@ pub enum ResolverSource {
 }
 
 impl Resolver {
-    /// Reads a pod's spec. As in Kubernetes, a pod with `ClusterFirst` and `hostNetwork` uses the host's name servers.
+    /// Takes the DNS settings from a pod's spec. As in Kubernetes, a pod with `ClusterFirst` and `hostNetwork` uses the
+    /// host's name servers.
     pub fn of(spec: &PodSpec, namespace: &str) -> Self {
         let config = spec.dns_config.clone().unwrap_or_default();
         let uses_host_network = spec.host_network == Some(true);
@@ -91,8 +92,12 @@ impl Resolver {
         append_missing(&mut file.servers, &self.servers);
         append_missing(&mut file.searches, &self.searches);
         let name = |option: &str| option.split(':').next().map(str::to_owned);
-        file.options
-            .retain(|option| !self.options.iter().any(|own| name(own) == name(option)));
+        file.options.retain(|option| {
+            !self
+                .options
+                .iter()
+                .any(|pod_option| name(pod_option) == name(option))
+        });
         append_missing(&mut file.options, &self.options);
         file.servers.truncate(SERVERS_MAX);
         file.render()
@@ -153,6 +158,7 @@ mod tests {
     const HOST_RESOLV_CONF: &str =
         "# by hand\nnameserver 9.9.9.9\nsearch home.example\noptions edns0 ndots:1\n";
 
+    /// The `resolv.conf` of a pod with this spec.
     fn text(mut spec: Value) -> String {
         spec["containers"] = json!([]);
         let spec = serde_json::from_value(spec).unwrap();
@@ -169,8 +175,9 @@ mod tests {
             text(json!({"dnsPolicy": "ClusterFirst", "hostNetwork": true})),
             host
         );
-        let with_host = json!({"dnsPolicy": "ClusterFirstWithHostNet", "hostNetwork": true});
-        assert_eq!(text(with_host), cluster);
+        let cluster_first_on_host_network =
+            json!({"dnsPolicy": "ClusterFirstWithHostNet", "hostNetwork": true});
+        assert_eq!(text(cluster_first_on_host_network), cluster);
         assert_eq!(text(json!({"dnsPolicy": "Default"})), host);
     }
 
@@ -180,11 +187,14 @@ mod tests {
         // `dnsConfig` is added to the settings of `dnsPolicy`. With the policy `None`, only `dnsConfig` is used.
         let config = json!({"nameservers": ["1.1.1.1"], "searches": ["resolv.conf.local"],
             "options": [{"name": "ndots", "value": "2"}, {"name": "rotate"}]});
-        let own = "nameserver 1.1.1.1\nsearch resolv.conf.local\noptions ndots:2 rotate\n";
-        assert_eq!(text(json!({"dnsPolicy": "None", "dnsConfig": config})), own);
-        let added = text(json!({"dnsPolicy": "Default", "dnsConfig": config}));
+        let pod_only = "nameserver 1.1.1.1\nsearch resolv.conf.local\noptions ndots:2 rotate\n";
+        assert_eq!(
+            text(json!({"dnsPolicy": "None", "dnsConfig": config})),
+            pod_only
+        );
+        let extended = text(json!({"dnsPolicy": "Default", "dnsConfig": config}));
         let expected = "nameserver 9.9.9.9\nnameserver 1.1.1.1\nsearch home.example resolv.conf.local\noptions edns0 ndots:2 rotate\n";
-        assert_eq!(added, expected);
+        assert_eq!(extended, expected);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Converts a [`PodState`] into a Kubernetes `PodStatus`: phase, conditions, container statuses.
 //!
+//! A [`Slot`] is the agent's state for one container, and an [`Instance`] is one start of that container.
+//!
 //! `qosClass` is not set here, because it is already set when the pod is created.
 
 use std::collections::BTreeMap;
@@ -13,7 +15,9 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::bounds::{IMAGE_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MIN, MESSAGES_BYTES_MAX};
+use super::bounds::{
+    ALL_MESSAGES_BYTES_MAX, IMAGE_NAME_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MIN,
+};
 use super::pod::{Instance, PodState, RESIZE_IN_PROGRESS, RESIZE_PENDING, Slot, should_restart};
 use super::render::{self, NodeInfo, truncated};
 use super::types::{Assignment, ContainerState, Exit};
@@ -25,11 +29,11 @@ pub(super) fn status(
     pod_state: &PodState,
     assignment: &Assignment,
     node: &NodeInfo,
-    wall: Timestamp,
+    wall_time: Timestamp,
 ) -> PodStatus {
     let context = pod_state.context(assignment, node);
-    let has_any_instance = pod_state.all_slots().any(|slot| slot.current.is_some());
-    let pod_ips = if has_any_instance || pod_state.sandbox.is_some() {
+    let has_container_instance = pod_state.all_slots().any(|slot| slot.current.is_some());
+    let pod_ips = if has_container_instance || pod_state.sandbox.is_some() {
         context.pod_ips()
     } else {
         Vec::new()
@@ -41,18 +45,18 @@ pub(super) fn status(
     let phase = builder.phase();
     let terminal_phase = pod_state.terminal_phase.as_ref();
     let init: Vec<ContainerStatus> = render::init_containers(assignment)
-        .map(|container| builder.init_container(container))
+        .map(|container| builder.init_container_status(container))
         .collect();
     let ephemeral = assignment.ephemeral.iter();
     let ephemeral: Vec<_> = ephemeral
-        .map(|container| builder.ordinary_container(container))
+        .map(|container| builder.ordinary_container_status(container))
         .collect();
     PodStatus {
         ephemeral_container_statuses: (!ephemeral.is_empty()).then_some(ephemeral),
-        conditions: Some(builder.conditions(phase, wall)),
+        conditions: Some(builder.conditions(phase, wall_time)),
         container_statuses: Some(
             render::main_containers(assignment)
-                .map(|container| builder.ordinary_container(container))
+                .map(|container| builder.ordinary_container_status(container))
                 .collect(),
         ),
         host_ip: host_ips.first().cloned(),
@@ -112,7 +116,7 @@ impl<'a> StatusBuilder<'a> {
             init.filter(|init| !pod_state.is_initialized(has_main_started, init));
         let main_count = render::main_containers(assignment).count();
         let container_count = main_count + render::init_containers(assignment).count();
-        let bytes_per_container = MESSAGES_BYTES_MAX / container_count.max(1);
+        let bytes_per_container = ALL_MESSAGES_BYTES_MAX / container_count.max(1);
         Self {
             pod_state,
             assignment,
@@ -150,9 +154,10 @@ impl<'a> StatusBuilder<'a> {
         self.unfinished_init_containers.is_empty()
     }
 
-    /// The four conditions that the kubelet always sets, and the conditions of a resize. Conditions of other types stay
-    /// in the store unchanged. A new type must also be added to `CONDITIONS` in `actors/leader/session/guard.rs`.
-    fn conditions(&self, phase: &str, wall: Timestamp) -> Vec<PodCondition> {
+    /// The four conditions that the kubelet always sets, plus the conditions for a resize and for an eviction. The
+    /// stored pod keeps its conditions of other types. If you add a type here, also add it to `CONDITIONS` in
+    /// `actors/leader/session/guard.rs`.
+    fn conditions(&self, phase: &str, wall_time: Timestamp) -> Vec<PodCondition> {
         let old = self
             .previous
             .and_then(|status| status.conditions.as_deref());
@@ -197,23 +202,23 @@ impl<'a> StatusBuilder<'a> {
         ];
         let conditions = standard_conditions.iter().map(|(name, value)| {
             let old = old.iter().find(|condition| condition.type_ == *name);
-            value.condition(name, old, completed_reason.is_some(), wall)
+            value.condition(name, old, completed_reason.is_some(), wall_time)
         });
         let mut conditions: Vec<_> = conditions.collect();
         let resize_condition = self.resize_condition().filter(|_| !has_ended);
-        for mut extra in resize_condition
+        for mut condition in resize_condition
             .into_iter()
             .chain(self.eviction_condition())
         {
-            let before = old.iter().find(|old| old.type_ == extra.type_);
+            let before = old.iter().find(|old| old.type_ == condition.type_);
             let since = before.and_then(|before| before.last_transition_time.clone());
-            extra.last_transition_time = Some(since.unwrap_or_else(|| api_time(wall)));
-            conditions.push(extra);
+            condition.last_transition_time = Some(since.unwrap_or_else(|| api_time(wall_time)));
+            conditions.push(condition);
         }
         conditions
     }
 
-    /// The condition that shows controllers that the pod was evicted.
+    /// If the pod was evicted: the condition that informs controllers about the eviction.
     fn eviction_condition(&self) -> Option<PodCondition> {
         let terminal_phase = self.pod_state.terminal_phase.as_ref()?;
         self.pod_state.is_evicted().then(|| PodCondition {
@@ -225,7 +230,7 @@ impl<'a> StatusBuilder<'a> {
         })
     }
 
-    /// The condition that shows that a resize is not yet applied to the containers.
+    /// The condition for a resize that is not yet applied to the containers; `None` if there is no such resize.
     fn resize_condition(&self) -> Option<PodCondition> {
         let condition = |name: &str, reason: Option<&str>, message: Option<&String>| PodCondition {
             type_: name.to_owned(),
@@ -297,24 +302,26 @@ impl<'a> StatusBuilder<'a> {
             .collect()
     }
 
-    fn init_container(&self, container: &Container) -> ContainerStatus {
-        self.container_status(container, true)
+    fn init_container_status(&self, container: &Container) -> ContainerStatus {
+        let is_init = true;
+        self.container_status(container, is_init)
     }
 
     /// The status of a main container or an ephemeral container.
-    fn ordinary_container(&self, container: &Container) -> ContainerStatus {
-        self.container_status(container, false)
+    fn ordinary_container_status(&self, container: &Container) -> ContainerStatus {
+        let is_init = false;
+        self.container_status(container, is_init)
     }
 
-    fn container_status(&self, container: &Container, init: bool) -> ContainerStatus {
+    fn container_status(&self, container: &Container, is_init: bool) -> ContainerStatus {
         let empty = Slot::default();
         let slot = self.slot(container).unwrap_or(&empty);
         let current = slot.current.as_ref();
         let will_restart = slot
             .effective_exit_code()
-            .is_some_and(|code| should_restart(self.assignment, code, container, init));
+            .is_some_and(|code| should_restart(self.assignment, code, container, is_init));
         let is_ending = self.pod_state.terminal_phase.is_some() || self.pod_state.is_deleted();
-        let restart_wait = slot.waiting.as_ref().filter(|_| will_restart && !is_ending);
+        let pending_restart = slot.waiting.as_ref().filter(|_| will_restart && !is_ending);
         let terminated = |instance: &Instance| {
             let exit = instance.exit()?;
             Some(ApiState {
@@ -333,21 +340,21 @@ impl<'a> StatusBuilder<'a> {
                 };
                 (state, slot.previous.as_ref().and_then(terminated))
             }
-            Some((instance, ContainerState::Exited(_))) if restart_wait.is_none() => (
+            Some((instance, ContainerState::Exited(_))) if pending_restart.is_none() => (
                 terminated(instance).unwrap_or_default(),
                 slot.previous.as_ref().and_then(terminated),
             ),
             Some((instance, ContainerState::Exited(_))) => {
-                (self.waiting(slot, init), terminated(instance))
+                (self.waiting_state(slot, is_init), terminated(instance))
             }
             Some((_, ContainerState::Created | ContainerState::Running { .. })) | None => (
-                self.waiting(slot, init),
+                self.waiting_state(slot, is_init),
                 slot.previous.as_ref().and_then(terminated),
             ),
         };
         let resources = self.resources(container);
         let has_succeeded = slot.exit().is_some_and(|exit| exit.code == 0);
-        let ready = if init && !render::is_sidecar(container) {
+        let ready = if is_init && !render::is_sidecar(container) {
             has_succeeded
         } else {
             slot.is_ready(container)
@@ -358,9 +365,11 @@ impl<'a> StatusBuilder<'a> {
             container_id: current.and_then(|instance| self.container_id(instance)),
             image: truncated(
                 container.image.as_deref().unwrap_or_default(),
-                IMAGE_BYTES_MAX,
+                IMAGE_NAME_BYTES_MAX,
             ),
-            image_id: current.map_or_else(String::new, |c| truncated(&c.image_id, IMAGE_BYTES_MAX)),
+            image_id: current.map_or_else(String::new, |c| {
+                truncated(&c.image_id, IMAGE_NAME_BYTES_MAX)
+            }),
             last_state: Some(last_state.unwrap_or_default()),
             name: container.name.clone(),
             ready,
@@ -376,7 +385,7 @@ impl<'a> StatusBuilder<'a> {
         (!id.is_empty()).then(|| format!("{}://{id}", self.node.runtime))
     }
 
-    fn waiting(&self, slot: &Slot, init: bool) -> ApiState {
+    fn waiting_state(&self, slot: &Slot, is_init: bool) -> ApiState {
         let waiting = match &slot.waiting {
             Some(waiting) => ContainerStateWaiting {
                 reason: Some(waiting.reason.to_owned()),
@@ -384,7 +393,7 @@ impl<'a> StatusBuilder<'a> {
             },
             None => ContainerStateWaiting {
                 reason: Some(
-                    if !init && !self.is_initialized() {
+                    if !is_init && !self.is_initialized() {
                         "PodInitializing"
                     } else {
                         "ContainerCreating"
@@ -422,8 +431,8 @@ impl<'a> StatusBuilder<'a> {
                     .unwrap_or_else(|| default_reason.to_owned()),
             ),
             signal: None,
-            // Use 1970-01-01 for a container that never ran, as in the kubelet. Without a value, clients would print
-            // the year 1.
+            // Use 1970-01-01 for a container that never ran, as the kubelet does. Go clients would print a missing time
+            // as 0001-01-01.
             started_at: Some(api_time(exit.started_at.unwrap_or(Timestamp::UNIX_EPOCH))),
         }
     }
@@ -447,7 +456,7 @@ impl ConditionValue {
         name: &str,
         old: Option<&PodCondition>,
         has_pod_succeeded: bool,
-        wall: Timestamp,
+        wall_time: Timestamp,
     ) -> PodCondition {
         let status = if self.is_true { "True" } else { "False" };
         let unchanged = old.filter(|old| old.status == status);
@@ -455,7 +464,7 @@ impl ConditionValue {
         let has_reason =
             !self.is_true || (has_pod_succeeded && self.reason == Some("PodCompleted"));
         PodCondition {
-            last_transition_time: Some(since.unwrap_or_else(|| api_time(wall))),
+            last_transition_time: Some(since.unwrap_or_else(|| api_time(wall_time))),
             message: (!self.is_true && !has_pod_succeeded).then(|| self.message.clone()),
             reason: self.reason.filter(|_| has_reason).map(ToOwned::to_owned),
             status: status.to_owned(),

@@ -1,6 +1,6 @@
 //! Runs the scripts in `testscripts/` against an [`Agent`], with a simulated runtime that answers at once.
 //!
-//! Each line of output is an operation that the agent requested, or a status that it reported.
+//! Each line of output shows an operation that the agent requested, or a status that the agent reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -19,9 +19,9 @@ mod summary;
 mod words;
 
 use summary::{format_limits, summary};
-use words::Words;
+use words::Args;
 
-/// More steps than this after one input count as an endless loop.
+/// If one input causes this many steps, the agent is assumed to be in an endless loop.
 const STEPS_MAX: usize = 1_000;
 
 type ScriptError = Box<dyn Error>;
@@ -47,11 +47,11 @@ struct World {
     maps: BTreeMap<String, Value>, // the data of ConfigMaps, by name
     inventory: Inventory,
     failures: BTreeMap<String, Failure>, // by the name of an image, a container or an operation
-    hanging_tickets: BTreeSet<u64>,
-    hanging_operation: Option<String>,
+    hanging_tickets: BTreeSet<u64>,      // the ids of the operations that hang
+    hanging_operation: Option<String>,   // operations with this name do not end
     /// Whether assigned pods are marked as `never_ran`, which means that no other node can ever have run them.
     never_ran: bool,
-    last_id: u32,
+    last_id: u32, // the number in the id of the newest sandbox or container
     /// The result of each kind of probe. Kinds that are not listed succeed.
     verdicts: BTreeMap<&'static str, Verdict>,
     /// Probes that have begun since the last tick.
@@ -79,7 +79,7 @@ impl World {
         }
     }
 
-    fn wall(&self) -> Timestamp {
+    fn wall_time(&self) -> Timestamp {
         Timestamp::from_second(self.now.as_secs() as i64).unwrap()
     }
 
@@ -89,7 +89,7 @@ impl World {
         while let Some(input) = inputs.pop() {
             steps += 1;
             assert!(steps < STEPS_MAX, "the agent is in an endless loop");
-            let actions = self.agent.step(input, self.now, self.wall());
+            let actions = self.agent.step(input, self.now, self.wall_time());
             for action in actions {
                 if let Some(next) = self.perform(action) {
                     inputs.insert(0, next);
@@ -98,7 +98,7 @@ impl World {
         }
     }
 
-    fn listing(&self) -> Input {
+    fn inventory_input(&self) -> Input {
         Input::Listed {
             ended_operation_count: self.agent.ended_operation_count(),
             inventory: self.inventory.clone(),
@@ -107,29 +107,29 @@ impl World {
 
     fn perform(&mut self, action: Action) -> Option<Input> {
         match action {
-            Action::Relist => Some(self.listing()),
+            Action::Relist => Some(self.inventory_input()),
             Action::StepAgain => Some(Input::Tick),
-            Action::WriteEvent(note) => {
-                writeln!(self.output, "{}: {}", note.reason, note.message).unwrap();
+            Action::WriteEvent(event) => {
+                writeln!(self.output, "{}: {}", event.reason, event.message).unwrap();
                 None
             }
-            Action::Probe(probing) => {
-                let (kind, name) = (probing.kind.name(), &probing.container);
-                let wait = probing.at.saturating_sub(self.now).as_secs_f32();
+            Action::Probe(probe) => {
+                let (kind, name) = (probe.kind.name(), &probe.container);
+                let wait = probe.at.saturating_sub(self.now).as_secs_f32();
                 writeln!(self.output, "{name} {kind}? in {wait}s").unwrap();
                 let verdict = self
                     .verdicts
                     .get(kind)
                     .cloned()
                     .unwrap_or(Verdict::Succeeded);
-                self.pending_probes.push((probing, verdict));
+                self.pending_probes.push((probe, verdict));
                 None
             }
             Action::Report(report) => {
                 let uid = report.pod.uid.clone();
                 writeln!(self.output, "  {}", summary(&report)).unwrap();
-                if let Some(object) = self.pods.get_mut(&uid) {
-                    object["status"] = serde_json::to_value(&report.status).unwrap();
+                if let Some(pod) = self.pods.get_mut(&uid) {
+                    pod["status"] = serde_json::to_value(&report.status).unwrap();
                 }
                 None
             }
@@ -189,7 +189,7 @@ impl World {
     }
 
     fn apply(&mut self, operation: &Operation) -> Outcome {
-        let wall = self.wall();
+        let now = self.wall_time();
         match operation {
             Operation::EnsureImage { image, .. } => Outcome::ImageReady {
                 image_id: format!("sha256:{image}"),
@@ -204,7 +204,7 @@ impl World {
                     attempt: spec.attempt,
                     running: true,
                     ips: ips.clone(),
-                    created_at: wall,
+                    created_at: now,
                     grace_seconds: spec.grace_seconds,
                 });
                 Outcome::SandboxStarted { id, ips }
@@ -222,11 +222,11 @@ impl World {
                     limits: Some(spec.limits),
                     image: spec.image.clone(),
                     image_id: format!("sha256:{}", spec.image),
-                    state: ContainerState::Running { started_at: wall },
+                    state: ContainerState::Running { started_at: now },
                 });
                 Outcome::ContainerStarted {
                     id,
-                    started_at: wall,
+                    started_at: now,
                 }
             }
             Operation::StopContainer { id, .. } => {
@@ -255,7 +255,7 @@ impl World {
     }
 
     fn exit_containers(&mut self, is_selected: impl Fn(&ContainerRecord) -> bool, code: i32) {
-        let finished_at = self.wall();
+        let finished_at = self.wall_time();
         let containers = self.inventory.containers.iter_mut();
         for container in containers.filter(|c| is_selected(c)) {
             if let ContainerState::Running { started_at } = container.state {
@@ -270,6 +270,7 @@ impl World {
         }
     }
 
+    /// Sends pods to the agent as the leader would. If `full` is true, `upsert` replaces all pods of the node.
     fn send_desired(&mut self, full: bool, upsert: &[&str], remove: Vec<Uid>) {
         let desired = Desired {
             leader_term: self.leader_term,
@@ -279,14 +280,14 @@ impl World {
             remove,
             unreadable: Vec::new(),
         };
-        if let Err(refusal) = self.agent.check(desired.leader_term, desired.full) {
+        if let Err(refusal) = self.agent.check_leader(desired.leader_term, desired.full) {
             writeln!(self.output, "refused: {refusal}").unwrap();
         }
         self.feed(Input::Desired(desired));
     }
 }
 
-fn object(uid: &str, spec: &str) -> Result<Value, ScriptError> {
+fn pod_json(uid: &str, spec: &str) -> Result<Value, ScriptError> {
     let spec: Value = serde_json::from_str(spec)?;
     Ok(json!({"metadata": {"name": uid, "namespace": "default", "uid": uid}, "spec": spec}))
 }
@@ -297,7 +298,7 @@ impl Runner for World {
     fn run(&mut self, command: &Command, _context: &Context) -> Result<String, ScriptError> {
         let mut args = command.consume_args();
         let words: Vec<&str> = std::iter::from_fn(|| args.next_pos()).collect();
-        let mut words = Words(words.into_iter());
+        let mut words = Args(words.into_iter());
         let name = command.name.as_str();
         let is_known = self.leader_command(name, &mut words)?
             || self.runtime_command(name, &mut words)?
@@ -311,23 +312,23 @@ impl Runner for World {
 
 impl World {
     /// Runs a command that plays the leader's part. Returns false if `name` is not such a command.
-    fn leader_command(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, ScriptError> {
+    fn leader_command(&mut self, name: &str, words: &mut Args<'_>) -> Result<bool, ScriptError> {
         match name {
             // define-pod UID SPEC
             "define-pod" => {
                 let uid = words.word()?;
-                let object = object(uid, words.word()?)?;
-                self.pods.insert(uid.to_owned(), object);
+                let pod = pod_json(uid, words.word()?)?;
+                self.pods.insert(uid.to_owned(), pod);
             }
             // make-unique UID: makes a StatefulSet own the pod. A "unique" pod must never run on two machines at once.
             "make-unique" => {
-                let object = self.pods.get_mut(words.word()?).ok_or("no such pod")?;
-                object["metadata"]["ownerReferences"] = json!([
+                let pod = self.pods.get_mut(words.word()?).ok_or("no such pod")?;
+                pod["metadata"]["ownerReferences"] = json!([
                     {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "s", "controller": true}
                 ]);
             }
             "toggle-never-ran" => self.never_ran = !self.never_ran,
-            // grant-lease UNTIL [allow-start]: unique pods may run until that second; with `allow-start`, also start.
+            // grant-lease UNTIL [allow-start]: unique pods may run until UNTIL. With `allow-start`, they may start too.
             "grant-lease" => {
                 let until = Duration::from_secs(words.number()?);
                 let (leader_term, start) = (self.leader_term, words.word().is_ok());
@@ -379,34 +380,31 @@ impl World {
     }
 
     /// Runs a command for the runtime and its containers. Returns false if `name` is not such a command.
-    fn runtime_command(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, ScriptError> {
+    fn runtime_command(&mut self, name: &str, words: &mut Args<'_>) -> Result<bool, ScriptError> {
         match name {
             "send-inventory" => {
-                let listing_input = self.listing();
-                self.feed(listing_input);
+                self.feed(self.inventory_input());
             }
             // exit-container UID CONTAINER CODE
             "exit-container" => {
                 let (uid, name) = (words.word()?, words.word()?);
                 let code = words.number()?;
                 self.exit_containers(|c| c.pod.uid == uid && c.name == name, code);
-                let listing_input = self.listing();
-                self.feed(listing_input);
+                self.feed(self.inventory_input());
             }
             "kill-sandbox" => {
                 let uid = words.word()?;
                 let mut sandboxes = self.inventory.sandboxes.iter_mut();
                 let sandbox = sandboxes.find(|s| s.pod.uid == uid).ok_or("no sandbox")?;
                 sandbox.running = false;
-                let listing_input = self.listing();
-                self.feed(listing_input);
+                self.feed(self.inventory_input());
             }
             "lose-containers" => {
                 let uid = words.word()?;
                 self.inventory.containers.retain(|c| c.pod.uid != uid);
                 self.inventory.sandboxes.retain(|s| s.pod.uid != uid);
             }
-            // fail WHAT HOW: an image, a container or an operation fails from now on.
+            // fail NAME FAILURE: the image, container or operation with this name fails from now on.
             "fail" => {
                 let what = words.word()?.to_owned();
                 let failure = match words.word()? {
@@ -462,7 +460,7 @@ impl World {
         }
     }
 
-    fn agent_command(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, ScriptError> {
+    fn agent_command(&mut self, name: &str, words: &mut Args<'_>) -> Result<bool, ScriptError> {
         match name {
             // restart-agent [loses-leases]: without the argument, the new agent inherits the leases.
             "restart-agent" => {
@@ -477,8 +475,8 @@ impl World {
                 for _ in 0..words.number::<u64>()? {
                     self.now += Duration::from_secs(1);
                     let before = self.output.len();
-                    for (probing, verdict) in std::mem::take(&mut self.pending_probes) {
-                        self.feed(Input::Probed { probing, verdict });
+                    for (probe, verdict) in std::mem::take(&mut self.pending_probes) {
+                        self.feed(Input::Probed { probe, verdict });
                     }
                     self.feed(Input::Tick);
                     if self.output.len() > before {
@@ -500,7 +498,7 @@ impl World {
                 };
                 self.verdicts.insert(kind, verdict);
             }
-            // print-container-ids UID CONTAINER: prints the ids of the container's newest and previous start.
+            // print-container-ids UID CONTAINER: prints the runtime's ids for the container's last two starts.
             "print-container-ids" => {
                 let (uid, name) = (words.word()?, words.word()?);
                 let newest = self.agent.container_id(uid, name, false);
@@ -519,7 +517,7 @@ fn run_script(name: &str) {
 }
 
 #[test]
-fn lifecycle() {
+fn a_pod_starts_runs_and_ends() {
     run_script("lifecycle");
 }
 
@@ -536,7 +534,7 @@ fn a_pod_fails_when_its_active_deadline_has_passed() {
 }
 
 #[test]
-fn images() {
+fn images_are_pulled_and_failed_pulls_are_reported() {
     run_script("images");
 }
 
@@ -547,32 +545,32 @@ fn init_containers_run_in_order_before_the_other_containers() {
 }
 
 #[test]
-fn adoption() {
+fn a_restarted_agent_adopts_running_containers() {
     run_script("adoption");
 }
 
 #[test]
-fn fencing() {
+fn messages_from_a_superseded_leader_are_refused() {
     run_script("fencing");
 }
 
 #[test]
-fn pressure() {
+fn pods_are_evicted_when_the_machine_is_short_of_resources() {
     run_script("pressure");
 }
 
 #[test]
-fn resize() {
+fn a_running_pod_is_resized_without_a_restart() {
     run_script("resize");
 }
 
 #[test]
-fn unique() {
+fn a_unique_pod_runs_only_while_it_has_a_lease() {
     run_script("unique");
 }
 
 #[test]
-fn deletion() {
+fn a_deleted_pod_is_stopped_and_removed() {
     run_script("deletion");
 }
 
@@ -581,9 +579,9 @@ fn a_container_that_never_ran_reports_the_unix_epoch_as_its_start_time() {
     let mut world = World::new();
     world.now = Duration::from_secs(1_000_000);
     let spec = r#"{"restartPolicy":"Never","containers":[{"name":"bad","image":"i:1"}]}"#;
-    world.pods.insert("p".into(), object("p", spec).unwrap());
+    world.pods.insert("p".into(), pod_json("p", spec).unwrap());
     world.failures.insert("bad".into(), Failure::Start);
-    world.feed(world.listing());
+    world.feed(world.inventory_input());
     world.send_desired(true, &["p"], Vec::new());
     let terminated = "/status/containerStatuses/0/state/terminated";
     let first = world.pods["p"].pointer(terminated).unwrap().clone();
@@ -592,7 +590,7 @@ fn a_container_that_never_ran_reports_the_unix_epoch_as_its_start_time() {
     assert_eq!(first["finishedAt"], "1970-01-12T13:46:40Z");
     // A restarted agent knows only the pod's stored status, and should report the same state.
     world.agent = Agent::new(node());
-    world.feed(world.listing());
+    world.feed(world.inventory_input());
     world.send_desired(true, &["p"], Vec::new());
     assert_eq!(world.pods["p"].pointer(terminated), Some(&first));
 }

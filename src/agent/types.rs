@@ -18,7 +18,7 @@ use super::resolver::Resolver;
 use crate::resource::cache::pods::ephemeral_containers;
 use crate::resource::cache::reads::{ReadTarget, objects_read_by};
 
-/// A pod's UID. A node looks up all data of a pod by this UID.
+/// A pod's UID. On a node, it is the key for all data about the pod.
 pub type Uid = String;
 
 /// Identifies the pod that a sandbox, container or volume belongs to. Runtimes store these fields in labels, so that a
@@ -31,22 +31,24 @@ pub struct PodRef {
     pub name: String,
     /// UID.
     pub uid: Uid,
-    /// Whether the pod must never run on two nodes at once. Such a pod is stopped when its lease from the leader ends.
+    /// Whether the pod must never run on two nodes at once. Such a pod may run only while the node has a lease (a
+    /// time-limited permission) from the leader.
     #[serde(default)]
     pub unique: bool,
 }
 
-/// A pod that the leader wants on this node. `reads` and `hashes` are computed only once, because a pod may be large.
+/// A pod that the leader wants on this node, with values derived from it. They are stored, because computing them is
+/// slow for a large pod.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DesiredPod {
     pub(super) pod: Pod,
-    /// No other node can ever have run this pod. If the pod is unique, it may therefore start as soon as it gets its
-    /// first lease.
+    /// Whether it is certain that no other node has ever run this pod. In that case, a unique pod (see
+    /// [`PodRef::unique`]) may start as soon as it gets its first lease.
     pub(super) never_ran: bool,
-    /// The ConfigMaps, Secrets and claims that the pod refers to.
+    /// The ConfigMaps, Secrets and PersistentVolumeClaims that the pod refers to.
     pub(super) reads: BTreeSet<ReadTarget>,
     /// The hash of each container's definition, by container name.
-    pub(super) hashes: BTreeMap<String, String>,
+    pub(super) spec_hashes: BTreeMap<String, String>,
 }
 
 impl DesiredPod {
@@ -60,7 +62,7 @@ impl DesiredPod {
         let hash = |c: &Container| (c.name.clone(), spec_hash(c));
         let ephemeral = ephemeral_containers(&pod);
         Self {
-            hashes: containers.chain(&ephemeral).map(hash).collect(),
+            spec_hashes: containers.chain(&ephemeral).map(hash).collect(),
             reads: objects_read_by(&pod),
             pod,
             never_ran,
@@ -108,7 +110,7 @@ pub struct SandboxSpec {
     pub pod: PodRef,
     /// 0 for the first sandbox. Increases by one each time a dead sandbox is replaced.
     pub attempt: u32,
-    /// Host name seen inside.
+    /// The host name that the pod's containers see.
     pub hostname: String,
     /// Uses the host's network.
     pub host_network: bool,
@@ -144,7 +146,7 @@ pub struct SandboxSpec {
     /// machine itself.
     #[serde(rename = "asks_cloud", default)]
     pub metadata_access: bool,
-    /// Seconds that its containers get to stop if the agent no longer has the pod's definition.
+    /// The grace period for stopping its containers. It is used if the agent no longer has the pod's definition.
     pub grace_seconds: u64,
 }
 
@@ -194,7 +196,7 @@ impl SandboxSpec {
     }
 }
 
-/// A container's port on the host.
+/// A container port that is published on the host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortMapping {
     /// Port inside the sandbox.
@@ -221,7 +223,7 @@ pub struct ContainerSpec {
     pub attempt: u32,
     /// Hash of the container's definition in the pod ([`super::render::spec_hash`]).
     pub spec_hash: String,
-    /// Image as the pod names it.
+    /// The image's name, as written in the pod.
     pub image: String,
     /// Entrypoint. If empty, the image's entrypoint is used.
     pub command: Vec<String>,
@@ -280,9 +282,9 @@ pub struct ContainerSpec {
     pub stdin_once: bool,
     /// A terminal is allocated.
     pub tty: bool,
-    /// Seconds that it gets to stop if the agent no longer has the pod's definition.
+    /// The grace period for stopping the container. It is used if the agent no longer has the pod's definition.
     pub grace_seconds: u64,
-    /// Path inside the container of its termination message file; `None` if it has no such file.
+    /// The path of the termination message file inside the container; `None` if there is no such file.
     pub message_path: Option<String>,
     /// If the container fails and its termination message file is empty, the end of its log becomes the message.
     pub message_from_log: bool,
@@ -360,8 +362,8 @@ pub enum MountSource {
 pub struct Volume {
     /// Its name in the pod.
     pub name: String,
-    /// The group (`fsGroup`) that may read the volume's files and write to an empty directory. If absent, the runtime's
-    /// own group is used. Not used for a host path.
+    /// The group (`fsGroup`) that may read the volume's files, and may write to an `emptyDir` volume. If absent, the
+    /// runtime's own group is used. Not used for a host path.
     pub group: Option<u32>,
     /// What the volume holds.
     pub content: VolumeContent,
@@ -483,7 +485,7 @@ pub struct SandboxRecord {
     pub id: String,
     /// The pod it belongs to.
     pub pod: PodRef,
-    /// Which of the pod's sandboxes it is ([`SandboxSpec::attempt`]).
+    /// From [`SandboxSpec::attempt`].
     pub attempt: u32,
     /// Whether the sandbox is alive, so that the pod's namespaces still exist.
     pub running: bool,
@@ -504,7 +506,7 @@ pub struct ContainerRecord {
     pub pod: PodRef,
     /// Its name in the pod.
     pub name: String,
-    /// Which start of the container it is ([`ContainerSpec::attempt`]).
+    /// From [`ContainerSpec::attempt`].
     pub attempt: u32,
     /// The sandbox that it joined.
     pub sandbox_id: String,
@@ -512,7 +514,7 @@ pub struct ContainerRecord {
     pub spec_hash: String,
     /// Its current limits; `None` if the runtime does not know them.
     pub limits: Option<Limits>,
-    /// Image as the pod named it.
+    /// The image's name, as written in the pod when the container was created.
     pub image: String,
     /// The image's digest or id.
     pub image_id: String,
@@ -565,11 +567,11 @@ pub struct PodUsage {
 /// The resource usage of one container, or of a whole machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
-    /// CPU time used so far, nanoseconds.
+    /// The CPU time used so far, in nanoseconds.
     pub cpu_nanos: u64,
-    /// Memory in use without reclaimable file cache (the working set), bytes.
+    /// The working set in bytes: the memory in use, without reclaimable file cache.
     pub memory_bytes: u64,
 }
 
-/// How long a container gets to stop if its pod sets no `terminationGracePeriodSeconds`.
+/// The grace period of a pod that sets no `terminationGracePeriodSeconds`.
 pub const GRACE_DEFAULT: Duration = Duration::from_secs(30);

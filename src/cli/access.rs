@@ -12,7 +12,7 @@ use super::addresses::is_loopback;
 use super::client::Client;
 pub use super::credentials::Credentials;
 use super::secret_source::SecretSource;
-use super::{edges, kubeconfig};
+use super::{kubeconfig, real_env};
 
 /// The advice for a user without credentials.
 pub(super) const CREDENTIALS_HINT: &str =
@@ -31,8 +31,8 @@ pub struct Access {
 
 impl Access {
     /// Finds the credentials for the API at `host:port`. If a secret is given, the credentials are derived from the
-    /// secret. Otherwise they come from the kubeconfig's current context. For a loopback address, the context is only
-    /// used if its server has that address. If not, plain HTTP is used.
+    /// secret. Otherwise they come from the kubeconfig's current context. There is one exception: for a loopback
+    /// address that is not the context's server, no credentials are used (plain HTTP).
     pub async fn for_address(address: &str, secret: Option<&SecretSource>) -> anyhow::Result<Self> {
         let address = address.to_owned();
         if let Some(source) = secret {
@@ -46,7 +46,6 @@ impl Access {
         let kubeconfig_path = kubeconfig::default_path().filter(|path| path.exists());
         let context_access = kubeconfig_path.map(|path| Self::from_kubeconfig(&path));
         match context_access {
-            // An unusable kubeconfig must not prevent access to a node on this machine.
             Some(Ok(context_access)) if context_access.address == address || !is_local => {
                 Ok(Self {
                     address,
@@ -55,6 +54,7 @@ impl Access {
             }
             Some(Err(error)) if !is_local => Err(error),
             None if !is_local => bail!("no credentials for {address}: {CREDENTIALS_HINT}"),
+            // A missing or unusable kubeconfig must not prevent access to a node on this machine.
             _ => Ok(Self {
                 address,
                 credentials: None,
@@ -83,7 +83,7 @@ impl Access {
     /// A client with these credentials.
     pub fn client(&self) -> anyhow::Result<Client> {
         let network = match &self.credentials {
-            None => edges::network(),
+            None => real_env::network(),
             Some(credentials) => credentials.network(&self.address)?,
         };
         Ok(Client::new(network, self.address.as_str()))

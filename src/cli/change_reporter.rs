@@ -26,13 +26,13 @@ pub struct ChangeReporter {
     is_loss_reported: bool,
     /// The incarnation of each member, by name. An incarnation is the id of one run of a node's process.
     incarnations: BTreeMap<String, String>,
-    /// The names of nodes whose process has ended, each with the incarnation of that process. A node counts as lost
-    /// until a new incarnation replaces the old one in the cluster.
+    /// The names of nodes whose process has ended, each with the incarnation of that process. An entry is removed when
+    /// its incarnation is no longer a member of the cluster.
     exited_nodes: BTreeMap<String, String>,
 }
 
 impl ChangeReporter {
-    /// Starts with the state of a cluster that has formed.
+    /// Creates a reporter. `status` is the first status of the cluster, and is not reported as a change.
     pub fn new(status: &ClusterStatus, now: Instant) -> Self {
         let members = status.members.iter();
         let incarnations = members.map(|member| (member.name.clone(), member.incarnation.clone()));
@@ -95,8 +95,8 @@ impl ChangeReporter {
         line
     }
 
-    /// The status with the highest term. If a second cluster has formed, the statuses of the cluster with
-    /// `self.cluster_id` are preferred.
+    /// The status with the highest term. If the statuses come from different clusters, the already known cluster is
+    /// preferred.
     fn newest_status<'a>(&self, statuses: &'a [ClusterStatus]) -> Option<&'a ClusterStatus> {
         let is_known_cluster = |status: &&ClusterStatus| status.cluster_id == self.cluster_id;
         statuses
@@ -170,10 +170,13 @@ mod tests {
             reporter.on_poll(&nodes(), &[status("c", "n1", 1)], now),
             None
         );
-        let old_and_new = [status("c", "n2", 2), status("c", "n1", 1)];
-        let reported = reporter.on_poll(&nodes(), &old_and_new, now);
+        let statuses_of_both_terms = [status("c", "n2", 2), status("c", "n1", 1)];
+        let reported = reporter.on_poll(&nodes(), &statuses_of_both_terms, now);
         assert_eq!(reported.as_deref(), Some("n2 leads (term 2)"));
-        assert_eq!(reporter.on_poll(&nodes(), &old_and_new, now), None);
+        assert_eq!(
+            reporter.on_poll(&nodes(), &statuses_of_both_terms, now),
+            None
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -181,9 +184,9 @@ mod tests {
         let started_at = Instant::now();
         let mut reporter = ChangeReporter::new(&status("c", "n1", 1), started_at);
         reporter.on_exit("n2");
-        let status_with_n2 = [status("c", "n1", 1)];
+        let status_that_still_lists_n2 = [status("c", "n1", 1)];
         assert_eq!(
-            reporter.on_poll(&nodes(), &status_with_n2, started_at),
+            reporter.on_poll(&nodes(), &status_that_still_lists_n2, started_at),
             None
         );
         reporter.on_exit("n3");
@@ -216,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn replaced_node_is_not_reported_as_lost() {
+    async fn a_node_that_has_rejoined_is_not_reported_as_dead() {
         let started_at = Instant::now();
         let mut reporter = ChangeReporter::new(&status("c", "n1", 1), started_at);
         reporter.on_exit("n2");

@@ -1,8 +1,8 @@
 //! [`Client`]: a small HTTP client for the Kubernetes API over any [`Network`]. It supports JSON requests and watches.
 //!
-//! The client opens a new connection for each request, so that it notices a dead node when it connects. It never
-//! retries, and supports neither redirects nor compression. The [`Network`] provides TLS and the user's certificate
-//! (see `credentials.rs`).
+//! The client opens a new connection for each request, so a dead node causes an error at connection time. The client
+//! never retries, and supports neither redirects nor compression. The [`Network`] provides TLS and the user's
+//! certificate (see `credentials.rs`).
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,14 +19,14 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::env::network::Network;
 
-/// Default timeout of a request: longer than an election, but short enough for a person who waits.
+/// The default timeout of a request. It is longer than a leader election, but short enough for interactive use.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
-/// The maximum size of a response, in bytes. A list of all pods of a very large cluster (150,000 pods) exceeds this
-/// limit.
+/// The maximum size of a response, in bytes. Note that the list of all pods in a very large cluster (150,000 pods) does
+/// not fit.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// The maximum size of one line of a watch, in bytes. An object has at most 1.5 MB.
+/// The maximum size of one line of a watch, in bytes. A line holds one object, and an object has at most 1.5 MB.
 pub const WATCH_LINE_BYTES_MAX: usize = 4 << 20;
 
 /// Why a request failed.
@@ -126,7 +126,7 @@ impl Client {
         }
     }
 
-    /// Sets the timeout of each request, connecting included.
+    /// Sets the timeout of each request. It includes the time to connect.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
@@ -138,30 +138,30 @@ impl Client {
         &self.address
     }
 
-    /// GET of an object or list.
+    /// Gets an object or a list.
     pub async fn get(&self, path: &str) -> Result<Value, ClientError> {
         self.request_json(Method::GET, path, None).await
     }
 
-    /// GET as text (`/readyz`, `/metrics`, logs).
+    /// Gets a plain-text response, such as `/readyz`, `/metrics` or a log.
     pub async fn text(&self, path: &str) -> Result<String, ClientError> {
         let body = self.request_bytes(Method::GET, path, None).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
-    /// POST of an object.
+    /// Sends an object with POST.
     pub async fn post(&self, path: &str, object: &Value) -> Result<Value, ClientError> {
         let body = Some(("application/json", object));
         self.request_json(Method::POST, path, body).await
     }
 
-    /// PUT of an object.
+    /// Sends an object with PUT.
     pub async fn put(&self, path: &str, object: &Value) -> Result<Value, ClientError> {
         let body = Some(("application/json", object));
         self.request_json(Method::PUT, path, body).await
     }
 
-    /// PATCH of an object.
+    /// Patches an object.
     pub async fn patch(
         &self,
         path: &str,
@@ -172,7 +172,7 @@ impl Client {
         self.request_json(Method::PATCH, path, body).await
     }
 
-    /// DELETE of an object.
+    /// Deletes an object.
     pub async fn delete(&self, path: &str) -> Result<Value, ClientError> {
         self.request_json(Method::DELETE, path, None).await
     }
@@ -291,7 +291,7 @@ impl Client {
     }
 }
 
-/// The events of an open watch. Dropping it closes the connection.
+/// The events of an open watch. Dropping the stream closes the connection.
 #[derive(Debug)]
 pub struct WatchStream {
     address: String,

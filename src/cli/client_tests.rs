@@ -61,7 +61,7 @@ async fn respond(server: &mut DuplexStream, status: &str, body: &str) {
 }
 
 #[tokio::test]
-async fn a_patch_request_has_its_content_type_and_returns_the_object() {
+async fn patch_sends_the_right_content_type_and_returns_the_patched_object() {
     let test = async {
         let (client, mut server) = client_and_server();
         let path = "/api/v1/namespaces/default/configmaps/a";
@@ -126,7 +126,7 @@ async fn a_request_without_a_response_times_out() {
 }
 
 #[tokio::test]
-async fn a_watch_joins_lines_split_across_chunks_and_ends_with_the_stream() {
+async fn a_watch_reassembles_events_from_chunks_until_the_response_ends() {
     let test = async {
         let (client, mut server) = client_and_server();
         let serve = async {

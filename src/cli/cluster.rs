@@ -1,4 +1,5 @@
-//! [`LocalCluster`]: a cluster of `kagero run` processes on this machine's loopback interface, for `dev` and `demo`.
+//! [`LocalCluster`]: a cluster of `kagero run` processes on this machine's loopback interface, for `kagero dev` and
+//! `kagero demo`.
 //!
 //! Each node is a child process that is configured with the ordinary flags of `kagero run`. The cluster owns the
 //! processes, their pods, and one directory on a tmpfs; [`LocalCluster::stop`] removes them all.
@@ -22,24 +23,24 @@ use tokio::time::{Instant, sleep, timeout};
 use super::access::Credentials;
 use super::client::{Client, ClientError};
 use super::directory::ClusterDirectory;
-use super::edges::CLOSE_TIMEOUT;
 use super::leftovers;
 use super::machine::{Capacity, ProcessUsage};
+use super::real_env::CLOSE_TIMEOUT;
 use super::status::{is_condition_true, items};
-use super::{RuntimeChoice, edges};
+use super::{RuntimeChoice, real_env};
 use crate::actors::protocol::messages::ClusterStatus;
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
 use crate::env::node_network::has_network_capabilities;
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 
-/// Delay between two checks of the cluster. An election takes about ten times as long.
+/// The delay between two checks of the cluster: about a tenth of the time that a leader election takes.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a node may take to stop before it is killed: the time to close its container engine, plus 3 s.
 const STOP_TIMEOUT: Duration = CLOSE_TIMEOUT.saturating_add(Duration::from_secs(3));
 /// Timeout for a simple request to a node.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// The range of ports for nodes. It lies above the well-known ports and below the ephemeral ports (Linux: from 32,768).
+/// The range of ports for nodes. It lies below the ephemeral ports, which begin at 32,768 on Linux.
 /// An outgoing connection therefore cannot take the port of a node while that node is down.
 const PORTS: std::ops::Range<u16> = 10_000..30_000;
 /// Each node gets a port for its peers, one for the API, and two for Ingresses (HTTP and HTTPS).
@@ -91,13 +92,14 @@ pub struct LocalCluster {
 pub struct LocalNode {
     /// The node's name: `n1`, `n2` and so on.
     pub name: String,
-    /// `host:port` of the peer protocol.
+    /// The `host:port` at which the node listens for the other nodes.
     pub listen: String,
     /// `host:port` of the API.
     pub api: String,
     /// The two `host:port` addresses at which the node serves Ingresses: first HTTP, then HTTPS.
     pub ingress: [String; 2],
-    directories: RuntimeOptions,
+    runtime_options: RuntimeOptions,
+    /// Stands in for the kernel's boot id. A new id tells the node that its machine was restarted.
     boot_id: String,
     child: Option<Child>,
     /// When the node's last process died. Not set if the process exited cleanly after SIGTERM.
@@ -156,14 +158,14 @@ impl LocalCluster {
     pub async fn start(settings: ClusterSettings, entropy: &mut Entropy) -> anyhow::Result<Self> {
         let directory = ClusterDirectory::create(entropy, settings.runtime)?;
         let port_count = settings.nodes * PORTS_PER_NODE;
-        let addresses = free_addresses(&*edges::network(), entropy, port_count).await?;
+        let addresses = free_addresses(&*real_env::network(), entropy, port_count).await?;
         let credentials = write_new_secret(&directory.path().join(SECRET_FILE), entropy)?;
         let mut nodes = Vec::new();
         for (index, ports) in addresses.chunks_exact(PORTS_PER_NODE).enumerate() {
             let name = format!("n{}", index + 1);
-            let directories = RuntimeOptions::below(&directory.path().join(&name));
+            let runtime_options = RuntimeOptions::in_directory(&directory.path().join(&name));
             nodes.push(LocalNode {
-                directories,
+                runtime_options,
                 listen: ports[0].clone(),
                 api: ports[1].clone(),
                 ingress: if settings.has_ingress_ports_per_node {
@@ -177,7 +179,7 @@ impl LocalCluster {
                 name,
             });
         }
-        let [pod_cidr, service_cidr] = edges::free_ranges();
+        let [pod_cidr, service_cidr] = real_env::free_ranges();
         let mut cluster = Self {
             nodes,
             settings,
@@ -185,13 +187,13 @@ impl LocalCluster {
             capacity: Capacity::read()?,
             pod_cidr,
             service_cidr,
-            // The credentials contain the server's name, so no address is needed.
+            // The address is empty, because it is only used as the TLS server name, and the credentials have one.
             network: credentials.network("")?,
             credentials,
             directory,
         };
         for index in 0..cluster.nodes.len() {
-            // With `--init`, the first node forms the new cluster at once, without waiting for all seeds.
+            // With `--init`, the first node forms the new cluster at once, without waiting for the other nodes.
             let extra_flags = if index == 0 { &["--init"][..] } else { &[] };
             cluster.start_process_with(index, extra_flags)?;
         }
@@ -224,7 +226,7 @@ impl LocalCluster {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
-            .process_group(0) // only the parent gets Ctrl-C, and it stops the nodes in order
+            .process_group(0) // Ctrl-C reaches only this process, which then stops the nodes
             .kill_on_drop(true);
         let child = command.spawn();
         let child = child.with_context(|| format!("starting {}", self.program.display()))?;
@@ -232,13 +234,17 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Starts a node's process again, as if its machine had been restarted: it has a new boot id.
-    pub fn start_machine(&mut self, index: usize, entropy: &mut Entropy) -> anyhow::Result<()> {
+    /// Starts a node's process again with a new boot id, as if its machine had been restarted.
+    pub fn start_process_after_reboot(
+        &mut self,
+        index: usize,
+        entropy: &mut Entropy,
+    ) -> anyhow::Result<()> {
         self.nodes[index].boot_id = random_uuid(entropy);
         self.start_process(index)
     }
 
-    /// Kills a node's process with SIGKILL. For the loss of a whole machine, call [`Self::remove_pods`] too.
+    /// Kills a node's process with SIGKILL. To simulate the loss of a whole machine, call [`Self::remove_pods`] too.
     pub async fn kill_process(&mut self, index: usize) -> anyhow::Result<()> {
         self.nodes[index].kill().await
     }
@@ -251,18 +257,21 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Opens the runtime of a node whose process does not run. The runtime is not cached, because the node's process
-    /// changes the runtime's state while it runs.
+    /// Opens the runtime of a node whose process does not run. The runtime is opened anew each time, because the node's
+    /// process may have changed its state since the last call.
     async fn open_runtime(&self, node: &LocalNode) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
-        edges::runtime(self.settings.runtime, &node.directories).await
+        real_env::runtime(self.settings.runtime, &node.runtime_options).await
     }
 
     fn arguments(&self, node: &LocalNode) -> Vec<String> {
         let seeds: Vec<_> = self.nodes.iter().map(|node| node.listen.as_str()).collect();
-        // The nodes share one machine, so each node reserves the other nodes' shares of CPU and memory.
+        // The nodes share one machine, so each node keeps the other nodes' CPU and memory free of its own pods.
         let other_node_count = (self.nodes.len() - 1) as u64;
         let reserved = |total: u64| (total / self.nodes.len() as u64) * other_node_count;
-        let (run_dir, data_dir) = (&node.directories.run_dir, &node.directories.data_dir);
+        let (run_dir, data_dir) = (
+            &node.runtime_options.run_dir,
+            &node.runtime_options.data_dir,
+        );
         let machine_id = format!("{}-{}", self.directory.id(), node.name);
         let options = [
             ("name", node.name.clone()),
@@ -335,7 +344,7 @@ impl LocalCluster {
 
     /// Waits until every node is ready and there are enough voters. Fails if a node's process ends.
     pub async fn wait_until_ready(&mut self, deadline: Instant) -> anyhow::Result<ClusterStatus> {
-        // Checks at least once, so that the error can name what is missing.
+        // Check at least once, even after the deadline, so that the error can say what is missing.
         let problem = loop {
             for index in 0..self.nodes.len() {
                 if let Some(status) = self.nodes[index].take_exit_status() {
@@ -414,7 +423,7 @@ impl LocalCluster {
             let removal = async {
                 let runtime = self.open_runtime(node).await?;
                 leftovers::remove_pods_of_dead_node(&*runtime, node.died_at).await?;
-                runtime.retire().await?;
+                runtime.clean_up_after_node().await?;
                 anyhow::Ok(())
             };
             removal.await.with_context(|| removal_error_context(node))
@@ -443,7 +452,7 @@ fn removal_error_context(node: &LocalNode) -> String {
 }
 
 /// Checks that all voters are present, that each member has sent a recent heartbeat, and that no node is listed twice.
-/// A restarted node is listed twice until Raft commits a configuration without the node's old incarnation.
+/// A restarted node is listed twice until Raft commits a configuration without the node's old process.
 fn check_members(status: &ClusterStatus) -> Result<(), String> {
     /// A member that was silent for longer than this counts as gone. This is at least twenty heartbeat intervals.
     const SILENT_MS_MAX: u64 = 2_000;
@@ -568,7 +577,7 @@ mod tests {
 
     #[tokio::test]
     async fn free_addresses_are_different_and_below_the_ephemeral_ports() {
-        let network = edges::network();
+        let network = real_env::network();
         let mut entropy = Entropy::from_system();
         let addresses = free_addresses(&*network, &mut entropy, 20).await.unwrap();
         let unique_addresses: BTreeSet<_> = addresses.iter().collect();

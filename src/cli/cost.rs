@@ -1,6 +1,7 @@
 //! `kagero status --cost`: what the cloud's machines have cost this month.
 //!
-//! The leader records the costs in a ledger, which is stored in a ConfigMap. This command only prints the ledger.
+//! The leader records the costs per machine size (instance type) in a [`Ledger`], which is stored in a ConfigMap. This
+//! command only prints the ledger.
 
 use anyhow::{Context, bail};
 
@@ -30,22 +31,24 @@ pub(super) async fn show(client: &Client, output: OutputFormat) -> anyhow::Resul
 
 fn render(ledger: &Ledger) -> String {
     let mut size_table = table(&["SIZE", "RUNNING", "HOURS", "PRICE/H", "COST"]);
-    for (size, line) in &ledger.sizes {
-        let price = if line.price > 0.0 {
-            format!("{}", line.price)
+    for (size, costs) in &ledger.sizes {
+        let price = if costs.price > 0.0 {
+            format!("{}", costs.price)
         } else {
             "not known".to_owned()
         };
         size_table.add_row([
             size.as_str(),
-            &line.running.to_string(),
-            &format!("{:.1}", line.hours),
+            &costs.running.to_string(),
+            &format!("{:.1}", costs.hours),
             &price,
-            &format!("{:.2}", line.cost),
+            &format!("{:.2}", costs.cost),
         ]);
     }
-    let lines = ledger.sizes.values();
-    let hourly_cost: f64 = lines.map(|line| line.running as f64 * line.price).sum();
+    let all_costs = ledger.sizes.values();
+    let hourly_cost: f64 = all_costs
+        .map(|costs| costs.running as f64 * costs.price)
+        .sum();
     let budget = ledger.budget.map(|budget| format!(" of {budget}"));
     let last_month = ledger.last_month;
     let last_month = last_month.map(|cost| format!("; the month before: {cost:.2}"));
@@ -69,7 +72,7 @@ mod tests {
 
     #[test]
     fn the_output_shows_the_total_cost_of_the_month() {
-        let line = SizeCosts {
+        let costs = SizeCosts {
             running: 3,
             hours: 1_500.0,
             cost: 3_300.0,
@@ -78,7 +81,7 @@ mod tests {
         let ledger = Ledger {
             month: "2026-12".into(),
             until: "2026-12-21T20:00:00Z".parse().unwrap(),
-            sizes: [("Standard_D2as_v5".to_owned(), line)].into(),
+            sizes: [("Standard_D2as_v5".to_owned(), costs)].into(),
             budget: Some(5_000.0),
             evictions: 21,
             interrupted_pod_minutes: 7.4,

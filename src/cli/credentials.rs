@@ -9,17 +9,17 @@ use kagero_trust::{
     certificate_pem, key_pem,
 };
 
-use super::edges;
+use super::real_env;
 use crate::env::clock::{Clock, SystemClock};
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
 use crate::env::tls::TlsClient;
 
-/// A new certificate is valid from this long before its creation, because a node's clock may be a day behind.
+/// How far in the past the validity of a new certificate begins. A node's clock may be a day behind.
 const BACKDATE_PERIOD: Duration = Duration::from_secs(2 * 24 * 3_600);
-/// How long the certificate that a command creates for itself is valid. The time is this long because a node's clock
-/// may be a day ahead. The certificate is never shown to the user.
-const COMMAND_VALIDITY: Duration = Duration::from_secs(2 * 24 * 3_600);
+/// The validity of the administrator certificate that a command creates for its own use. It is two days, because a
+/// node's clock may be a day ahead. The certificate is never shown to the user.
+const ADMIN_CERTIFICATE_VALIDITY: Duration = Duration::from_secs(2 * 24 * 3_600);
 
 /// A user's client certificate, and the data to verify the API's certificate, all in PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,8 +33,8 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Issues a client certificate for `user`. No node is contacted, because the certificate authorities are derived
-    /// from the secret.
+    /// Issues a client certificate for `user`. No node is contacted, because the keys of the certificate authorities
+    /// are derived from the cluster's secret.
     pub fn issue(
         secret: &ClusterSecret,
         user: &str,
@@ -42,34 +42,40 @@ impl Credentials {
         validity: Duration,
     ) -> anyhow::Result<Self> {
         let authorities = Authorities::new(secret, Realm::Api);
-        let now = SystemTime::from(SystemClock::new().wall());
+        let now = SystemTime::from(SystemClock::new().wall_time());
         let leaf = LeafSpec {
             user,
             groups,
             names: &[],
             addresses: &[],
-            uses: CertificateUsage::Client,
-            valid: Some((now - BACKDATE_PERIOD, now + validity)),
+            usage: CertificateUsage::Client,
+            validity_period: Some((now - BACKDATE_PERIOD, now + validity)),
         };
-        let issued = authorities.issue(&leaf, Entropy::from_system().bytes());
-        let issued = issued.with_context(|| format!("making a certificate for {user}"))?;
+        let certificate = authorities.issue(&leaf, Entropy::from_system().bytes());
+        let certificate =
+            certificate.with_context(|| format!("making a certificate for {user}"))?;
         Ok(Self {
             authorities: authorities.roots().map(certificate_pem).collect(),
             server_name: Some(SERVER_NAME.to_owned()),
             user: Some((
-                issued
+                certificate
                     .chain
                     .iter()
                     .map(|der| certificate_pem(der))
                     .collect(),
-                key_pem(&issued.key),
+                key_pem(&certificate.key),
             )),
         })
     }
 
     /// Creates an administrator's credentials, for a command or a local cluster.
     pub fn administrator(secret: &ClusterSecret) -> anyhow::Result<Self> {
-        Self::issue(secret, "admin", &[ADMINS.to_owned()], COMMAND_VALIDITY)
+        Self::issue(
+            secret,
+            "admin",
+            &[ADMINS.to_owned()],
+            ADMIN_CERTIFICATE_VALIDITY,
+        )
     }
 
     /// A network that connects to the API at `address` over TLS, with these credentials.
@@ -80,7 +86,7 @@ impl Credentials {
         let identity = self.user.as_ref();
         let identity = identity.map(|(certificate, key)| (certificate.as_bytes(), key.as_bytes()));
         let authorities = self.authorities.as_bytes();
-        let tls_network = TlsClient::new(edges::network(), authorities, identity, server_name);
+        let tls_network = TlsClient::new(real_env::network(), authorities, identity, server_name);
         Ok(Rc::new(tls_network?))
     }
 }

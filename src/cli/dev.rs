@@ -1,7 +1,7 @@
 //! `kagero dev`: runs a cluster of node processes on this machine, until Ctrl-C.
 //!
-//! If a node's process dies, it is started again, as systemd would do. Processes, pods, files and the kubeconfig's
-//! entries are removed when the command ends.
+//! If a node's process dies, it is started again, as systemd would do. When the command ends, it removes the processes,
+//! the pods, its files, and the entries that it added to the kubeconfig.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,10 +14,10 @@ use super::change_reporter::ChangeReporter;
 use super::cluster::{
     ClusterSettings, LocalCluster, LocalNode, POLL_INTERVAL, shared_ingress_addresses,
 };
-use super::edges::NODES_MAX;
 use super::helper::{Runner, RuntimeArgs};
 use super::progress::Progress;
-use super::{edges, kubeconfig, leftovers, print, print_stderr, signals};
+use super::real_env::NODES_MAX;
+use super::{kubeconfig, leftovers, print, print_stderr, real_env, signals};
 use crate::env::entropy::Entropy;
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -43,7 +43,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// How often the nodes are polled for the current leader.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of development clusters in one kubeconfig. When the limit is reached, a new cluster overwrites
-/// the contexts of the last cluster.
+/// the contexts of the cluster with the highest number.
 const DEV_CLUSTERS_MAX: usize = 10;
 
 /// Arguments of `kagero dev`.
@@ -78,12 +78,13 @@ impl DevArgs {
         };
         let runtime = match stop_signals.race(self.containers.choose_runner()).await {
             Ok(Runner::ThisProcess(runtime)) => runtime,
+            // The same command runs in a helper container, so this process only passes signals on to it.
             Ok(Runner::Helper(helper)) => return helper.forward_signals(stop_signals).await,
             Err(signal) => return on_signal(signal),
         };
         let setup = async {
             leftovers::remove_orphans().await;
-            edges::provide_web_image(runtime).await?;
+            real_env::provide_web_image(runtime).await?;
             let settings = ClusterSettings {
                 nodes: self.nodes,
                 runtime,
@@ -99,8 +100,11 @@ impl DevArgs {
         let default_path = cluster.directory().join("kubeconfig");
         let kubeconfig = self.kubeconfig.unwrap_or(default_path);
         let mut added_entries = None;
-        let serving = serve(&mut cluster, &kubeconfig, &mut added_entries);
-        let serve_result = stop_signals.race(serving).await.unwrap_or_else(on_signal);
+        let serve_future = serve(&mut cluster, &kubeconfig, &mut added_entries);
+        let serve_result = stop_signals
+            .race(serve_future)
+            .await
+            .unwrap_or_else(on_signal);
         let removal_result = added_entries.as_ref().map_or(Ok(()), kubeconfig::remove);
         let clean_up_result = stop_signals.run_clean_up(cluster.stop()).await;
         serve_result.and(removal_result).and(clean_up_result)
@@ -135,7 +139,7 @@ async fn serve(
 
 /// The kubeconfig contexts to add, each as a name and an API address. The first node gets `kagero-dev` and
 /// `kagero-dev-n1`. The other nodes get `kagero-dev-n2`, `kagero-dev-n3` and so on. If another running cluster already
-/// uses these names, the prefix is `kagero-dev2`, or `kagero-dev3` and so on.
+/// uses these names, the names begin with `kagero-dev2` instead, then with `kagero-dev3`, and so on.
 async fn contexts(
     cluster: &LocalCluster,
     kubeconfig: &Path,
@@ -143,7 +147,7 @@ async fn contexts(
     let mut prefix = "kagero-dev".to_owned();
     for number in 2..=DEV_CLUSTERS_MAX {
         match kubeconfig::server_of(kubeconfig, &prefix)? {
-            Some(server) if edges::is_reachable(&server).await => {
+            Some(server) if real_env::is_reachable(&server).await => {
                 prefix = format!("kagero-dev{number}");
             }
             _ => break,
@@ -189,7 +193,7 @@ fn print_node(cluster: &LocalCluster, index: usize) {
 /// Restarts the nodes whose process has ended, and prints changes of the leader and of the quorum.
 async fn supervise(cluster: &mut LocalCluster, mut reporter: ChangeReporter) -> anyhow::Result<()> {
     // For each node: when its process was started, and how many times in a row a process has exited quickly.
-    let mut starts = vec![(Instant::now(), 0); cluster.nodes.len()];
+    let mut restart_states = vec![(Instant::now(), 0); cluster.nodes.len()];
     let names_and_apis = cluster.nodes.iter();
     let names_and_apis: Vec<_> = names_and_apis
         .map(|node| (node.name.clone(), node.api.clone()))
@@ -209,7 +213,7 @@ async fn supervise(cluster: &mut LocalCluster, mut reporter: ChangeReporter) -> 
             sleep(RESTART_DELAY).await;
         }
         for index in exited_indexes {
-            let (started_at, quick_exits) = &mut starts[index];
+            let (started_at, quick_exits) = &mut restart_states[index];
             *quick_exits = if started_at.elapsed() < STABLE_AFTER {
                 *quick_exits + 1
             } else {

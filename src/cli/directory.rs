@@ -1,4 +1,4 @@
-//! [`ClusterDirectory`]: the temporary directory of a local cluster.
+//! [`ClusterDirectory`]: the temporary directory of a local cluster, which `kagero dev` or `kagero demo` runs.
 //!
 //! The process that owns the directory locks a file in it. The kernel releases the lock when that process ends, even
 //! after a crash. `leftovers.rs` removes directories that are no longer locked.
@@ -36,10 +36,10 @@ pub struct ClusterDirectory {
 impl ClusterDirectory {
     /// Creates a directory for nodes whose pods run on `runtime`. A location in memory (tmpfs) is preferred.
     pub fn create(entropy: &mut Entropy, runtime: RuntimeChoice) -> anyhow::Result<Self> {
-        // Under root, pod processes may run as other users. These users must be able to reach their files.
+        // If this process runs as root, pods may run as other users. These users must be able to reach the pods' files.
         let is_root = rustix::process::geteuid().is_root();
-        let is_traversable = runtime == RuntimeChoice::Process && is_root;
-        let mode = if is_traversable { 0o711 } else { 0o700 };
+        let others_may_enter = runtime == RuntimeChoice::Process && is_root;
+        let mode = if others_may_enter { 0o711 } else { 0o700 };
         let mut last_error = None;
         for parent in parent_candidates() {
             for _ in 0..NAME_TRIES_MAX {
@@ -84,7 +84,7 @@ impl ClusterDirectory {
         &self.path
     }
 
-    /// A name that no other cluster on this machine has.
+    /// The directory's name. It identifies the cluster on this machine.
     pub fn id(&self) -> String {
         let name = self.path.file_name().unwrap_or_default();
         name.to_string_lossy().into_owned()
@@ -97,8 +97,8 @@ impl ClusterDirectory {
 
     /// Removes the directory.
     pub fn remove(self) -> anyhow::Result<()> {
-        let removed = fs::remove_dir_all(&self.path);
-        removed.with_context(|| format!("removing {}", self.path.display()))
+        let result = fs::remove_dir_all(&self.path);
+        result.with_context(|| format!("removing {}", self.path.display()))
     }
 }
 
@@ -130,7 +130,7 @@ pub(super) fn try_lock_file(lock: &File) -> io::Result<bool> {
     }
 }
 
-/// Creates a file that only this user can read and write, whatever the umask is.
+/// Creates a new file that no other user can read or write.
 pub(super) fn create_private_file(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.read(true).write(true).create_new(true).mode(0o600);

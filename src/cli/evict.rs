@@ -1,7 +1,7 @@
 //! `kagero evict`: announces that a node's machine will be taken away soon.
 //!
-//! After the announcement, the node hands over its roles as leader and as voter, and its pods are replaced. The command
-//! does not wait for these steps. `kubectl get nodes,pods -w` shows their progress.
+//! After the announcement, the node hands over its leadership and its Raft vote, and its pods are replaced on other
+//! nodes. The command does not wait for these steps. `kubectl get nodes,pods -w` shows their progress.
 
 use std::time::Duration;
 
@@ -84,12 +84,13 @@ impl EvictArgs {
 /// Parses a duration such as `1m30s`.
 fn parse_duration(text: &str) -> Result<Duration, String> {
     let hint = "expected a duration such as 30s, 2m or 1m30s";
-    let parsed: SignedDuration = text.parse().map_err(|_| hint.to_owned())?;
-    let parsed = Duration::try_from(parsed).map_err(|_| format!("{hint}, not a negative one"))?;
-    if parsed > Duration::from_millis(EVICT_MS_MAX) {
+    let signed_duration: SignedDuration = text.parse().map_err(|_| hint.to_owned())?;
+    let duration =
+        Duration::try_from(signed_duration).map_err(|_| format!("{hint}, not a negative one"))?;
+    if duration > Duration::from_millis(EVICT_MS_MAX) {
         return Err("expected no more than a day".to_owned());
     }
-    Ok(parsed)
+    Ok(duration)
 }
 
 #[cfg(test)]

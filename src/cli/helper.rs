@@ -1,9 +1,9 @@
 //! Lets `dev` and `demo` set up the pods' network for a user who is not root but may use Docker.
 //!
-//! The command starts this program in a *helper container*. Over a socket, the command sends the helper its arguments,
-//! its environment and its open files. The helper ([`inside`]) runs the same command again, as the same user but with
-//! the capabilities [`NETWORK_CAPABILITIES`](crate::env::node_network::NETWORK_CAPABILITIES). From then on, the
-//! original process only forwards signals to the helper and returns the helper's exit code.
+//! The user's `dev` or `demo` process starts `kagero helper` in a *helper container*. Over a socket, the process sends
+//! its own arguments, environment and open files to the helper. The helper ([`inside`]) runs the same command again, as
+//! the same user but with the capabilities [`NETWORK_CAPABILITIES`](crate::env::node_network::NETWORK_CAPABILITIES).
+//! From then on, the original process only forwards signals to the helper and returns the helper's exit code.
 //!
 //! The user gains no new rights, because a user of Docker may already start a container with any rights.
 
@@ -31,18 +31,19 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
 use super::signals::StopSignals;
-use super::{AlreadyReported, RuntimeChoice, edges, print_stderr};
+use super::{AlreadyReported, RuntimeChoice, print_stderr, real_env};
 use crate::env::entropy::Entropy;
 use crate::env::node_network::has_network_capabilities;
 
 /// How many file descriptors the helper gets: standard input, output and error, the working directory, and the mount
 /// namespace.
 const FD_COUNT: usize = 5;
-/// The first line that the helper sends if it has started the command. Any other first line is an error message. When
-/// the command ends, the helper sends the exit code as a second line.
+/// The first line of the helper's answer to a [`Request`], if the helper has started the command. Any other first line
+/// is an error message. When the command ends, the helper sends the exit code as a second line.
 const STARTED: &str = "started";
 
-/// How long to wait for the helper's password. The helper sends the password at once, but the machine may be busy.
+/// After connecting, the helper identifies itself with a random password. This is how long to wait for that password.
+/// The helper sends it at once, but the machine may be busy.
 const PASSWORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The command that the helper must run. It is sent to the helper as one line of JSON.
@@ -50,6 +51,7 @@ const PASSWORD_TIMEOUT: Duration = Duration::from_secs(5);
 struct Request {
     program: PathBuf,
     arguments: Vec<OsString>,
+    /// The names and values of the environment variables.
     variables: Vec<(OsString, OsString)>,
     /// The user's primary group.
     group: u32,
@@ -81,14 +83,14 @@ impl RuntimeArgs {
     /// Chooses the runtime, and starts a helper if the runtime needs one. Prints the choice, and warns if Services will
     /// not work.
     pub(super) async fn choose_runner(self) -> Runner {
-        let runtime = edges::resolve_local_runtime(self.runtime).await;
+        let runtime = real_env::resolve_local_runtime(self.runtime).await;
         if runtime == RuntimeChoice::Docker && !has_network_capabilities() && !self.no_helper {
             match Helper::start().await {
                 Ok(helper) => return Runner::Helper(helper),
                 Err(error) => print_stderr(format_args!("no helper container: {error:#}")),
             }
         }
-        if !edges::has_pod_network(runtime) {
+        if !real_env::has_pod_network(runtime) {
             print_stderr(
                 "Services and their names do not work here: they need containers on this machine, and root or the group docker",
             );
@@ -101,23 +103,24 @@ impl RuntimeArgs {
 pub(super) struct Helper(Lines<BufReader<UnixStream>>);
 
 impl Helper {
+    /// Starts the helper container, and makes the helper run this process's command.
     async fn start() -> anyhow::Result<Self> {
-        let name = format!("kagero-helper-{:016x}", Entropy::from_system().next_u64());
-        let address = SocketAddr::from_abstract_name(&name)?;
+        let socket_name = format!("kagero-helper-{:016x}", Entropy::from_system().next_u64());
+        let address = SocketAddr::from_abstract_name(&socket_name)?;
         let listener = std::os::unix::net::UnixListener::bind_addr(&address)?;
         listener.set_nonblocking(true)?;
         let listener = UnixListener::from_std(listener)?;
         let password = format!("{:016x}", Entropy::from_system().next_u64());
         let arguments = vec![
             "helper".to_owned(),
-            name,
+            socket_name,
             geteuid().to_string(),
             password.clone(),
         ];
         let mut stream = tokio::select! {
             biased;
-            accepted = accept(&listener, &password) => accepted?,
-            helper_result = edges::run_helper(arguments) => {
+            accepted = accept_helper(&listener, &password) => accepted?,
+            helper_result = real_env::run_helper(arguments) => {
                 helper_result?;
                 bail!("the engine's containers cannot have root's rights on this machine");
             }
@@ -178,7 +181,7 @@ impl Request {
 /// Waits until the helper connects and sends the password. It is not enough to check that the peer is root, because
 /// root in any container that shares the machine's network can connect. The password is in the helper's arguments,
 /// which other containers cannot see.
-async fn accept(listener: &UnixListener, password: &str) -> io::Result<UnixStream> {
+async fn accept_helper(listener: &UnixListener, password: &str) -> io::Result<UnixStream> {
     loop {
         let (mut stream, _) = listener.accept().await?;
         if stream.peer_cred()?.uid() != 0 {
@@ -220,7 +223,7 @@ fn send_fds(stream: &UnixStream) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// This test must run as root, because `accept` ignores connections of other users.
+    /// This test must run as root, because `accept_helper` ignores connections of other users.
     #[tokio::test]
     async fn only_a_process_with_the_password_is_accepted_as_the_helper() {
         let directory = tempfile::tempdir().unwrap();
@@ -230,8 +233,8 @@ mod tests {
             let mut client = UnixStream::connect(&path).await.unwrap();
             client.write_all(sent_password.as_bytes()).await.unwrap();
         }
-        let mut accepted = accept(&listener, "right").await.unwrap();
-        // The byte after the password shows that the third client was accepted.
-        assert_eq!(accepted.read_u8().await.unwrap(), b'2');
+        let mut accepted_stream = accept_helper(&listener, "right").await.unwrap();
+        // The third client sent the password and then `2`. Reading that byte shows that this client was accepted.
+        assert_eq!(accepted_stream.read_u8().await.unwrap(), b'2');
     }
 }

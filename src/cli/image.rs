@@ -1,4 +1,5 @@
-//! `kagero image`: imports, pulls, lists and removes images of `--runtime kagero` on this machine.
+//! `kagero image`: imports, pulls, lists and removes the images that the built-in container runtime (`--runtime
+//! kagero`) uses on this machine.
 //!
 //! The command works directly on the files in `--image-dir`, so no node has to be running. Running nodes see the
 //! changes at once.
@@ -16,7 +17,7 @@ use tokio::sync::watch;
 
 use super::output::{OutputFormat, table};
 use super::run::containers::{mirrors_by_registry, parse_mirror};
-use super::{edges, print, print_stderr};
+use super::{print, print_stderr, real_env};
 use crate::env::native::DOCKER_CONFIG;
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -30,7 +31,7 @@ Images are stored per machine and shared by all its nodes. Requires root.
 
 Exit codes: 0 done, 1 failed, 2 bad usage.";
 
-/// How many digits of an image's id the table shows. Docker shows the same number.
+/// How many digits of an image's id `kagero image ls` shows. Docker shows the same number.
 const ID_DIGITS: usize = 12;
 const BYTES_PER_MB: f64 = 1e6;
 
@@ -38,7 +39,7 @@ const BYTES_PER_MB: f64 = 1e6;
 #[derive(Args, Debug)]
 pub struct ImageArgs {
     /// Directory of the images, as in `kagero run --image-dir`
-    #[arg(long, env = "KAGERO_IMAGE_DIR", value_name = "DIR", default_value = edges::IMAGE_DIR, global = true)]
+    #[arg(long, env = "KAGERO_IMAGE_DIR", value_name = "DIR", default_value = real_env::IMAGE_DIR, global = true)]
     pub image_dir: PathBuf,
     #[command(subcommand)]
     command: ImageCommand,
@@ -93,11 +94,11 @@ impl ImageArgs {
                 let content: Box<dyn Read> = if archive.as_os_str() == "-" {
                     Box::new(io::stdin().lock())
                 } else {
-                    let opened = File::open(&archive);
-                    Box::new(opened.with_context(|| archive.display().to_string())?)
+                    let file = File::open(&archive);
+                    Box::new(file.with_context(|| archive.display().to_string())?)
                 };
-                let imported = store.import(content, name.as_deref())?;
-                imported.iter().for_each(print_names);
+                let imported_images = store.import(content, name.as_deref())?;
+                imported_images.iter().for_each(print_names);
                 Ok(())
             }
             ImageCommand::Pull { image, .. } => {
@@ -147,41 +148,41 @@ fn render_list(images: &[Image], output: OutputFormat) -> anyhow::Result<String>
         let entries: Vec<_> = images.iter().map(to_json).collect();
         return Ok(serde_json::to_string_pretty(&entries)? + "\n");
     }
-    let mut rows = table(&["NAME", "ID", "SIZE"]);
+    let mut image_table = table(&["NAME", "ID", "SIZE"]);
     for image in images {
         let id = image.id.to_string();
         let digits = id.rsplit(':').next().unwrap_or_default();
         let short_id = digits.get(..ID_DIGITS).unwrap_or(digits);
         let size = format!("{:.1} MB", image.bytes as f64 / BYTES_PER_MB);
-        let unnamed = ["<none>".to_owned()];
+        let placeholder_names = ["<none>".to_owned()];
         let names = if image.names.is_empty() {
-            &unnamed[..]
+            &placeholder_names[..]
         } else {
             &image.names
         };
         for name in names {
-            rows.add_row([name, short_id, &*size]);
+            image_table.add_row([name, short_id, &*size]);
         }
     }
-    Ok(format!("{rows}\n"))
+    Ok(format!("{image_table}\n"))
 }
 
 /// Removes as many of the images as possible. Returns an error if at least one image could not be removed.
 fn remove(store: &ImageStore, images: &[String]) -> anyhow::Result<()> {
-    let mut failures = 0;
+    let mut failure_count = 0;
     for image in images {
         match store.remove(image) {
             Ok(()) => print(format_args!("removed {image}\n")),
             Err(error @ (RemoveError::NotFound(_) | RemoveError::InUse { .. })) => {
                 print_stderr(format_args!("error: {error}"));
-                failures += 1;
+                failure_count += 1;
             }
             Err(error) => return Err(error.into()),
         }
     }
     anyhow::ensure!(
-        failures == 0,
-        "{failures} of {} images were not removed",
+        failure_count == 0,
+        "{failure_count} of {} images were not removed",
         images.len()
     );
     Ok(())

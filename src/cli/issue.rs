@@ -1,5 +1,5 @@
-//! `kagero secret`, `kagero kubeconfig` and `kagero token`: create credentials. These commands need only random numbers
-//! or the cluster's secret, so they work on any machine and without a running node.
+//! The commands that create credentials: `kagero secret`, `kagero kubeconfig` and `kagero token`. They need only random
+//! numbers or the cluster's secret, so they work on any machine and without a running node.
 
 use std::time::{Duration, SystemTime};
 
@@ -67,17 +67,17 @@ impl TokenArgs {
     /// Prints the token.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let secret = self.secret.read().await?;
-        let now = SystemTime::from(SystemClock::new().wall());
+        let now = SystemTime::from(SystemClock::new().wall_time());
         let expires_at = self.validity.map(|validity| now + validity);
         let expires_at =
             expires_at.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
-        let allowed = TokenScope {
+        let scope = TokenScope {
             token: self.name.clone(),
             nodes: self.nodes.clone(),
             labels: self.labels.iter().cloned().collect(),
             expires_at: expires_at.map(|time| time.as_secs()),
         };
-        let token = JoinTokenIssuer::new(&secret).sign(&allowed);
+        let token = JoinTokenIssuer::new(&secret).sign(&scope);
         super::print(format_args!("{token}\n"));
         Ok(())
     }
@@ -94,12 +94,12 @@ fn parse_token_name(text: &str) -> Result<String, String> {
 
 /// Checks a pattern for node names. The pattern must be a valid node name if each `*` is replaced by a letter.
 fn parse_node_pattern(text: &str) -> Result<String, String> {
-    names::node_name(&text.replace('*', "a")).map_or(Ok(text.to_owned()), |problem| {
+    names::node_name_error(&text.replace('*', "a")).map_or(Ok(text.to_owned()), |problem| {
         Err(format!("no node can have a name like `{text}`: {problem}"))
     })
 }
 
-/// Parses a label that a token allows. For `KEY=*`, only the key is checked, together with a dummy value.
+/// Parses a label that a token allows. `KEY=*` allows any value, so only the key is checked.
 fn parse_allowed_label(text: &str) -> Result<(String, String), String> {
     match text.strip_suffix("=*") {
         Some(key) => parse_label(&format!("{key}=any")).map(|(key, _)| (key, "*".to_owned())),
@@ -131,7 +131,7 @@ pub struct KubeconfigArgs {
     pub validity: Duration,
 }
 
-/// Prints a new secret.
+/// Runs `kagero secret`: prints a new cluster secret.
 pub(super) fn print_new_secret() {
     let secret = ClusterSecret::generate(Entropy::from_system().bytes());
     super::print(format_args!("{secret}\n"));
@@ -160,20 +160,20 @@ impl KubeconfigArgs {
 
 /// Parses a duration such as `12h`, `90d` or `1y`.
 fn parse_validity(text: &str) -> Result<Duration, String> {
-    const HOUR_SECONDS: u64 = 3_600;
+    const SECONDS_PER_HOUR: u64 = 3_600;
     let invalid = || format!("`{text}` is not a time such as 12h, 90d or 1y, of at most 10y");
     let unit = text.chars().next_back().ok_or_else(invalid)?;
-    let unit_hours = match unit {
+    let hours_per_unit = match unit {
         'h' => 1,
         'd' => 24,
         'y' => 365 * 24,
         _ => return Err(invalid()),
     };
     let number: u64 = text[..text.len() - 1].parse().map_err(|_| invalid())?;
-    let hours = number.saturating_mul(unit_hours);
+    let hours = number.saturating_mul(hours_per_unit);
     let is_valid = (1..=VALIDITY_DAYS_MAX * 24).contains(&hours);
     is_valid
-        .then(|| Duration::from_secs(hours * HOUR_SECONDS))
+        .then(|| Duration::from_secs(hours * SECONDS_PER_HOUR))
         .ok_or_else(invalid)
 }
 

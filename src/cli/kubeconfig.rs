@@ -83,8 +83,9 @@ fn read_credentials(path: &Path, cluster: &Value, user: &Value) -> anyhow::Resul
         anyhow::Ok(Some(text?))
     };
     let authorities = read_pem(cluster, "certificate-authority")?;
-    let user = read_pem(user, "client-certificate")?.zip(read_pem(user, "client-key")?);
-    if user.is_none() {
+    let certificate = read_pem(user, "client-certificate")?;
+    let certificate_and_key = certificate.zip(read_pem(user, "client-key")?);
+    if certificate_and_key.is_none() {
         bail!(
             "this command understands only users with a client certificate; `kagero kubeconfig` makes one"
         );
@@ -92,7 +93,7 @@ fn read_credentials(path: &Path, cluster: &Value, user: &Value) -> anyhow::Resul
     Ok(Credentials {
         authorities: authorities.context("the cluster has no certificate-authority")?,
         server_name: cluster["tls-server-name"].as_str().map(str::to_owned),
-        user,
+        user: certificate_and_key,
     })
 }
 
@@ -104,19 +105,19 @@ pub fn host_and_port(url: &str) -> anyhow::Result<String> {
         (None, None) => bail!("server {url}: expected https://HOST:PORT"),
     };
     let address = rest.trim_end_matches('/');
-    let with_port = if address
-        .rsplit(']')
-        .next()
-        .is_some_and(|tail| tail.contains(':'))
-    {
+    // The colons of an IPv6 address, as in `[::1]`, do not start a port.
+    let after_brackets = address.rsplit(']').next();
+    let has_port = after_brackets.is_some_and(|text| text.contains(':'));
+    let address_with_port = if has_port {
         address.to_owned()
     } else {
         format!("{address}:{default_port}")
     };
-    super::parse_address(&with_port).map_err(|error| anyhow::anyhow!("server {url}: {error}"))
+    super::parse_address(&address_with_port)
+        .map_err(|error| anyhow::anyhow!("server {url}: {error}"))
 }
 
-/// The `host:port` of a cluster's server; `None` if the cluster or the file does not exist.
+/// The `host:port` of the server of the cluster `name`; `None` if that cluster entry or the file does not exist.
 pub fn server_of(path: &Path, name: &str) -> anyhow::Result<Option<String>> {
     if !path.exists() {
         return Ok(None);
@@ -150,18 +151,18 @@ pub fn render(name: &str, server: &str, credentials: &Credentials) -> String {
 
 /// Adds a cluster, a user and a context, all three with the name `name`.
 fn push_entries(config: &mut Value, name: &str, server: &str, credentials: &Credentials) {
-    let encoded = |text: &str| json!(STANDARD.encode(text));
+    let to_base64 = |text: &str| json!(STANDARD.encode(text));
     let mut cluster = json!({
         "server": url(server),
-        "certificate-authority-data": encoded(&credentials.authorities),
+        "certificate-authority-data": to_base64(&credentials.authorities),
     });
     if let Some(name) = &credentials.server_name {
         cluster["tls-server-name"] = json!(name);
     }
     let mut user = json!({});
     if let Some((certificate, key)) = &credentials.user {
-        user["client-certificate-data"] = encoded(certificate);
-        user["client-key-data"] = encoded(key);
+        user["client-certificate-data"] = to_base64(certificate);
+        user["client-key-data"] = to_base64(key);
     }
     let new_entries = [
         json!({"name": name, "cluster": cluster}),
@@ -197,11 +198,11 @@ pub fn add(
         .take_while(|parent| !parent.as_os_str().is_empty() && !parent.exists())
         .map(Path::to_owned)
         .collect();
-    let written = write(path, &config);
-    if written.is_err() {
+    let write_result = write(path, &config);
+    if write_result.is_err() {
         remove_empty_directories(&created_directories);
     }
-    written?;
+    write_result?;
     Ok(AddedEntries {
         path: path.to_owned(),
         entries: entries.to_vec(),
@@ -227,7 +228,7 @@ pub fn remove(added: &AddedEntries) -> anyhow::Result<()> {
         return Ok(());
     }
     let config = read(path)?;
-    // Another cluster may have replaced the entry in the meantime.
+    // Another development cluster may have replaced an entry in the meantime. Such an entry must stay.
     let is_unchanged = |(name, server): &&(String, String)| {
         let cluster = find_entry(&config, "clusters", name);
         cluster.is_some_and(|cluster| cluster["cluster"]["server"] == url(server))
@@ -263,7 +264,7 @@ fn without_entries(mut config: Value, names: &[&str]) -> Value {
     for list in ENTRY_LISTS {
         match &mut config[list] {
             Value::Array(entries) => entries.retain(|entry| !is_listed(&entry["name"])),
-            missing => *missing = json!([]),
+            not_a_list => *not_a_list = json!([]),
         }
     }
     if is_listed(&config["current-context"]) {
@@ -300,24 +301,24 @@ pub(super) fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     if let Some(directory) = target.parent() {
         fs::create_dir_all(directory)?;
     }
-    let mut temporary = target.clone().into_os_string();
-    temporary.push(format!(".{}", std::process::id()));
-    let temporary = PathBuf::from(temporary);
-    let written = fs::OpenOptions::new()
+    let mut temporary_path = target.clone().into_os_string();
+    temporary_path.push(format!(".{}", std::process::id()));
+    let temporary_path = PathBuf::from(temporary_path);
+    let write_result = fs::OpenOptions::new()
         .write(true)
         .create_new(true)
         .mode(0o600)
-        .open(&temporary)
+        .open(&temporary_path)
         .and_then(|mut file| {
             file.write_all(content)?;
             file.sync_all()
         })
-        .and_then(|()| fs::rename(&temporary, &target));
-    if written.is_err() {
+        .and_then(|()| fs::rename(&temporary_path, &target));
+    if write_result.is_err() {
         // Ignore an error of the clean-up, because the error of the write is more useful.
-        let _ = fs::remove_file(&temporary);
+        let _ = fs::remove_file(&temporary_path);
     }
-    written
+    write_result
 }
 
 #[cfg(test)]
@@ -355,11 +356,11 @@ mod tests {
         // Other tools write certificates as separate files next to the kubeconfig.
         fs::write(directory.path().join("ca.pem"), "theirs").unwrap();
         let data = STANDARD.encode("an authority");
-        let with_file_path = fs::read_to_string(&path).unwrap().replace(
+        let yaml_with_file_path = fs::read_to_string(&path).unwrap().replace(
             &format!("certificate-authority-data: {data}"),
             "certificate-authority: ca.pem",
         );
-        fs::write(&path, with_file_path).unwrap();
+        fs::write(&path, yaml_with_file_path).unwrap();
         let credentials = current_context(&path).unwrap().credentials.unwrap();
         assert_eq!(credentials.authorities, "theirs");
     }
@@ -385,7 +386,7 @@ mod tests {
         assert!(!path.exists());
         assert!(
             !path.parent().unwrap().exists(),
-            "the new folder should be removed"
+            "the new directory should be removed"
         );
     }
 
@@ -400,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn two_clusters_each_remove_their_own_entries() {
+    fn an_entry_that_another_cluster_has_replaced_is_not_removed() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("config");
         let first = add(&path, &entries()).unwrap();

@@ -1,10 +1,10 @@
-//! Removes the pods and directories that killed local clusters have left behind.
+//! Removes the pods and the directory that remain after a local cluster (`kagero dev` or `kagero demo`) was killed.
 //!
-//! The process that runs a local cluster holds a lock on a file in the cluster's directory. The kernel releases the
-//! lock when the process ends, even if the process is killed. So a directory whose file is not locked is an *orphan*.
-//! The next start of `dev` or `demo` removes the orphan's pods, and then the directory.
+//! The process that runs a local cluster is the *owner* of the cluster's directory, and holds a lock on a file in it.
+//! The kernel releases the lock when the process ends, even if the process is killed. So a directory whose file is not
+//! locked is an *orphan*. The next start of `dev` or `demo` removes the orphan's pods, and then the directory.
 //!
-//! Pods without a directory are never touched: they may belong to a running cluster on the same container engine.
+//! Only the pods of orphans are removed. Other pods may belong to a running cluster on the same container engine.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -21,8 +21,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::directory::{
     LOCK_FILE, NAME_PREFIX, RUNTIME_FILE, create_private_file, parent_candidates, try_lock_file,
 };
-use super::edges::CLOSE_TIMEOUT;
-use super::{RuntimeChoice, edges, print_stderr};
+use super::real_env::CLOSE_TIMEOUT;
+use super::{RuntimeChoice, print_stderr, real_env};
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 
 /// A directory without a lock file counts as an orphan once it is this old. In a younger directory, the owner may be
@@ -31,8 +31,8 @@ const ORPHAN_AGE_MIN: Duration = Duration::from_secs(60);
 /// Timeout for each request to the container engine. It is long enough for a busy machine.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for containers that a killed node had requested, and that the container engine is still creating.
-/// This process cannot learn when the engine is done, because the engine responds to the killed node. A node that stops
-/// normally waits for the same time.
+/// This process cannot learn when the engine is done, because the engine answers only the node that sent the request. A
+/// node waits equally long during a clean shutdown.
 const LATE_CREATIONS_TIMEOUT: Duration = CLOSE_TIMEOUT;
 /// Delay between two checks for containers that the engine has created late.
 const LATE_CREATIONS_INTERVAL: Duration = Duration::from_millis(250);
@@ -44,8 +44,8 @@ pub async fn remove_orphans() {
         for (path, _lock) in lock_orphans(&parent) {
             let path_text = path.display();
             match remove_orphan(&path).await {
-                Ok(containers) => print_stderr(format_args!(
-                    "removed what a killed cluster left: {path_text} and {containers} containers"
+                Ok(container_count) => print_stderr(format_args!(
+                    "removed what a killed cluster left: {path_text} and {container_count} containers"
                 )),
                 Err(error) => print_stderr(format_args!(
                     "cannot remove what a killed cluster left in {path_text}: {error:#}"
@@ -73,8 +73,8 @@ fn lock_orphans(parent: &Path) -> Vec<(PathBuf, File)> {
     orphans
 }
 
-/// Whether a directory has a name like `kagero-0123abcd` and belongs to this user. The owner matters because any user
-/// may create such a directory in a shared place, and the content of an orphan decides which pods are removed.
+/// Whether a directory has a name like `kagero-0123abcd` and belongs to this user. Any user may create such a directory
+/// in `/tmp`. Another user's directory must not be trusted, because its content decides which pods are removed.
 fn is_own_cluster_directory(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let digits = name.strip_prefix(NAME_PREFIX);
@@ -128,18 +128,19 @@ async fn remove_orphan(path: &Path) -> anyhow::Result<usize> {
     // a file.
     let idle_time = last_modified(path).and_then(age_of).unwrap_or_default();
     let died_at = Instant::now().checked_sub(idle_time);
-    let mut containers = 0;
+    let mut container_count = 0;
     if let Some(choice) = runtime_of(path)? {
         for node_directory in node_directories {
-            let runtime = edges::runtime(choice, &RuntimeOptions::below(&node_directory)).await?;
+            let runtime =
+                real_env::runtime(choice, &RuntimeOptions::in_directory(&node_directory)).await?;
             // Only Docker goes on creating containers after a node has died.
             let died_at = died_at.filter(|_| choice == RuntimeChoice::Docker);
-            containers += remove_pods_of_dead_node(&*runtime, died_at).await?;
-            runtime.retire().await?;
+            container_count += remove_pods_of_dead_node(&*runtime, died_at).await?;
+            runtime.clean_up_after_node().await?;
         }
     }
     fs::remove_dir_all(path)?;
-    Ok(containers)
+    Ok(container_count)
 }
 
 /// The runtime of an orphan's pods; `None` if the owner was killed before it wrote the file [`RUNTIME_FILE`].
@@ -170,8 +171,8 @@ fn last_modified(path: &Path) -> Option<SystemTime> {
     times.flatten().max()
 }
 
-/// Removes all pods of a node that does not run. If the node was killed at `died_at`, also waits for containers that the
-/// engine may still create. Returns how many containers there were.
+/// Removes all pods of a node that no longer runs. `died_at` is `Some` if the node was killed. The function then also
+/// waits for containers that the engine may still create. Returns how many containers there were.
 pub async fn remove_pods_of_dead_node(
     runtime: &dyn ContainerRuntime,
     died_at: Option<Instant>,
@@ -179,9 +180,9 @@ pub async fn remove_pods_of_dead_node(
     let deadline = died_at.map(|died_at| died_at + LATE_CREATIONS_TIMEOUT);
     let mut total = 0;
     loop {
-        let removed = remove_pods(runtime).await?;
-        total += removed;
-        if removed == 0 && deadline.is_none_or(|deadline| Instant::now() >= deadline) {
+        let removed_count = remove_pods(runtime).await?;
+        total += removed_count;
+        if removed_count == 0 && deadline.is_none_or(|deadline| Instant::now() >= deadline) {
             return Ok(total);
         }
         sleep(LATE_CREATIONS_INTERVAL).await;
@@ -191,16 +192,16 @@ pub async fn remove_pods_of_dead_node(
 /// Removes the pods that exist now. Returns how many containers there were.
 pub async fn remove_pods(runtime: &dyn ContainerRuntime) -> anyhow::Result<usize> {
     let inventory = with_timeout(runtime.list()).await??;
-    let mut uids = BTreeSet::new();
+    let mut pod_uids = BTreeSet::new();
     for container in &inventory.containers {
-        uids.insert(container.pod.uid.clone());
+        pod_uids.insert(container.pod.uid.clone());
         with_timeout(runtime.remove_container(&container.id)).await??;
     }
     for sandbox in &inventory.sandboxes {
-        uids.insert(sandbox.pod.uid.clone());
+        pod_uids.insert(sandbox.pod.uid.clone());
         with_timeout(runtime.remove_sandbox(&sandbox.id)).await??;
     }
-    for uid in &uids {
+    for uid in &pod_uids {
         with_timeout(runtime.remove_pod(uid)).await??;
     }
     Ok(inventory.containers.len() + inventory.sandboxes.len())
@@ -251,7 +252,8 @@ mod tests {
                 .unwrap()
                 .unwrap();
         drop(lock_of_killed_cluster);
-        // Neither is an orphan: the first directory is still being created, and the second has a name of another form.
+        // Neither is an orphan: the first directory is still being created, and the second is not named like a
+        // cluster's directory.
         fs::create_dir(path_of("kagero-00000003")).unwrap();
         fs::create_dir(path_of("kagero-notes")).unwrap();
         let orphans = lock_orphans(parent.path());
@@ -259,7 +261,7 @@ mod tests {
         assert_eq!(paths, [path_of("kagero-00000002")]);
         assert!(
             lock_orphans(parent.path()).is_empty(),
-            "a locked orphan should be skipped"
+            "an orphan that the previous call has locked should be skipped"
         );
         drop((lock_of_running_cluster, orphans));
         assert_eq!(lock_orphans(parent.path()).len(), 2);
@@ -290,8 +292,8 @@ mod tests {
             create_orphan_without_lock_file("kagero-00000002"),
         )
         .unwrap();
-        let pipe = create_orphan_without_lock_file("kagero-00000003");
-        rustix::fs::mknodat(rustix::fs::CWD, pipe, FileType::Fifo, Mode::RUSR, 0).unwrap();
+        let fifo_path = create_orphan_without_lock_file("kagero-00000003");
+        rustix::fs::mknodat(rustix::fs::CWD, fifo_path, FileType::Fifo, Mode::RUSR, 0).unwrap();
         create_orphan("kagero-00000004");
         let world_writable = fs::Permissions::from_mode(0o777);
         fs::set_permissions(path_of("kagero-00000004"), world_writable).unwrap();

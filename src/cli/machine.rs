@@ -17,7 +17,7 @@ use crate::resource::request::names;
 /// and some programs close every possible file descriptor when they start.
 const OPEN_FILES_LIMIT: u64 = 65_536;
 
-/// CPU and memory of the machine, including the part that is reserved and that pods cannot use.
+/// The machine's total CPU and memory. The part that is reserved for the system is not subtracted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
     /// In millicores: 1,000 is one CPU.
@@ -30,12 +30,13 @@ impl Capacity {
     /// Reads the machine's capacity. If a cgroup that contains this process has a lower limit, that limit is used.
     pub fn read() -> anyhow::Result<Self> {
         let processors = std::thread::available_parallelism().context("counting processors")?;
-        let total = machine::memory_total_bytes().context("reading the machine's memory")?;
+        let total_memory_bytes =
+            machine::memory_total_bytes().context("reading the machine's memory")?;
         let mut capacity = Self {
             cpu_millis: processors.get() as u64 * 1_000,
-            memory_bytes: total,
+            memory_bytes: total_memory_bytes,
         };
-        for directory in own_cgroups(Path::new("/sys/fs/cgroup")) {
+        for directory in own_cgroup_and_ancestors(Path::new("/sys/fs/cgroup")) {
             capacity.apply_cgroup_limits(&directory);
         }
         Ok(capacity)
@@ -59,7 +60,7 @@ pub fn process_memory_bytes(memory: u64) -> u64 {
 }
 
 /// Raises this process's limit of open files. Shells and service managers set the limit to 1,024, because the system
-/// call `select` cannot handle more. A node needs more, because each watch is a connection.
+/// call `select` cannot handle more. A node needs more, because each watch of an API client keeps a connection open.
 pub fn raise_open_files_limit() {
     let limit = getrlimit(Resource::Nofile);
     let target = limit
@@ -69,17 +70,17 @@ pub fn raise_open_files_limit() {
     if limit.current.is_none_or(|current| current >= target) {
         return;
     }
-    let raised = Rlimit {
+    let raised_limit = Rlimit {
         current: Some(target),
         maximum: limit.maximum,
     };
-    if let Err(error) = setrlimit(Resource::Nofile, raised) {
+    if let Err(error) = setrlimit(Resource::Nofile, raised_limit) {
         tracing::warn!(%error, "cannot raise the limit of open files to {target}");
     }
 }
 
-/// This process's cgroup (v2) and all its parents.
-fn own_cgroups(root: &Path) -> Vec<PathBuf> {
+/// The directories of this process's cgroup (v2) and of all its ancestors.
+fn own_cgroup_and_ancestors(root: &Path) -> Vec<PathBuf> {
     let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     // The line for cgroup v2 has the form `0::/path`.
     let own_cgroup = membership
@@ -108,7 +109,7 @@ pub fn host_name() -> String {
 
 /// Checks that the host's name can be used as the node's name.
 pub fn node_name(host: &str) -> anyhow::Result<String> {
-    if let Some(problem) = names::node_name(host) {
+    if let Some(problem) = names::node_name_error(host) {
         bail!(
             "the host's name {host:?} cannot be the node's name: {problem}; set another one with --name"
         );
@@ -116,7 +117,8 @@ pub fn node_name(host: &str) -> anyhow::Result<String> {
     Ok(host.to_owned())
 }
 
-/// Returns an id that stays the same when the machine restarts. Without `/etc/machine-id`, returns the node's `name`.
+/// The id in `/etc/machine-id`, which stays the same when the machine restarts. If there is no such id, returns the
+/// node's `name`.
 pub fn machine_id(name: &str) -> String {
     let id = fs::read_to_string("/etc/machine-id").unwrap_or_default();
     match id.trim() {
@@ -219,15 +221,15 @@ mod tests {
         fs::write(directory.path().join("cpu.max"), "150000 100000\n").unwrap();
         fs::write(directory.path().join("memory.max"), "536870912\n").unwrap();
         capacity.apply_cgroup_limits(directory.path());
-        let lowered = Capacity {
+        let lowered_capacity = Capacity {
             cpu_millis: 1_500,
             memory_bytes: 1 << 29,
         };
-        assert_eq!(capacity, lowered);
+        assert_eq!(capacity, lowered_capacity);
         fs::write(directory.path().join("cpu.max"), "max 100000\n").unwrap();
         fs::write(directory.path().join("memory.max"), "max\n").unwrap();
         capacity.apply_cgroup_limits(directory.path());
-        assert_eq!(capacity, lowered);
+        assert_eq!(capacity, lowered_capacity);
     }
 
     #[test]
@@ -238,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_host_name_becomes_the_node_name_or_the_error_names_the_flag() {
+    fn the_host_name_is_used_as_node_name_only_if_it_is_valid() {
         assert_eq!(node_name("pi.lan").unwrap(), "pi.lan");
         for host in ["my_server", "", "-a", &"a".repeat(64)] {
             let error = node_name(host).unwrap_err().to_string();

@@ -1,7 +1,7 @@
-//! `--manifests DIR`: reads the objects that are created once a cluster has formed.
+//! `--manifests DIR`: reads the Kubernetes objects that the leader creates after a cluster has formed.
 //!
-//! All files are parsed when the node starts. So a typing error is found at once, and not only when a cluster has to
-//! form again after a disaster. Only YAML and JSON files are read. Subfolders are ignored.
+//! All files are parsed when the node starts. So a typing error is found at once. Otherwise it might stay hidden until
+//! the cluster has to form again after a disaster. Only YAML and JSON files are read. Subfolders are ignored.
 
 use std::fs;
 use std::path::Path;
@@ -49,17 +49,17 @@ fn parse(file_name: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
     let mut manifests = Vec::new();
     let documents = serde_yaml_ng::Deserializer::from_str(text);
     for (index, document) in documents.enumerate() {
-        let location = format!("{file_name}, document {}", index + 1);
+        let origin = format!("{file_name}, document {}", index + 1);
         let document_label = || format!("document {}", index + 1);
         let value = Value::deserialize(document).with_context(document_label)?;
         let objects = match (&value["kind"], &value["items"]) {
-            // An empty document, as between two separators.
+            // An empty document, for example between two `---` lines.
             _ if value.is_null() => Vec::new(),
             (Value::String(kind), Value::Array(items)) if kind == "List" => items.clone(),
             _ => vec![value],
         };
         for object in objects {
-            manifests.push(Manifest::new(location.clone(), object).with_context(document_label)?);
+            manifests.push(Manifest::new(origin.clone(), object).with_context(document_label)?);
         }
     }
     Ok(manifests)
@@ -69,16 +69,17 @@ fn parse(file_name: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
 mod tests {
     use super::*;
 
-    /// Writes `files` (name and content) to a directory and reads it. Returns the location of each manifest.
+    /// Writes `files` (name and content) to a directory and reads it. Returns the origin of each manifest: its file
+    /// name and document number.
     fn read_files(files: &[(&str, &str)]) -> Result<Vec<String>, String> {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for (name, text) in files {
-            fs::write(folder.path().join(name), text).unwrap();
+            fs::write(directory.path().join(name), text).unwrap();
         }
-        let manifests = read(folder.path()).map_err(|error| format!("{error:#}"))?;
+        let manifests = read(directory.path()).map_err(|error| format!("{error:#}"))?;
         Ok(manifests
             .into_iter()
-            .map(|manifest| manifest.place)
+            .map(|manifest| manifest.origin)
             .collect())
     }
 
@@ -96,14 +97,14 @@ mod tests {
             ("c.txt", "{"),
             ("d.yml", ""),
         ];
-        let locations = read_files(&files).unwrap();
+        let origins = read_files(&files).unwrap();
         let expected = [
             "a.json, document 1",
             "a.json, document 1",
             "b.yaml, document 1",
             "b.yaml, document 3",
         ];
-        assert_eq!(locations, expected);
+        assert_eq!(origins, expected);
     }
 
     #[test]

@@ -15,7 +15,6 @@ mod credentials;
 mod demo;
 mod dev;
 mod directory;
-mod edges;
 mod evict;
 mod helper;
 mod image;
@@ -27,6 +26,7 @@ mod manifests;
 mod output;
 pub mod pause;
 mod progress;
+mod real_env;
 mod recover;
 mod revoke;
 mod roll;
@@ -226,14 +226,14 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// A thread for blocking calls ends after it was idle for this long. That frees the memory that the allocator keeps for
-/// the thread. Tokio's default of 10 s is too long: the node's periodic checks would use each idle thread in turn, so
-/// the threads that were started during a peak of load would never end.
+/// How long a thread of Tokio's blocking pool may be idle before it ends. When a thread ends, the allocator frees the
+/// memory that it kept for the thread. With Tokio's default of 10 s, the extra threads from a load peak would never
+/// end, because the node's periodic checks use each idle thread in turn.
 const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(250);
 
 /// Runs a command inside an actix system. Prints the error if the command fails.
 ///
-/// The command is spawned as a separate task, which is polled only when it is woken itself. A future that is passed
+/// The command is spawned as a separate task, which is polled only when it can make progress. A future that is passed
 /// directly to `block_on` would be polled whenever any task is woken.
 fn run_in_actix(command: impl Future<Output = anyhow::Result<()>> + 'static) -> ExitCode {
     let command = async {
@@ -249,7 +249,7 @@ fn run_in_actix(command: impl Future<Output = anyhow::Result<()>> + 'static) -> 
             .build()
             .expect("creating the tokio runtime should succeed")
     });
-    timers::align();
+    timers::align(); // long timers then fire together, so the process wakes up less often
     exit_code(system.block_on(command))
 }
 
@@ -277,13 +277,13 @@ fn print_stderr(line: impl Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// Prints a result on standard output. A closed pipe is not an error: a reader such as `head` may stop early.
-fn print(result: impl Display) {
-    let mut out = std::io::stdout().lock();
-    let _ = write!(out, "{result}").and_then(|()| out.flush());
+/// Prints a command's output on standard output. A closed pipe is not an error: a reader such as `head` may stop early.
+fn print(output: impl Display) {
+    let mut stdout = std::io::stdout().lock();
+    let _ = write!(stdout, "{output}").and_then(|()| stdout.flush());
 }
 
-/// The value of `--runtime` for a runtime.
+/// The name of a container runtime, as it is written after `--runtime`.
 fn runtime_name(runtime: RuntimeChoice) -> String {
     let value = runtime.to_possible_value();
     value

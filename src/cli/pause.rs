@@ -1,6 +1,6 @@
-//! `kagero pause`: holds a pod's namespaces open, with as little memory as possible.
+//! `kagero pause`: a process that only sleeps, to keep a pod's Linux namespaces alive.
 //!
-//! Each pod has one pause process, so the memory use of that process matters. For that reason, [`pause`] runs before
+//! Each pod has one pause process, so the process must use little memory. To save memory, [`pause`] runs before
 //! the allocator or any other part of the program is set up. If the pod's containers share a process namespace, the
 //! pause process has pid 1 there and reaps orphaned processes.
 

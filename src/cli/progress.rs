@@ -15,7 +15,7 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Progress {
     /// `None` if plain lines are printed instead.
     live_line: Option<ProgressBar>,
-    /// The plain line that was printed last. It is kept so that the same line is not printed twice in a row.
+    /// The most recent plain line. It is stored so that the same line is not printed twice in a row.
     last_line: RefCell<String>,
     /// What the command waits for; "" if unknown.
     wait_reason: RefCell<String>,
@@ -38,7 +38,7 @@ impl Progress {
                 line.set_length(0);
                 line.set_message(text.to_owned());
             }
-            None => self.print_line(text),
+            None => self.print_unless_repeated(text),
         }
     }
 
@@ -46,13 +46,13 @@ impl Progress {
     pub fn show_count(&self, text: &str, done: usize, total: usize) {
         if let Some(line) = &self.live_line {
             let reason = self.wait_reason.borrow();
-            let gap = if reason.is_empty() { "" } else { "  " };
+            let separator = if reason.is_empty() { "" } else { "  " };
             let bar = bar(done, total);
-            return line.set_message(format!("{text} {bar} {done}/{total}{gap}{reason}"));
+            return line.set_message(format!("{text} {bar} {done}/{total}{separator}{reason}"));
         }
         let quarters_done = done * 4 / total.max(1);
         if quarters_done > 0 {
-            self.print_line(&format!("{text}: {}/{total}", total * quarters_done / 4));
+            self.print_unless_repeated(&format!("{text}: {}/{total}", total * quarters_done / 4));
         }
     }
 
@@ -74,7 +74,7 @@ impl Progress {
         self.set_wait_reason(None);
         match &self.live_line {
             Some(line) => line.println(format!("✓ {text}")),
-            None => self.print_line(text),
+            None => self.print_unless_repeated(text),
         }
     }
 
@@ -85,7 +85,7 @@ impl Progress {
         }
     }
 
-    fn print_line(&self, text: &str) {
+    fn print_unless_repeated(&self, text: &str) {
         if *self.last_line.borrow() != text {
             super::print_stderr(text);
             text.clone_into(&mut self.last_line.borrow_mut());
@@ -96,7 +96,7 @@ impl Progress {
 fn new_live_line() -> ProgressBar {
     let line = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
     let style = ProgressStyle::with_template("{spinner:.cyan} {msg} {elapsed:.dim}");
-    line.set_style(style.expect("the template names known fields"));
+    line.set_style(style.expect("the template should be valid"));
     line.enable_steady_tick(REDRAW_INTERVAL);
     line
 }

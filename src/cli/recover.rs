@@ -1,8 +1,8 @@
 //! `kagero recover`: starts a new epoch after a cluster has permanently lost a majority of its voters.
 //!
-//! An epoch is a period of the cluster's life; a recovery ends one epoch and begins the next. The command shows the
-//! plan, asks for confirmation, and sends the request to a node that survived. That node refuses the request unless
-//! each missing member is proven to be dead. No flag overrides the refusal.
+//! An epoch is a generation of the cluster; each recovery increments it. The command gets a recovery plan from a node
+//! that survived, shows the plan, asks for confirmation, and then requests the recovery from that node. That node
+//! refuses the request unless each missing member is proven to be dead. No flag overrides the refusal.
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
@@ -38,8 +38,9 @@ pub const PATH: &str = "/kagero/v1/recovery";
 /// Timeout of a request. It is long because the node waits some seconds for members that do not answer, and may also
 /// wait for the object store (see the timeouts in `actors/recovery.rs`).
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the cluster may take to serve requests again. The node whose log was chosen becomes the leader at once,
-/// but the node that this command talks to must first find the new leader.
+/// How long the cluster may take to serve requests again. A recovery continues from the Raft log of one survivor, the
+/// *winner*. The winner becomes the leader at once, but the node that this command talks to must first find the new
+/// leader.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Delay between two checks whether the node serves the new epoch.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -70,8 +71,8 @@ pub struct RecoverArgs {
 impl RecoverArgs {
     /// Shows the plan, asks for confirmation, and recovers the cluster.
     pub(super) fn execute(self) -> ExitCode {
-        let should_confirm = !self.yes && !self.dry_run;
-        if should_confirm && !std::io::stdin().is_terminal() {
+        let needs_confirmation = !self.yes && !self.dry_run;
+        if needs_confirmation && !std::io::stdin().is_terminal() {
             eprintln!(
                 "error: cannot ask for confirmation without a terminal: use --yes to recover, or --dry-run to see the plan"
             );
@@ -119,7 +120,8 @@ impl RecoverArgs {
     }
 }
 
-/// Without `plan_token`, only requests a plan. With the token of a plan, makes the node carry out that plan.
+/// If `plan_token` is `None`, only asks the node for a plan. Each plan has a token that identifies it. If `plan_token`
+/// is that token, the node carries out the plan.
 async fn request_recovery(
     client: &Client,
     dead: &BTreeSet<String>,
@@ -200,7 +202,7 @@ fn render(recovery: &Recovery) -> String {
         };
         let last_entry = format!("term {} entry {}", member.last_term, member.last_index);
         let is_winner = member.name == record.winner;
-        // `dead` has the evidence that the member is dead. It is empty for a survivor.
+        // `dead_reason` is the evidence that the member is dead. It is empty for a survivor.
         table.add_row(match (member.dead_reason.as_str(), is_winner) {
             ("", true) => row(last_entry, "survives; its log wins"),
             ("", false) => row(last_entry, "survives"),
@@ -226,11 +228,11 @@ mod tests {
 
     #[test]
     fn the_plan_shows_dead_members_with_evidence_and_possible_losses() {
-        let member = |name: &str, dead: &str| RecoveryMember {
+        let member = |name: &str, dead_reason: &str| RecoveryMember {
             name: name.into(),
             incarnation: "00000000000000aa".into(),
             role: "voter".into(),
-            dead_reason: dead.into(),
+            dead_reason: dead_reason.into(),
             last_term: 3,
             last_index: 40,
         };

@@ -1,8 +1,10 @@
 //! `kagero revoke`: revokes credentials before they expire.
 //!
-//! The command writes the name of the user, token or node into a ConfigMap that every node watches. The leader then
-//! deletes the revoked Nodes, so that their pods are replaced elsewhere (`control/revoked_nodes.rs`). The revoked
-//! machines may still have the Secrets of their pods, so the command lists these Secrets.
+//! Credentials belong to a user, a join token or a worker. A worker is a node that joined with a join token and does
+//! not have the cluster's secret. The command writes the name of the user, token or worker into a ConfigMap that every
+//! node watches. The leader then deletes the revoked Nodes, so that their pods are replaced elsewhere
+//! (`control/revoked_nodes.rs`). The revoked machines may still have the Secrets of their pods, so the command lists
+//! these Secrets.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -46,19 +48,19 @@ impl FromStr for Subject {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || format!("`{text}`: expected user/NAME, token/NAME or node/NAME");
-        let (kind, name) = text.split_once('/').ok_or_else(expected)?;
+        let invalid = || format!("`{text}`: expected user/NAME, token/NAME or node/NAME");
+        let (kind, name) = text.split_once('/').ok_or_else(invalid)?;
         let data_key = match kind {
             "user" => "users",
             "token" => "tokens",
             "node" => "nodes",
-            _ => return Err(expected()),
+            _ => return Err(invalid()),
         };
         let is_valid_name = !name.trim().is_empty() && !name.contains(['\n', '\r']);
         let name = name.trim().to_owned();
         is_valid_name
             .then_some(Self { data_key, name })
-            .ok_or_else(expected)
+            .ok_or_else(invalid)
     }
 }
 
@@ -85,10 +87,11 @@ impl RevokeArgs {
             None => Access::for_default_address(secret).await?,
         };
         let client = access.client()?;
-        let Subject { data_key, name } = &self.whose;
+        let subject = &self.whose;
+        let Subject { data_key, name } = subject;
         let nodes = client.get("/api/v1/nodes").await;
         let nodes = nodes.with_context(|| format!("asking {}", access.address))?;
-        let affected_nodes = affected_nodes(items(&nodes), &self.whose)?;
+        let affected_nodes = affected_nodes(items(&nodes), subject)?;
         let mut secrets = BTreeSet::new();
         for (node, _) in &affected_nodes {
             let pods_path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
@@ -142,13 +145,13 @@ fn affected_nodes(nodes: &[Value], subject: &Subject) -> anyhow::Result<Vec<(Str
     Ok(affected)
 }
 
-/// The Secrets that these pods read. Each one is an indented `namespace/name`, ready to be printed.
+/// The Secrets that these pods read. Each Secret is returned as `namespace/name`, indented for printing.
 fn secrets_read_by(pods: &Value) -> BTreeSet<String> {
     let pods = items(pods).iter();
     let pods = pods.filter_map(|pod| serde_json::from_value(pod.clone()).ok());
-    let reads = pods.flat_map(|pod| objects_read_by(&pod));
-    reads
-        .filter_map(|read| match read {
+    let read_targets = pods.flat_map(|pod| objects_read_by(&pod));
+    read_targets
+        .filter_map(|target| match target {
             ReadTarget::Secret(key) => Some(format!("  {key}")),
             _ => None,
         })
@@ -167,11 +170,11 @@ async fn add_revocation(client: &Client, data_key: &str, name: &str) -> anyhow::
                 }
                 let lines = format!("{}\n{name}\n", revoked_names.trim_end());
                 let version = &config_map["metadata"]["resourceVersion"];
-                let change = json!({
+                let patch_body = json!({
                     "metadata": { "resourceVersion": version },
                     "data": { data_key: lines.trim_start() },
                 });
-                client.patch(&path, Patch::Merge, &change).await
+                client.patch(&path, Patch::Merge, &patch_body).await
             }
             Err(ClientError::Refused { code: 404, .. }) => {
                 let config_map = json!({ "metadata": { "name": CONFIG_MAP_NAME }, "data": { data_key: format!("{name}\n") } });
@@ -207,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn workers_can_be_revoked_by_token_or_by_name_but_members_cannot() {
+    fn only_nodes_that_joined_with_a_token_can_be_revoked() {
         let nodes = [
             node(1, None),
             node(4, Some("spot")),

@@ -1,5 +1,5 @@
-//! `kagero roll`: runs a command for one node after the other, such as an upgrade or a reboot, without losing the
-//! quorum.
+//! `kagero roll`: runs a shell command, such as an upgrade or a reboot, for one node at a time. The cluster keeps its
+//! quorum throughout.
 //!
 //! `kagero roll` uses only the public API. It keeps no state of its own, so it can be run again after an interruption.
 
@@ -17,7 +17,7 @@ use super::secret_source::SecretSource;
 use super::status::{is_condition_true, items};
 use super::{evict, print_stderr, status};
 use crate::actors::protocol::messages::{ClusterStatus, MemberStatus};
-use crate::resource::cache::nodes::EVICTION;
+use crate::resource::cache::nodes::TERMINATION_NOTICE;
 
 pub(super) const EXAMPLES: &str = "Examples:
   kagero roll 'ssh root@$ADDRESS reboot'
@@ -35,15 +35,16 @@ const SILENT_MS_MAX: u64 = 2_000;
 /// How long a node's pods may take to move to other nodes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node may take to come back: a reboot of a physical machine takes some minutes.
-const RETURN_TIMEOUT: Duration = Duration::from_secs(900);
-/// If the command succeeded and the node still has the same process after this time, the roll assumes that there was
-/// nothing to do. For example, an earlier roll may have upgraded the node. The time is long enough for a machine that
-/// shuts down to stop its services.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(900);
+/// If the command succeeded and the node still has the same process after this time, `kagero roll` assumes that there
+/// was nothing to do. For example, an earlier run may have upgraded the node. The time is long enough for a machine
+/// that shuts down to stop its services.
 const UNCHANGED_TIMEOUT: Duration = Duration::from_secs(120);
-/// If the command failed and the node is still ready after this time, the roll assumes that the command had no effect.
-/// The time is long enough for a rebooting machine to stop answering.
+/// If the command failed and the node is still ready after this time, `kagero roll` assumes that the command had no
+/// effect. The time is long enough for a rebooting machine to stop answering.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait until the cluster can lose a voter again. A new voter must first receive the whole state.
+/// How long to wait until the cluster can again tolerate the loss of a voter. A new voter must first receive the whole
+/// state.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -69,6 +70,7 @@ pub struct RollArgs {
 struct NodeState {
     name: String,
     address: String,
+    /// The id of the node's current process. It changes with each restart.
     incarnation: String,
     ready: bool,
 }
@@ -77,17 +79,17 @@ impl RollArgs {
     /// Runs the command for one node after the other.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let access = Access::for_address(&self.api, self.secret.as_ref()).await?;
-        let mut apis = vec![access.client()?];
-        let all_nodes = list_nodes(&apis).await?;
+        let mut clients = vec![access.client()?];
+        let all_nodes = list_nodes(&clients).await?;
         for name in &self.nodes {
             if !all_nodes.iter().any(|node| node.name == *name) {
                 bail!("no node {name:?} in the cluster");
             }
         }
         // Add a client for each member, so that the API stays reachable while one node is down.
-        for address in api_addresses(&get_status(&apis).await?) {
+        for address in api_addresses(&get_status(&clients).await?) {
             let credentials = access.credentials.clone();
-            apis.push(
+            clients.push(
                 Access {
                     address,
                     credentials,
@@ -99,36 +101,39 @@ impl RollArgs {
             .into_iter()
             .filter(|node| self.nodes.is_empty() || self.nodes.contains(&node.name));
         // Refuse at once if the cluster is unhealthy at the start. Later, give it time to recover from each restart.
-        let mut has_begun = false;
+        let mut has_rolled_a_node = false;
         for node in selected_nodes {
-            let timeout = if has_begun {
+            let timeout = if has_rolled_a_node {
                 HEAL_TIMEOUT
             } else {
                 Duration::ZERO
             };
-            wait_until_a_voter_can_stop(&apis, timeout).await?;
-            has_begun = true;
-            self.roll_node(&apis, &node).await?;
+            wait_until_a_voter_can_stop(&clients, timeout).await?;
+            has_rolled_a_node = true;
+            self.roll_node(&clients, &node).await?;
         }
         Ok(())
     }
 
     /// Drains the node, runs the user's command, and waits until the node is back.
-    async fn roll_node(&self, apis: &[Client], node: &NodeState) -> anyhow::Result<()> {
+    async fn roll_node(&self, clients: &[Client], node: &NodeState) -> anyhow::Result<()> {
         let NodeState { name, address, .. } = node;
         print_stderr(format_args!(
             "{name}: its pods and its leadership move to other nodes"
         ));
-        let in_ms = DRAIN_TIMEOUT.as_millis() as u64;
-        let notice = json!({ "node": name, "inMs": in_ms });
-        try_each_api(apis, async |api| api.post(evict::PATH, &notice).await).await?;
+        let evict_in_ms = DRAIN_TIMEOUT.as_millis() as u64;
+        let eviction_notice = json!({ "node": name, "inMs": evict_in_ms });
+        try_each_client(clients, async |api| {
+            api.post(evict::PATH, &eviction_notice).await
+        })
+        .await?;
         let started_at = Instant::now();
-        while started_at.elapsed() < DRAIN_TIMEOUT && !is_drained(apis, name).await? {
+        while started_at.elapsed() < DRAIN_TIMEOUT && !is_drained(clients, name).await? {
             sleep(POLL_INTERVAL).await;
         }
         // Check the quorum again, because another machine may have been lost while the pods were moving.
-        if let Err(refusal) = wait_until_a_voter_can_stop(apis, HEAL_TIMEOUT).await {
-            return Err(match withdraw_notice(apis, name).await {
+        if let Err(refusal) = wait_until_a_voter_can_stop(clients, HEAL_TIMEOUT).await {
+            return Err(match cancel_eviction(clients, name).await {
                 Ok(()) => refusal,
                 Err(error) => error.context(refusal),
             });
@@ -144,12 +149,12 @@ impl RollArgs {
         let command_ended_at = Instant::now();
         loop {
             sleep(POLL_INTERVAL).await;
-            let nodes = list_nodes(apis).await.unwrap_or_default();
+            let nodes = list_nodes(clients).await.unwrap_or_default();
             let current = nodes.into_iter().find(|other| other.name == *name);
             let has_restarted =
                 |current: &NodeState| current.ready && current.incarnation != node.incarnation;
             if current.as_ref().is_some_and(has_restarted) {
-                withdraw_notice(apis, name).await?;
+                cancel_eviction(clients, name).await?;
                 print_stderr(format_args!(
                     "{name}: back after {} s",
                     command_ended_at.elapsed().as_secs()
@@ -168,14 +173,14 @@ impl RollArgs {
                 && is_still_up
                 && command_ended_at.elapsed() > UNCHANGED_TIMEOUT
             {
-                withdraw_notice(apis, name).await?;
+                cancel_eviction(clients, name).await?;
                 print_stderr(format_args!("{name}: still has the same process"));
                 return Ok(());
             }
-            if command_ended_at.elapsed() > RETURN_TIMEOUT {
+            if command_ended_at.elapsed() > RESTART_TIMEOUT {
                 bail!(
                     "{name} has no new process after {} s ({exit_status}); the other nodes are untouched",
-                    RETURN_TIMEOUT.as_secs()
+                    RESTART_TIMEOUT.as_secs()
                 );
             }
         }
@@ -184,23 +189,23 @@ impl RollArgs {
 
 /// Withdraws the eviction notice that drained the node, so that the node can run pods and be a voter again. Otherwise
 /// the notice would stay in force until the machine restarts.
-async fn withdraw_notice(apis: &[Client], name: &str) -> anyhow::Result<()> {
+async fn cancel_eviction(clients: &[Client], name: &str) -> anyhow::Result<()> {
     let path = format!("/api/v1/nodes/{name}");
-    let change = json!({ "metadata": { "annotations": { EVICTION: null } } });
-    let written = try_each_api(apis, async |api| {
+    let change = json!({ "metadata": { "annotations": { TERMINATION_NOTICE: null } } });
+    let request = try_each_client(clients, async |api| {
         api.patch(&path, Patch::Merge, &change).await
     });
-    written.await.map(drop)
+    request.await.map(drop)
 }
 
 /// Sends a request to one node after the other, until the request succeeds.
-async fn try_each_api<T, E: std::error::Error + Send + Sync + 'static>(
-    apis: &[Client],
+async fn try_each_client<T, E: std::error::Error + Send + Sync + 'static>(
+    clients: &[Client],
     send_request: impl AsyncFn(&Client) -> Result<T, E>,
 ) -> anyhow::Result<T> {
     let mut last_error = None;
-    for api in apis {
-        match send_request(api).await {
+    for client in clients {
+        match send_request(client).await {
             Ok(answer) => return Ok(answer),
             Err(error) => last_error = Some(error),
         }
@@ -208,8 +213,8 @@ async fn try_each_api<T, E: std::error::Error + Send + Sync + 'static>(
     Err(last_error.context("no node to ask")?.into())
 }
 
-async fn get_status(apis: &[Client]) -> anyhow::Result<ClusterStatus> {
-    let status = try_each_api(apis, async |api| api.get(status::PATH).await).await?;
+async fn get_status(clients: &[Client]) -> anyhow::Result<ClusterStatus> {
+    let status = try_each_client(clients, async |api| api.get(status::PATH).await).await?;
     serde_json::from_value(status).context("not a kagero API")
 }
 
@@ -219,9 +224,9 @@ fn api_addresses(status: &ClusterStatus) -> Vec<String> {
 }
 
 /// All nodes that run a Kagero process. The leader comes last, so that leadership has to move only once.
-async fn list_nodes(apis: &[Client]) -> anyhow::Result<Vec<NodeState>> {
-    let leader = get_status(apis).await?.leader;
-    let list = try_each_api(apis, async |api| api.get("/api/v1/nodes").await).await?;
+async fn list_nodes(clients: &[Client]) -> anyhow::Result<Vec<NodeState>> {
+    let leader = get_status(clients).await?.leader;
+    let list = try_each_client(clients, async |api| api.get("/api/v1/nodes").await).await?;
     let mut nodes: Vec<_> = items(&list).iter().filter_map(parse_node).collect();
     nodes.sort_by_key(|node| (node.name == leader, node.name.clone()));
     Ok(nodes)
@@ -245,12 +250,12 @@ fn parse_node(node: &Value) -> Option<NodeState> {
 
 /// Whether a node is not the leader and has only DaemonSet pods. A drained node may still be a voter, because there
 /// may be no other node that could take over the vote.
-async fn is_drained(apis: &[Client], name: &str) -> anyhow::Result<bool> {
-    if get_status(apis).await?.leader == name {
+async fn is_drained(clients: &[Client], name: &str) -> anyhow::Result<bool> {
+    if get_status(clients).await?.leader == name {
         return Ok(false);
     }
     let path = format!("/api/v1/pods?fieldSelector=spec.nodeName={name}");
-    let pods = try_each_api(apis, async |api| api.get(&path).await).await?;
+    let pods = try_each_client(clients, async |api| api.get(&path).await).await?;
     let is_daemon_pod = |pod: &Value| {
         let owner = &pod["metadata"]["ownerReferences"][0]["kind"];
         *owner == "DaemonSet"
@@ -259,10 +264,11 @@ async fn is_drained(apis: &[Client], name: &str) -> anyhow::Result<bool> {
 }
 
 /// Waits until the cluster would keep its majority if one more voter stopped.
-async fn wait_until_a_voter_can_stop(apis: &[Client], timeout: Duration) -> anyhow::Result<()> {
+async fn wait_until_a_voter_can_stop(clients: &[Client], timeout: Duration) -> anyhow::Result<()> {
     let started_at = Instant::now();
     loop {
-        let requests = async { anyhow::Ok((get_status(apis).await?, list_nodes(apis).await?)) };
+        let requests =
+            async { anyhow::Ok((get_status(clients).await?, list_nodes(clients).await?)) };
         let problem = match requests.await {
             Ok((status, nodes)) => match quorum_problem(&status, &nodes) {
                 None => return Ok(()),
@@ -282,19 +288,22 @@ fn quorum_problem(status: &ClusterStatus, nodes: &[NodeState]) -> Option<String>
     let voters = status.members.iter();
     let voters = voters.filter(|member| ["leader", "voter"].contains(&&*member.role));
     // After a restart, a node's vote still belongs to its old process, which will never answer again.
-    let is_replaced = |member: &MemberStatus| {
+    let has_restarted = |member: &MemberStatus| {
         let mut nodes = nodes.iter();
         nodes.any(|node| node.name == member.name && node.incarnation != member.incarnation)
     };
-    let (alive, silent): (Vec<_>, Vec<_>) = voters.partition(|member| {
-        member.role == "leader" || member.silent_ms < SILENT_MS_MAX && !is_replaced(member)
+    let (alive_voters, silent_voters): (Vec<_>, Vec<_>) = voters.partition(|member| {
+        member.role == "leader" || member.silent_ms < SILENT_MS_MAX && !has_restarted(member)
     });
-    let total = alive.len() + silent.len();
+    let total = alive_voters.len() + silent_voters.len();
     let majority = total / 2 + 1;
-    if alive.len() > majority {
+    if alive_voters.len() > majority {
         return None;
     }
-    let names: Vec<_> = silent.iter().map(|member| member.name.as_str()).collect();
+    let names: Vec<_> = silent_voters
+        .iter()
+        .map(|member| member.name.as_str())
+        .collect();
     Some(if names.is_empty() {
         format!("with {total} voters the cluster cannot lose one; add nodes, or upgrade by hand")
     } else {
@@ -312,7 +321,7 @@ mod tests {
 
     #[test]
     fn a_roll_is_refused_while_the_cluster_cannot_lose_a_voter() {
-        // `silent` has the `silent_ms` of each voter. The first voter is the leader.
+        // `silent` lists, for each voter, the milliseconds since its last answer. The first voter is the leader.
         let status = |silent: &[u64]| {
             let members = silent.iter().enumerate().map(|(index, silent_ms)| {
                 let role = if index == 0 { "leader" } else { "voter" };

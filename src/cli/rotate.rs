@@ -1,8 +1,8 @@
 //! `kagero secret rotate`: replaces the secret of a running cluster.
 //!
 //! Each node reads the secret from a file on its machine, and this command cannot write those files. So the command
-//! changes only the local file, prints where to copy it, and waits until every node has loaded it. If the secret is in
-//! a vault, the command writes to the vault, and nothing has to be copied.
+//! changes only the file on this machine, prints where to copy that file, and waits until every node has loaded it. If
+//! the secret is in a vault, the command writes to the vault, and nothing has to be copied.
 //!
 //! To find out whether a node accepts a secret, the command tries a TLS handshake with that secret. A failed
 //! handshake proves nothing, because a machine in the network's path can break it. So the old secret counts as removed
@@ -22,9 +22,9 @@ use tokio::time::{sleep, timeout};
 use super::access::{Access, Credentials};
 use super::secret_source::{SecretSource, SecretStore};
 use super::status::items;
-use super::{edges, print_stderr};
+use super::{print_stderr, real_env};
 use crate::actors::protocol::client::RECONNECT_INTERVAL;
-use crate::actors::protocol::dial::dial_any;
+use crate::actors::protocol::dial::dial_any_role;
 use crate::actors::protocol::registration::read_registration;
 use crate::actors::protocol::wire::{Answer, Call, Contact, FromDialler, FromListener};
 use crate::env::clock::SystemClock;
@@ -81,7 +81,7 @@ enum AcceptedSecrets {
     Neither,
 }
 
-/// The checks for the old secret and for the new secret.
+/// The checks that together show which secrets a node accepts.
 struct SecretChecks {
     old: SecretCheck,
     new: SecretCheck,
@@ -92,6 +92,7 @@ struct SecretChecks {
 /// Tests whether nodes accept one secret.
 struct SecretCheck {
     secret: ClusterSecret,
+    /// Opens TLS connections with certificates that are derived from `secret`.
     network: Rc<dyn Network>,
 }
 
@@ -100,6 +101,7 @@ impl RotateArgs {
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let store = self.secret.open()?;
         let (secret, stored_text) = store.read_with_text().await?;
+        // During a rotation, the store holds two secrets: the new one, then the old one.
         let (new_secret_text, checks) = match (&secret.split()[..], self.finish) {
             ([new, old], _) => (None, SecretChecks::new(old, new)?),
             ([_], true) => bail!("{store} has only one secret, so there is none to remove"),
@@ -112,22 +114,22 @@ impl RotateArgs {
         };
         let nodes = self.list_nodes(&checks).await?;
         if self.finish {
-            let lagging = checks
+            let lagging_names = checks
                 .lagging_nodes(&nodes, &[AcceptedSecrets::Both, AcceptedSecrets::New])
                 .await;
-            if !lagging.is_empty() {
+            if !lagging_names.is_empty() {
                 bail!(
                     "these nodes do not accept the new secret yet, or do not answer, and would be shut out: {}. Wait for them: leave out \
                      --finish. Or, if they will never come back: kubectl delete node NAME",
-                    format_names(&lagging)
+                    format_names(&lagging_names)
                 );
             }
-            let moving_claims = self.claims_awaiting_restore(&checks).await?;
-            if !moving_claims.is_empty() {
+            let volume_claims = self.moving_volume_claims(&checks).await?;
+            if !volume_claims.is_empty() {
                 bail!(
                     "volumes of these claims are in the object store until their pods run, perhaps encrypted with the old secret: {}. Start the \
                      pods first, or delete the claims",
-                    format_names(&moving_claims)
+                    format_names(&volume_claims)
                 );
             }
             // All nodes have the new secret. Give them time to replace the connections that still use the old secret,
@@ -154,12 +156,12 @@ impl RotateArgs {
         Ok(())
     }
 
-    /// Lists the registered nodes, by name.
+    /// Returns the [`Contact`] (name and address) of each registered node. The key is the node's name.
     async fn list_nodes(&self, checks: &SecretChecks) -> anyhow::Result<BTreeMap<String, Contact>> {
         let mut nodes = self.list_nodes_with(&checks.old.secret).await;
         if nodes.is_err() {
-            // The node may already accept only the new secret. If that fails too, keep the first error, which is more
-            // useful.
+            // The node at `--api` may already refuse the old secret, so try the new secret. If this request fails too,
+            // keep the first error, which is more useful.
             nodes = self.list_nodes_with(&checks.new.secret).await.or(nodes);
         }
         nodes.with_context(|| format!("asking {}", self.api))
@@ -174,13 +176,13 @@ impl RotateArgs {
     }
 
     /// The PersistentVolumeClaims whose volumes are moving to another node, and are only in the object store now.
-    async fn claims_awaiting_restore(&self, checks: &SecretChecks) -> anyhow::Result<Vec<String>> {
+    async fn moving_volume_claims(&self, checks: &SecretChecks) -> anyhow::Result<Vec<String>> {
         let path = "/api/v1/persistentvolumeclaims";
         let claims = self.get(&checks.new.secret, path).await?;
         let metadata = items(&claims).iter().map(|claim| &claim["metadata"]);
-        let moving_claims = metadata.filter(|meta| meta["annotations"][RESTORE].is_string());
+        let volume_claims = metadata.filter(|meta| meta["annotations"][RESTORE].is_string());
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        Ok(moving_claims
+        Ok(volume_claims
             .map(|meta| format!("{}/{}", text(&meta["namespace"]), text(&meta["name"])))
             .collect())
     }
@@ -208,18 +210,18 @@ impl RotateArgs {
             let nodes = self.list_nodes(checks).await;
             let line = match &nodes {
                 Ok(nodes) => {
-                    let lagging = checks.lagging_nodes(nodes, expected_states).await;
-                    if lagging.is_empty() {
+                    let lagging_names = checks.lagging_nodes(nodes, expected_states).await;
+                    if lagging_names.is_empty() {
                         return Ok(());
                     }
-                    let ready_count = nodes.len() - lagging.len();
+                    let ready_count = nodes.len() - lagging_names.len();
                     format!(
                         "{ready_count} of {} nodes; waiting for {}",
                         nodes.len(),
-                        format_names(&lagging)
+                        format_names(&lagging_names)
                     )
                 }
-                // The node that is asked may be restarting.
+                // The node at `--api` may be restarting.
                 Err(error) => format!("{error:#}"),
             };
             if line != last_line {
@@ -263,8 +265,8 @@ impl SecretChecks {
             let accepted = self.accepted_secrets(&contact).await;
             (!expected_states.contains(&accepted)).then_some(contact.name)
         });
-        let lagging = probes.buffered(CONCURRENT_CHECKS).collect::<Vec<_>>().await;
-        lagging.into_iter().flatten().collect()
+        let lagging_names = probes.buffered(CONCURRENT_CHECKS).collect::<Vec<_>>().await;
+        lagging_names.into_iter().flatten().collect()
     }
 
     async fn accepted_secrets(&self, node: &Contact) -> AcceptedSecrets {
@@ -282,7 +284,7 @@ impl SecretCheck {
     fn new(secret: &ClusterSecret) -> anyhow::Result<Self> {
         Ok(Self {
             secret: secret.clone(),
-            network: Rc::new(secured_network(secret)?),
+            network: Rc::new(tls_network(secret)?),
         })
     }
 
@@ -290,7 +292,7 @@ impl SecretCheck {
     fn exclusive(secret: &ClusterSecret) -> anyhow::Result<Self> {
         Ok(Self {
             secret: secret.clone(),
-            network: Rc::new(secured_network(secret)?.refusing_two_secrets()),
+            network: Rc::new(tls_network(secret)?.refusing_peers_with_two_secrets()),
         })
     }
 
@@ -299,7 +301,7 @@ impl SecretCheck {
     async fn is_accepted(&self, node: &Contact) -> bool {
         // Use a new connection each time, because only a handshake shows what the node accepts now.
         let handshake = async {
-            let dialled = dial_any(&*self.network, &node.address, None).await;
+            let dialled = dial_any_role(&*self.network, &node.address, None).await;
             let ((outbox, mut inbox), peer_role) = dialled.ok()?;
             let call = Call::GetIdentity;
             outbox.send(&FromDialler::Call { id: 1, call }).ok()?;
@@ -309,15 +311,16 @@ impl SecretCheck {
             }
         };
         let answer = timeout(ANSWER_TIMEOUT, handshake).await;
-        matches!(answer, Ok(Some(Answer::Identity(who))) if who.contact.name == node.name)
+        matches!(answer, Ok(Some(Answer::Identity(identity))) if identity.contact.name == node.name)
     }
 }
 
-/// This machine's network, with the certificates of a member that has this secret.
-fn secured_network(secret: &ClusterSecret) -> anyhow::Result<TlsNetwork> {
+/// A network that uses TLS, with the same kind of certificates as a node that has `secret`.
+fn tls_network(secret: &ClusterSecret) -> anyhow::Result<TlsNetwork> {
     let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
     let names = ServerNames::default();
-    TlsNetwork::new(edges::network(), secret, names, clock, entropy).context("making certificates")
+    TlsNetwork::new(real_env::network(), secret, names, clock, entropy)
+        .context("making certificates")
 }
 
 /// Prints how the changed secret gets to the nodes.
@@ -347,10 +350,10 @@ fn first_line(text: &str) -> String {
 }
 
 fn format_names(names: &[String]) -> String {
-    let shown = names[..names.len().min(NAMES_SHOWN_MAX)].join(", ");
+    let shown_names = names[..names.len().min(NAMES_SHOWN_MAX)].join(", ");
     match names.len().saturating_sub(NAMES_SHOWN_MAX) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
+        0 => shown_names,
+        hidden_count => format!("{shown_names} and {hidden_count} more"),
     }
 }
 
@@ -381,9 +384,9 @@ mod tests {
         let mut listener = check.network.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let server = tokio::task::spawn_local(async move {
-            use crate::actors::protocol::dial::greet;
+            use crate::actors::protocol::dial::receive_hello;
             while let Ok((stream, _)) = listener.accept().await {
-                let Ok(mut greeted) = greet(stream).await else {
+                let Ok(mut greeted) = receive_hello(stream).await else {
                     continue;
                 };
                 if let Some(Ok(FromDialler::Call { id, .. })) = greeted.inbox.next().await {
@@ -415,7 +418,8 @@ mod tests {
             ),
         ] {
             let (address, server) = start_node(&parse(&secret_text)).await;
-            // Both contacts get the first node's address, as if a proxy had forwarded a connection to the wrong node.
+            // The fake node identifies itself as node 1. Both contacts get its address, so for node 2 it looks as if a
+            // proxy had forwarded the connection to the wrong node.
             for (number, expected) in [(1, accepted), (2, AcceptedSecrets::Neither)] {
                 let mut dialled_node = contact(number);
                 dialled_node.address.clone_from(&address);
@@ -434,7 +438,8 @@ mod tests {
         let [old, new, unknown] =
             ["0123456789abcdef", "fedcba9876543210", "02468ace13579bdf"].map(|half| half.repeat(2));
         let parse = |text: &str| ClusterSecret::parse(text).unwrap();
-        // Each handshake for the old secret fails, as if a machine in the network's path broke it.
+        // `unknown` takes the place of the old secret in the checks. So each handshake for the old secret fails, as if
+        // a machine in the network's path had broken it.
         let checks = SecretChecks::new(&parse(&unknown), &parse(&new)).unwrap();
         let (address, server) = start_node(&parse(&format!("{new}\n{old}"))).await;
         let dialled_node = Contact {

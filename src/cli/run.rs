@@ -21,8 +21,8 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::addresses::ip;
-use super::edges::CLOSE_TIMEOUT;
-use super::{EXIT_USAGE, RuntimeChoice, edges, machine, manifests, signals};
+use super::real_env::CLOSE_TIMEOUT;
+use super::{EXIT_USAGE, RuntimeChoice, machine, manifests, real_env, signals};
 use crate::actors::leader::manifests::Manifest;
 use crate::actors::raft::state_quota::{QUOTA_BYTES_MIN, default_quota};
 use crate::env::allocator::release_memory_loop;
@@ -53,12 +53,12 @@ Every option can also be set in the environment as KAGERO_<OPTION> (KAGERO_NODE_
 or in the YAML file of --config under its name (node-labels: {zone: a}).
 Flags override the environment, and the environment overrides the file.";
 
-/// Timeout for a leadership transfer when the node stops. A transfer usually takes a tenth of this time. After a longer
-/// wait, a normal election would be just as fast.
+/// Timeout for a leadership transfer when the node stops. A transfer usually takes a tenth of this time. A longer
+/// timeout would not help, because a normal election takes about as long.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a leader that could not transfer leadership may take to save the state. Saving a few MB takes a few
-/// seconds. systemd or the cloud kills the process after about twice this time.
+/// How long a leader that could not transfer leadership may take to save the cluster's state to the object store.
+/// Saving a few MB takes a few seconds. systemd or the cloud kills the process after about twice this time.
 pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Values of `--voter`.
@@ -185,7 +185,7 @@ pub struct RunArgs {
 
 /// The inputs that are read or opened before the node starts: the object store, the manifests and the credentials.
 struct StartupInput {
-    objects: Option<Rc<dyn Objects>>,
+    object_store: Option<Rc<dyn Objects>>,
     manifests: Vec<Manifest>,
     secret: Option<ClusterSecret>,
     token: Option<JoinToken>,
@@ -241,12 +241,12 @@ impl RunArgs {
         self.secret.check(addresses)?;
         self.cloud.check()?;
         self.check_worker()?;
-        let advertised = self.advertise.as_ref().unwrap_or(&self.listen);
-        self.network.check(ip(advertised))?;
+        let advertised_address = self.advertise.as_ref().unwrap_or(&self.listen);
+        self.network.check(ip(advertised_address))?;
         let has_other_seeds = self.seeds.iter().any(|seed| *seed != self.listen);
-        if has_other_seeds && ip(advertised).is_some_and(|ip| ip.is_unspecified()) {
+        if has_other_seeds && ip(advertised_address).is_some_and(|ip| ip.is_unspecified()) {
             return Err(format!(
-                "other nodes cannot connect to {advertised}, which stands for all addresses of this machine: \
+                "other nodes cannot connect to {advertised_address}, which stands for all addresses of this machine: \
                  set --advertise HOST:PORT to an address that the other --seeds can reach, or --listen on that address"
             ));
         }
@@ -271,7 +271,7 @@ impl RunArgs {
         let bucket = bucket.map_err(|(url, error)| format!("--snapshots {url}: {error}"))?;
         let manifests = self.manifests.as_deref().map(manifests::read).transpose();
         Ok(StartupInput {
-            objects: bucket.map(|bucket| Rc::new(bucket) as Rc<dyn Objects>),
+            object_store: bucket.map(|bucket| Rc::new(bucket) as Rc<dyn Objects>),
             secret: self.secret.read_file()?,
             token: self
                 .secret
@@ -284,11 +284,12 @@ impl RunArgs {
         })
     }
 
-    /// The directories in which the node with this name keeps its files.
-    pub(super) fn directories(&self, name: &str) -> anyhow::Result<RuntimeOptions> {
+    /// The options for the container runtime of the node `name`, including the directories for the node's files.
+    pub(super) fn runtime_options(&self, name: &str) -> anyhow::Result<RuntimeOptions> {
         Ok(RuntimeOptions {
-            run_dir: directory(self.run_dir.as_ref(), edges::RUN_DIR, name).context("--run-dir")?,
-            data_dir: directory(self.data_dir.as_ref(), edges::DATA_DIR, name)
+            run_dir: directory_or_default(self.run_dir.as_ref(), real_env::RUN_DIR, name)
+                .context("--run-dir")?,
+            data_dir: directory_or_default(self.data_dir.as_ref(), real_env::DATA_DIR, name)
                 .context("--data-dir")?,
             image_dir: self.containers.image_dir.clone(),
             registry_mirrors: containers::mirrors_by_registry(&self.containers.registry_mirrors),
@@ -303,29 +304,29 @@ impl RunArgs {
             Some(name) => name,
             None => machine::node_name(&machine::host_name())?,
         };
-        edges::check_ports([("--listen", &self.listen), ("--api", &self.api)]).await?;
-        let advertised = ip(self.advertise.as_ref().unwrap_or(&self.listen));
-        let node_ips = self.network.other_addresses(advertised);
+        real_env::check_ports([("--listen", &self.listen), ("--api", &self.api)]).await?;
+        let advertised_ip = ip(self.advertise.as_ref().unwrap_or(&self.listen));
+        let node_ips = self.network.other_addresses(advertised_ip);
         let network = self
             .network
-            .options(advertised, &node_ips, &self.dns_upstream);
+            .options(advertised_ip, &node_ips, &self.dns_upstream);
         let network = network.map_err(anyhow::Error::msg)?;
-        let mut directories = self.directories(&name)?;
-        directories.over_ipv6 = network.ipv6.is_some();
-        edges::check_ranges(self.runtime, &network, &directories.run_dir)?;
+        let mut runtime_options = self.runtime_options(&name)?;
+        runtime_options.over_ipv6 = network.ipv6.is_some();
+        real_env::check_ranges(self.runtime, &network, &runtime_options.run_dir)?;
         if self.runtime != RuntimeChoice::Process {
             // The process runtime creates this directory itself, with a mode that lets the pods' users enter.
-            let run_dir = &directories.run_dir;
-            let created = std::fs::create_dir_all(run_dir);
-            created.with_context(|| format!("--run-dir {}", run_dir.display()))?;
+            let run_dir = &runtime_options.run_dir;
+            let result = std::fs::create_dir_all(run_dir);
+            result.with_context(|| format!("--run-dir {}", run_dir.display()))?;
         }
-        let mut env = edges::env(self.runtime, &directories, &network).await?;
-        let _lock = directories.lock_run_dir()?;
-        env.objects = input.objects;
+        let mut env = real_env::node_env(self.runtime, &runtime_options, &network).await?;
+        let _lock = runtime_options.lock_run_dir()?;
+        env.objects = input.object_store;
         let configured_id = self.machine_id.clone();
         let machine_id = self.cloud.connect(&mut env, configured_id).await?;
         self.enable_tls(&mut env, input.secret).await?;
-        let worker = match input.token {
+        let certificate_renewer = match input.token {
             Some(token) => Some(self.join(&mut env, token, &name).await?),
             None => None,
         };
@@ -335,20 +336,20 @@ impl RunArgs {
         let mut stop_signals = signals::StopSignals::listen()?;
         let runtime = Rc::clone(&env.runtime);
         let mut node = node::start(env, options).await?;
-        if let Some(worker) = worker {
-            worker.spawn_renewal(node.replicas.clone());
+        if let Some(renewer) = certificate_renewer {
+            renewer.spawn_renewal(node.find_replicas.clone());
         }
         tokio::task::spawn_local(release_memory_loop());
         info!(peer = %node.peer_address, api = %node.api_address, "listening");
         notify_systemd(&[NotifyState::Ready]);
-        let mut ended = node.exit_reason.clone();
-        let node_end = async {
-            match ended.wait_for(Option::is_some).await {
+        let mut exit_reason = node.exit_reason.clone();
+        let node_exit = async {
+            match exit_reason.wait_for(Option::is_some).await {
                 Ok(reason) => reason.clone(),
                 Err(_) => std::future::pending().await,
             }
         };
-        let reason = stop_signals.race(node_end).await.unwrap_or_else(|signal| {
+        let reason = stop_signals.race(node_exit).await.unwrap_or_else(|signal| {
             info!(signal, "stopping; containers keep running");
             None
         });
@@ -415,7 +416,9 @@ impl RunArgs {
             audit: self.secret.audit.log(),
             login: self.secret.login.login()?,
             ingress: self.ingress.options(),
-            registry: self.containers.registry(&self.directories(&name)?.data_dir),
+            registry: self
+                .containers
+                .registry(&self.runtime_options(&name)?.data_dir),
             name,
         })
     }
@@ -440,8 +443,8 @@ async fn save_state(node: &Node) {
     }
 }
 
-/// Checks a log filter. A word without `=` must be a level. `EnvFilter` would accept any other word as a module's name,
-/// so a typing error would switch off the logs of all real modules.
+/// Checks a log filter. Each part without `=` must be a log level. `EnvFilter` alone would read a mistyped level, such
+/// as `inof`, as a module's name, and would then log only that module.
 fn check_log_filter(filter: &str) -> Result<(), String> {
     EnvFilter::try_new(filter).map_err(|error| format!("--log {filter}: {error}"))?;
     for part in filter.split(',').filter(|part| !part.contains('=')) {
@@ -453,7 +456,7 @@ fn check_log_filter(filter: &str) -> Result<(), String> {
 }
 
 /// The configured directory, or else `default_parent/name`. The path is made absolute, as container engines require.
-fn directory(
+fn directory_or_default(
     configured: Option<&PathBuf>,
     default_parent: &str,
     name: &str,
@@ -498,7 +501,7 @@ fn parse_voters(text: &str) -> Result<usize, String> {
 
 /// Checks a node's name by the rules of Kubernetes.
 fn parse_node_name(text: &str) -> Result<String, String> {
-    names::node_name(text).map_or(Ok(text.to_owned()), |problem| {
+    names::node_name_error(text).map_or(Ok(text.to_owned()), |problem| {
         Err(format!("`{text}` is not a valid node name: {problem}"))
     })
 }
@@ -508,10 +511,10 @@ pub(super) fn parse_label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text
         .split_once('=')
         .ok_or_else(|| format!("`{text}` is not KEY=VALUE"))?;
-    if let Some(problem) = names::qualified(key) {
+    if let Some(problem) = names::qualified_name_error(key) {
         return Err(format!("key `{key}`: {problem}"));
     }
-    if let Some(problem) = names::label_value(value) {
+    if let Some(problem) = names::label_value_error(value) {
         return Err(format!("value `{value}` of `{key}`: {problem}"));
     }
     Ok((key.to_owned(), value.to_owned()))
@@ -526,7 +529,8 @@ fn parse_name_server(text: &str) -> Result<SocketAddr, String> {
         .map_err(|_| format!("`{text}` is not an IP address, with a port or without"))
 }
 
-/// Parses `--state-quota`. The quota must leave room for requests that are in progress.
+/// Parses `--state-quota`, the memory limit for the cluster's state. The limit has a minimum, because requests in
+/// progress need memory too.
 fn parse_state_quota(text: &str) -> Result<u64, String> {
     let bytes = machine::parse_memory_bytes(text)?;
     let min_mebibytes = QUOTA_BYTES_MIN >> 20;
@@ -544,10 +548,10 @@ fn parse_store_url(text: &str) -> Result<String, String> {
 
 /// Parses the time between two backups.
 fn parse_snapshot_interval(text: &str) -> Result<Duration, String> {
-    const DAY_SECONDS: u64 = 24 * 3_600;
+    const SECONDS_PER_DAY: u64 = 24 * 3_600;
     let invalid = || format!("`{text}` is not a time from 1s to 24h: a number with s, m or h");
     let unit = text.chars().next_back().ok_or_else(invalid)?;
-    let unit_seconds = match unit {
+    let seconds_per_unit = match unit {
         's' => 1,
         'm' => 60,
         'h' => 3_600,
@@ -555,8 +559,8 @@ fn parse_snapshot_interval(text: &str) -> Result<Duration, String> {
     };
     let number = text.strip_suffix(unit).ok_or_else(invalid)?;
     let number: u64 = number.parse().map_err(|_| invalid())?;
-    let seconds = number.saturating_mul(unit_seconds);
-    let is_valid = (1..=DAY_SECONDS).contains(&seconds);
+    let seconds = number.saturating_mul(seconds_per_unit);
+    let is_valid = (1..=SECONDS_PER_DAY).contains(&seconds);
     is_valid
         .then(|| Duration::from_secs(seconds))
         .ok_or_else(invalid)

@@ -1,4 +1,5 @@
-//! [`SecretSource`]: the value of `--secret`, which is a file or a cloud's vault. A secret from a vault is never written to a disk.
+//! [`SecretSource`]: the value of `--secret`. It says where the cluster's secret is stored: in a file or in a cloud's
+//! vault. A secret from a vault is never written to a disk.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -39,6 +40,7 @@ impl FromStr for SecretSource {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        // An empty text is passed to the parser of vault addresses, which rejects it.
         if text.is_empty() || text.contains("://") {
             text.parse().map(Self::Vault)
         } else {
@@ -74,19 +76,22 @@ impl SecretStore {
 
     /// Returns the parsed secret, and its text as it is stored.
     pub(super) async fn read_with_text(&self) -> anyhow::Result<(ClusterSecret, String)> {
-        let context = || format!("--secret {self}");
+        let error_context = || format!("--secret {self}");
         let text = match self {
-            Self::File(path) => fs::read_to_string(path).with_context(context)?,
-            Self::Vault(vault) => vault.read().await.with_context(context)?,
+            Self::File(path) => fs::read_to_string(path).with_context(error_context)?,
+            Self::Vault(vault) => vault.read().await.with_context(error_context)?,
         };
-        Ok((ClusterSecret::parse(&text).with_context(context)?, text))
+        Ok((
+            ClusterSecret::parse(&text).with_context(error_context)?,
+            text,
+        ))
     }
 
     pub(super) async fn write(&self, text: &str) -> anyhow::Result<()> {
-        let context = || format!("writing {self}");
+        let error_context = || format!("writing {self}");
         match self {
-            Self::File(path) => write_private(path, text.as_bytes()).with_context(context),
-            Self::Vault(vault) => vault.write(text).await.with_context(context),
+            Self::File(path) => write_private(path, text.as_bytes()).with_context(error_context),
+            Self::Vault(vault) => vault.write(text).await.with_context(error_context),
         }
     }
 

@@ -2,8 +2,8 @@
 //! of `--config`.
 //!
 //! The keys of the file are the names of the flags. The file's values are appended to the command line as flags, and
-//! the command line is parsed again. So a value in the file is checked by the same parser as the flag, and the settings
-//! need not be listed a second time.
+//! the command line is parsed again. So a value in the file is checked by the same parser as the flag, and the code
+//! needs no separate list of the file's keys.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -54,7 +54,7 @@ pub enum SettingsError {
     },
 }
 
-/// Parses a command line, its environment and its configuration file.
+/// Parses the command line, the `KAGERO_*` variables and the file of `--config`.
 pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
     let matches = Cli::command().try_get_matches_from(&arguments)?;
     let Some((name, subcommand_matches)) = matches.subcommand() else {
@@ -67,8 +67,8 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
         }
         return Ok(cli);
     };
-    let root = Cli::command();
-    let command = root
+    let root_command = Cli::command();
+    let command = root_command
         .find_subcommand(name)
         .expect("clap only matches subcommands that exist");
     let file_arguments = arguments_from_file(path, command, subcommand_matches)?;
@@ -79,7 +79,7 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
     Ok(Cli::from_arg_matches(&merged_matches)?)
 }
 
-/// Converts the file's settings to arguments, except those that the command line or the environment sets.
+/// Converts the file's settings to arguments. Skips the settings that the command line or the environment already sets.
 fn arguments_from_file(
     path: &Path,
     command: &Command,
@@ -136,17 +136,18 @@ fn find_flag<'a>(command: &'a Command, key: &str) -> Option<&'a clap::Arg> {
 }
 
 fn describe_known_settings(command: &Command) -> String {
-    let visible = command
+    let visible_arguments = command
         .get_arguments()
         .filter(|argument| !argument.is_hide_set());
-    let names = visible.filter_map(clap::Arg::get_long);
+    let names = visible_arguments.filter_map(clap::Arg::get_long);
     let names: Vec<_> = names
         .filter(|name| find_flag(command, name).is_some())
         .collect();
     format!("known: {}", names.join(", "))
 }
 
-/// Converts `key: value` to `--key=value`. A list becomes `a,b`, and a mapping becomes `a=1,b=2`.
+/// Converts `key: value` to `--key=value`. A list becomes `a,b`, and a mapping becomes `a=1,b=2`. A flag that takes no
+/// value (a *switch*) becomes `--key` for `true`, and `None` for `false`.
 fn to_argument(key: &str, value: &Value, takes_value: bool) -> Result<Option<String>, String> {
     let invalid = |expected: &str| Err(format!("`{key}`: expected {expected}"));
     if !takes_value {
@@ -234,8 +235,8 @@ mod tests {
         let error = parse_run("voter_count: 3\n", &[]).unwrap_err().to_string();
         assert!(error.contains("unknown setting `voter_count`"), "{error}");
         assert!(error.contains("voters"), "{error}");
-        for hidden in ["config, ", "machine-id", "boot-id", "die-with-parent"] {
-            assert!(!error.contains(hidden), "{error}");
+        for hidden_setting in ["config, ", "machine-id", "boot-id", "die-with-parent"] {
+            assert!(!error.contains(hidden_setting), "{error}");
         }
     }
 
@@ -255,34 +256,34 @@ mod tests {
         assert!(error.contains("/nowhere/kagero.yaml"), "{error}");
     }
 
-    const SAMPLE: &str = include_str!("../../deploy/config.yaml");
+    const SAMPLE_CONFIG: &str = include_str!("../../deploy/config.yaml");
 
     /// The sample file with all its settings uncommented.
     fn uncommented_sample() -> String {
-        let uncommented = |line: &str| match line.strip_prefix('#') {
+        let uncomment = |line: &str| match line.strip_prefix('#') {
             Some(setting) if setting.starts_with(|c: char| c.is_ascii_lowercase()) => {
                 setting.to_owned()
             }
             _ => line.to_owned(),
         };
-        SAMPLE
+        SAMPLE_CONFIG
             .lines()
-            .map(uncommented)
+            .map(uncomment)
             .collect::<Vec<_>>()
             .join("\n")
     }
 
     #[test]
     fn the_sample_has_every_setting_and_still_parses_when_uncommented() {
-        parse_run(SAMPLE, &[]).unwrap();
+        parse_run(SAMPLE_CONFIG, &[]).unwrap();
         parse_run(&uncommented_sample(), &[]).unwrap();
-        let root = Cli::command();
-        let command = root.find_subcommand("run").unwrap();
-        let visible = command
+        let root_command = Cli::command();
+        let command = root_command.find_subcommand("run").unwrap();
+        let visible_arguments = command
             .get_arguments()
             .filter(|argument| !argument.is_hide_set());
-        let names =
-            visible.filter_map(|argument| find_flag(command, argument.get_long()?)?.get_long());
+        let names = visible_arguments
+            .filter_map(|argument| find_flag(command, argument.get_long()?)?.get_long());
         let file: Mapping = serde_yaml_ng::from_str(&uncommented_sample()).unwrap();
         for name in names {
             assert!(file.contains_key(name), "deploy/config.yaml lacks `{name}`");
@@ -291,13 +292,13 @@ mod tests {
 
     #[test]
     fn the_sample_shows_the_defaults() {
-        let root = Cli::command();
-        let command = root.find_subcommand("run").unwrap();
+        let root_command = Cli::command();
+        let command = root_command.find_subcommand("run").unwrap();
         let file: Mapping = serde_yaml_ng::from_str(&uncommented_sample()).unwrap();
         for (key, value) in &file {
             let argument = find_flag(command, key.as_str().unwrap()).unwrap();
-            let first = value.as_sequence().and_then(|all| all.first());
-            let sample_value = scalar_text(first.unwrap_or(value));
+            let first_item = value.as_sequence().and_then(|items| items.first());
+            let sample_value = scalar_text(first_item.unwrap_or(value));
             let default = argument
                 .get_default_values()
                 .first()

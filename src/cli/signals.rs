@@ -1,4 +1,5 @@
-//! [`StopSignals`]: the signals that stop a command: SIGINT (Ctrl-C), SIGTERM, and SIGHUP from a closed terminal.
+//! [`StopSignals`] receives the signals that stop a command: SIGINT (Ctrl-C), SIGTERM, and SIGHUP from a closed
+//! terminal.
 //!
 //! The first signal starts a clean shutdown. The second one ends the command at once.
 
@@ -7,8 +8,8 @@ use std::time::Duration;
 use anyhow::bail;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// How long cleaning up may take. The time is enough to remove a hundred pods from a busy container engine. After the
-/// timeout, the remaining pods are left behind.
+/// How long a command may take to clean up, which means removing its pods. The time is enough to remove a hundred pods
+/// from a busy container engine. After the timeout, the remaining pods are left behind.
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Receives the signals. Create this value before anything else, so that a signal during start-up is not lost.
@@ -32,7 +33,7 @@ impl StopSignals {
         })
     }
 
-    /// Waits for a signal, unless one has already arrived, and returns its name.
+    /// Waits for a signal and returns its name. Returns at once if a signal has already arrived.
     pub async fn next_signal(&mut self) -> &'static str {
         tokio::select! {
             _ = self.interrupt.recv() => "SIGINT",

@@ -1,6 +1,6 @@
 //! `kagero status`: shows a cluster's members, nodes and pods, as tables or as JSON.
 //!
-//! It only uses the public API.
+//! *Members* are the nodes that take part in Raft. The command uses only the public API.
 
 mod transports;
 
@@ -65,7 +65,7 @@ struct Overview {
     nodes: Vec<NodeSummary>,
     /// The number of pods in each phase.
     pods: BTreeMap<String, u64>,
-    /// The lines that name the transports (overlay, WireGuard or direct) of pod traffic between machines.
+    /// Lines of output that say how pod traffic travels between machines: by overlay, by WireGuard or directly.
     #[serde(skip)]
     transport_lines: String,
 }
@@ -248,7 +248,7 @@ fn render(overview: &Overview) -> String {
         cluster.quota.as_deref().map(quota_line),
     ];
     for line in lines.iter().flatten() {
-        // Both `text` and `line` end with a blank line. Keep only the last blank line.
+        // `text` ends with a blank line. Remove it, because `line` ends with a blank line too.
         text.truncate(text.len() - 1);
         text.push_str(line);
     }
@@ -297,7 +297,8 @@ fn render(overview: &Overview) -> String {
     text + overview.transport_lines.as_str() + &format!("pods: {pods}\n")
 }
 
-/// The line about the last recovery from a lost majority.
+/// The line about the last recovery after the loss of a majority. A recovery continues from the Raft log of one node
+/// (the `winner`), and starts a new epoch (a generation of the cluster).
 fn recovery_line(recovery: &RecoveryRecord) -> String {
     format!(
         "recovered {} from epoch {} with the log of {}; may be lost: {}\n\n",
@@ -305,7 +306,7 @@ fn recovery_line(recovery: &RecoveryRecord) -> String {
     )
 }
 
-/// The line about the size of the state.
+/// The line about the size of the cluster's state, and about its memory limit (the quota).
 fn quota_line(quota_status: &StateQuotaStatus) -> String {
     let StateQuotaStatus {
         used_bytes,
@@ -323,7 +324,7 @@ fn quota_line(quota_status: &StateQuotaStatus) -> String {
     )
 }
 
-/// The line about snapshots.
+/// The line about the snapshots (backups) in the object store.
 fn snapshot_line(snapshots: &SnapshotStatus) -> String {
     let SnapshotStatus {
         store,
@@ -342,7 +343,7 @@ fn snapshot_line(snapshots: &SnapshotStatus) -> String {
     text + "\n\n"
 }
 
-/// The lines about the last restore after the loss of all voters.
+/// The lines about the last restore from a snapshot, which follows the loss of all voters.
 fn restore_lines(restore: &RestoreRecord) -> String {
     let RestoreRecord {
         time,
@@ -359,8 +360,8 @@ fn restore_lines(restore: &RestoreRecord) -> String {
             "restored {time} from epoch {from_epoch}, {age_seconds} s old: {source}; may be lost: {may_be_lost}\n"
         )
     };
-    for skipped in &restore.skipped {
-        text.extend(["not usable: ", skipped, "\n"]);
+    for skipped_snapshot in &restore.skipped {
+        text.extend(["not usable: ", skipped_snapshot, "\n"]);
     }
     text + "\n"
 }
@@ -371,9 +372,9 @@ mod tests {
 
     use super::*;
     use crate::actors::protocol::messages::MemberStatus;
-    use crate::resource::cache::nodes::{EVICTION, INCARNATION, TerminationNotice};
+    use crate::resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
 
-    fn example() -> Overview {
+    fn example_overview() -> Overview {
         let member = MemberStatus {
             name: "n1".into(),
             incarnation: "00000000000000aa".into(),
@@ -404,7 +405,7 @@ mod tests {
             since: "2026-01-01T00:00:00.5Z".parse().unwrap(),
             deadline: "2026-01-01T00:00:30.5Z".parse().unwrap(),
         };
-        let annotations = json!({INCARNATION: "0a", EVICTION: notice.encode()});
+        let annotations = json!({INCARNATION: "0a", TERMINATION_NOTICE: notice.encode()});
         let nodes = [
             json!({"metadata": {"name": "n1"}, "status": {"conditions": ready}}),
             json!({"metadata": {"name": "n2"}}),
@@ -420,8 +421,8 @@ mod tests {
     }
 
     #[test]
-    fn the_table_shows_roles_nodes_and_phases() {
-        let text = render(&example());
+    fn the_text_output_shows_members_nodes_and_pod_counts() {
+        let text = render(&example_overview());
         let lines: Vec<Vec<_>> = text
             .lines()
             .map(|line| line.split_whitespace().collect())
@@ -444,7 +445,7 @@ mod tests {
 
     #[test]
     fn the_last_recovery_is_shown() {
-        let mut overview = example();
+        let mut overview = example_overview();
         overview.cluster.recovery = Some(RecoveryRecord {
             epoch: 1,
             from_epoch: 0,
@@ -467,8 +468,8 @@ mod tests {
 
     #[test]
     fn a_full_state_quota_is_shown() {
-        let mut overview = example();
-        let mut line = |used_bytes| {
+        let mut overview = example_overview();
+        let mut line_for = |used_bytes| {
             overview.cluster.quota = Some(Box::new(StateQuotaStatus {
                 used_bytes,
                 quota_bytes: 100 << 20,
@@ -476,13 +477,16 @@ mod tests {
             }));
             render(&overview).lines().nth(1).unwrap().to_owned()
         };
-        assert_eq!(line(7 << 20), "state 7 of 100 MiB (--state-quota of n2)");
-        assert!(line(96 << 20).contains("; FULL: "));
+        assert_eq!(
+            line_for(7 << 20),
+            "state 7 of 100 MiB (--state-quota of n2)"
+        );
+        assert!(line_for(96 << 20).contains("; FULL: "));
     }
 
     #[test]
     fn the_last_restore_is_shown_with_the_age_of_its_snapshot() {
-        let mut overview = example();
+        let mut overview = example_overview();
         overview.cluster.restore = Some(Box::new(RestoreRecord {
             epoch: 1,
             time: "2026-11-21T00:00:00Z".into(),
@@ -510,7 +514,7 @@ mod tests {
 
     #[test]
     fn json_has_the_cluster_status_at_the_top_level() {
-        let value = serde_json::to_value(example()).unwrap();
+        let value = serde_json::to_value(example_overview()).unwrap();
         assert_eq!(value["clusterId"], "00000000000000bb");
         assert_eq!(value["members"][0]["silentMs"], 0);
         assert_eq!(
@@ -528,7 +532,7 @@ mod tests {
             json!({"metadata": {"name": name}, "status": {"addresses": addresses}})
         };
         let shows_port = |nodes: [Value; 2]| {
-            let text = render(&summarise(example().cluster, &nodes, &[]));
+            let text = render(&summarise(example_overview().cluster, &nodes, &[]));
             text.contains("UDP port 7443")
         };
         assert!(shows_port([
@@ -543,7 +547,7 @@ mod tests {
 
     #[test]
     fn the_pod_count_is_shown_as_none_if_there_are_no_pods() {
-        let overview = summarise(example().cluster, &[], &[]);
+        let overview = summarise(example_overview().cluster, &[], &[]);
         assert!(render(&overview).ends_with("pods: none\n"));
     }
 }

@@ -14,9 +14,9 @@ use std::process::Command;
 use anyhow::{Context, bail};
 use clap::Args;
 
-use super::edges::{DATA_DIR, RUN_DIR};
+use super::real_env::{DATA_DIR, RUN_DIR};
 use super::recover::ask_confirmation;
-use super::{RuntimeChoice, edges, leftovers, print_stderr};
+use super::{RuntimeChoice, leftovers, print_stderr, real_env};
 use crate::env::runtime::RuntimeOptions;
 use crate::env::volumes::VolumeStore;
 use settings::{configured_node, remove_if_node_owned};
@@ -70,9 +70,9 @@ impl UninstallArgs {
         // Read the configuration first, because the following steps delete it.
         let configured_node = configured_node()?;
         stop_service()?;
-        for directories in local_nodes(configured_node.as_ref()) {
-            let path_text = directories.run_dir.display();
-            let result = remove_pods_and_mounts(&directories).await;
+        for options in local_nodes(configured_node.as_ref()) {
+            let path_text = options.run_dir.display();
+            let result = remove_pods_and_mounts(&options).await;
             let container_count =
                 result.with_context(|| format!("removing the pods of the node in {path_text}"))?;
             print_stderr(format_args!(
@@ -95,8 +95,8 @@ impl UninstallArgs {
         // Make systemd forget the removed unit. On a machine without systemd this call fails, which is fine.
         let _ = systemctl(&["daemon-reload"]);
         if is_package_installed {
-            let purged = Command::new("dpkg").args(["--purge", "kagero"]).status();
-            if !purged.is_ok_and(|status| status.success()) {
+            let purge_status = Command::new("dpkg").args(["--purge", "kagero"]).status();
+            if !purge_status.is_ok_and(|status| status.success()) {
                 bail!("cannot remove the Debian package with the program: try `apt purge kagero`");
             }
         }
@@ -109,9 +109,7 @@ impl UninstallArgs {
 
 /// Stops the service, and keeps it from starting again.
 fn stop_service() -> anyhow::Result<()> {
-    let has_unit = INSTALLED_FILES[0..1]
-        .iter()
-        .any(|unit| Path::new(unit).exists())
+    let has_unit = Path::new(INSTALLED_FILES[0]).exists()
         || Path::new("/lib/systemd/system").join(SERVICE).exists();
     let runs_systemd = Path::new("/run/systemd/system").exists();
     if has_unit && runs_systemd && !systemctl(&["disable", "--now", SERVICE]) {
@@ -133,7 +131,8 @@ fn custom_directories(node: &RuntimeOptions) -> impl Iterator<Item = &Path> {
     paths.filter(|path| !path.starts_with(RUN_DIR) && !path.starts_with(DATA_DIR))
 }
 
-/// The directories of each node on this machine: first the configured node, then the nodes in the default locations.
+/// Returns the runtime options of each node on this machine. The options name the node's directories. The configured
+/// node comes first, then the nodes in the default locations.
 fn local_nodes(configured_node: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
     let entries = [RUN_DIR, DATA_DIR]
         .iter()
@@ -148,38 +147,40 @@ fn local_nodes(configured_node: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> 
     let default_nodes = names.into_iter().map(|name| RuntimeOptions {
         run_dir: PathBuf::from(RUN_DIR).join(&name),
         data_dir: PathBuf::from(DATA_DIR).join(name),
-        image_dir: edges::IMAGE_DIR.into(),
+        image_dir: real_env::IMAGE_DIR.into(),
         registry_mirrors: BTreeMap::new(),
         oci_runtime: None,
         over_ipv6: false,
         reserved_memory_bytes: 0,
     });
-    let is_other_node = |node: &RuntimeOptions| {
-        configured_node
-            .is_none_or(|other| other.run_dir != node.run_dir && other.data_dir != node.data_dir)
+    let differs_from_configured = |node: &RuntimeOptions| {
+        configured_node.is_none_or(|configured| {
+            configured.run_dir != node.run_dir && configured.data_dir != node.data_dir
+        })
     };
     let has_directories = |node: &&RuntimeOptions| node.run_dir.exists() || node.data_dir.exists();
     let existing_configured_node = configured_node.filter(has_directories).cloned();
     existing_configured_node
         .into_iter()
-        .chain(default_nodes.filter(is_other_node))
+        .chain(default_nodes.filter(differs_from_configured))
         .collect()
 }
 
 /// Removes a node's pods and their kernel resources. Returns how many containers there were.
-async fn remove_pods_and_mounts(directories: &RuntimeOptions) -> anyhow::Result<usize> {
-    fs::create_dir_all(&directories.run_dir)?;
-    let _lock = directories.lock_run_dir()?;
-    // Volumes are unmounted even if no runtime works any more. Otherwise, removing the directories would delete their data.
-    let volumes = VolumeStore::new(&directories.run_dir, &directories.data_dir);
+async fn remove_pods_and_mounts(options: &RuntimeOptions) -> anyhow::Result<usize> {
+    fs::create_dir_all(&options.run_dir)?;
+    let _lock = options.lock_run_dir()?;
+    // Unmount the volumes even if no container runtime works any more. Otherwise, removing the node's directories would
+    // delete the data in the mounted volumes.
+    let volumes = VolumeStore::new(&options.run_dir, &options.data_dir);
     let mut container_count = 0;
     for choice in [RuntimeChoice::Kagero, RuntimeChoice::Docker] {
-        // If a runtime does not work on this machine, the node has no pods in it.
-        let Ok(runtime) = edges::runtime(choice, directories).await else {
+        // If a runtime does not work on this machine, that runtime has no pods to remove.
+        let Ok(runtime) = real_env::runtime(choice, options).await else {
             continue;
         };
         container_count += leftovers::remove_pods(&*runtime).await?;
-        runtime.retire().await?;
+        runtime.clean_up_after_node().await?;
     }
     volumes.unmount_all().await?;
     Ok(container_count)

@@ -1,13 +1,13 @@
-//! `kagero web`: a small web server for the demo. It answers every path with the pod's name, to show which pod
-//! answered.
+//! `kagero web`: a small web server for the demo. It answers every request with the name of its pod, so that the user
+//! sees which pod got the request.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use actix_web::{App, HttpResponse, HttpServer, web as routes};
 
-/// Runs the server until SIGTERM. The server listens on all addresses, with IPv6 if the host has IPv6, and prints the
-/// addresses. With port 0, the kernel picks a free port.
+/// Runs the server until SIGTERM. The server listens on all interfaces and prints its address. With port 0, the kernel
+/// picks a free port.
 pub async fn web(port: u16) -> io::Result<()> {
     let name = pod_name();
     let server = HttpServer::new(move || {
@@ -25,7 +25,7 @@ pub async fn web(port: u16) -> io::Result<()> {
     server.run().await
 }
 
-/// Returns `::`, which also accepts IPv4 connections. On a host without IPv6, where `if_inet6` is missing, returns
+/// Returns the IPv6 wildcard address `::`, which also accepts IPv4 connections. If the host has no IPv6, returns
 /// `0.0.0.0`.
 fn bind_addresses(port: u16) -> Vec<SocketAddr> {
     let wildcard: IpAddr = if std::path::Path::new("/proc/net/if_inet6").exists() {

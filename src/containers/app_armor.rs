@@ -21,7 +21,7 @@ pub fn load_app_armor() -> io::Result<Option<String>> {
     run_parser(PROFILE, "--replace").map(|_| Some(PROFILE_NAME.to_owned()))
 }
 
-/// Passes a profile to the host's `apparmor_parser`, the only program that knows the kernel's format. Returns the
+/// Passes a profile to the host's `apparmor_parser`, which compiles profiles to the kernel's binary format. Returns the
 /// parser's output.
 fn run_parser(profile: &str, action: &str) -> io::Result<Vec<u8>> {
     let mut parser = Command::new("apparmor_parser");
@@ -53,7 +53,7 @@ fn run_parser(profile: &str, action: &str) -> io::Result<Vec<u8>> {
 }
 
 /// Sets the profile for the next program that this process or its children execute. Must be called while the host's
-/// `/proc` is still mounted, because an image could contain a fake [`EXEC_ATTRIBUTE_FILE`] file (CVE-2019-16884).
+/// `/proc` is still mounted, because an image could contain a fake [`EXEC_ATTRIBUTE_FILE`] (CVE-2019-16884).
 pub(crate) fn use_for_next_program(profile: &str) -> io::Result<()> {
     let mut file = fs::File::options().write(true).open(EXEC_ATTRIBUTE_FILE)?;
     file.write_all(format!("exec {profile}").as_bytes())

@@ -5,7 +5,7 @@
 //! | file | written by | holds |
 //! |---|---|---|
 //! | `config.json` | agent | the container's configuration (OCI runtime-spec) |
-//! | `plan.json` | agent | layers and volumes, from which `rootfs` is mounted |
+//! | `plan.json` | agent | the layers and volumes to mount as the container's file system |
 //! | `group.json` | agent | the limits that the container shares with other containers |
 //! | `layers/<n>`, `upper`, `work` | agent | directories of the overlay |
 //! | `process.json` | keeper | the container's first process; written once the command was executed |
@@ -42,8 +42,8 @@ pub(crate) const WORK: &str = "work";
 pub(crate) struct Plan {
     /// Unpacked layers, lowest first.
     pub(crate) layers: Vec<PathBuf>,
-    /// The `subPath` mounts. Each mount's `number` is its index in the container's list of mounts, and is the name of
-    /// its directory in [`crate::config::VOLUMES`].
+    /// The `subPath` mounts. Each of them is prepared in [`crate::config::VOLUMES_DIR`], in an entry that is named after
+    /// the mount's `number`.
     pub(crate) volumes: Vec<SubPathVolume>,
     /// Images that are mounted as volumes.
     #[serde(default)]
@@ -61,6 +61,7 @@ pub(crate) struct Plan {
 /// A `subPath` mount. See [`crate::MountSource::SubPath`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SubPathVolume {
+    /// The index of this mount in the container's list of mounts.
     pub(crate) number: usize,
     pub(crate) directory: PathBuf,
     pub(crate) path: PathBuf,
@@ -69,6 +70,7 @@ pub(crate) struct SubPathVolume {
 /// An image that is mounted as a volume. See [`crate::MountSource::Image`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ImageVolume {
+    /// The index of this mount in the container's list of mounts.
     pub(crate) number: usize,
     pub(crate) layers: Vec<PathBuf>,
     pub(crate) path: PathBuf,
@@ -109,7 +111,7 @@ pub(crate) fn write(directory: &Path, name: &str, value: &impl Serialize) -> io:
 /// The length of the file that [`reserve_space`] reserves, in bytes.
 const RESERVED_BYTES: usize = 256;
 
-/// Reserves space on the disk for a small file that must be written later, even if the disk is full then.
+/// Reserves disk space for a small file, so that the file can be written later even if the disk has become full.
 pub(crate) fn reserve_space(directory: &Path, name: &str) -> io::Result<()> {
     fs::write(
         directory.join(format!("{name}.new")),
@@ -143,8 +145,8 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
     };
-    // Remove the writable layer first, which is slow and may fail. After a failure, the container is still listed, so
-    // the agent tries again.
+    // Remove the writable layer first, because this step is slow and may fail. After a failure, `config.json` still
+    // exists, so the agent finds the container and tries again.
     ignore_not_found(fs::remove_dir_all(directory.join(UPPER)))?;
     ignore_not_found(fs::remove_file(directory.join(CONFIG)))?;
     fs::remove_dir_all(directory)

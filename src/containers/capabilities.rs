@@ -80,9 +80,9 @@ pub(crate) fn number_of(name: &str) -> Result<u8, UnknownCapability> {
         .ok_or_else(unknown_error)
 }
 
-/// Returns a container's capabilities as `CAP_…`, in the kernel's order. As in Docker, a name takes precedence over
-/// `ALL`. A capability that is dropped by name is missing even if `ALL` is added. A capability that is added by name
-/// is granted even if `ALL` is dropped.
+/// Returns a container's capabilities as `CAP_…`, in the kernel's order. As in Docker, an explicit name in `add` or
+/// `drop` takes precedence over `ALL`. A capability that is dropped by name is not granted even if `ALL` is added. A
+/// capability that is added by name is granted even if `ALL` is dropped.
 pub(crate) fn granted(
     privileged: bool,
     add: &[String],

@@ -2,7 +2,8 @@
 //! (v1 with an empty v2 tree beside it).
 //!
 //! The cgroups are directly below the root of the hierarchy (`/kagero/NODE/…`), not below the systemd service of the
-//! node's agent. So the service needs no `Delegate=yes`, and containers keep running when systemd stops the service.
+//! *agent* (the node's process). So the service needs no `Delegate=yes`, and containers keep running when systemd stops
+//! the service.
 //!
 //! In cgroup v2, a cgroup that has processes cannot enable controllers for its children. For that reason, the keeper
 //! (the parent process of all containers) does not run in the containers' parent cgroup, but in a leaf cgroup
@@ -39,12 +40,11 @@ pub struct Usage {
     pub pids: u64,
 }
 
-/// Sets shared limits for all processes in a cgroup and its descendants. `path` is, for example,
-/// [`Settings::cgroup`](crate::Settings::cgroup) or its parent. Creates the cgroup if it is missing. Limits that are
-/// `None` stay unchanged.
+/// Sets shared limits for all processes in the cgroup at `path` (such as `/kagero`) and in its descendants. Creates the
+/// cgroup if it is missing. Limits that are `None` stay unchanged.
 ///
-/// If a limit cannot be set, e.g. because the kernel lacks its controller, the others are still set, and the first error
-/// is returned.
+/// If a limit cannot be set, e.g. because the kernel lacks its controller, the other limits are still set, and the
+/// first error is returned.
 pub fn limit_cgroup(path: &str, limits: &description::Resources) -> Result<(), Error> {
     let allow_all_devices = true;
     let limits = config::oci_resources(limits, allow_all_devices);
@@ -71,14 +71,15 @@ pub fn limit_cgroup(path: &str, limits: &description::Resources) -> Result<(), E
     result
 }
 
-/// Creates a cgroup in which this controller works, whether or not the other controllers exist.
+/// Creates a cgroup with one controller. Succeeds even if the kernel lacks the other controllers.
 fn create_with_controller(path: &str, controller: &str) -> io::Result<()> {
     if let Cgroup::V2(cgroup_dir) = Cgroup::at(path) {
         fs::create_dir_all(&cgroup_dir)?;
         return enable_controllers(&cgroup_dir, &[controller]);
     }
     let tree = Path::new(CGROUP_ROOT).join(controller);
-    // Without this check, a missing tree would be created as plain files, which limit nothing.
+    // In cgroup v1, each controller has its own mounted directory tree. If the tree is not mounted, the limits would be
+    // written to ordinary files and have no effect.
     if !tree.join("cgroup.procs").exists() {
         return Err(io::Error::other("it is not mounted"));
     }
@@ -293,7 +294,7 @@ fn trees() -> io::Result<Vec<PathBuf>> {
     Ok(trees)
 }
 
-/// Moves the calling process, the keeper, into a cgroup of its own. When a service stops, systemd kills all
+/// Moves the calling process into the keeper's cgroup below `parent`. When a service stops, systemd kills all
 /// processes in the service's cgroup, so the keeper and its containers would otherwise end with the agent.
 pub(crate) fn leave_service_cgroup(parent: &str) -> io::Result<()> {
     let parent = parent.trim_start_matches('/');
@@ -313,8 +314,8 @@ pub(crate) fn leave_service_cgroup(parent: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes the keeper's cgroup and the parent cgroup of all containers. Their processes must have ended. Looks in
-/// every tree, because other OCI runtimes create cgroups in every tree.
+/// Removes the keeper's cgroup and the parent cgroup of all containers. Their processes must have ended. Searches all
+/// trees, because external OCI runtimes such as runc create cgroups in all of them.
 pub(crate) fn remove_all(parent: &str) -> io::Result<()> {
     let parent = parent.trim_start_matches('/');
     for tree in trees()? {

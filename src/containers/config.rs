@@ -62,7 +62,7 @@ pub enum ConfigError {
         /// The path.
         path: String,
     },
-    /// A mount inside `/proc`, which could replace files that confine the container.
+    /// A mount point is inside `/proc`. Such a mount could replace files that confine the container.
     #[error("nothing can be mounted on {0:?}: it is inside /proc")]
     Proc(String),
     /// See [`UnknownCapability`].
@@ -78,9 +78,9 @@ pub enum ConfigError {
 
 /// The name of the root file system's mount point in a container's directory.
 pub(crate) const ROOTFS_DIR: &str = "rootfs";
-/// The directory where mounts of [`MountSource::SubPath`] and [`MountSource::Image`] are prepared. Each mount has an
-/// entry there, whose name is the mount's index in the list of mounts.
-pub(crate) const VOLUMES: &str = "volumes";
+/// The directory where mounts of [`MountSource::SubPath`] and [`MountSource::Image`] are prepared. Each such mount has
+/// an entry there, which is named after its index in the container's list of mounts.
+pub(crate) const VOLUMES_DIR: &str = "volumes";
 
 /// The annotation that holds the image's stop signal (image-spec, `conversion.md`).
 pub(crate) const STOP_SIGNAL_ANNOTATION: &str = "org.opencontainers.image.stopSignal";
@@ -88,7 +88,7 @@ pub(crate) const STOP_SIGNAL_ANNOTATION: &str = "org.opencontainers.image.stopSi
 /// The paths of a container on the host: its directory and its cgroup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ContainerPaths<'a> {
-    /// The container's directory, which contains [`ROOTFS_DIR`] and [`VOLUMES`].
+    /// The container's directory, which contains [`ROOTFS_DIR`] and [`VOLUMES_DIR`].
     pub(crate) directory: &'a Path,
     /// The path of the container's cgroup, starting at the root of the hierarchy.
     pub(crate) cgroup: &'a str,
@@ -114,7 +114,7 @@ pub(crate) fn generate(
     check_sysctls(description)?;
     let has_seccomp = is_confined && !description.unconfined_system_calls;
     let mut ids = user.ids.clone();
-    for group in &description.groups {
+    for group in &description.additional_gids {
         if !ids.additional_gids.contains(group) {
             ids.additional_gids.push(*group);
         }
@@ -282,11 +282,11 @@ fn mounts(description: &ContainerDescription, directory: &Path) -> Result<Vec<Mo
             .eq(Path::new(DEV_SHM).components())
     };
     if description.mounts.iter().any(is_at_dev_shm) {
-        // Remove the default mount: tools such as df show the first of two mounts on the same path.
+        // Remove the default mount. Otherwise, tools such as `df` would show it instead of the requested mount.
         mounts.retain(|mount| mount.destination != DEV_SHM);
     }
     for (number, requested) in description.mounts.iter().enumerate() {
-        let staging_path = directory.join(VOLUMES).join(number.to_string());
+        let staging_path = directory.join(VOLUMES_DIR).join(number.to_string());
         mounts.push(convert_mount(
             requested,
             staging_path,
@@ -322,7 +322,8 @@ fn kernel_mounts(description: &ContainerDescription) -> Vec<Mount> {
         ];
         mounts.push(mount("/dev/pts", "devpts", "devpts", &options));
     }
-    // A privileged container with the host's IPC namespace already has these two mounts from the host's `/dev`.
+    // A privileged container with the host's IPC namespace already gets `/dev/mqueue` and `/dev/shm` from the host's
+    // `/dev`.
     if description.namespaces.ipc != NamespaceChoice::Host || !description.privileged {
         mounts.push(mount(
             "/dev/mqueue",
@@ -424,7 +425,7 @@ fn namespaces(description: &ContainerDescription) -> Vec<Namespace> {
 /// Converts limits to their form in `config.json`.
 pub(crate) fn oci_resources(limits: &Resources, allow_all_devices: bool) -> crate::oci::Resources {
     let to_i64 = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-    let has_cpu = limits.cpu_shares.is_some() || limits.cpu_quota_us.is_some();
+    let has_cpu_limit = limits.cpu_shares.is_some() || limits.cpu_quota_us.is_some();
     crate::oci::Resources {
         devices: vec![DeviceRule {
             allow: allow_all_devices,
@@ -433,7 +434,7 @@ pub(crate) fn oci_resources(limits: &Resources, allow_all_devices: bool) -> crat
         memory: limits.memory_bytes.map(|bytes| Memory {
             limit: to_i64(bytes),
         }),
-        cpu: has_cpu.then(|| Cpu {
+        cpu: has_cpu_limit.then(|| Cpu {
             shares: limits.cpu_shares.unwrap_or(CPU_SHARES_DEFAULT),
             quota: limits.cpu_quota_us.map(to_i64),
             period: limits.cpu_quota_us.map(|_| CPU_PERIOD_US),
@@ -446,26 +447,27 @@ pub(crate) fn oci_resources(limits: &Resources, allow_all_devices: bool) -> crat
 
 fn check_sysctls(description: &ContainerDescription) -> Result<(), ConfigError> {
     let is_own = |choice: &NamespaceChoice| *choice != NamespaceChoice::Host;
-    let (own_network, own_ipc) = (
+    let (has_own_network, has_own_ipc) = (
         is_own(&description.namespaces.network),
         is_own(&description.namespaces.ipc),
     );
     let mut names = description.sysctls.keys();
-    match names.find(|name| !is_own_sysctl(name, own_network, own_ipc)) {
+    match names.find(|name| !is_isolated_sysctl(name, has_own_network, has_own_ipc)) {
         Some(name) => Err(ConfigError::Sysctl(name.clone())),
         None => Ok(()),
     }
 }
 
 /// Whether a sysctl belongs to a network or IPC namespace that is not the host's.
-pub(crate) fn is_own_sysctl(name: &str, own_network: bool, own_ipc: bool) -> bool {
+pub(crate) fn is_isolated_sysctl(name: &str, has_own_network: bool, has_own_ipc: bool) -> bool {
     let ipc_prefixes = ["kernel.msg", "kernel.sem", "kernel.shm", "fs.mqueue."];
-    let is_own = if name.starts_with("net.") {
-        own_network
+    let is_isolated = if name.starts_with("net.") {
+        has_own_network
     } else {
-        own_ipc && ipc_prefixes.iter().any(|prefix| name.starts_with(prefix))
+        has_own_ipc && ipc_prefixes.iter().any(|prefix| name.starts_with(prefix))
     };
-    is_own && !name.contains('/') && !name.contains("..")
+    // The name becomes a path below `/proc/sys`, so it must not be able to lead to another file.
+    is_isolated && !name.contains('/') && !name.contains("..")
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! [`Containers`], the API of this crate. It holds only settings. All state is in files, so the *agent* (the node's
-//! process) finds its containers again after a restart.
+//! [`Containers`], the API of this crate. It holds only settings. All state is in files in the *state directory*, so
+//! the *agent* (the node's process) finds its containers again after a restart.
 //!
 //! All functions wait for the kernel or for the *keeper*, the parent process of all containers. Call them from a thread
 //! that may block.
@@ -25,7 +25,7 @@ use crate::bundle::{self, ExitRecord, Plan, StartRecord, id_of};
 use crate::cgroup::{self, Cgroup, Usage};
 use crate::config::{self, ConfigError, STOP_SIGNAL_ANNOTATION};
 use crate::error::{Context, Error, StartError};
-use crate::keeper::{self, Answer, CONTAINERS, Request};
+use crate::keeper::{self, Answer, CONTAINERS_DIR, Request};
 use crate::oci::{Config, Resources};
 use crate::sandbox::{self, Sandbox, SandboxDescription};
 use crate::state::{ContainerInfo, Exit, State};
@@ -34,8 +34,9 @@ use crate::{description, helper};
 use open::unmount_all;
 
 /// The subdirectory of the state directory that has one directory for each sandbox.
-const SANDBOXES: &str = "sandboxes";
-/// The name of a read-only mount of this program in the state directory. All helper processes execute this file.
+const SANDBOXES_DIR: &str = "sandboxes";
+/// The file in the state directory on which this program is mounted read-only. All *helper processes* execute this
+/// file. They do the work that needs a separate process, such as creating namespaces.
 const PROGRAM_FILE: &str = "program";
 /// The maximum number of attempts to send a watch request. An attempt fails if the keeper dies meanwhile.
 const WATCH_TRIES_MAX: u32 = 10;
@@ -93,7 +94,7 @@ pub struct Containers {
 }
 
 impl Containers {
-    /// The command that starts a helper process for this directory.
+    /// The command that starts the named helper process, with `directory` as its argument.
     pub(crate) fn helper_command(&self, helper_name: &str, directory: &Path) -> Command {
         let mut command = Command::new(self.settings.state.join(PROGRAM_FILE));
         command
@@ -105,7 +106,11 @@ impl Containers {
     }
 
     pub(crate) fn directory(&self, id: &str) -> Result<PathBuf, Error> {
-        Ok(self.settings.state.join(CONTAINERS).join(checked_id(id)?))
+        Ok(self
+            .settings
+            .state
+            .join(CONTAINERS_DIR)
+            .join(checked_id(id)?))
     }
 
     /// Sends a request to the keeper. Returns the connection, on which the answer will arrive.
@@ -121,10 +126,16 @@ impl Containers {
         id: &str,
         description: &SandboxDescription,
     ) -> Result<Sandbox, Error> {
-        let directory = self.settings.state.join(SANDBOXES).join(checked_id(id)?);
-        let (own_network, own_ipc) = (!description.host_network, !description.host_ipc);
+        let directory = self
+            .settings
+            .state
+            .join(SANDBOXES_DIR)
+            .join(checked_id(id)?);
+        let (has_own_network, has_own_ipc) = (!description.host_network, !description.host_ipc);
         let mut names = description.sysctls.keys();
-        if let Some(name) = names.find(|name| !config::is_own_sysctl(name, own_network, own_ipc)) {
+        if let Some(name) =
+            names.find(|name| !config::is_isolated_sysctl(name, has_own_network, has_own_ipc))
+        {
             let error = ConfigError::Sysctl(name.clone());
             return Err(io::Error::other(error)).context(|| format!("cannot make sandbox {id}"));
         }
@@ -142,7 +153,7 @@ impl Containers {
     pub fn sandboxes(&self) -> Result<Vec<Sandbox>, Error> {
         let find = || -> io::Result<Vec<Sandbox>> {
             let mut found = Vec::new();
-            for directory in list_directories(&self.settings.state.join(SANDBOXES))? {
+            for directory in list_directories(&self.settings.state.join(SANDBOXES_DIR))? {
                 found.extend(Sandbox::find(directory)?);
             }
             Ok(found)
@@ -152,13 +163,21 @@ impl Containers {
 
     /// The sandbox with this id, if it exists.
     pub fn sandbox(&self, id: &str) -> Result<Option<Sandbox>, Error> {
-        let directory = self.settings.state.join(SANDBOXES).join(checked_id(id)?);
+        let directory = self
+            .settings
+            .state
+            .join(SANDBOXES_DIR)
+            .join(checked_id(id)?);
         Sandbox::find(directory).context(|| format!("cannot read sandbox {id}"))
     }
 
     /// Removes a sandbox. Its containers must have been removed first. Succeeds if the sandbox does not exist.
     pub fn remove_sandbox(&self, id: &str) -> Result<(), Error> {
-        let directory = self.settings.state.join(SANDBOXES).join(checked_id(id)?);
+        let directory = self
+            .settings
+            .state
+            .join(SANDBOXES_DIR)
+            .join(checked_id(id)?);
         sandbox::remove(&directory).context(|| format!("cannot remove sandbox {id}"))
     }
 
@@ -173,8 +192,8 @@ impl Containers {
     pub fn list(&self) -> Result<Vec<ContainerInfo>, Error> {
         let list = || -> io::Result<Vec<ContainerInfo>> {
             let mut found = Vec::new();
-            for directory in list_directories(&self.settings.state.join(CONTAINERS))? {
-                // Without `config.json`, another thread is creating or removing the container right now.
+            for directory in list_directories(&self.settings.state.join(CONTAINERS_DIR))? {
+                // If `config.json` is missing, another thread is creating or removing the container right now.
                 let Some(config) = bundle::read::<Config>(&directory, bundle::CONFIG)? else {
                     continue;
                 };
@@ -229,7 +248,8 @@ impl Containers {
     }
 
     /// Returns a socket that receives a container's id and a newline whenever a container ends. End of file means that
-    /// the keeper has died: call this function again, then [`list`](Self::list).
+    /// the keeper has died. In that case, call this function again, and use [`list`](Self::list) to find the containers
+    /// that ended meanwhile.
     pub fn watch(&self) -> Result<OwnedFd, Error> {
         let mut tries = 0;
         let watch = loop {
@@ -395,7 +415,7 @@ impl Containers {
         };
         let attach = || match self.send_request(&request, &[])?.receive()? {
             Some((Answer::Attached { outputs }, files)) => {
-                // The keeper first sends `outputs` files for the container's output, and then the file for its input.
+                // `outputs` is the number of output files. They come first, followed by the input file.
                 let mut files = files.into_iter();
                 let stdout = files.next().filter(|_| outputs > 0);
                 let stderr = if outputs > 1 { files.next() } else { None };
@@ -434,7 +454,7 @@ impl Containers {
                 if let Some((Answer::Failed(failure), _)) = answer {
                     return Err(io::Error::other(failure));
                 }
-                for directory in list_directories(&state.join(SANDBOXES))? {
+                for directory in list_directories(&state.join(SANDBOXES_DIR))? {
                     sandbox::remove(&directory)?;
                 }
                 unmount_all(&state.join(PROGRAM_FILE))?;
@@ -489,13 +509,16 @@ fn parse_stop_signal(text: Option<&str>) -> i32 {
         ("PWR", Signal::POWER),
     ];
     let short_name = text.strip_prefix("SIG").unwrap_or(text);
-    let named = known_signals.iter().find(|(name, _)| *name == short_name);
+    let named_signal = known_signals.iter().find(|(name, _)| *name == short_name);
     // Images that run systemd as their first process use SIGRTMIN+3 as the stop signal.
-    let real_time = || Some(SIGRTMIN + short_name.strip_prefix("RTMIN+")?.parse::<i32>().ok()?);
-    let number = named
+    let parse_real_time_signal =
+        || Some(SIGRTMIN + short_name.strip_prefix("RTMIN+")?.parse::<i32>().ok()?);
+    let number = named_signal
         .map(|(_, signal)| signal.as_raw())
         .or_else(|| text.parse().ok());
-    number.or_else(real_time).unwrap_or(Signal::TERM.as_raw())
+    number
+        .or_else(parse_real_time_signal)
+        .unwrap_or(Signal::TERM.as_raw())
 }
 
 fn is_connection_lost(error: &io::Error) -> bool {

@@ -40,8 +40,8 @@ pub struct ContainerDescription {
     pub working_dir: Option<String>,
     /// Replaces the image's user. Has the same forms as [`ImageConfig::user`].
     pub user: Option<String>,
-    /// Groups in addition to those that the image's `/etc/group` gives the user.
-    pub groups: Vec<u32>,
+    /// The ids of supplementary groups. They are added to the user's groups from the image's `/etc/group`.
+    pub additional_gids: Vec<u32>,
     /// The volumes to mount into the container, in the order of mounting.
     pub mounts: Vec<Mount>,
     /// The container's limits of CPU, memory and processes.
@@ -64,7 +64,7 @@ pub struct ContainerDescription {
     pub app_armor: Option<String>,
     /// The host name, if the container has its own UTS namespace.
     pub hostname: Option<String>,
-    /// Kernel settings of the container's own namespaces.
+    /// The sysctls to set in the container's own namespaces.
     pub sysctls: BTreeMap<String, String>,
     /// Whether the container gets a terminal instead of pipes.
     pub terminal: bool,
@@ -74,7 +74,7 @@ pub struct ContainerDescription {
     pub namespaces: Namespaces,
     /// The `oom_score_adj`, from −1,000 (never killed) to 1,000 (killed first when memory is short).
     pub oom_score: i32,
-    /// The caller's own data, returned by [`list`](crate::Containers::list).
+    /// Arbitrary metadata of the caller, returned by [`list`](crate::Containers::list).
     pub labels: BTreeMap<String, String>,
 }
 
@@ -133,8 +133,8 @@ pub struct Mount {
 pub enum MountSource {
     /// A file or directory of the host. Links in the path are followed.
     Host(PathBuf),
-    /// A path inside a volume (`subPath`). Containers may be able to write to the volume's directory. A symbolic link
-    /// that leads out of the directory is refused, even if the link is created while the container starts.
+    /// A path inside a volume (`subPath`). A symbolic link that leads out of the volume is refused, even if another
+    /// container creates the link while this container starts.
     SubPath {
         /// The volume's directory on the host.
         directory: PathBuf,
@@ -176,13 +176,13 @@ pub struct Namespaces {
 /// A user namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserNamespace {
-    /// The file of the user namespace.
+    /// The file on which the user namespace is mounted.
     pub file: PathBuf,
-    /// The host's user id to which root in the namespace maps. Each id N up to 65,535 maps to this id plus N.
+    /// The host uid of root in the namespace. Each id N in the namespace, up to 65,535, maps to `first_host_id + N`.
     pub first_host_id: u32,
 }
 
-/// One namespace of a container.
+/// Which namespace of one kind a container uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum NamespaceChoice {
     /// A new namespace for this container.

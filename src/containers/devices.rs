@@ -1,4 +1,4 @@
-//! Which devices a container may open: Docker's list, enforced by the container's cgroup.
+//! Restricts which devices a container may open. The container's cgroup allows the same devices as Docker does.
 //!
 //! Mounting with `nodev` is not enough, because a container with `CAP_SYS_ADMIN` can mount a file system of its own.
 
@@ -7,8 +7,8 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-/// The allowed character devices, each as a major number with its minor numbers. Major 1 has null, zero, full, random
-/// and urandom. Major 5 has tty, console and ptmx.
+/// The allowed character devices, as (major number, minor numbers). The devices with major number 1 are `null`, `zero`,
+/// `full`, `random` and `urandom`. Those with major number 5 are `tty`, `console` and `ptmx`.
 const ALLOWED_DEVICES: [(u32, &[u32]); 2] = [(1, &[3, 5, 7, 8, 9]), (5, &[0, 1, 2])];
 /// The major number of all terminals of `/dev/pts`.
 const TERMINALS_MAJOR: u32 = 136;
@@ -37,7 +37,7 @@ pub(crate) fn limit_v1(cgroup: &Path) -> io::Result<()> {
 /// Restricts devices with cgroup v2, by attaching a BPF program that allows or denies each access.
 pub(crate) fn limit_v2(cgroup: &Path) -> io::Result<()> {
     let cgroup = fs::File::open(cgroup)?;
-    kagero_system_calls::filter_devices(cgroup.as_fd(), &program())
+    kagero_system_calls::filter_devices(cgroup.as_fd(), &build_program())
 }
 
 // BPF opcodes (`linux/bpf.h`, `linux/bpf_common.h`).
@@ -45,7 +45,7 @@ const LOAD: u64 = 0x61;
 const COPY: u64 = 0xbf;
 const SHIFT_RIGHT: u64 = 0x77;
 const AND: u64 = 0x57;
-const SET: u64 = 0xb7;
+const SET_CONSTANT: u64 = 0xb7;
 const JUMP_IF_EQUAL: u64 = 0x15;
 const JUMP_IF_NOT_EQUAL: u64 = 0x55;
 const EXIT: u64 = 0x95;
@@ -62,7 +62,7 @@ const ACCESS_TYPE: u64 = 5;
 /// The access type for creating a device file.
 const MKNOD: u64 = 1;
 /// The device type of character devices.
-const CHARACTER: u64 = 2;
+const CHARACTER_DEVICE: u64 = 2;
 
 /// Encodes one BPF instruction. For [`LOAD`], `offset` is in bytes. For a jump, it is the number of instructions to skip.
 const fn instruction(
@@ -76,10 +76,10 @@ const fn instruction(
 }
 
 /// Builds the BPF program. The program returns 1 to allow an access, and 0 to deny it.
-fn program() -> Vec<u64> {
+fn build_program() -> Vec<u64> {
     let return_value = |value| {
         [
-            instruction(SET, RESULT, 0, 0, value),
+            instruction(SET_CONSTANT, RESULT, 0, 0, value),
             instruction(EXIT, 0, 0, 0, 0),
         ]
     };
@@ -101,7 +101,13 @@ fn program() -> Vec<u64> {
     ];
     program.extend(allow_if(ACCESS_TYPE, MKNOD));
     // For a character device, skip the two instructions that deny the access.
-    program.push(instruction(JUMP_IF_EQUAL, DEVICE_TYPE, 0, 2, CHARACTER));
+    program.push(instruction(
+        JUMP_IF_EQUAL,
+        DEVICE_TYPE,
+        0,
+        2,
+        CHARACTER_DEVICE,
+    ));
     program.extend(return_value(0));
     program.extend(allow_if(MAJOR, TERMINALS_MAJOR.into()));
     for (major, minors) in ALLOWED_DEVICES {
@@ -128,7 +134,7 @@ mod tests {
 
     /// Whether the BPF program allows an access. Interprets the program as the kernel would.
     fn allows(device_type: u64, access: u64, major: u64, minor: u64) -> bool {
-        let program = program();
+        let program = build_program();
         let mut registers = [0; 6];
         let (mut position, context) = (0, [device_type | access << 16, major, minor]);
         loop {
@@ -142,7 +148,7 @@ mod tests {
                 COPY => registers[register] = registers[source_register],
                 SHIFT_RIGHT => registers[register] >>= value,
                 AND => registers[register] &= value,
-                SET => registers[register] = value,
+                SET_CONSTANT => registers[register] = value,
                 JUMP_IF_EQUAL if registers[register] == value => position += offset,
                 JUMP_IF_NOT_EQUAL if registers[register] != value => position += offset,
                 JUMP_IF_EQUAL | JUMP_IF_NOT_EQUAL => {}
@@ -155,14 +161,20 @@ mod tests {
     #[test]
     fn only_the_allowed_devices_can_be_opened() {
         let (block_device, read_access) = (1, 2);
-        assert!(allows(CHARACTER, read_access, 1, 3), "/dev/null");
-        assert!(allows(CHARACTER, read_access, 5, 2), "/dev/ptmx");
-        assert!(allows(CHARACTER, read_access, 136, 7), "/dev/pts/7");
-        assert!(!allows(CHARACTER, read_access, 1, 1), "/dev/mem");
-        assert!(!allows(CHARACTER, read_access, 5, 3));
-        assert!(!allows(CHARACTER, read_access, 10, 200), "/dev/net/tun");
+        assert!(allows(CHARACTER_DEVICE, read_access, 1, 3), "/dev/null");
+        assert!(allows(CHARACTER_DEVICE, read_access, 5, 2), "/dev/ptmx");
+        assert!(allows(CHARACTER_DEVICE, read_access, 136, 7), "/dev/pts/7");
+        assert!(!allows(CHARACTER_DEVICE, read_access, 1, 1), "/dev/mem");
+        assert!(
+            !allows(CHARACTER_DEVICE, read_access, 5, 3),
+            "/dev/ttyprintk"
+        );
+        assert!(
+            !allows(CHARACTER_DEVICE, read_access, 10, 200),
+            "/dev/net/tun"
+        );
         assert!(!allows(block_device, read_access, 1, 3), "a disk");
-        assert!(allows(block_device, MKNOD, 8, 0));
+        assert!(allows(block_device, MKNOD, 8, 0), "creating /dev/sda");
     }
 
     /// Runs the kernel's BPF verifier, using the cgroup v2 tree of this machine.

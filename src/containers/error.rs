@@ -5,8 +5,8 @@ use std::io;
 use crate::config::ConfigError;
 use crate::users::UserError;
 
-/// An error from a system call, or from the keeper (the parent process of all containers). The container's description
-/// is not the cause.
+/// An error from a system call, or from the keeper (the parent process of all containers). Invalid container settings
+/// are reported as [`StartError`] instead.
 #[derive(Debug, thiserror::Error)]
 #[error("{operation}: {source}")]
 pub struct Error {
@@ -20,7 +20,7 @@ pub enum StartError {
     /// A container with this id already exists.
     #[error("there is a container {0:?}")]
     Exists(String),
-    /// The description is invalid.
+    /// The container's settings are invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The user or group cannot be found in the image.

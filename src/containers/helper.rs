@@ -15,22 +15,22 @@ pub(crate) const CONTAINER: &str = "container";
 /// Mounts a container's root file system and executes an external OCI runtime, such as runc.
 pub(crate) const RUNTIME: &str = "runtime";
 /// Executes a command as a plain process of the host, without a container.
-pub(crate) const PLAIN: &str = "plain";
+pub(crate) const PLAIN_PROCESS: &str = "plain";
 /// Runs an additional command in a running container.
 pub(crate) const EXEC: &str = "exec";
 /// Creates a sandbox: the namespaces that the containers of a pod share.
 pub(crate) const SANDBOX: &str = "sandbox";
-/// Becomes the first process of a sandbox.
+/// Runs the *pause process*: the first process in a sandbox's pid namespace, which only waits.
 pub(crate) const PAUSE: &str = "pause";
 
-/// The arguments between the program's name and `helper_name`.
+/// Returns the part of the command line `arguments` between the program's name and `helper_name`.
 pub(crate) fn arguments_before<'a>(arguments: &'a [OsString], helper_name: &str) -> &'a [OsString] {
     let index = arguments.iter().position(|word| word == helper_name);
     index.map_or(&[], |index| &arguments[1..index])
 }
 
-/// Returns the command for a sandbox's pause process. Only the sandbox helper may call this function. The command uses
-/// `/proc/self/exe`, because in a user namespace the helper may no longer have access to the program's directory.
+/// Returns the command for a sandbox's pause process. Only the [`SANDBOX`] helper may call this function. The command
+/// uses `/proc/self/exe`, because in a user namespace the helper may no longer have access to the program's directory.
 pub(crate) fn pause_command() -> Command {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let mut command = Command::new("/proc/self/exe");

@@ -1,4 +1,5 @@
-//! [`run_helper`]: the entry point of all helper processes.
+//! [`run_helper`]: the entry point of all helper processes. A *helper* is this same program, started again for work
+//! that needs a separate process. One helper is the *keeper*, the parent process of all containers.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -7,12 +8,12 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 
 use crate::helper::{
-    CONTAINER, EXEC, KEEPER, KEEPER_LOG, PAUSE, PLAIN, RUNTIME, SANDBOX, START_KEEPER,
+    CONTAINER, EXEC, KEEPER, KEEPER_LOG, PAUSE, PLAIN_PROCESS, RUNTIME, SANDBOX, START_KEEPER,
     arguments_before,
 };
 use crate::{inside, keeper, pause, plain, sandbox};
 
-/// Runs a helper process. `arguments` are those that follow [`Settings::helper`](crate::Settings).
+/// Runs a helper process. `arguments` are the helper's name, a directory, and any further arguments of that helper.
 ///
 /// Call this function before the program opens files or starts threads.
 pub fn run_helper(arguments: impl Iterator<Item = OsString>) -> ExitCode {
@@ -28,9 +29,10 @@ pub fn run_helper(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         Some(START_KEEPER) => start_keeper(directory, cgroup),
         Some(KEEPER) => keeper::run(directory, &cgroup.to_string_lossy()),
         Some(CONTAINER) => Err(inside::become_container(directory)),
-        Some(RUNTIME) => Err(inside::become_runtime(directory, &arguments[2..])),
-        Some(PLAIN) => plain::become_process(directory),
-        Some(EXEC) => inside::enter(directory),
+        Some(RUNTIME) => Err(inside::become_external_runtime(directory, &arguments[2..])),
+        // Runs a command directly on the host, without a container.
+        Some(PLAIN_PROCESS) => plain::become_process(directory),
+        Some(EXEC) => inside::exec_in_container(directory),
         Some(SANDBOX) => sandbox::hold_namespaces(&cgroup.to_string_lossy()),
         Some(PAUSE) => pause::run_pause(),
         _ => Err(io::Error::other(format!(
@@ -47,7 +49,7 @@ pub fn run_helper(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// Starts the keeper (the parent process of all containers) with the same leading arguments as this process.
+/// Starts the keeper. The arguments before the helper's name are copied from this process's command line.
 ///
 /// The keeper does not inherit the standard output and error of the node's process. Otherwise, a program that reads the
 /// node's output until end of file would have to wait until the keeper ends.

@@ -30,7 +30,7 @@ use crate::oci::{Config, NamespaceKind};
 use crate::processes::set_oom_score;
 use crate::wire::Wire;
 
-pub(crate) use enter::{ExecReport, ExecRequest, enter};
+pub(crate) use enter::{ExecReport, ExecRequest, exec_in_container};
 pub(crate) use mounts::open_null_input;
 pub(crate) use root::{attach, clone_tree, open_path, read_image_file};
 
@@ -45,8 +45,8 @@ pub(crate) enum Failure {
     Setup(String),
 }
 
-/// Messages from the container's first process to the keeper. If the connection closes without `Failed`, the command
-/// was executed.
+/// Messages from the container's first process to the keeper. If the connection closes before a `Failed` message, the
+/// command was executed.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Report {
     /// The container has a terminal. The file descriptor of its master side is attached to this message.
@@ -68,31 +68,34 @@ impl<T, E: std::fmt::Display> Context<T> for Result<T, E> {
 
 /// Returns the connection to the parent process, which this process got as its standard input. Replaces standard input
 /// with `/dev/null`, so that the command does not inherit the connection.
-pub(crate) fn take_wire() -> io::Result<Wire> {
+pub(crate) fn take_parent_connection() -> io::Result<Wire> {
     kagero_system_calls::close_other_files_on_exec()?;
     // Until exec, keep the container's processes from tracing this process or opening its files (CVE-2019-5736).
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
-    // The copy gets a number of at least 3, which is above standard input, output and error.
-    let wire = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
+    // Duplicate the file descriptor to a number of at least 3, which is above standard input, output and error.
+    let connection = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
     let dev_null = rustix::fs::open("/dev/null", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
     rustix::stdio::dup2_stdin(&dev_null)?;
-    Ok(wire.into())
+    Ok(connection.into())
 }
 
 /// Sets up the container in `directory`, and replaces this process with the container's command. Returns only on failure.
 pub(crate) fn become_container(directory: &Path) -> io::Error {
-    let wire = match take_wire() {
-        Ok(wire) => wire,
+    let connection = match take_parent_connection() {
+        Ok(connection) => connection,
         Err(error) => return error,
     };
-    let Err(failure) = set_up_and_execute(directory, &wire);
-    match wire.send(&Report::Failed(failure.clone()), &[]) {
+    let Err(failure) = set_up_and_execute(directory, &connection);
+    match connection.send(&Report::Failed(failure.clone()), &[]) {
         Ok(()) => io::Error::other(failure.to_string()),
         Err(error) => error,
     }
 }
 
-fn set_up_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Infallible, Failure> {
+fn set_up_and_execute(
+    directory: &Path,
+    connection: &Wire,
+) -> Result<std::convert::Infallible, Failure> {
     let (config, plan) = bundle::read_config_and_plan(directory)
         .context(|| format!("cannot read {}", directory.display()))?;
     rustix::process::umask(Mode::from(0o022));
@@ -119,7 +122,7 @@ fn set_up_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Inf
         terminal::make_controlling(
             config.process.user.uid + plan.root_user,
             plan.root_user,
-            wire,
+            connection,
         )?;
     } else {
         confine::chown_stdio(config.process.user.uid + plan.root_user)?;
@@ -134,7 +137,7 @@ fn set_up_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Inf
     Err(exec_failure(&config.process.args[0], &error))
 }
 
-/// Joins the existing namespaces and creates the others. The user namespace is not joined yet but returned, because the
+/// Joins the existing namespaces and creates the others. Returns the user namespace without joining it, because the
 /// caller must join it last.
 fn enter_namespaces(config: &Config) -> Result<Option<OwnedFd>, Failure> {
     let mut user_namespace = None;
@@ -179,7 +182,8 @@ fn enter_namespaces(config: &Config) -> Result<Option<OwnedFd>, Failure> {
     Ok(user_namespace)
 }
 
-/// Sets the host name and the sysctls in the container's own namespaces. Then protects the read-only paths.
+/// Sets the host name and the sysctls in the container's own namespaces. Then makes paths such as `/proc/sys`
+/// read-only.
 fn set_hostname_and_sysctls(config: &Config) -> Result<(), Failure> {
     if let Some(hostname) = &config.hostname {
         rustix::system::sethostname(hostname.as_bytes())
@@ -217,8 +221,9 @@ fn exec_failure(program: &str, error: &io::Error) -> Failure {
     Failure::Command(format!("exec: {program:?}: {reason}"))
 }
 
-/// Mounts the container's root file system in the bundle. Then replaces this process with an external OCI runtime.
-pub(crate) fn become_runtime(directory: &Path, command: &[OsString]) -> io::Error {
+/// Mounts the container's root file system in `directory`, the container's OCI bundle. Then replaces this process with
+/// an external OCI runtime.
+pub(crate) fn become_external_runtime(directory: &Path, command: &[OsString]) -> io::Error {
     let mount_root = || -> Result<(), Failure> {
         let plan: Plan = bundle::read(directory, bundle::PLAN)
             .context(|| "cannot read the plan".to_owned())?

@@ -1,10 +1,10 @@
-//! The keeper: one process per node that is the parent of all containers and keeps running when the agent restarts.
-//! (containerd calls it a shim.)
+//! The keeper: one process per node that is the parent of all containers and keeps running when the *agent* (the
+//! node's main process) restarts. The keeper is similar to containerd's shim.
 //!
-//! It starts a container's first process, copies the container's output into its log and writes the exit code to a
-//! file. It does not know images, limits or restart policies, so it need not be restarted when the agent is upgraded.
-//! If the keeper dies, containers keep running and the next keeper takes over their logs; their exit codes are then
-//! unknown.
+//! The keeper starts a container's first process, copies the container's output into its log and writes the exit code
+//! to a file. It does not know images, limits or restart policies, so it need not be restarted when the agent is
+//! upgraded. If the keeper dies, containers keep running and the next keeper takes over their logs; their exit codes
+//! are then unknown.
 
 mod child;
 mod log;
@@ -29,19 +29,19 @@ use crate::oci::{Config, NamespaceKind};
 use crate::wire::Wire;
 use child::{Child, Stream};
 
-/// Where the keeper listens, in the state directory.
+/// The name of the keeper's socket in the node's state directory.
 pub(crate) const SOCKET: &str = "keeper.sock";
-/// The containers' directories, in the state directory.
-pub(crate) const CONTAINERS: &str = "containers";
+/// The subdirectory of the state directory that has one directory for each container.
+pub(crate) const CONTAINERS_DIR: &str = "containers";
 /// The files in which an external OCI runtime writes the first process's pid and the runtime's errors.
 pub(crate) const PID_FILE: &str = "pid";
 pub(crate) const RUNTIME_LOG: &str = "runtime.log";
 /// The kernel kills the keeper last when memory is short; -1000 would exempt it.
 const KEEPER_OOM_SCORE: i32 = -999;
-/// The maximum number of unclaimed exit codes. An exit code is unclaimed if the process ended before an external OCI
-/// runtime, such as runc, reported its pid.
-const UNCLAIMED_MAX: usize = 1_024;
-/// The interval at which the keeper retries writing exit files.
+/// The maximum number of stored exit codes of unknown processes. A container's process is unknown until an external OCI
+/// runtime, such as runc, reports its pid, and the process may end before that.
+const UNKNOWN_EXITS_MAX: usize = 1_024;
+/// The interval at which the keeper retries writing exit codes to the disk.
 const RETRY_INTERVAL: Timespec = Timespec {
     tv_sec: 1,
     tv_nsec: 0,
@@ -52,7 +52,7 @@ const RETRY_INTERVAL: Timespec = Timespec {
 pub(crate) enum Request {
     /// Start a container. Two file descriptors may come with the request: the container's standard output and error.
     /// Without them, the keeper writes both outputs to the container's log.
-    Start(Start),
+    Start(StartRequest),
     /// Get a copy of a container's future output, and access to its input.
     Attach {
         directory: PathBuf,
@@ -71,7 +71,7 @@ pub(crate) enum Request {
 
 /// A container to start.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Start {
+pub(crate) struct StartRequest {
     pub(crate) directory: PathBuf,
     pub(crate) command: Vec<PathBuf>,
     pub(crate) processes: PidNamespace,
@@ -98,7 +98,7 @@ pub(crate) enum Answer {
     Started(StartRecord),
     /// The command was not executed.
     Failed(Failure),
-    /// The message carries file descriptors: `outputs` of them for the outputs, then one for the input or the terminal.
+    /// `outputs` is the number of attached output files. After them comes the input or the terminal, if there is one.
     Attached { outputs: usize },
 }
 
@@ -124,8 +124,8 @@ struct Keeper {
     /// The containers, by the pid of their first process.
     children: BTreeMap<i32, Child>,
     watchers: Vec<OwnedFd>,
-    /// Exit codes by pid; see [`UNCLAIMED_MAX`].
-    unclaimed_exits: BTreeMap<i32, i32>,
+    /// The exit codes of unknown processes, by pid; see [`UNKNOWN_EXITS_MAX`].
+    unknown_exits: BTreeMap<i32, i32>,
     /// Exit records that could not be written to the disk yet, by container directory.
     unwritten_exits: BTreeMap<PathBuf, ExitRecord>,
 }
@@ -151,7 +151,7 @@ pub(crate) fn run(state_dir: &Path, cgroup: &str) -> io::Result<()> {
         clients: BTreeMap::new(),
         children: BTreeMap::new(),
         watchers: Vec::new(),
-        unclaimed_exits: BTreeMap::new(),
+        unknown_exits: BTreeMap::new(),
         unwritten_exits: BTreeMap::new(),
     };
     let token = keeper.new_token(Source::Listener);
@@ -162,7 +162,7 @@ pub(crate) fn run(state_dir: &Path, cgroup: &str) -> io::Result<()> {
         EventFlags::IN,
     )?;
     if !is_plain {
-        keeper.adopt_containers(&state_dir.join(CONTAINERS))?;
+        keeper.adopt_containers(&state_dir.join(CONTAINERS_DIR))?;
     }
     let mut events = [MaybeUninit::uninit(); 64];
     loop {
@@ -229,7 +229,7 @@ impl Keeper {
             }
             Source::End(pid) => {
                 self.reap();
-                // The parent was an earlier keeper, so the exit code cannot be read.
+                // An adopted process was started by an earlier keeper, so this keeper cannot read its exit code.
                 if self
                     .children
                     .get(&pid)
@@ -308,7 +308,7 @@ impl Keeper {
 
     fn start(
         &mut self,
-        start: Start,
+        start: StartRequest,
         files: Vec<OwnedFd>,
         client: Wire,
     ) -> Result<(), (Wire, io::Error)> {
@@ -414,21 +414,21 @@ impl Keeper {
             let pid = pid.as_raw_nonzero().get();
             let code = exit_code(status);
             // Read the process's remaining reports first, because they say why it ended.
-            while let Some(token) = self.report_token(pid) {
+            while let Some(token) = self.epoll_token_of_reports(pid) {
                 self.on_report(pid, token);
             }
             if self.children.contains_key(&pid) {
                 self.on_end(pid, Some(code));
             } else if self.children.values().any(|child| child.is_runtime) {
-                self.unclaimed_exits.insert(pid, code);
-                while self.unclaimed_exits.len() > UNCLAIMED_MAX {
-                    self.unclaimed_exits.pop_first();
+                self.unknown_exits.insert(pid, code);
+                while self.unknown_exits.len() > UNKNOWN_EXITS_MAX {
+                    self.unknown_exits.pop_first();
                 }
             }
         }
     }
 
-    fn report_token(&self, pid: i32) -> Option<u64> {
+    fn epoll_token_of_reports(&self, pid: i32) -> Option<u64> {
         self.children.get(&pid)?.reports.as_ref()?;
         let mut sources = self.sources.iter();
         sources
@@ -449,12 +449,12 @@ impl Keeper {
         if let Some(failure) = child.failure.take() {
             return child.answer(&Answer::Failed(failure));
         }
-        let ended = ExitRecord {
+        let record = ExitRecord {
             code,
             finished_at: Timestamp::now(),
         };
         let directory = child.directory;
-        self.unwritten_exits.insert(directory.clone(), ended);
+        self.unwritten_exits.insert(directory.clone(), record);
         self.write_exit_files();
         if self.unwritten_exits.contains_key(&directory) {
             let path = directory.display();
@@ -467,9 +467,9 @@ impl Keeper {
     /// Writes the exit files and notifies the watchers. Writes that fail on a full disk are retried later.
     fn write_exit_files(&mut self) {
         let watchers = &mut self.watchers;
-        self.unwritten_exits.retain(|directory, ended| {
+        self.unwritten_exits.retain(|directory, record| {
             // Retry a failed write, unless the container has been removed meanwhile.
-            let written = bundle::write_reserved(directory, bundle::EXIT, ended);
+            let written = bundle::write_reserved(directory, bundle::EXIT, record);
             if written.is_err() && directory.exists() {
                 return true;
             }
@@ -480,13 +480,13 @@ impl Keeper {
         });
     }
 
-    /// An external OCI runtime has exited. As a subreaper, the keeper has inherited the container's first process.
+    /// Handles the exit of an external OCI runtime. The keeper, a subreaper, then inherits the container's process.
     fn on_runtime_end(&mut self, mut child: Child, code: Option<i32>) {
         let pid = match child.take_over_from_runtime(code) {
             Ok(pid) => pid,
             Err(failure) => return child.answer(&Answer::Failed(failure)),
         };
-        if let Some(code) = self.unclaimed_exits.remove(&pid) {
+        if let Some(code) = self.unknown_exits.remove(&pid) {
             child.mark_running();
             self.children.insert(pid, child);
             return self.on_end(pid, Some(code));
@@ -515,28 +515,28 @@ impl Keeper {
     fn adopt_containers(&mut self, containers: &Path) -> io::Result<()> {
         for entry in std::fs::read_dir(containers)? {
             let directory = entry?.path();
-            let running =
+            let start_record =
                 bundle::read::<StartRecord>(&directory, bundle::PROCESS).unwrap_or_default();
             let has_ended = directory.join(bundle::EXIT).exists();
-            let Some(running) = running.filter(|_| !has_ended) else {
+            let Some(start_record) = start_record.filter(|_| !has_ended) else {
                 continue;
             };
-            if let Ok(pidfd) = running.process.open() {
-                let child = Child::adopted(directory, running.process, pidfd);
-                if let Err(error) = self.register(running.process.pid, &child) {
+            if let Ok(pidfd) = start_record.process.open() {
+                let child = Child::adopted(directory, start_record.process, pidfd);
+                if let Err(error) = self.register(start_record.process.pid, &child) {
                     log_error(format_args!(
                         "cannot hear of {}: {error}",
                         child.directory.display()
                     ));
                 }
-                self.children.insert(running.process.pid, child);
+                self.children.insert(start_record.process.pid, child);
             } else {
-                let ended = ExitRecord {
+                let record = ExitRecord {
                     code: None,
                     finished_at: Timestamp::now(),
                 };
                 // On a full disk, continue with the other containers. The next keeper tries again.
-                if let Err(error) = bundle::write(&directory, bundle::EXIT, &ended) {
+                if let Err(error) = bundle::write(&directory, bundle::EXIT, &record) {
                     log_error(format_args!(
                         "cannot write the end of {}: {error}",
                         directory.display()

@@ -2,20 +2,20 @@
 //! log and exit code, and runs additional commands in it.
 //!
 //! [`Containers::start`] writes an OCI bundle with its `config.json`. The bundle is read by Kagero's own runtime (the
-//! module `inside`), or by another OCI runtime such as runc ([`Settings::runtime`]). One keeper process per node is the
-//! parent of all containers, so that containers and exit codes survive a restart of the agent. Other crates handle
-//! images, pod addresses and restart policies.
+//! module `inside`), or by another OCI runtime such as runc ([`Settings::runtime`]). One process per node, the
+//! *keeper*, is the parent of all containers. So containers and their exit codes survive a restart of the *agent*, the
+//! node's main process. Other crates handle images, pod addresses and restart policies.
 //!
 //! **Why not youki's `libcontainer`?** Version 0.7 was measured. It is fast enough: it starts 100 containers in
-//! 0.5–0.6 s, this crate in 0.3 s, and runc in 1.1–1.7 s. These are the reasons against it:
+//! 0.5–0.6 s, while this crate needs 0.3 s and runc 1.1–1.7 s. These are the reasons against `libcontainer`:
 //!
 //! - Size: it adds 41 crates, 23,000 lines and up to 5 MB. Kagero's binary was 22 MB, and its limit is 28 MB.
 //! - It is not safe in a program with threads: 4 of 700 containers failed, because it changes the working directory of
 //!   the whole process (youki#2772), and it runs Rust code after a bare `clone` (youki#3011). With a new process per
-//!   container, none of 500 failed. So it would replace only `inside`, not the helper processes or the keeper.
+//!   container, none of 500 failed. So it could replace only the module `inside`; the extra processes would stay.
 //! - Without the C library libseccomp it ignores a seccomp profile, and only logs a warning. So it would not replace
-//!   the module `seccomp` either: Kagero's own filter would have to be loaded from its executor hook.
-//! - It accepts any configuration. It had two of the three container escapes found in runc in November 2025
+//!   the module `seccomp` either: Kagero would have to load its own filter in a hook of `libcontainer`.
+//! - It accepts any configuration. Two of the three container escapes found in runc in November 2025 affected it too
 //!   (CVE-2025-62161, CVE-2025-62596; fixed in 0.5.7). `inside` mounts only a fixed list of file systems, and holds
 //!   each mount point open while it mounts.
 //!

@@ -27,6 +27,7 @@ pub(crate) fn bring_up() -> io::Result<()> {
         SocketFlags::CLOEXEC,
         None, // NETLINK_ROUTE
     )?;
+    // The message is a netlink header (`nlmsghdr`), followed by the interface's settings (`ifinfomsg`).
     let mut message = Vec::new();
     message.extend(MESSAGE_BYTES.to_ne_bytes());
     message.extend(RTM_NEWLINK.to_ne_bytes());
@@ -57,7 +58,7 @@ pub(crate) fn bring_up() -> io::Result<()> {
 )]
 pub fn connect(namespace: &Path, port: u16) -> io::Result<std::net::TcpStream> {
     let namespace = File::open(namespace)?;
-    // Use a separate thread, because a thread cannot always return to its previous namespace.
+    // Use a separate thread, because a thread that enters the namespace may be unable to leave it again.
     let thread = std::thread::Builder::new().spawn(move || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
         let addresses = [

@@ -1,7 +1,7 @@
-//! The part of the OCI runtime specification's `config.json` that Kagero writes, and that its own runtime obeys.
+//! Types for `config.json` of the OCI runtime specification. They cover only the fields that Kagero uses.
 //!
 //! Field names and meanings are the specification's (github.com/opencontainers/runtime-spec, `config.md` and
-//! `config-linux.md`). A field that is not here is refused when a file is read, because ignoring a setting could weaken
+//! `config-linux.md`). A file with any other field is refused, because ignoring a setting could weaken
 //! the container's isolation.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ pub const VERSION: &str = "1.0.2";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Config {
-    /// [`VERSION`].
+    /// The version of the specification. Kagero writes [`VERSION`].
     pub oci_version: String,
     /// The command and what it may do.
     pub process: Process,
@@ -27,7 +27,7 @@ pub struct Config {
     pub hostname: Option<String>,
     /// What is mounted, in order.
     pub mounts: Vec<Mount>,
-    /// The caller's own metadata.
+    /// Arbitrary metadata, such as the container's labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
     /// The Linux-specific settings.
@@ -78,7 +78,7 @@ pub struct User {
     pub additional_gids: Vec<u32>,
 }
 
-/// Capabilities as `CAP_…`. Kagero writes the same names in all three sets, and its own runtime requires that.
+/// Sets of capability names (`CAP_…`). Kagero's own runtime requires the three sets to be equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Capabilities {
@@ -109,7 +109,7 @@ pub struct Rlimit {
 pub struct Root {
     /// Where it is on the host.
     pub path: PathBuf,
-    /// The container cannot write to it.
+    /// Whether the root file system is read-only.
     #[serde(default)]
     pub readonly: bool,
 }
@@ -208,7 +208,7 @@ pub struct Resources {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeviceRule {
-    /// Whether it allows or denies.
+    /// Whether the rule allows (`true`) or denies (`false`) the access.
     pub allow: bool,
     /// The operations that the rule covers: any of `r` (read), `w` (write) and `m` (mknod).
     pub access: String,
@@ -226,7 +226,7 @@ pub struct Memory {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Cpu {
-    /// Its share of CPU time relative to other containers, 2–262,144; 1,024 for each requested CPU.
+    /// The container's share of CPU time relative to other containers, from 2 to 262,144. One CPU equals 1,024.
     pub shares: u64,
     /// Microseconds of processor time in each period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -295,7 +295,7 @@ pub struct SeccompArgument {
     pub index: u32,
     /// The value that the argument is compared with. For [`SeccompOperator::MaskedEqual`], this is the mask.
     pub value: u64,
-    /// What the masked argument is compared with.
+    /// For [`SeccompOperator::MaskedEqual`], the value that the masked argument is compared with.
     #[serde(default)]
     pub value_two: u64,
     /// The comparison operator.

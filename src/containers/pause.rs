@@ -19,32 +19,33 @@ use rustix::thread::{CapabilitySet, CapabilitySets, UnshareFlags};
 
 use crate::bundle;
 use crate::helper;
-use crate::inside::take_wire;
+use crate::inside::take_parent_connection;
 use crate::processes::Process;
 use crate::seccomp;
 use crate::wire::Wire;
 
-/// The file in the sandbox's directory that identifies the pause process.
+/// The file that identifies the pause process. It is in the directory of the pod's *sandbox*, the set of namespaces
+/// that the pod's containers share.
 const PROCESS_FILE: &str = "pause.json";
 /// The limit of the pause process's address space, in bytes.
 const MEMORY_MAX: u64 = 64 << 20;
 /// The name that `ps` shows in the pod's containers.
-const NAME: &str = "pause";
+const PROCESS_NAME: &str = "pause";
 
-/// Starts the pause process as a child of the sandbox helper, in the namespaces that the helper has created. Returns
-/// once the process has dropped its rights.
+/// Starts the pause process. Must be called by the process that created the sandbox's namespaces. Returns once the
+/// pause process has dropped its rights.
 pub(crate) fn start() -> io::Result<Child> {
-    let (wire, remote_end) = Wire::pair()?;
+    let (connection, remote_end) = Wire::pair()?;
     let mut command = helper::pause_command();
     command
-        .arg0(NAME)
+        .arg0(PROCESS_NAME)
         .stdin(OwnedFd::from(remote_end))
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     let mut child = command.spawn()?;
     // `command` still holds the other end of the connection. Close it, or `receive` would not notice the child's exit.
     drop(command);
-    let failure = match wire.receive::<Result<(), String>>()? {
+    let failure = match connection.receive::<Result<(), String>>()? {
         Some((Ok(()), _)) => return Ok(child),
         Some((Err(failure), _)) => failure,
         None => "it ended at once".to_owned(),
@@ -58,10 +59,10 @@ pub(crate) fn start() -> io::Result<Child> {
 
 /// Becomes the pause process. Returns only if it cannot report that it has started.
 pub(crate) fn run_pause() -> io::Result<()> {
-    let wire = take_wire()?;
+    let connection = take_parent_connection()?;
     let result = drop_rights().map_err(|error| error.to_string());
-    wire.send(&result, &[])?;
-    drop(wire);
+    connection.send(&result, &[])?;
+    drop(connection);
     loop {
         std::thread::park();
     }
@@ -69,14 +70,15 @@ pub(crate) fn run_pause() -> io::Result<()> {
 
 fn drop_rights() -> io::Result<()> {
     rustix::process::setsid()?;
-    // Orphaned processes become children of this process.
+    // Orphaned processes become children of this process. Let the kernel reap them, so that no zombies remain.
     kagero_system_calls::auto_reap_children()?;
     rustix::thread::set_name(c"pause")?;
     kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWNS)?;
     let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
     mount_change("/", private)?;
-    // Make an empty tmpfs the root directory. `/proc` is the mount point only because it exists on every host.
-    mount(NAME, "/proc", "tmpfs", MountFlags::RDONLY, None)?;
+    // Make an empty tmpfs the root directory. Any mount point would work. `/proc` is used because it exists on every
+    // host.
+    mount(PROCESS_NAME, "/proc", "tmpfs", MountFlags::RDONLY, None)?;
     std::env::set_current_dir("/proc")?;
     rustix::process::pivot_root(".", ".")?;
     unmount(".", UnmountFlags::DETACH)?;

@@ -1,5 +1,5 @@
-//! [`PlainProcesses`] runs programs of the host as children of a keeper (see `keeper.rs`), so that their exit codes
-//! survive a restart of the agent.
+//! [`PlainProcesses`] runs programs of the host as children of a *keeper*. The keeper is a separate process that
+//! records their exit codes, even while the node's main process restarts.
 //!
 //! A *plain* process is not isolated, and starting it does not need root. The keeper of plain processes is started when
 //! the first process is needed, and exits when its last process has ended.
@@ -20,12 +20,13 @@ use serde::{Deserialize, Serialize};
 use crate::bundle::{self, ExitRecord, StartRecord};
 use crate::helper;
 use crate::inside::{Failure, Report};
-use crate::keeper::{Answer, PidNamespace, Request, SOCKET, Start};
+use crate::keeper::{Answer, PidNamespace, Request, SOCKET, StartRequest};
 use crate::wire::{self, Wire};
 
 /// The file with the command. It is removed before the command runs, because the environment may contain secrets.
 const COMMAND_FILE: &str = "command.json";
-/// The maximum number of attempts to start a process. A keeper whose last process has just ended accepts no requests.
+/// The maximum number of attempts to start a process. An attempt fails if the keeper is exiting because its last
+/// process has just ended.
 const ATTEMPTS_MAX: usize = 5;
 
 /// A program of the host and its settings. The program runs in its own process group.
@@ -49,7 +50,8 @@ pub struct PlainCommand {
 pub struct PlainProcesses {
     /// A directory for the keeper's socket and log.
     pub state: PathBuf,
-    /// The command that runs a helper process, as in [`Settings::helper`](crate::Settings).
+    /// The program and leading arguments that start a helper process, such as the keeper. See
+    /// [`Settings::helper`](crate::Settings).
     pub helper: Vec<OsString>,
 }
 
@@ -59,10 +61,10 @@ impl PlainProcesses {
         DirBuilder::new().mode(0o700).create(directory)?;
         bundle::write(directory, COMMAND_FILE, command)?;
         let helper_args = self.helper.iter().map(PathBuf::from);
-        let request = Request::Start(Start {
+        let request = Request::Start(StartRequest {
             directory: directory.to_owned(),
             command: helper_args
-                .chain([helper::PLAIN.into(), directory.to_owned()])
+                .chain([helper::PLAIN_PROCESS.into(), directory.to_owned()])
                 .collect(),
             processes: PidNamespace::Host,
             stdin: false,
@@ -98,8 +100,8 @@ impl PlainProcesses {
 
     /// The exit code of a process and the time of its end, once the keeper has recorded them.
     pub fn exit_record(directory: &Path) -> Option<(i32, Timestamp)> {
-        let ended: ExitRecord = bundle::read(directory, bundle::EXIT).ok()??;
-        Some((ended.code?, ended.finished_at))
+        let record: ExitRecord = bundle::read(directory, bundle::EXIT).ok()??;
+        Some((record.code?, record.finished_at))
     }
 
     /// Returns a socket that the keeper closes when the process has ended, or at once if the keeper does not know the
@@ -123,7 +125,7 @@ impl PlainProcesses {
             return Ok(keeper);
         }
         let socket = wire::listen(&self.state.join(SOCKET), &address)?;
-        // Connect before the keeper starts: it exits when it has no clients and no processes.
+        // Connect to the socket before the keeper starts, because a keeper without clients and processes exits.
         let keeper = Wire::connect(&address)?;
         let mut starter = Command::new(&self.helper[0]);
         starter
@@ -145,6 +147,7 @@ fn socket_address(state: &File) -> io::Result<SocketAddrUnix> {
 /// Replaces this helper process with the command that is stored in `directory`. If that fails, reports the reason to
 /// the keeper.
 pub(crate) fn become_process(directory: &Path) -> io::Result<()> {
+    // Standard input is the connection to the keeper. Duplicate it to a number above the standard streams (0 to 2).
     let keeper = Wire::from(rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?);
     let error = load_command(directory).map_or_else(|error| error, |mut command| command.exec());
     keeper.send(&Report::Failed(Failure::Command(error.to_string())), &[])

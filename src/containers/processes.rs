@@ -19,15 +19,16 @@ pub(crate) struct Process {
 }
 
 /// Reads a process's start time, which is the 22nd field of `/proc/<pid>/stat` (proc_pid_stat(5)). The second field is
-/// the command's name and may contain any character. So the fields are counted from the third, which makes the index
-/// 19.
+/// the command's name and may contain any character. So the text is split only after that name, where the start time
+/// has the index 19.
 fn start_ticks(pid: i32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, rest) = text.rsplit_once(") ")?;
     rest.split(' ').nth(19)?.parse().ok()
 }
 
-/// Sets this process's `oom_score_adj`. Lowering it needs `CAP_SYS_RESOURCE`; without it the score stays as it is.
+/// Sets this process's `oom_score_adj`. Lowering the score needs `CAP_SYS_RESOURCE`. Without that capability, the score
+/// stays unchanged.
 pub(crate) fn set_oom_score(score: i32) -> io::Result<()> {
     match fs::write("/proc/self/oom_score_adj", score.to_string()) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
@@ -35,7 +36,8 @@ pub(crate) fn set_oom_score(score: i32) -> io::Result<()> {
     }
 }
 
-/// Kills each stopped child of a thread if the child has this command line. `thread` is the thread's path in `/proc`.
+/// Kills each child process of a thread that a signal has stopped and that has the given command line. `thread` is the
+/// thread's path in `/proc`.
 pub(crate) fn kill_stopped_children(thread: &Path, command_line: &[u8]) {
     let children = fs::read_to_string(thread.join("children")).unwrap_or_default();
     for child in children.split_whitespace() {
@@ -90,19 +92,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_stopped_child_with_that_command_line_is_killed() {
+    fn only_a_stopped_child_with_the_given_command_line_is_killed() {
         let thread = fs::canonicalize("/proc/thread-self").unwrap();
         let start = |seconds: &str| Command::new("sleep").arg(seconds).spawn().unwrap();
-        let [mut stopped_child, mut other_command, mut running_child] =
-            ["100", "101", "100"].map(start);
-        for child in [&stopped_child, &other_command] {
+        let [
+            mut stopped_child,
+            mut other_command_child,
+            mut running_child,
+        ] = ["100", "101", "100"].map(start);
+        for child in [&stopped_child, &other_command_child] {
             kill_process(Pid::from_child(child), Signal::STOP).unwrap();
         }
         // The stop signal takes effect after a delay, so repeat the call until the child has been killed.
         while stopped_child.try_wait().unwrap().is_none() {
             kill_stopped_children(&thread, b"sleep\x00100\x00");
         }
-        for child in [&mut other_command, &mut running_child] {
+        for child in [&mut other_command_child, &mut running_child] {
             assert!(child.try_wait().unwrap().is_none());
             child.kill().unwrap();
             child.wait().unwrap();

@@ -1,7 +1,7 @@
-//! Pod sandboxes: the network, IPC, UTS and user namespaces and the `/dev/shm` that a pod's containers share.
-//!
-//! Bind mounts in the sandbox's directory keep the namespaces alive. A [`pause`] process exists only if the containers
-//! also share a pid namespace.
+//! Pod sandboxes: the network, IPC, UTS and user namespaces and the `/dev/shm` that a pod's containers share. The
+//! *agent* (the node's process) starts a short-lived *helper* process that creates the namespaces. Bind mounts in the
+//! sandbox's directory then keep the namespaces alive. If the containers also share a pid namespace, an idle [`pause`]
+//! process is its first process.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -19,9 +19,9 @@ use crate::description::{NamespaceChoice, Namespaces, UserNamespace};
 use crate::wire::Wire;
 use crate::{cgroup, pause, processes};
 
-/// The directory with a sandbox's `/dev/shm`. Its size is limited to 64 MB, as in containerd, because files that an
-/// ended container leaves there count towards no memory limit. A pod that needs more can mount an `emptyDir` there.
-const SHARED_MEMORY: &str = "shm";
+/// The directory with a sandbox's `/dev/shm`. Its size is limited to 64 MB, as in containerd, because no memory limit
+/// applies to the files that an ended container has left there. A pod that needs more can mount an `emptyDir` there.
+const SHARED_MEMORY_DIR: &str = "shm";
 /// The host's shared memory directory.
 const HOST_SHARED_MEMORY: &str = "/dev/shm";
 const DESCRIPTION_FILE: &str = "sandbox.json";
@@ -47,14 +47,14 @@ pub struct SandboxDescription {
     pub share_processes: bool,
     /// The sysctls to set in the sandbox's network and IPC namespaces.
     pub sysctls: BTreeMap<String, String>,
-    /// Enables a user namespace. This is the host uid of root in the sandbox, and the start of a range of `id_count`
-    /// ids that no other sandbox uses.
+    /// If set, the sandbox gets a user namespace, and this is the host uid of root in that namespace. No other sandbox
+    /// may use the `id_count` ids that start at this uid.
     #[serde(rename = "first_user")]
     pub first_host_id: Option<u32>,
-    /// How many users and groups that user namespace has.
+    /// The number of user ids, and of group ids, in the user namespace.
     #[serde(rename = "users", default)]
     pub id_count: u32,
-    /// The caller's own data.
+    /// Arbitrary metadata of the caller.
     pub labels: BTreeMap<String, String>,
 }
 
@@ -120,7 +120,7 @@ impl Sandbox {
             shared_memory: Some(if self.description.host_ipc {
                 HOST_SHARED_MEMORY.into()
             } else {
-                self.directory.join(SHARED_MEMORY)
+                self.directory.join(SHARED_MEMORY_DIR)
             }),
         }
     }
@@ -137,10 +137,10 @@ impl Sandbox {
             description: description.clone(),
             directory,
         };
-        let (wire, remote_end) = Wire::pair()?;
+        let (connection, remote_end) = Wire::pair()?;
         let mut helper = start_helper(Stdio::from(std::os::fd::OwnedFd::from(remote_end)))?;
-        let result = sandbox.set_up(&wire, helper.id());
-        drop(wire);
+        let result = sandbox.set_up(&connection, helper.id());
+        drop(connection);
         helper.wait()?;
         match result {
             Ok(()) => Ok(sandbox),
@@ -151,21 +151,21 @@ impl Sandbox {
         }
     }
 
-    /// Has the helper create the namespaces, then mounts them in the sandbox's directory.
-    fn set_up(&self, wire: &Wire, helper_pid: u32) -> io::Result<()> {
-        wire.send(&HelperMessage::Make(self.description.clone()), &[])?;
+    /// Asks the helper to create the namespaces, then mounts them in the sandbox's directory.
+    fn set_up(&self, connection: &Wire, helper_pid: u32) -> io::Result<()> {
+        connection.send(&HelperMessage::Make(self.description.clone()), &[])?;
         let pause_pid = loop {
-            match wire.receive()? {
+            match connection.receive()? {
                 Some((HelperMessage::UserNamespaceMade, _)) => {
-                    let first = self.description.first_host_id.unwrap_or_default();
+                    let first_host_id = self.description.first_host_id.unwrap_or_default();
                     let id_count = self.description.id_count;
                     for map in ["uid_map", "gid_map"] {
                         fs::write(
                             format!("/proc/{helper_pid}/{map}"),
-                            format!("0 {first} {id_count}"),
+                            format!("0 {first_host_id} {id_count}"),
                         )?;
                     }
-                    wire.send(&HelperMessage::UsersMapped, &[])?;
+                    connection.send(&HelperMessage::UsersMapped, &[])?;
                 }
                 Some((HelperMessage::Made(pause_pid), _)) => break pause_pid,
                 Some((HelperMessage::Failed(error), _)) => return Err(io::Error::other(error)),
@@ -184,7 +184,7 @@ impl Sandbox {
             mount_bind(format!("/proc/{helper_pid}/ns/{proc_name}"), &file)?;
         }
         if !self.description.host_ipc {
-            let shm_path = self.directory.join(SHARED_MEMORY);
+            let shm_path = self.directory.join(SHARED_MEMORY_DIR);
             fs::create_dir(&shm_path)?;
             let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
             mount("shm", &shm_path, "tmpfs", flags, c"mode=1777,size=65536k")?;
@@ -193,7 +193,7 @@ impl Sandbox {
             pause::record(&self.directory, pause_pid)?;
         }
         crate::bundle::write(&self.directory, DESCRIPTION_FILE, &self.description)?;
-        wire.send(&HelperMessage::PauseRecorded, &[])
+        connection.send(&HelperMessage::PauseRecorded, &[])
     }
 
     fn namespace_files(&self) -> impl Iterator<Item = &'static str> {
@@ -250,7 +250,7 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
         pause::kill(directory)?;
     }
     // Unmount `uts` first. If the agent is killed after that, `is_alive` is false, and the next agent removes the rest.
-    for name in ["uts", "net", "ipc", "pid", "user", SHARED_MEMORY] {
+    for name in ["uts", "net", "ipc", "pid", "user", SHARED_MEMORY_DIR] {
         match unmount(directory.join(name), UnmountFlags::DETACH) {
             // These errors mean that the file was never created or never mounted.
             Ok(()) | Err(rustix::io::Errno::NOENT | rustix::io::Errno::INVAL) => {}
@@ -266,8 +266,9 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
 /// The sandbox helper: creates the namespaces, and keeps them alive until the agent has mounted them as files.
 /// `cgroup` is the parent cgroup of all containers.
 pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
-    let wire: Wire = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?.into();
-    let Some((HelperMessage::Make(description), _)) = wire.receive()? else {
+    // Standard input is the connection to the agent. Duplicate it to a number above the standard streams (0 to 2).
+    let connection: Wire = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?.into();
+    let Some((HelperMessage::Make(description), _)) = connection.receive()? else {
         return Ok(());
     };
     let create = || -> io::Result<Option<Child>> {
@@ -275,10 +276,11 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
             // The pause process inherits the cgroup and the OOM score. It must survive a stop of the agent's service.
             cgroup::leave_service_cgroup(cgroup)?;
             processes::set_oom_score(PAUSE_OOM_SCORE)?;
-            // Create the pid namespace before the user namespace, so that the host's root owns it, as for a container.
+            // Create the pid namespace before the user namespace. Then the host's root user owns the pid namespace,
+            // just as it owns the pid namespace of a single container.
             kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWPID)?;
         }
-        create_namespaces(&description, &wire)?;
+        create_namespaces(&description, &connection)?;
         let pause = description.share_processes.then(pause::start);
         pause.transpose()
     };
@@ -290,9 +292,9 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
         Err(error) => (HelperMessage::Failed(error.to_string()), None),
     };
     // The agent answers or closes the connection when it has mounted the namespaces.
-    let answer = wire
+    let answer = connection
         .send(&message, &[])
-        .and_then(|()| wire.receive::<HelperMessage>());
+        .and_then(|()| connection.receive::<HelperMessage>());
     if let Some(mut pause) = pause
         && !matches!(answer, Ok(Some((HelperMessage::PauseRecorded, _))))
     {
@@ -302,12 +304,13 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
     answer.map(drop)
 }
 
-fn create_namespaces(description: &SandboxDescription, wire: &Wire) -> io::Result<()> {
+fn create_namespaces(description: &SandboxDescription, connection: &Wire) -> io::Result<()> {
     if description.first_host_id.is_some() {
-        // The user namespace comes first, so that it owns the others: root in it may then change its own network.
+        // Create the user namespace first, so that it owns the other namespaces. The sandbox's root user may then
+        // configure the sandbox's network.
         kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWUSER)?;
-        wire.send(&HelperMessage::UserNamespaceMade, &[])?;
-        wire.receive::<HelperMessage>()?;
+        connection.send(&HelperMessage::UserNamespaceMade, &[])?;
+        connection.receive::<HelperMessage>()?;
     }
     let mut flags = UnshareFlags::NEWUTS;
     flags.set(UnshareFlags::NEWNET, !description.host_network);

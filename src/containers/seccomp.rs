@@ -25,7 +25,7 @@ const REFUSED_CALLS: &str = "_sysctl add_key afs_syscall create_module epoll_ctl
     lsm_list_modules lsm_set_self_attr migrate_pages move_pages nfsservctl pivot_root putpmsg query_module request_key \
     security statmount swapoff swapon sysfs tuxcall userfaultfd uselib ustat vm86 vm86old vserver";
 
-/// System calls that only containers with one of these capabilities may use.
+/// Pairs of (capabilities, system calls). A container may use the calls only if it has one of the capabilities.
 const CALLS_BY_CAPABILITY: [(&[&str], &str); 14] = [
     (&["CAP_DAC_READ_SEARCH"], "open_by_handle_at"),
     (
@@ -115,22 +115,22 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
             .any(|refused| refused == name)
     };
     let lacks_capability = |name: &str| {
-        let mut groups = CALLS_BY_CAPABILITY.iter();
-        groups.any(|(required, names)| {
+        let mut restrictions = CALLS_BY_CAPABILITY.iter();
+        restrictions.any(|(required, names)| {
             !has_any(required) && names.split_whitespace().any(|call| call == name)
         })
     };
-    let is_conditional = |name: &str| {
+    let has_own_rule = |name: &str| {
         matches!(name, "socket" | "personality")
             || (matches!(name, "clone" | "clone3") && !has_any(&["CAP_SYS_ADMIN"]))
     };
     allowed_calls
-        .retain(|name| !is_refused(name) && !lacks_capability(name) && !is_conditional(name));
+        .retain(|name| !is_refused(name) && !lacks_capability(name) && !has_own_rule(name));
 
     let allow = SeccompAction::Allow;
     let mut rules = vec![rule(&allowed_calls, allow, Vec::new())];
-    // Allow each family separately. The filter compares 64 bits but the kernel reads 32, so a "not equal" rule
-    // could be bypassed.
+    // Allow each socket family except `AF_VSOCK` with its own rule. A single "not equal" rule could be bypassed by
+    // setting the argument's upper bits: the filter compares 64 bits, but the kernel reads only 32.
     for family in (0..AF_MAX).filter(|family| *family != AF_VSOCK) {
         let condition = first_argument_condition(family, SeccompOperator::Equal);
         rules.push(rule(&["socket"], allow, vec![condition]));
@@ -178,14 +178,15 @@ const IF_EQUAL: u16 = 0x15;
 const IF_GREATER: u16 = 0x25;
 const IF_AT_LEAST: u16 = 0x35;
 const RETURN: u16 = 0x06;
-const NUMBER_OFFSET: u32 = 0;
+const CALL_NUMBER_OFFSET: u32 = 0;
 const ARCHITECTURE_OFFSET: u32 = 4;
 const ARGUMENTS_OFFSET: u32 = 16;
 const KILL_PROCESS: u32 = 0x8000_0000;
 const RETURN_ERROR: u32 = 0x0005_0000;
 const ALLOW: u32 = 0x7fff_0000;
 
-/// A conditional jump skips `jump_true` instructions if its condition is true, and `jump_false` otherwise.
+/// Builds a BPF instruction. A conditional jump skips `jump_true` instructions if its condition is true, and
+/// `jump_false` otherwise.
 fn instruction(code: u16, operand: u32, jump_true: u8, jump_false: u8) -> Instruction {
     Instruction {
         code,
@@ -236,7 +237,7 @@ fn compile_architecture(
             rules.entry(name).or_default().push(rule);
         }
     }
-    let mut program = vec![instruction(LOAD, NUMBER_OFFSET, 0, 0)];
+    let mut program = vec![instruction(LOAD, CALL_NUMBER_OFFSET, 0, 0)];
     let mut allowed_calls = Vec::new();
     let mut last_number = 0;
     for (number, name) in parse_table(table_text) {
@@ -256,6 +257,7 @@ fn compile_architecture(
         }
     }
     allowed_calls.sort_unstable();
+    // Allow each range of consecutive call numbers with one pair of comparisons.
     for range in allowed_calls.chunk_by(|previous, next| next - previous == 1) {
         let (low, high) = (range[0], range[range.len() - 1]);
         program.push(instruction(IF_AT_LEAST, low, 0, 2));
@@ -301,7 +303,8 @@ fn compile_call(profile: &Seccomp, rules: &[&SeccompRule]) -> Vec<Instruction> {
     program
 }
 
-/// A placeholder for the jump to the end of the rule, until the rule's length is known.
+/// A placeholder for the distance of a jump past the end of a rule. [`compile_call`] replaces it with the real
+/// distance.
 const JUMP_ON_MISMATCH: u8 = u8::MAX;
 
 /// Compiles a condition on a 64-bit argument. BPF works on 32 bits, so the two halves are compared separately.

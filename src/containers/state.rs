@@ -24,9 +24,9 @@ pub struct ContainerInfo {
 /// The state of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// Its start is under way, or was interrupted.
+    /// The container is being started, or its start was interrupted.
     Created,
-    /// Its command runs.
+    /// The container's command is running.
     Running {
         /// The pid of its first process on the host.
         pid: i32,
@@ -40,8 +40,8 @@ pub enum State {
 /// How a container ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exit {
-    /// The exit code; 128 + signal number if a signal ended it. None if it is unknown, because the keeper was killed or
-    /// the machine restarted.
+    /// The exit code; 128 + signal number if a signal ended it. `None` if the code is unknown, because the machine
+    /// restarted or the keeper (the parent process of all containers) was killed.
     pub code: Option<i32>,
     /// Whether the kernel killed one of the container's processes because of the memory limit (OOM kill).
     pub out_of_memory: bool,

@@ -22,8 +22,9 @@ pub enum UserError {
     Group(String),
 }
 
-/// Finds `user[:group]`. Each part is a name or a number. A numeric user that is not in `/etc/passwd` is accepted, and
-/// its default group is 0. `passwd` and `group_file` are the contents of the image's `/etc/passwd` and `/etc/group`.
+/// Looks up `user_and_group`, which has the form `user[:group]`. Each part is a name or a number. A numeric user that
+/// is not in `/etc/passwd` is accepted, and its default group is 0. `passwd` and `group_file` are the contents of the
+/// image's `/etc/passwd` and `/etc/group`.
 pub(crate) fn find(
     user_and_group: &str,
     passwd: &str,
@@ -51,8 +52,9 @@ pub(crate) fn find(
         Some(name) => find_group(name, group_file)?,
         None => entry.as_ref().map_or(0, |line| line.gid),
     };
-    // The primary group is also a supplementary group, or file permissions that exclude this group could be bypassed
-    // (CVE-2022-36109). If a group is given, the user's memberships in `/etc/group` are ignored, as in Docker.
+    // The primary group must also be a supplementary group. Otherwise a process could drop the group, and so bypass
+    // file permissions that deny access to the group (CVE-2022-36109). If a group is given, the user's memberships in
+    // `/etc/group` are ignored, as in Docker.
     let mut additional_gids = vec![gid];
     if let (Some(line), None) = (&entry, wanted_group) {
         additional_gids.extend(groups_of(line.name, group_file).filter(|other| *other != gid));

@@ -1,4 +1,5 @@
-//! Messages between agent, keeper and helpers: JSON with attached file descriptors, over a Unix socket of type
+//! Sends messages between the agent (the node's main process), the keeper (the parent process of all containers) and
+//! helper processes. A message is JSON with attached file descriptors, sent over a Unix socket of type
 //! `SOCK_SEQPACKET`.
 
 use std::io::{self, IoSlice, IoSliceMut};
@@ -62,7 +63,7 @@ impl Wire {
         Ok((Self(one), Self(other)))
     }
 
-    /// Sends a message with open files.
+    /// Sends a message, and passes the file descriptors in `files` with it.
     pub(crate) fn send(
         &self,
         message: &impl Serialize,

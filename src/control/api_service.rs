@@ -30,8 +30,8 @@ const PORT_NAME: &str = "https";
 /// The default port of the API on a node.
 const TARGET_PORT: i32 = 6_443;
 
-/// The maximum number of nodes among the endpoints. An `Endpoints` object cannot hold more, and a client needs only one
-/// node.
+/// The maximum number of nodes among the endpoints. An `Endpoints` object cannot hold more addresses. Leaving out nodes
+/// does no harm, because a client needs only one node.
 const NODES_MAX: usize = 1_000;
 
 /// The controller of the Service `default/kubernetes`.
@@ -55,17 +55,19 @@ impl Controller for ApiService {
                     .iter()
                     .any(|o| o.kind == "Service" && o.name == NAME)
         };
-        let is_relevant = match change.prefix.as_str() {
-            Node::PREFIX => true,
-            Namespace::PREFIX => change.key.name == service_key().namespace,
-            Service::PREFIX | Endpoints::PREFIX | EndpointSlice::PREFIX => is_api_service(),
+        let is_relevant = match change.kind_prefix.as_str() {
+            Node::KIND_PREFIX => true,
+            Namespace::KIND_PREFIX => change.key.name == service_key().namespace,
+            Service::KIND_PREFIX | Endpoints::KIND_PREFIX | EndpointSlice::KIND_PREFIX => {
+                is_api_service()
+            }
             _ => false,
         };
         is_relevant.then(service_key).into_iter().collect()
     }
 
-    fn prefix(&self) -> &'static str {
-        Service::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Service::KIND_PREFIX
     }
 
     fn initial_keys(&self) -> Vec<ObjectKey> {
@@ -92,8 +94,8 @@ impl Controller for ApiService {
             return Ok(outcome);
         };
         if service.metadata.deletion_timestamp.is_none() {
-            // Prefer members. A compromised worker must not receive the API traffic of other nodes' pods, and a worker
-            // only forwards connections anyway.
+            // Use workers only if no member is available. A compromised worker must not receive the API traffic of
+            // other nodes' pods. Also, a worker only forwards API connections.
             let mut nodes = api_addresses(cache, |node| !is_worker(node));
             if nodes.is_empty() {
                 nodes = api_addresses(cache, is_worker);
@@ -108,7 +110,7 @@ impl Controller for ApiService {
 fn create_service(cache: &Cache, key: &ObjectKey, outcome: &mut Outcome) {
     let ranges = cache.get::<ServiceCIDR>(&ObjectKey::new("", NAME));
     let ranges = ranges.and_then(|ranges| ranges.spec.as_ref()?.cidrs.as_ref());
-    let range = ranges.and_then(|ranges| ranges.first());
+    let first_range = ranges.and_then(|ranges| ranges.first());
     let service = json!({
         "apiVersion": "v1",
         "kind": "Service",
@@ -118,7 +120,7 @@ fn create_service(cache: &Cache, key: &ObjectKey, outcome: &mut Outcome) {
             "labels": {"component": "apiserver", "provider": "kubernetes"},
         },
         "spec": {
-            "clusterIP": first_service_address(range.map(String::as_str)),
+            "clusterIP": first_service_address(first_range.map(String::as_str)),
             "ports": [{"name": PORT_NAME, "port": PORT, "targetPort": TARGET_PORT}],
         },
     });
@@ -223,9 +225,9 @@ fn sync_slices(
         writer: WRITER,
         manager: "api-service-controller.kagero.dev",
         service: key,
-        owner: controller_reference("v1", "Service", &service.metadata),
+        reference: controller_reference("v1", "Service", &service.metadata),
         labels: BTreeMap::new(),
-        required_families: vec![if is_ipv6 { "IPv6" } else { "IPv4" }],
+        families_needing_a_slice: vec![if is_ipv6 { "IPv6" } else { "IPv4" }],
     };
     owner.sync(cache, nodes.iter().map(group_for_node).collect(), outcome);
 }
@@ -235,11 +237,12 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::control::endpoints::Mirror;
+    use crate::control::endpoints::EndpointsMirror;
     use crate::control::world::World;
     use crate::control::{Bootstrap, GarbageCollector};
     use crate::resource::cache::nodes::CONTACT;
 
+    /// Adds a ready node. `api` is the address on which its API listens, and `address` is its `InternalIP`.
     fn add_node(world: &mut World, name: &str, api: &str, address: &str) {
         let contact = json!({ "api": api }).to_string();
         let ready = json!({"type": "Ready", "status": "True"});
@@ -252,6 +255,7 @@ mod tests {
         );
     }
 
+    /// The `[port, addresses]` of each EndpointSlice in the namespace `default`.
     fn addresses(world: &World) -> Value {
         let slices = world.cache.in_namespace::<EndpointSlice>("default");
         let slices = slices.map(|(_, slice)| {
@@ -271,15 +275,20 @@ mod tests {
     #[test]
     fn the_kubernetes_service_points_at_the_ready_members() {
         let mut world = World::new();
-        let slices = GarbageCollector::<EndpointSlice>::default();
-        let endpoints = GarbageCollector::<Endpoints>::default();
+        let slice_collector = GarbageCollector::<EndpointSlice>::default();
+        let endpoints_collector = GarbageCollector::<Endpoints>::default();
         let bootstrap = Bootstrap::default();
-        let controllers: [&dyn Controller; 5] =
-            [&bootstrap, &ApiService, &Mirror, &slices, &endpoints];
+        let controllers: [&dyn Controller; 5] = [
+            &bootstrap,
+            &ApiService,
+            &EndpointsMirror,
+            &slice_collector,
+            &endpoints_collector,
+        ];
         add_node(&mut world, "n1", "0.0.0.0:6443", "192.0.2.1");
         add_node(&mut world, "n2", "192.0.2.2:6443", "10.0.0.2");
         add_node(&mut world, "n3", "192.0.2.3:7443", "10.0.0.3");
-        add_node(&mut world, "alone", "127.0.0.1:6443", "192.0.2.9");
+        add_node(&mut world, "loopback", "127.0.0.1:6443", "192.0.2.9");
         add_node(&mut world, "worker", "192.0.2.8:6443", "192.0.2.8");
         let contact = json!({"api": "192.0.2.8:6443", "token": "spot"}).to_string();
         world.merge(
@@ -290,8 +299,11 @@ mod tests {
         let service = world.get("services/default/kubernetes").unwrap();
         assert_eq!(service["spec"]["clusterIP"], "10.43.0.1");
         assert_eq!(service["spec"]["ports"][0]["port"], 443);
-        let first = json!([6443, ["192.0.2.1", "192.0.2.2"]]);
-        assert_eq!(addresses(&world), json!([first, [7443, ["192.0.2.3"]]]));
+        let default_port_slice = json!([6443, ["192.0.2.1", "192.0.2.2"]]);
+        assert_eq!(
+            addresses(&world),
+            json!([default_port_slice, [7443, ["192.0.2.3"]]])
+        );
         let subsets = world.get("endpoints/default/kubernetes").unwrap()["subsets"].clone();
         assert_eq!(
             subsets[0]["addresses"],

@@ -41,11 +41,11 @@ const WRITER: Writer = Writer {
 const SYNC_INTERVAL: Duration = Duration::from_secs(15);
 /// Delay before the next check while a metric is being read for the first time.
 const FIRST_READ_DELAY: Duration = Duration::from_secs(1);
-/// The CPU usage of a pod younger than this counts only once the pod is ready, because programs use extra CPU while
-/// they start. This is Kubernetes' `--horizontal-pod-autoscaler-cpu-initialization-period`.
+/// While a pod is younger than this, its CPU usage counts only if the pod is ready. The reason is that programs use
+/// extra CPU while they start. This is Kubernetes' `--horizontal-pod-autoscaler-cpu-initialization-period`.
 const CPU_INITIALIZATION_PERIOD: SignedDuration = SignedDuration::from_mins(5);
-/// If an unready pod's readiness last changed within this time after its start, the pod counts as never having been
-/// ready. This is Kubernetes' `--horizontal-pod-autoscaler-initial-readiness-delay`.
+/// An unready pod counts as still starting if its condition `Ready` last changed within this time after the pod's
+/// start. This is Kubernetes' `--horizontal-pod-autoscaler-initial-readiness-delay`.
 const INITIAL_READINESS_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
 /// The time span that one measurement of CPU usage covers (see `actors/leader/usage.rs`).
@@ -56,7 +56,7 @@ const MEASUREMENT_WINDOW: SignedDuration = SignedDuration::from_secs(15);
 pub struct Autoscalers;
 
 /// The workload that is scaled.
-struct Target {
+struct Workload {
     /// `spec.replicas`.
     replicas: i32,
     /// `status.replicas`: the number of pods that exist.
@@ -83,15 +83,15 @@ impl Controller for Autoscalers {
     }
 
     fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
-        let is_autoscaler = change.prefix == HorizontalPodAutoscaler::PREFIX;
+        let is_autoscaler = change.kind_prefix == HorizontalPodAutoscaler::KIND_PREFIX;
         is_autoscaler
             .then(|| change.key.clone())
             .into_iter()
             .collect()
     }
 
-    fn prefix(&self) -> &'static str {
-        HorizontalPodAutoscaler::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        HorizontalPodAutoscaler::KIND_PREFIX
     }
 
     fn reconcile(
@@ -184,7 +184,7 @@ fn save_history_and_status(
     }
 }
 
-/// The Event about a new size.
+/// The request that creates the Event about the workload's new size.
 fn rescale_event(
     scaler: &HorizontalPodAutoscaler,
     message: &str,
@@ -208,19 +208,19 @@ fn rescale_event(
 }
 
 /// Finds the workload that an autoscaler scales, or returns why that is impossible.
-fn find_target(cache: &Cache, key: &ObjectKey, kind: &str) -> Result<Target, String> {
+fn find_target(cache: &Cache, key: &ObjectKey, kind: &str) -> Result<Workload, String> {
     /// `read` returns the workload's `spec.replicas`, `status.replicas` and selector.
     fn from_workload<T: Cached>(
         cache: &Cache,
         key: &ObjectKey,
         read: impl Fn(&T) -> Option<(Option<i32>, Option<i32>, LabelSelector)>,
-    ) -> Result<Target, String> {
-        let not_found = || format!("{} {:?} not found", T::PREFIX, key.name);
+    ) -> Result<Workload, String> {
+        let not_found = || format!("{} {:?} not found", T::KIND_PREFIX, key.name);
         let object = cache.get::<T>(key).ok_or_else(not_found)?;
-        let (replicas, existing, selector) = read(object).ok_or_else(not_found)?;
-        Ok(Target {
+        let (replicas, current_replicas, selector) = read(object).ok_or_else(not_found)?;
+        Ok(Workload {
             replicas: replicas.unwrap_or(1),
-            current_replicas: existing.unwrap_or_default(),
+            current_replicas: current_replicas.unwrap_or_default(),
             selector: Labels::of(&selector).map_err(|error| error.to_string())?,
             selector_text: selector_text(&json!(selector)),
             scale_request: |key, replicas| {
@@ -272,7 +272,7 @@ fn decide_replicas(
     cache: &Cache,
     key: &ObjectKey,
     spec: &HorizontalPodAutoscalerSpec,
-    target: &Target,
+    target: &Workload,
     history: &mut History,
     status: &mut HorizontalPodAutoscalerStatus,
     now: Timestamp,
@@ -284,7 +284,7 @@ fn decide_replicas(
         behavior: spec.behavior.as_ref(),
     };
     // Use `None` for 0, because the stored status omits a 0.
-    status.current_replicas = Some(target.current_replicas).filter(|existing| *existing > 0);
+    status.current_replicas = Some(target.current_replicas).filter(|count| *count > 0);
     status.desired_replicas = current;
     if current == 0 && bounds.min != 0 {
         let why = "scaling is disabled since the replica count of the target is zero";
@@ -333,7 +333,7 @@ fn recommend(
     cache: &Cache,
     key: &ObjectKey,
     spec: &HorizontalPodAutoscalerSpec,
-    target: &Target,
+    target: &Workload,
     status: &mut HorizontalPodAutoscalerStatus,
     now: Timestamp,
 ) -> Option<(i32, String)> {
@@ -382,28 +382,28 @@ fn measure_resource(
     current: i32,
     now: Timestamp,
 ) -> Result<MetricResult, (&'static str, String)> {
-    let (resource, container, goal, failure) = match (&metric.resource, &metric.container_resource)
-    {
-        (Some(source), _) => (
-            &source.name,
-            None,
-            &source.target,
-            "FailedGetResourceMetric",
-        ),
-        (_, Some(source)) => (
-            &source.name,
-            Some(&source.container),
-            &source.target,
-            "FailedGetContainerResourceMetric",
-        ),
-        _ => {
-            let why = format!("a metric of type {} has no source", metric.type_);
-            return Err(("InvalidMetricSourceType", why));
-        }
-    };
+    let (resource, container, goal, failure_reason) =
+        match (&metric.resource, &metric.container_resource) {
+            (Some(source), _) => (
+                &source.name,
+                None,
+                &source.target,
+                "FailedGetResourceMetric",
+            ),
+            (_, Some(source)) => (
+                &source.name,
+                Some(&source.container),
+                &source.target,
+                "FailedGetContainerResourceMetric",
+            ),
+            _ => {
+                let why = format!("a metric of type {} has no source", metric.type_);
+                return Err(("InvalidMetricSourceType", why));
+            }
+        };
     let fail = |why: String| {
         (
-            failure,
+            failure_reason,
             format!("failed to get {resource} utilization: {why}"),
         )
     };
@@ -463,7 +463,7 @@ fn goal_of(resource: &str, target: &MetricTarget) -> Option<Goal> {
     Some(Goal::Utilization(u64::try_from(percent).ok()?))
 }
 
-/// The usage and the request of a pod, or of one of its containers.
+/// How much of `resource` a pod uses and requests. If `container` is given, only that container counts.
 fn sample_pod(
     cache: &Cache,
     pod: &Pod,
@@ -487,6 +487,7 @@ fn sample_pod(
     let pod_request =
         pod_request.and_then(|requests| parse_amount(resource, &requests.get(resource)?.0));
     let mut requested = pod_request.unwrap_or_default();
+    // A pod-level request replaces the requests of the containers.
     let containers = containers.filter(|_| pod_request.is_none());
     for container in containers.filter(|container| is_selected(&container.name)) {
         let requests = container
@@ -504,8 +505,8 @@ fn sample_pod(
         }
         requested = requested.saturating_add(amount.unwrap_or_default());
     }
-    let node = node_name(pod).and_then(|node| cache.usage().get(node));
-    let used = node.and_then(|node| node.pods.get(pod.metadata.uid.as_deref()?));
+    let node_usage = node_name(pod).and_then(|node| cache.usage().get(node));
+    let used = node_usage.and_then(|usage| usage.pods.get(pod.metadata.uid.as_deref()?));
     let amount = |used: &ResourceUsage| match resource {
         "cpu" => used.cpu_nanos.div_ceil(1_000_000),
         _ => used.memory_bytes,

@@ -2,8 +2,7 @@
 //! `default` in every namespace, a default StorageClass, two PriorityClasses, and the FlowSchemas and priority levels
 //! that clients expect.
 //!
-//! This is a controller and not a step of the cluster's bootstrap, so that it also restores objects that a user
-//! deleted.
+//! [`Bootstrap`] is a controller and does not run just once, so it also restores objects that a user has deleted.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
@@ -33,8 +32,8 @@ const DEFAULT_SERVICE_ACCOUNT: &str = "default";
 /// The namespace whose reconciliation also creates the cluster-scoped objects.
 const DEFAULT_NAMESPACE: &str = "default";
 
-/// The ServiceCIDR that every Kubernetes cluster has.
-const SERVICE_CIDR: &str = "kubernetes";
+/// The name of the ServiceCIDR that every Kubernetes cluster has.
+const SERVICE_CIDR_NAME: &str = "kubernetes";
 
 /// The controller that creates a cluster's initial objects. Each key that it reconciles is a namespace.
 #[derive(Debug)]
@@ -61,16 +60,16 @@ impl Controller for Bootstrap {
     }
 
     fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            Namespace::PREFIX => vec![change.key.clone()],
-            ServiceAccount::PREFIX => vec![ObjectKey::new("", &change.key.namespace)],
-            StorageClass::PREFIX
-            | ServiceCIDR::PREFIX
-            | PriorityClass::PREFIX
-            | FlowSchema::PREFIX => {
+        match change.kind_prefix.as_str() {
+            Namespace::KIND_PREFIX => vec![change.key.clone()],
+            ServiceAccount::KIND_PREFIX => vec![ObjectKey::new("", &change.key.namespace)],
+            StorageClass::KIND_PREFIX
+            | ServiceCIDR::KIND_PREFIX
+            | PriorityClass::KIND_PREFIX
+            | FlowSchema::KIND_PREFIX => {
                 vec![ObjectKey::new("", DEFAULT_NAMESPACE)]
             }
-            CustomObject::PREFIX
+            CustomObject::KIND_PREFIX
                 if change.is_deleted_or_deleting && is_priority_level(&change.key) =>
             {
                 vec![ObjectKey::new("", DEFAULT_NAMESPACE)]
@@ -79,8 +78,8 @@ impl Controller for Bootstrap {
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        Namespace::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Namespace::KIND_PREFIX
     }
 
     fn initial_keys(&self) -> Vec<ObjectKey> {
@@ -98,20 +97,21 @@ impl Controller for Bootstrap {
         let mut outcome = Outcome::default();
         let object = |kind: &str, meta| json!({"apiVersion": "v1", "kind": kind, "metadata": meta});
         // The ServiceCIDR is written before the first namespace, so no Service can be created before the ServiceCIDR.
-        let range = ObjectKey::new("", SERVICE_CIDR);
-        if key.name == DEFAULT_NAMESPACE && cache.get::<ServiceCIDR>(&range).is_none() {
-            let mut range = json!({
+        let cidr_key = ObjectKey::new("", SERVICE_CIDR_NAME);
+        if key.name == DEFAULT_NAMESPACE && cache.get::<ServiceCIDR>(&cidr_key).is_none() {
+            let mut service_cidr = json!({
                 "apiVersion": "networking.k8s.io/v1",
                 "kind": "ServiceCIDR",
-                "metadata": {"name": SERVICE_CIDR},
+                "metadata": {"name": SERVICE_CIDR_NAME},
                 "spec": {"cidrs": self.service_ranges},
             });
-            // Pods cannot be created before the ServiceCIDR either. So an annotation on the ServiceCIDR can record, for
-            // the creation of every pod, whether this cluster issues ServiceAccount tokens.
-            if self.root_ca.exists() {
-                range["metadata"]["annotations"] = json!({TOKENS_ANNOTATION: "true"});
+            // Pods cannot be created before the ServiceCIDR either. So the ServiceCIDR also holds the annotation that
+            // says whether this cluster issues ServiceAccount tokens. The API needs that information when it creates a
+            // pod.
+            if self.root_ca.cluster_has_ca() {
+                service_cidr["metadata"]["annotations"] = json!({TOKENS_ANNOTATION: "true"});
             }
-            outcome.write(WRITER.create(ResourceName::of::<ServiceCIDR>(), "", range));
+            outcome.write(WRITER.create(ResourceName::of::<ServiceCIDR>(), "", service_cidr));
         }
         match cache.get::<Namespace>(key) {
             None if NAMESPACES.contains(&key.name.as_str()) => {
@@ -185,10 +185,10 @@ mod tests {
         world.delete("namespaces//ending", "Background");
         let bootstrap = Bootstrap::default();
         world.settle(&[&bootstrap]);
-        let range = world
+        let service_cidr = world
             .get("servicecidrs.networking.k8s.io//kubernetes")
             .unwrap();
-        assert_eq!(range["spec"]["cidrs"], json!(["10.43.0.0/16"]));
+        assert_eq!(service_cidr["spec"]["cidrs"], json!(["10.43.0.0/16"]));
         let expected = [
             "default",
             "ending",

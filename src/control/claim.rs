@@ -1,4 +1,6 @@
-//! Decides which objects a controller manages, which ones it may adopt, and which ones it must release.
+//! Decides which objects an owner (such as a ReplicaSet) manages, which ones it may adopt, and which ones it must
+//! release. Here, an object's "controller" is the owner whose reference has `controller: true`. An orphan is an object
+//! without a controller.
 //!
 //! All workloads share these rules, as in Kubernetes' `controller_ref_manager`.
 
@@ -17,7 +19,7 @@ use crate::resource::cache::{Cached, Change, Owner, controller_of};
 use crate::resource::selector::{Labels, selects};
 use crate::resource::{Cache, ObjectKey, Writer};
 
-/// The objects that a manager controls, with their keys.
+/// The objects that an owner controls, with their keys.
 pub(crate) type ManagedObjects<'a, T> = Vec<(&'a ObjectKey, &'a Arc<T>)>;
 
 /// A kind whose objects manage other objects, which they select by labels.
@@ -58,7 +60,7 @@ impl HasSelector for ReplicationController {
 const CANDIDATES_MAX: usize = 500;
 
 /// Keys of the `T` objects that are the controller of a changed object, or were its controller before the change.
-pub(crate) fn managers<T: Resource>(change: &Change) -> Vec<ObjectKey> {
+pub(crate) fn controlling_owners<T: Resource>(change: &Change) -> Vec<ObjectKey> {
     owners_matching::<T>(change, |owner| owner.controller)
 }
 
@@ -79,15 +81,16 @@ fn owners_matching<T: Resource>(
         .collect()
 }
 
-/// Whether a changed object is a `D` without a controller.
+/// Whether a changed object has the kind `D` and has no controller.
 pub(crate) fn is_orphan<D: Cached>(change: &Change, cache: &Cache) -> bool {
     let object = cache.get::<D>(&change.key);
-    change.prefix == D::PREFIX && object.is_some_and(|o| controller_of(o.meta()).is_none())
+    change.kind_prefix == D::KIND_PREFIX
+        && object.is_some_and(|o| controller_of(o.meta()).is_none())
 }
 
-/// Finds the `T` objects whose selector matches the orphan `D` with this key. An orphan is an object without a
-/// controller. Checks at most [`CANDIDATES_MAX`] objects in the orphan's namespace, starting after `last`, the key at
-/// which the previous batch ended.
+/// Finds the `T` objects that could adopt the orphan at `key`, because their selector matches it. `D` is the orphan's
+/// kind. Checks at most [`CANDIDATES_MAX`] objects in the orphan's namespace, starting after `last`, the key at which
+/// the previous batch ended.
 pub(crate) fn adopters<T: HasSelector, D: Cached>(
     key: &ObjectKey,
     cache: &Cache,
@@ -126,7 +129,7 @@ pub(crate) struct ControllerRefManager<'a> {
 }
 
 impl<'a> ControllerRefManager<'a> {
-    /// Creates the manager for an object. `writer` writes its adoptions and releases.
+    /// Creates the manager for the owner `object`. Adoptions and releases are written as the user `writer`.
     pub(crate) fn of<T: HasSelector>(
         writer: Writer,
         key: &'a ObjectKey,
@@ -159,9 +162,9 @@ impl<'a> ControllerRefManager<'a> {
         self.selector.has_requirement_on(label)
     }
 
-    /// Returns the objects that this manager owns and whose labels match its selector. Releases owned objects that no
-    /// longer match. Adopts each matching object without a controller, if `may_adopt` allows it.
-    pub(crate) fn claim<'c, T: Cached>(
+    /// Returns the objects that the owner controls and whose labels match the owner's selector. Releases owned objects
+    /// that no longer match. Adopts each matching object without a controller, if `may_adopt` allows it.
+    pub(crate) fn adopt_and_release<'c, T: Cached>(
         &self,
         cache: &'c Cache,
         may_adopt: impl Fn(&T) -> bool,

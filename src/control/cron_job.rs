@@ -17,7 +17,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::claim::managers;
+use super::claim::controlling_owners;
 use super::patches::controller_reference;
 use super::{Controller, EventSource, Level, Outcome, ReconcileError, event};
 use crate::resource::cache::{Cached, Change, controller_of};
@@ -46,15 +46,15 @@ impl Controller for CronJobs {
     }
 
     fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            CronJob::PREFIX => vec![change.key.clone()],
-            Job::PREFIX => managers::<CronJob>(change),
+        match change.kind_prefix.as_str() {
+            CronJob::KIND_PREFIX => vec![change.key.clone()],
+            Job::KIND_PREFIX => controlling_owners::<CronJob>(change),
             _ => Vec::new(),
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        CronJob::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        CronJob::KIND_PREFIX
     }
 
     fn reconcile(
@@ -65,15 +65,15 @@ impl Controller for CronJobs {
         entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
-        let Some(cron) = cache.get::<CronJob>(key) else {
+        let Some(cron_job) = cache.get::<CronJob>(key) else {
             return Ok(outcome);
         };
-        let spec = cron.spec.as_ref();
+        let spec = cron_job.spec.as_ref();
         let spec = spec.ok_or_else(|| ReconcileError::no_spec::<CronJob>(key))?;
-        if cron.metadata.deletion_timestamp.is_some() {
+        if cron_job.metadata.deletion_timestamp.is_some() {
             return Ok(outcome);
         }
-        let uid = cron.metadata.uid.as_deref().unwrap_or_default();
+        let uid = cron_job.metadata.uid.as_deref().unwrap_or_default();
         let jobs = cache.owned_by::<Job>(&key.namespace, uid);
         let jobs = jobs.filter(|(_, job)| {
             let owner = controller_of(&job.metadata);
@@ -81,7 +81,7 @@ impl Controller for CronJobs {
         });
         let mut reconciliation = Reconciliation {
             key,
-            cron,
+            cron_job,
             spec,
             jobs: jobs.collect(),
             now,
@@ -101,7 +101,7 @@ impl Controller for CronJobs {
 /// One reconciliation of a CronJob.
 struct Reconciliation<'a> {
     key: &'a ObjectKey,
-    cron: &'a CronJob,
+    cron_job: &'a CronJob,
     spec: &'a CronJobSpec,
     jobs: Vec<(&'a ObjectKey, &'a Arc<Job>)>,
     now: Timestamp,
@@ -117,7 +117,7 @@ fn finished_condition(job: &Job) -> Option<&str> {
     Some(&finished.type_)
 }
 
-/// The time at which a Job was scheduled to start; `None` for a Job that a user created from the template.
+/// The time at which a Job was scheduled to start; `None` for a Job that a user created by hand from the CronJob.
 fn scheduled_time(job: &Job) -> Option<Timestamp> {
     let time = job
         .metadata
@@ -137,7 +137,7 @@ impl<'a> Reconciliation<'a> {
 
     /// The scheduled time of the newest Job that was started.
     fn last_scheduled(&self) -> Option<Timestamp> {
-        let status = self.cron.status.as_ref();
+        let status = self.cron_job.status.as_ref();
         let recorded = status.and_then(|status| status.last_schedule_time.as_ref());
         let jobs = self.jobs.iter().filter_map(|(_, job)| scheduled_time(job));
         jobs.max().max(recorded.map(|time| time.0))
@@ -147,13 +147,13 @@ impl<'a> Reconciliation<'a> {
     fn delete_old_jobs(&mut self) {
         let successful_limit = self.spec.successful_jobs_history_limit;
         let failed_limit = self.spec.failed_jobs_history_limit;
-        for (kind, limit, default) in [
+        for (condition, limit, default) in [
             ("Complete", successful_limit, SUCCESSFUL_JOBS_LIMIT_DEFAULT),
             ("Failed", failed_limit, FAILED_JOBS_LIMIT_DEFAULT),
         ] {
             let limit = usize::try_from(limit.unwrap_or(default)).unwrap_or_default();
             let mut finished: Vec<_> = self.jobs.clone();
-            finished.retain(|(_, job)| finished_condition(job) == Some(kind));
+            finished.retain(|(_, job)| finished_condition(job) == Some(condition));
             finished.sort_by_key(|(key, job)| {
                 let started = job.status.as_ref().and_then(|s| s.start_time.clone());
                 Reverse((started, *key))
@@ -181,14 +181,14 @@ impl<'a> Reconciliation<'a> {
             component: COMPONENT,
             api_version: "batch/v1",
             kind: "CronJob",
-            meta: &self.cron.metadata,
+            meta: &self.cron_job.metadata,
         };
         event(source, level, reason, message, self.now, self.entropy)
     }
 
     /// Writes the status if it changed, with an Event if an active Job has finished.
     fn update_status(&mut self) {
-        let old_status = self.cron.status.clone().unwrap_or_default();
+        let old_status = self.cron_job.status.clone().unwrap_or_default();
         let active: Vec<Value> = self
             .active_jobs()
             .iter()
@@ -251,7 +251,8 @@ impl<'a> Reconciliation<'a> {
         }
     }
 
-    /// Starts the Job for the last due time, unless it was already started. Requeues the CronJob for the next due time.
+    /// Starts the Job that was due most recently, unless that Job was already started. Requeues the CronJob for the
+    /// time at which the next Job is due.
     fn start_due_job(&mut self) {
         let zone = self.spec.time_zone.as_deref();
         let zone = zone.map_or(Some(TimeZone::UTC), time_zone);
@@ -264,13 +265,13 @@ impl<'a> Reconciliation<'a> {
             let wait = Duration::try_from(wait).unwrap_or_default();
             self.outcome.requeue_within(wait);
         }
-        let created = self.cron.metadata.creation_timestamp.as_ref();
+        let created = self.cron_job.metadata.creation_timestamp.as_ref();
         let created = created.map_or(self.now, |time| time.0);
         let mut missed_since = self.last_scheduled().unwrap_or(created);
         if let Some(deadline) = self.spec.starting_deadline_seconds {
-            // A Job that was due before `oldest` has missed its deadline, and is skipped.
-            let oldest = self.now.checked_sub(SignedDuration::from_secs(deadline));
-            missed_since = missed_since.max(oldest.unwrap_or(missed_since));
+            // A Job that was due before `earliest_allowed` has missed its deadline, and is skipped.
+            let earliest_allowed = self.now.checked_sub(SignedDuration::from_secs(deadline));
+            missed_since = missed_since.max(earliest_allowed.unwrap_or(missed_since));
         }
         let Some(due) = schedule.latest_due(missed_since, self.now, &zone) else {
             return;
@@ -292,7 +293,7 @@ impl<'a> Reconciliation<'a> {
         metadata["name"] = json!(name);
         metadata["namespace"] = json!(self.key.namespace);
         metadata["annotations"][SCHEDULED_ANNOTATION] = json!(format_in_zone(due, zone));
-        let owner = controller_reference("batch/v1", "CronJob", &self.cron.metadata);
+        let owner = controller_reference("batch/v1", "CronJob", &self.cron_job.metadata);
         metadata["ownerReferences"] = json!([owner]);
         let job = json!({
             "apiVersion": "batch/v1",

@@ -1,8 +1,9 @@
-//! Deletes all objects of a custom resource whose definition is being deleted, then lets the deletion of the definition
-//! finish. The API rejects new objects of that resource during that time, so the number of objects only decreases.
+//! When a CustomResourceDefinition is being deleted, this controller deletes all objects of that resource, and then
+//! removes the definition's finalizer. The API rejects new objects of that resource during that time, so the number of
+//! objects only decreases.
 //!
-//! When a definition is deleted, its names become free for other definitions. This controller then triggers a new name
-//! check for each definition that is not established yet.
+//! When a definition is deleted, its names (such as its plural and its kind) become free for other definitions. This
+//! controller then triggers a new name check for each definition that is not established yet.
 
 use jiff::Timestamp;
 use rand::RngCore;
@@ -35,8 +36,8 @@ impl Controller for CustomResources {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            CustomDefinition::PREFIX => {
+        match change.kind_prefix.as_str() {
+            CustomDefinition::KIND_PREFIX => {
                 let is_pending = |definition: &CustomDefinition| !definition.is_established();
                 let pending_definitions = cache
                     .list::<CustomDefinition>()
@@ -48,22 +49,22 @@ impl Controller for CustomResources {
                     .chain(pending_definitions)
                     .collect()
             }
-            CustomObject::PREFIX if change.is_deleted_or_deleting => {
+            CustomObject::KIND_PREFIX if change.is_deleted_or_deleting => {
                 let key = ObjectKey::new("", definition_name(&change.key));
-                let is_terminating = |definition: &CustomDefinition| {
+                let has_deletion_timestamp = |definition: &CustomDefinition| {
                     definition.metadata.deletion_timestamp.is_some()
                 };
                 let is_terminating = cache
                     .get::<CustomDefinition>(&key)
-                    .is_some_and(|d| is_terminating(d));
+                    .is_some_and(|d| has_deletion_timestamp(d));
                 is_terminating.then_some(key).into_iter().collect()
             }
             _ => Vec::new(),
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        CustomDefinition::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        CustomDefinition::KIND_PREFIX
     }
 
     fn reconcile(
@@ -196,10 +197,9 @@ mod tests {
         let mut world = World::new();
         define(&mut world, "frogs", "Frog");
         let owner = |name: &str, uid: &str| json!([{"apiVersion": "example.com/v1", "kind": "Frog", "name": name, "uid": uid, "blockOwnerDeletion": true}]);
-        let parent = create_frog(&mut world, "parent", json!([]));
-        let child = create_frog(&mut world, "child", owner("parent", &parent));
-        let metadata =
-            json!({"name": "m", "namespace": "default", "ownerReferences": owner("child", &child)});
+        let parent_uid = create_frog(&mut world, "parent", json!([]));
+        let child_uid = create_frog(&mut world, "child", owner("parent", &parent_uid));
+        let metadata = json!({"name": "m", "namespace": "default", "ownerReferences": owner("child", &child_uid)});
         world.create("configmaps", json!({ "metadata": metadata }));
         let config_map_collector = GarbageCollector::<Partial<ConfigMap>>::default();
         let object_collector = GarbageCollector::<CustomObject>::default();

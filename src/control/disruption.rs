@@ -30,7 +30,8 @@ use crate::resource::{Cache, ObjectKey, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:disruption-controller",
 };
-/// How long an evicted pod counts as disrupted if the cache does not show its deletion (Kubernetes' `DeletionTimeout`).
+/// An eviction adds its pod to `status.disruptedPods`. If the pod's deletion never appears in the cache, the pod stays
+/// in that list for this long (Kubernetes' `DeletionTimeout`).
 const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_secs(120);
 
 /// The controller of PodDisruptionBudgets.
@@ -43,15 +44,15 @@ impl Controller for DisruptionBudgets {
     }
 
     /// If a budget changed, returns that budget. If a pod or a pod's owner changed, returns all budgets of the
-    /// namespace, because the pod's labels may have changed.
+    /// namespace, because a pod whose labels changed may have left or entered any budget.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            PodDisruptionBudget::PREFIX => vec![change.key.clone()],
-            Pod::PREFIX
-            | Deployment::PREFIX
-            | ReplicaSet::PREFIX
-            | StatefulSet::PREFIX
-            | ReplicationController::PREFIX => {
+        match change.kind_prefix.as_str() {
+            PodDisruptionBudget::KIND_PREFIX => vec![change.key.clone()],
+            Pod::KIND_PREFIX
+            | Deployment::KIND_PREFIX
+            | ReplicaSet::KIND_PREFIX
+            | StatefulSet::KIND_PREFIX
+            | ReplicationController::KIND_PREFIX => {
                 let budgets = cache.in_namespace::<PodDisruptionBudget>(&change.key.namespace);
                 budgets.map(|(key, _)| key.clone()).collect()
             }
@@ -59,8 +60,8 @@ impl Controller for DisruptionBudgets {
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        PodDisruptionBudget::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        PodDisruptionBudget::KIND_PREFIX
     }
 
     fn reconcile(
@@ -167,7 +168,7 @@ fn expected_and_desired_healthy(
 ) -> (i32, i32) {
     let round_up = true;
     if let Some(max_unavailable) = &spec.max_unavailable {
-        let expected = expected_scale(cache, pods);
+        let expected = expected_pod_count(cache, pods);
         return (
             expected,
             (expected - resolve_int_or_percent(max_unavailable, expected, round_up)).max(0),
@@ -176,7 +177,7 @@ fn expected_and_desired_healthy(
     match &spec.min_available {
         Some(IntOrString::Int(min_available)) => (pods.len() as i32, *min_available),
         Some(percent) => {
-            let expected = expected_scale(cache, pods);
+            let expected = expected_pod_count(cache, pods);
             (
                 expected,
                 resolve_int_or_percent(percent, expected, round_up),
@@ -187,22 +188,22 @@ fn expected_and_desired_healthy(
 }
 
 /// The sum of the desired replicas of the pods' controllers. A pod that has no scalable controller adds 1 to the sum.
-fn expected_scale(cache: &Cache, pods: &[PodEntry<'_>]) -> i32 {
+fn expected_pod_count(cache: &Cache, pods: &[PodEntry<'_>]) -> i32 {
     let mut replicas_by_uid = BTreeMap::new();
     for (key, pod) in pods {
         let scale = controller_of(&pod.metadata).and_then(|owner| {
             let key = ObjectKey::new(&key.namespace, &owner.name);
-            controller_scale(cache, &key, &owner.kind)
+            controller_uid_and_replicas(cache, &key, &owner.kind)
         });
-        let (uid, size) = scale.unwrap_or((pod.metadata.uid.as_deref(), 1));
-        replicas_by_uid.insert(uid, size);
+        let (uid, replicas) = scale.unwrap_or((pod.metadata.uid.as_deref(), 1));
+        replicas_by_uid.insert(uid, replicas);
     }
     replicas_by_uid.into_values().fold(0, i32::saturating_add)
 }
 
 /// The UID and the desired replicas of a pod's controller. For a ReplicaSet that belongs to a Deployment, both values
 /// come from the Deployment.
-fn controller_scale<'a>(
+fn controller_uid_and_replicas<'a>(
     cache: &'a Cache,
     key: &ObjectKey,
     kind: &str,
@@ -234,23 +235,25 @@ fn controller_scale<'a>(
 
 /// Updates the condition `DisruptionAllowed`.
 fn sync_condition(status: &mut PodDisruptionBudgetStatus, now: Timestamp) {
-    const KIND: &str = "DisruptionAllowed";
+    const CONDITION_TYPE: &str = "DisruptionAllowed";
     let (value, reason) = if status.disruptions_allowed > 0 {
         ("True", "SufficientPods")
     } else {
         ("False", "InsufficientPods")
     };
     let conditions = status.conditions.get_or_insert_default();
-    let existing = conditions.iter().find(|condition| condition.type_ == KIND);
-    let since = existing.filter(|existing| existing.status == value);
-    let since = since.map(|existing| existing.last_transition_time.clone());
-    conditions.retain(|condition| condition.type_ != KIND);
+    let existing = conditions
+        .iter()
+        .find(|condition| condition.type_ == CONDITION_TYPE);
+    let last_transition = existing.filter(|existing| existing.status == value);
+    let last_transition = last_transition.map(|existing| existing.last_transition_time.clone());
+    conditions.retain(|condition| condition.type_ != CONDITION_TYPE);
     conditions.push(Condition {
-        type_: KIND.into(),
+        type_: CONDITION_TYPE.into(),
         status: value.into(),
         reason: reason.into(),
         message: String::new(),
-        last_transition_time: since.unwrap_or(Time(whole_second(now))),
+        last_transition_time: last_transition.unwrap_or(Time(whole_second(now))),
         observed_generation: status.observed_generation,
     });
 }

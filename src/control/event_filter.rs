@@ -19,12 +19,12 @@ use crate::resource::{Request, Verb};
 const OBJECT_BURST: f64 = 25.0;
 /// The rate limit for one object after the burst, in Events per second (client-go, `defaultSpamQPS`).
 const OBJECT_PER_SECOND: f64 = 1.0 / 300.0;
-/// The burst for all objects together. It is large, so that each pod gets its Events when many are created at once.
+/// The burst for all objects together. It is large, so that no Event is dropped when many pods are created at once.
 const GLOBAL_BURST: f64 = 2_000.0;
 /// The rate limit for all objects together. Kubernetes' scheduler has the same limit.
 const GLOBAL_PER_SECOND: f64 = 50.0;
-/// The maximum number of buckets in each of [`EventFilter`]'s two maps. If an object's bucket is dropped, the object
-/// gets a full burst again.
+/// The maximum number of per-object token buckets in each of [`EventFilter`]'s two maps. If an object's bucket is
+/// dropped, the object gets a full burst again.
 const BUCKETS_MAX: usize = 2_048;
 
 /// A token bucket: how many Events may still pass.
@@ -48,13 +48,15 @@ impl Bucket {
     }
 }
 
-/// Limits the Events that one of the leader's actors writes. All times come from that actor's monotonic clock.
+/// Limits the Events that one task on the leader writes. Each `now` argument is a reading of that task's monotonic
+/// clock.
 #[derive(Debug)]
 pub struct EventFilter {
+    /// The bucket for all objects together.
     global: Bucket,
     /// The recently used buckets, by source and object.
     recent: BTreeMap<String, Bucket>,
-    /// The previous content of `recent`. Whenever `recent` is full, it replaces this map and starts empty.
+    /// The previous content of `recent`. Whenever `recent` is full, its buckets move here and replace the older ones.
     older: BTreeMap<String, Bucket>,
 }
 

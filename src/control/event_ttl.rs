@@ -1,7 +1,7 @@
 //! Deletes v1 Events after an hour, or earlier if there are too many.
 //!
-//! [`EventTtl`] reads the store's raw changes instead of the typed cache. It needs only one timestamp of each Event,
-//! and the cache would have to decode and keep thousands of whole Events. It is not a
+//! [`EventTtl`] reads changes directly from the store, and not from the cache of decoded objects. It needs only one
+//! timestamp of each Event, whereas the cache would keep thousands of whole Events. `EventTtl` is not a
 //! [`Controller`](super::Controller), because it has no keys to reconcile.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,12 +18,13 @@ use crate::store;
 const EVENT_AGE_MAX: Duration = Duration::from_secs(3_600);
 /// The maximum number of Events. They take about 10 MB of memory on every node that stores the cluster's state.
 const EVENTS_MAX: usize = 10_000;
-/// How far in the future an Event's time may be. Clocks differ by less than this, so a later time is wrong.
+/// How far in the future an Event's time may be. The clocks of nodes differ by less than this, so a time further in the
+/// future must be wrong.
 const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_secs(60);
-/// The maximum number of Events deleted in one sweep (one call of [`EventTtl::sweep`]). The next sweep follows at once
-/// and deletes more.
+/// The maximum number of Events deleted in one sweep (one call of [`EventTtl::sweep`]). If more must be deleted, the
+/// next sweep follows at once.
 const SWEEP_EVENTS_MAX: usize = 1_000;
-const PREFIX: &str = "events/";
+const EVENT_KEY_PREFIX: &str = "events/";
 const WRITER: Writer = Writer {
     user: "system:kagero:event-ttl",
 };
@@ -56,7 +57,10 @@ impl EventTtl {
     /// Records changes of the store, which must be in commit order. A `store::Event` is such a change, and not a v1
     /// Event. Changes of objects that are not v1 Events are ignored.
     pub fn observe(&mut self, changes: &[store::Event], now: Timestamp) {
-        for change in changes.iter().filter(|c| c.key.starts_with(PREFIX)) {
+        for change in changes
+            .iter()
+            .filter(|c| c.key.starts_with(EVENT_KEY_PREFIX))
+        {
             self.track(&change.key, change.current.as_ref(), now);
         }
     }
@@ -86,8 +90,8 @@ impl EventTtl {
         let Some((_, key)) = split_key(key) else {
             return;
         };
-        if let Some(before) = self.last_seen.remove(&key) {
-            self.by_age.remove(&(before, key.clone()));
+        if let Some(old_seen_at) = self.last_seen.remove(&key) {
+            self.by_age.remove(&(old_seen_at, key.clone()));
         }
         let Some(record) = record else { return };
         let times = serde_json::from_slice::<EventTimes>(&record.value).ok();
@@ -144,20 +148,20 @@ mod tests {
     fn event_held_by_a_finalizer_is_not_deleted_again() {
         let mut ttl = EventTtl::default();
         let mut held = event("held", Some("2020-01-01T00:00:00Z"));
-        let value = json!({"metadata": {"name": "held", "deletionTimestamp": LATER}});
+        let value = json!({"metadata": {"name": "held", "deletionTimestamp": NEXT_DAY}});
         let record = held.current.as_mut().unwrap();
         record.value = Bytes::from(value.to_string());
-        observe(&mut ttl, &[event("old", None), held], LATER);
-        assert_eq!(swept_names(&ttl, LATER), ["old"]);
+        observe(&mut ttl, &[event("old", None), held], NEXT_DAY);
+        assert_eq!(names_to_delete(&ttl, NEXT_DAY), ["old"]);
     }
 
-    const LATER: &str = "2026-01-02T00:00:00Z";
+    const NEXT_DAY: &str = "2026-01-02T00:00:00Z";
 
     fn observe(ttl: &mut EventTtl, changes: &[store::Event], now: &str) {
         ttl.observe(changes, now.parse().unwrap());
     }
 
-    fn swept_names(ttl: &EventTtl, now: &str) -> Vec<String> {
+    fn names_to_delete(ttl: &EventTtl, now: &str) -> Vec<String> {
         let requests = ttl.sweep(now.parse().unwrap());
         requests.into_iter().map(|r| r.name.unwrap()).collect()
     }
@@ -166,18 +170,22 @@ mod tests {
     fn events_expire_an_hour_after_they_were_last_seen() {
         let mut ttl = EventTtl::default();
         let (a, b) = ("2026-01-01T00:00:00Z", "2026-01-01T00:30:00Z");
-        observe(&mut ttl, &[event("a", Some(a)), event("b", Some(b))], LATER);
-        assert!(swept_names(&ttl, "2026-01-01T01:00:00Z").is_empty());
-        assert_eq!(swept_names(&ttl, "2026-01-01T01:00:01Z"), ["a"]);
+        observe(
+            &mut ttl,
+            &[event("a", Some(a)), event("b", Some(b))],
+            NEXT_DAY,
+        );
+        assert!(names_to_delete(&ttl, "2026-01-01T01:00:00Z").is_empty());
+        assert_eq!(names_to_delete(&ttl, "2026-01-01T01:00:01Z"), ["a"]);
         let repeated = event("a", Some("2026-01-01T01:00:00Z"));
-        observe(&mut ttl, &[repeated], LATER);
-        assert!(swept_names(&ttl, "2026-01-01T01:00:01Z").is_empty());
+        observe(&mut ttl, &[repeated], NEXT_DAY);
+        assert!(names_to_delete(&ttl, "2026-01-01T01:00:01Z").is_empty());
         let deletion = store::Event {
             current: None,
             ..event("b", None)
         };
-        observe(&mut ttl, &[deletion], LATER);
-        assert!(swept_names(&ttl, "2026-01-01T01:59:00Z").is_empty());
+        observe(&mut ttl, &[deletion], NEXT_DAY);
+        assert!(names_to_delete(&ttl, "2026-01-01T01:59:00Z").is_empty());
     }
 
     #[test]
@@ -186,19 +194,19 @@ mod tests {
         let time_at = |n: usize| format!("2026-01-01T00:{:02}:{:02}Z", n / 60 % 60, n % 60);
         for n in 0..EVENTS_MAX + 2 {
             let event = event(&format!("e{n:05}"), Some(&time_at(n / 10)));
-            observe(&mut ttl, &[event], LATER);
+            observe(&mut ttl, &[event], NEXT_DAY);
         }
         assert_eq!(
-            swept_names(&ttl, "2026-01-01T00:00:00Z"),
+            names_to_delete(&ttl, "2026-01-01T00:00:00Z"),
             ["e00000", "e00001"]
         );
         assert!(!ttl.is_overfull());
         for n in 0..SWEEP_EVENTS_MAX {
-            observe(&mut ttl, &[event(&format!("f{n:05}"), None)], LATER);
+            observe(&mut ttl, &[event(&format!("f{n:05}"), None)], NEXT_DAY);
         }
         assert!(ttl.is_overfull());
         assert_eq!(
-            swept_names(&ttl, "2026-01-02T00:00:00Z").len(),
+            names_to_delete(&ttl, "2026-01-02T00:00:00Z").len(),
             SWEEP_EVENTS_MAX
         );
     }
@@ -217,9 +225,9 @@ mod tests {
         }
         let now = "2026-01-01T00:00:10Z";
         observe(&mut ttl, &[event("real", Some(now))], now);
-        assert_eq!(swept_names(&ttl, now), ["f00000", "f00001"]);
+        assert_eq!(names_to_delete(&ttl, now), ["f00000", "f00001"]);
         assert_eq!(
-            swept_names(&ttl, "2026-01-01T01:00:05Z").len(),
+            names_to_delete(&ttl, "2026-01-01T01:00:05Z").len(),
             SWEEP_EVENTS_MAX
         );
     }

@@ -34,8 +34,8 @@ pub struct EventSource<'a> {
 /// Builds the request that creates an Event about the object in `source`.
 ///
 /// An Event about a cluster-scoped object is created in the namespace `default`. The Event's name is the object's name,
-/// a dot, and the time in hexadecimal nanoseconds (client-go, `record.makeEvent`). The fraction of the second is
-/// random, because one reconciliation may write many Events with the same time, and their names must differ.
+/// a dot, and the time in hexadecimal nanoseconds (client-go, `record.makeEvent`). In the name, the fraction of the
+/// second is random, because one reconciliation may write many Events with the same time, and their names must differ.
 pub fn event(
     source: EventSource<'_>,
     level: Level,

@@ -1,7 +1,7 @@
 //! [`Extensions`] reports in each APIService's status whether the extension API server behind the APIService is ready.
 //!
 //! Kubernetes' controller sends a test request to that server. This controller checks only the server's Service and
-//! EndpointSlices, because a reconciler cannot wait for a response.
+//! EndpointSlices, because `reconcile` does no I/O.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
@@ -30,25 +30,25 @@ impl Controller for Extensions {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            APIService::PREFIX => vec![change.key.clone()],
-            Service::PREFIX | EndpointSlice::PREFIX => {
+        match change.kind_prefix.as_str() {
+            APIService::KIND_PREFIX => vec![change.key.clone()],
+            Service::KIND_PREFIX | EndpointSlice::KIND_PREFIX => {
                 let namespace = &change.key.namespace;
-                let is_in_namespace = |api: &APIService| {
-                    service_reference(api)
+                let is_in_namespace = |api_service: &APIService| {
+                    service_reference(api_service)
                         .is_some_and(|server| server.namespace.as_ref() == Some(namespace))
                 };
                 let affected = cache
                     .list::<APIService>()
-                    .filter(|(_, api)| is_in_namespace(api));
+                    .filter(|(_, api_service)| is_in_namespace(api_service));
                 affected.map(|(key, _)| key.clone()).collect()
             }
             _ => Vec::new(),
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        APIService::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        APIService::KIND_PREFIX
     }
 
     fn reconcile(
@@ -59,44 +59,51 @@ impl Controller for Extensions {
         _entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
-        let Some(api) = cache.get::<APIService>(key) else {
+        let Some(api_service) = cache.get::<APIService>(key) else {
             return Ok(outcome);
         };
-        let result = availability(cache, api);
+        let result = availability(cache, api_service);
         let (status, reason, message) = match &result {
             Ok((reason, message)) => ("True", reason, message),
             Err((reason, message)) => ("False", reason, message),
         };
-        let existing = api.status.as_ref();
+        let existing = api_service.status.as_ref();
         let existing = existing.and_then(|status| status.conditions.as_ref());
         let mut existing = existing.into_iter().flatten();
         let existing = existing.find(|condition| condition.type_ == "Available");
-        let unchanged_condition = existing.filter(|condition| condition.status == status);
-        if unchanged_condition.is_some_and(|condition| condition.message.as_ref() == Some(message))
+        let same_status_condition = existing.filter(|condition| condition.status == status);
+        if same_status_condition
+            .is_some_and(|condition| condition.message.as_ref() == Some(message))
         {
             return Ok(outcome);
         }
-        let since =
-            unchanged_condition.and_then(|condition| condition.last_transition_time.as_ref());
-        let since = since.map_or_else(|| json!(time::text(now)), |since| json!(since));
+        let last_transition =
+            same_status_condition.and_then(|condition| condition.last_transition_time.as_ref());
+        let last_transition = last_transition.map_or_else(
+            || json!(time::text(now)),
+            |last_transition| json!(last_transition),
+        );
         let condition = json!({"type": "Available", "status": status, "reason": reason, "message": message,
-            "lastTransitionTime": since});
+            "lastTransitionTime": last_transition});
         outcome.write(WRITER.patch_status::<APIService>(key, json!({"conditions": [condition]})));
         Ok(outcome)
     }
 }
 
-fn service_reference(api: &APIService) -> Option<&ServiceReference> {
-    api.spec.as_ref()?.service.as_ref()
+fn service_reference(api_service: &APIService) -> Option<&ServiceReference> {
+    api_service.spec.as_ref()?.service.as_ref()
 }
 
 /// The `reason` and `message` of the condition `Available`. The reasons are the same as in Kubernetes.
 type Explanation = (&'static str, String);
 
 /// Checks whether requests can reach the extension API server: `Ok` if they can, `Err` if they cannot.
-fn availability(cache: &Cache, api: &APIService) -> Result<Explanation, Explanation> {
-    let group = api.spec.as_ref().and_then(|spec| spec.group.as_deref());
-    let Some(server) = service_reference(api) else {
+fn availability(cache: &Cache, api_service: &APIService) -> Result<Explanation, Explanation> {
+    let group = api_service
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.group.as_deref());
+    let Some(server) = service_reference(api_service) else {
         return Ok(("Local", "Kagero itself serves this API".to_owned()));
     };
     if let Some(group) = group.filter(|group| is_built_in(group)) {
@@ -155,17 +162,18 @@ mod tests {
     const METRICS_API: &str = "apiservices.apiregistration.k8s.io//v1beta1.metrics.k8s.io";
     const EXAMPLE_API: &str = "apiservices.apiregistration.k8s.io//v1.example.com";
 
-    fn api_service(group: &str, version: &str) -> Value {
+    fn new_api_service(group: &str, version: &str) -> Value {
         json!({"metadata": {"name": format!("{version}.{group}")}, "spec": {
             "group": group, "version": version, "groupPriorityMinimum": 1, "versionPriority": 1,
             "service": {"namespace": "default", "name": "frogs"}, "insecureSkipTLSVerify": true}})
     }
 
     #[test]
-    fn an_apiservice_is_available_with_a_ready_pod() {
+    fn an_apiservice_is_available_once_its_service_has_a_ready_pod() {
         let mut world = World::new();
-        let prefix = "apiservices.apiregistration.k8s.io";
-        world.create(prefix, api_service("example.com", "v1"));
+        let kind_prefix = "apiservices.apiregistration.k8s.io";
+        world.create(kind_prefix, new_api_service("example.com", "v1"));
+        // Returns the status, reason and transition time of the condition `Available`.
         let settled_condition = |world: &mut World, key: &str| {
             world.settle(&[&Extensions]);
             let condition = &world.get(key).unwrap()["status"]["conditions"][0];
@@ -199,7 +207,7 @@ mod tests {
             settled_condition(&mut world, EXAMPLE_API),
             expected("True", "Passed", "01")
         );
-        world.create(prefix, api_service("metrics.k8s.io", "v1beta1"));
+        world.create(kind_prefix, new_api_service("metrics.k8s.io", "v1beta1"));
         assert_eq!(
             settled_condition(&mut world, METRICS_API),
             expected("True", "Local", "01")

@@ -1,5 +1,6 @@
 //! [`FlowSchemas`] reports in each FlowSchema's status whether the schema's priority level is missing (the condition
-//! `Dangling`). Nodes do not use this status; they read the FlowSchemas and priority levels directly.
+//! `Dangling`). The status is only for users. To limit API requests, each node reads the FlowSchemas and priority
+//! levels directly.
 
 use jiff::Timestamp;
 use k8s_openapi::api::flowcontrol::v1::FlowSchema;
@@ -14,7 +15,8 @@ use crate::resource::{Cache, ObjectKey, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:flowschema-controller",
 };
-/// Priority levels are cached as [`CustomObject`]s. The name in a level's cache key starts with this prefix.
+/// The cache keeps priority levels as [`CustomObject`]s, together with objects of many other kinds. In the cache key, a
+/// level's name has this prefix.
 const LEVEL_PREFIX: &str = "prioritylevelconfigurations.flowcontrol.apiserver.k8s.io/";
 
 /// The controller of FlowSchemas.
@@ -27,9 +29,9 @@ impl Controller for FlowSchemas {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            FlowSchema::PREFIX => vec![change.key.clone()],
-            CustomObject::PREFIX if is_priority_level(&change.key) => cache
+        match change.kind_prefix.as_str() {
+            FlowSchema::KIND_PREFIX => vec![change.key.clone()],
+            CustomObject::KIND_PREFIX if is_priority_level(&change.key) => cache
                 .list::<FlowSchema>()
                 .map(|(key, _)| key.clone())
                 .collect(),
@@ -37,8 +39,8 @@ impl Controller for FlowSchemas {
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        FlowSchema::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        FlowSchema::KIND_PREFIX
     }
 
     fn reconcile(
@@ -103,7 +105,7 @@ mod tests {
     fn a_schema_reports_whether_its_level_is_missing() {
         let mut world = World::new();
         let dangling_status = |world: &World| {
-            let schema = world.get(&format!("{}//global-default", FlowSchema::PREFIX));
+            let schema = world.get(&format!("{}//global-default", FlowSchema::KIND_PREFIX));
             schema.unwrap()["status"]["conditions"][0]["status"].clone()
         };
         world.settle(&[&Bootstrap::default(), &FlowSchemas]);

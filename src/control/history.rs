@@ -32,11 +32,12 @@ pub(crate) struct History<'a> {
     latest: &'a ControllerRevision,
 }
 
-/// Finds or creates the revision of the current template. If the owner has returned to an old template, that template's
-/// revision becomes the latest revision.
+/// Finds or creates the revision of the current template. `owner` is the DaemonSet or StatefulSet. If it has returned
+/// to an old template, that template's revision becomes the latest revision.
 ///
-/// Returns `None` if this function added a write; the caller must then wait until the cache shows the write.
-/// `collisions` is the owner's `status.collisionCount`. It is increased if the new revision's name is already taken.
+/// Returns `None` if this function added a write to `outcome`; the caller must then wait until the cache shows the
+/// write. `collisions` is the owner's `status.collisionCount`. That field is increased if the new revision's name is
+/// already taken.
 pub(crate) fn sync<'a, T: Cached>(
     workload: Workload,
     owner: &ControllerRefManager<'_>,
@@ -45,8 +46,9 @@ pub(crate) fn sync<'a, T: Cached>(
     collisions: Option<i32>,
     outcome: &mut Outcome,
 ) -> Option<History<'a>> {
+    // The owner's selector decides which revisions are adopted or released. The result is the owner's revisions.
     let mut revisions: ManagedObjects<'a, ControllerRevision> =
-        owner.claim(cache, |_| true, outcome);
+        owner.adopt_and_release(cache, |_| true, outcome);
     if !outcome.writes.is_empty() {
         return None;
     }
@@ -161,14 +163,14 @@ impl<'a> History<'a> {
         outcome: &mut Outcome,
     ) {
         let limit = usize::try_from(limit.unwrap_or(DEFAULT_HISTORY_LIMIT)).unwrap_or_default();
-        let is_old = |(key, revision): &(&ObjectKey, &Arc<ControllerRevision>)| {
+        let is_unused = |(key, revision): &(&ObjectKey, &Arc<ControllerRevision>)| {
             let is_used = in_use.contains(key.name.as_str())
                 || in_use.contains(revision_label(&revision.metadata));
             !is_used && key.name != self.latest.metadata.name.as_deref().unwrap_or_default()
         };
-        let old: Vec<_> = self.revisions.iter().copied().filter(is_old).collect();
-        let excess = old.len().saturating_sub(limit);
-        for (key, revision) in old.into_iter().take(excess) {
+        let unused: Vec<_> = self.revisions.iter().copied().filter(is_unused).collect();
+        let excess = unused.len().saturating_sub(limit);
+        for (key, revision) in unused.into_iter().take(excess) {
             let delete = workload
                 .writer
                 .delete::<ControllerRevision>(key, &revision.metadata);

@@ -1,4 +1,5 @@
-//! Creates the IngressClass `kagero`. Writes the addresses of the nodes that serve Ingresses into each Ingress' status.
+//! [`Ingresses`] creates the IngressClass `kagero`, and writes the status of each Ingress. The status lists the
+//! addresses of the nodes that serve Ingresses.
 //!
 //! This controller routes no requests. Each node does that itself (`actors/ingress`).
 
@@ -26,8 +27,8 @@ const WRITER: Writer = Writer {
 /// again when one address changes.
 const ADDRESSES_MAX: usize = 64;
 
-/// The controller of all Ingresses. It reconciles a single key, that of the IngressClass, because all Ingresses have
-/// the same addresses.
+/// The controller of all Ingresses. All Ingresses have the same addresses, so one reconciliation updates them all. The
+/// only key that is reconciled is the key of the IngressClass.
 #[derive(Debug, Default)]
 pub struct Ingresses;
 
@@ -37,14 +38,16 @@ impl Controller for Ingresses {
     }
 
     fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            Ingress::PREFIX | IngressClass::PREFIX | Node::PREFIX => self.initial_keys(),
+        match change.kind_prefix.as_str() {
+            Ingress::KIND_PREFIX | IngressClass::KIND_PREFIX | Node::KIND_PREFIX => {
+                self.initial_keys()
+            }
             _ => Vec::new(),
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        IngressClass::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        IngressClass::KIND_PREFIX
     }
 
     fn initial_keys(&self) -> Vec<ObjectKey> {
@@ -156,6 +159,8 @@ mod tests {
             "an Ingress without a class should get the default class"
         );
 
+        // An incarnation is one run of a node's process. A node serves Ingresses only if its annotation
+        // `SERVES_INGRESS` names its current incarnation.
         for (name, incarnation, ip) in [
             ("n1", "0a", "10.0.0.2"),
             ("n2", "0b", "10.0.0.1"),
@@ -173,13 +178,13 @@ mod tests {
             world.merge(&format!("nodes//{name}"), node);
         }
         world.settle(&[&Ingresses]);
-        let both = json!([{"ip": "10.0.0.1"}, {"ip": "10.0.0.2"}]);
+        let both_addresses = json!([{"ip": "10.0.0.1"}, {"ip": "10.0.0.2"}]);
         assert_eq!(
             addresses(&world, "plain"),
-            both,
+            both_addresses,
             "n3 should be left out, because its annotation names an earlier incarnation"
         );
-        assert_eq!(addresses(&world, "unknown-class"), both);
+        assert_eq!(addresses(&world, "unknown-class"), both_addresses);
         assert_eq!(addresses(&world, "foreign-class"), Value::Null);
 
         let not_ready = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
@@ -198,10 +203,11 @@ mod tests {
         for number in 0..=ADDRESSES_MAX {
             let name = format!("n{number}");
             world.create("nodes", json!({"metadata": {"name": name}}));
-            let listed = ["invalid".to_owned(), format!("10.0.0.{number}")];
-            let listed = listed.map(|ip| json!({"type": "InternalIP", "address": ip}));
+            let node_addresses = ["invalid".to_owned(), format!("10.0.0.{number}")];
+            let node_addresses =
+                node_addresses.map(|ip| json!({"type": "InternalIP", "address": ip}));
             let ready = json!({"type": "Ready", "status": "True"});
-            let status = json!({"conditions": [ready], "addresses": listed});
+            let status = json!({"conditions": [ready], "addresses": node_addresses});
             let annotations = json!({INCARNATION: "0a", SERVES_INGRESS: "0a"});
             let node = json!({"metadata": {"annotations": annotations}, "status": status});
             world.merge(&format!("nodes//{name}"), node);

@@ -85,8 +85,8 @@ pub enum OwnerState {
 
 /// Looks up the state of the owner that `reference` points to. `namespace` is the dependent's namespace.
 pub fn owner_state(cache: &Cache, namespace: &str, reference: &OwnerReference) -> OwnerState {
-    let custom = cache.definition(&reference.api_version, &reference.kind);
-    let namespace = if is_cluster_scoped_owner(custom, &reference.kind) {
+    let custom_definition = cache.definition(&reference.api_version, &reference.kind);
+    let namespace = if is_cluster_scoped_owner(custom_definition, &reference.kind) {
         ""
     } else if namespace.is_empty() {
         // A cluster-scoped object cannot have an owner in a namespace. As in Kubernetes, such a reference never causes
@@ -95,7 +95,7 @@ pub fn owner_state(cache: &Cache, namespace: &str, reference: &OwnerReference) -
     } else {
         namespace
     };
-    if let Some(definition) = custom {
+    if let Some(definition) = custom_definition {
         let key = definition.key(namespace, &reference.name);
         return state_of(cache.get::<CustomObject>(&key), &reference.uid);
     }
@@ -105,24 +105,24 @@ pub fn owner_state(cache: &Cache, namespace: &str, reference: &OwnerReference) -
             return state_of(cache.get::<T>(&key), &reference.uid);
         }
     });
-    // Built-in kinds without their own table in the cache are stored as `CustomObject`s.
-    let mut untyped_kinds = cache::untyped_kinds(&reference.kind);
-    if let Some(kind) = untyped_kinds.find(|kind| kind.api_version() == reference.api_version) {
+    // The cache has one table for each kind in `each_kind!`. It stores other built-in kinds as `CustomObject`s.
+    let mut kinds = cache::kinds_without_own_table(&reference.kind);
+    if let Some(kind) = kinds.find(|kind| kind.api_version() == reference.api_version) {
         let key = CustomObject::key_for_built_in(kind, namespace, &reference.name);
         return state_of(cache.get::<CustomObject>(&key), &reference.uid);
     }
     OwnerState::Present
 }
 
-fn is_cluster_scoped_owner(custom: Option<&Arc<CustomDefinition>>, kind: &str) -> bool {
-    custom.map_or_else(
+fn is_cluster_scoped_owner(custom_definition: Option<&Arc<CustomDefinition>>, kind: &str) -> bool {
+    custom_definition.map_or_else(
         || is_cluster_scoped(kind),
         |definition| !definition.is_namespaced(),
     )
 }
 
-/// The [`CustomObject`] keys that these owners may have. An owner's API group is not known here, so an owner gets one
-/// key for each group that has a kind of the same name.
+/// The keys under which these owners may be cached as [`CustomObject`]s. An owner's API group is not known here, so an
+/// owner gets one key for each group that has a kind of the same name.
 pub(crate) fn custom_owner_keys(
     cache: &Cache,
     namespace: &str,
@@ -130,10 +130,10 @@ pub(crate) fn custom_owner_keys(
 ) -> Vec<ObjectKey> {
     let keys = owners.iter().flat_map(|owner| {
         let definitions = cache.definitions_of(&owner.kind);
-        let custom = definitions.map(|definition| definition.key(namespace, &owner.name));
-        let untyped_kinds = cache::untyped_kinds(&owner.kind);
-        custom.chain(
-            untyped_kinds.map(|kind| CustomObject::key_for_built_in(kind, namespace, &owner.name)),
+        let custom_keys = definitions.map(|definition| definition.key(namespace, &owner.name));
+        let built_in_kinds = cache::kinds_without_own_table(&owner.kind);
+        custom_keys.chain(
+            built_in_kinds.map(|kind| CustomObject::key_for_built_in(kind, namespace, &owner.name)),
         )
     });
     keys.collect()
@@ -191,13 +191,13 @@ fn is_dependent(
 ) -> bool {
     // A cluster-scoped object cannot depend on a namespaced object (see `owner_state`).
     let is_valid_scope = |r: &OwnerReference| {
-        let custom = cache.definition(&r.api_version, &r.kind);
-        !key.namespace.is_empty() || is_cluster_scoped_owner(custom, &r.kind)
+        let custom_definition = cache.definition(&r.api_version, &r.kind);
+        !key.namespace.is_empty() || is_cluster_scoped_owner(custom_definition, &r.kind)
     };
     reference_to(meta, uid).is_some_and(|r| is_valid_scope(r) && predicate(r))
 }
 
-/// Whether any object that has this owner is itself being deleted in the foreground.
+/// Whether any dependent of the owner `uid` is itself being deleted in the foreground.
 pub(crate) fn any_dependent_in_foreground_deletion(cache: &Cache, uid: &str) -> bool {
     each_kind!(T => {
         if cache.dependents_of::<T>(uid).any(|(_, object)| is_deleting_dependents(object.meta())) {

@@ -1,7 +1,8 @@
 //! [`LoadBalancers`] assigns node addresses to Services of type LoadBalancer. Every node accepts traffic on the ports
 //! of these Services.
 //!
-//! A Service with a `loadBalancerClass` belongs to another controller. This controller creates no cloud load balancers.
+//! A Service with a `loadBalancerClass` is left to other controllers. [`LoadBalancers`] never creates a load balancer
+//! in a cloud.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -25,8 +26,8 @@ const WRITER: Writer = Writer {
 const EXCLUDED_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// A Service with this label gets only the addresses of nodes that have the same label with the same value.
 const POOL_LABEL: &str = "kagero.dev/load-balancer-pool";
-/// The maximum number of addresses of a Service. More would be wasteful: clients try only a few addresses, and the
-/// status is sent to every watcher of Services.
+/// The maximum number of addresses of a Service. A longer list would be wasteful: clients try only a few addresses, and
+/// the status is sent to every watcher of Services.
 const ADDRESSES_MAX: usize = 100;
 
 /// The controller that writes the status of LoadBalancer Services. The keys that it reconciles are those of Services.
@@ -39,20 +40,20 @@ impl Controller for LoadBalancers {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            Service::PREFIX => vec![change.key.clone()],
-            Node::PREFIX => {
+        match change.kind_prefix.as_str() {
+            Service::KIND_PREFIX => vec![change.key.clone()],
+            Node::KIND_PREFIX => {
                 let services = cache.list::<Service>();
-                let managed = services.filter(|(_, service)| is_managed(service));
+                let managed = services.filter(|(_, service)| is_managed_load_balancer(service));
                 managed.map(|(key, _)| key.clone()).collect()
             }
-            EndpointSlice::PREFIX => owners::<Service>(change),
+            EndpointSlice::KIND_PREFIX => owners::<Service>(change),
             _ => Vec::new(),
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        Service::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Service::KIND_PREFIX
     }
 
     fn reconcile(
@@ -64,7 +65,7 @@ impl Controller for LoadBalancers {
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
         let service = cache.get::<Service>(key);
-        let Some(service) = service.filter(|service| is_managed(service)) else {
+        let Some(service) = service.filter(|service| is_managed_load_balancer(service)) else {
             return Ok(outcome);
         };
         let status = service.status.as_ref();
@@ -86,7 +87,7 @@ impl Controller for LoadBalancers {
     }
 }
 
-fn is_managed(service: &Service) -> bool {
+fn is_managed_load_balancer(service: &Service) -> bool {
     let spec = service.spec.as_ref();
     spec.is_some_and(|spec| {
         spec.type_.as_deref() == Some("LoadBalancer") && spec.load_balancer_class.is_none()
@@ -97,7 +98,7 @@ fn is_managed(service: &Service) -> bool {
 fn desired_addresses(cache: &Cache, service: &Service) -> Vec<String> {
     let spec = service.spec.as_ref();
     let is_local = spec.and_then(|s| s.external_traffic_policy.as_deref()) == Some("Local");
-    // With the policy `Local`, a node without an endpoint would drop the traffic.
+    // With the policy `Local`, only nodes that have a ready endpoint are listed. Other nodes would drop the traffic.
     let endpoint_nodes = is_local.then(|| nodes_with_ready_endpoints(cache, service));
     let pool = service
         .metadata
@@ -106,7 +107,7 @@ fn desired_addresses(cache: &Cache, service: &Service) -> Vec<String> {
         .and_then(|l| l.get(POOL_LABEL));
     let families = spec.and_then(|spec| spec.ip_families.as_deref());
     let families = families.unwrap_or_default();
-    let has_family = |address: &IpAddr| {
+    let has_allowed_family = |address: &IpAddr| {
         let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
         families.is_empty() || families.iter().any(|allowed| allowed == family)
     };
@@ -122,7 +123,7 @@ fn desired_addresses(cache: &Cache, service: &Service) -> Vec<String> {
                 .is_none_or(|endpoint_nodes| endpoint_nodes.contains(&key.name));
         if is_eligible {
             let addresses = outside_addresses(node).filter_map(|text| text.parse().ok());
-            node_ips.extend(addresses.filter(has_family));
+            node_ips.extend(addresses.filter(has_allowed_family));
         }
     }
     let node_ips = node_ips.into_iter().take(ADDRESSES_MAX);

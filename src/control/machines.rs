@@ -23,7 +23,7 @@ use super::node_lifecycle::CORDONED_FOR_NOTICE;
 use super::{EventSource, Level, event};
 use crate::resource::cache::controller_of;
 use crate::resource::cache::nodes::{
-    EVICTION, INCARNATION, TerminationNotice, condition, is_ready, termination_notice_of,
+    INCARNATION, TERMINATION_NOTICE, TerminationNotice, condition, is_ready, termination_notice_of,
 };
 use crate::resource::cache::pods::is_terminated;
 use crate::resource::{Cache, ObjectKey, Request, Writer};
@@ -41,7 +41,7 @@ const WRITER: Writer = Writer {
 const BACKOFF_INITIAL: Duration = Duration::from_secs(60);
 /// The first back-off after a timeout or an error of the cloud. Most such errors are brief.
 const ERROR_BACKOFF_INITIAL: Duration = Duration::from_secs(10);
-/// The longest back-off. It is short, because retries are free, and a cluster may lack a voter while it waits.
+/// The longest back-off. It is short, because retries cost nothing, and the machine may be needed as a Raft voter.
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// The back-off after the cloud has answered that it starts the machine by itself.
 const AUTO_START_BACKOFF: Duration = Duration::from_secs(3_600);
@@ -49,7 +49,7 @@ const AUTO_START_BACKOFF: Duration = Duration::from_secs(3_600);
 const JOIN_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 /// A started machine counts as running for this long, even if the cloud still shows it as stopped.
 const LISTING_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
-/// The length of the termination notice for an idle machine. In this time, its node stops being a Raft voter.
+/// The time from an idle node's termination notice until its machine stops. In this time, the node stops voting.
 const IDLE_NOTICE: SignedDuration = SignedDuration::from_secs(30);
 /// How long a Node must be unready before it may be deleted because its machine no longer exists.
 const NODE_GC_DELAY: SignedDuration = SignedDuration::from_mins(2);
@@ -63,18 +63,18 @@ pub enum Power {
     Stopping,
     /// It is stopped, and costs nothing but its disk.
     Off,
-    /// The machine was ordered from its scale set, which will create the machine as soon as the cloud has capacity.
+    /// It was ordered from its scale set (a cloud's group of equal machines), which creates it once there is capacity.
     Awaited,
     /// The machine does not exist. This entry means that its scale set can grow by one machine.
     Placeholder,
 }
 
-/// A machine that belongs to a pool.
+/// A machine of a pool. A pool is a named group of machines, with a minimum and a maximum number that should run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Machine {
     /// The machine's id, which is also in its Node's `spec.providerID`.
     pub id: String,
-    /// Its name, for people.
+    /// Its name, as shown in Events.
     pub name: String,
     /// Its pool.
     pub pool: String,
@@ -82,20 +82,20 @@ pub struct Machine {
     pub size: String,
     /// Whether it runs.
     pub power: Power,
-    /// The name of the scale set (a group of equal machines in the cloud) that creates and deletes it, if any.
+    /// The name of the scale set that creates and deletes it, if any.
     pub set: Option<String>,
 }
 
 impl Machine {
     /// For a [`Power::Placeholder`], the scale set that must grow to create the machine.
-    pub fn set_to_grow(&self) -> Option<&str> {
+    pub fn scale_set_to_grow(&self) -> Option<&str> {
         self.set
             .as_deref()
             .filter(|_| self.power == Power::Placeholder)
     }
 
     /// For a [`Power::Awaited`] machine, the scale set that must be asked again to create the machine.
-    pub fn set_to_retry(&self) -> Option<&str> {
+    pub fn scale_set_to_retry(&self) -> Option<&str> {
         self.set.as_deref().filter(|_| self.power == Power::Awaited)
     }
 }
@@ -108,7 +108,7 @@ pub enum StartAnswer {
     /// The cloud has no capacity for the machine now. Holds the cloud's message.
     NoCapacity(String),
     /// The cloud will start the machine later, without a new order. Holds the cloud's message.
-    ByCloud(String),
+    StartsLater(String),
     /// The cloud refused, or did not answer.
     Failed(String),
 }
@@ -219,7 +219,7 @@ struct Attempts {
     no_capacity: bool,
 }
 
-/// The leader's state about its machines.
+/// What the leader remembers about the machines.
 #[derive(Debug, Default)]
 pub struct Fleet {
     /// The start attempts of each machine, until its node is ready.
@@ -280,10 +280,10 @@ impl Fleet {
             if exhausted_budget.is_none() && (has_waiting_pods || running < size.min) {
                 self.retry_awaited(&pool, now, &mut orders);
             }
-            // A machine with a termination notice stops even if pods wait again, because its node accepts no pods.
+            // While pods need machines, give no new termination notices. Machines that have one still stop.
             let idle_timeout = (needed == 0).then_some(options.idle_timeout);
-            let spare = running.saturating_sub(size.min);
-            self.stop_idle(idle_timeout, &pool, spare, snapshot, &mut orders);
+            let above_min = running.saturating_sub(size.min);
+            self.stop_idle(idle_timeout, &pool, above_min, snapshot, &mut orders);
         }
         orders
     }
@@ -346,7 +346,7 @@ impl Fleet {
             Some(attempts) => attempts.next <= now,
             // If a scale set could not create or start one machine, it cannot create another machine either.
             None => machine
-                .set_to_grow()
+                .scale_set_to_grow()
                 .is_none_or(|set| !refused.contains(set)),
         };
         let (due, backing_off): (Vec<_>, Vec<_>) =
@@ -363,7 +363,7 @@ impl Fleet {
             self.attempts.insert(machine.id.clone(), attempts);
             orders.machines.push(Order::Start((*machine).clone()));
         }
-        // Report nothing if machines are in back-off (they already have an Event) or will be available later.
+        // Report no shortage if machines are in back-off (an Event has reported that) or will be available later.
         let is_changing = |power: Power| matches!(power, Power::Stopping | Power::Awaited);
         let will_be_available = pool.iter().any(|(machine, _)| is_changing(machine.power));
         if due.len() >= count || !backing_off.is_empty() || will_be_available {
@@ -397,13 +397,13 @@ impl Fleet {
         self.last_shortage.insert(pool.to_owned(), why);
     }
 
-    /// Stops at most `spare` machines that have been idle for `idle_timeout`. Each machine first gets a termination
+    /// Stops at most `above_min` machines that have been idle for `idle_timeout`. Each machine first gets a termination
     /// notice, so that its node stops leading and voting. A machine keeps running as long as its node is a voter.
     fn stop_idle(
         &mut self,
         idle_timeout: Option<Duration>,
         pool: &[PoolMachine<'_>],
-        spare: usize,
+        above_min: usize,
         snapshot: FleetSnapshot<'_>,
         orders: &mut Orders,
     ) {
@@ -417,7 +417,7 @@ impl Fleet {
                 continue;
             };
             let since = *self.idle_since.entry(machine.id.clone()).or_insert(now);
-            if stop_count == spare {
+            if stop_count == above_min {
                 continue;
             }
             match termination_notice_of(node) {
@@ -437,7 +437,7 @@ impl Fleet {
         }
     }
 
-    /// Records the cloud's answer to a start order. Returns an Event, unless the machine is just still awaited.
+    /// Records the cloud's answer to a start order. Returns an Event, except for a `Yes` about an awaited machine.
     pub fn on_start_answer(
         &mut self,
         machine: &Machine,
@@ -456,11 +456,11 @@ impl Fleet {
         attempts.may_succeed = *answer == StartAnswer::Yes;
         attempts.no_capacity = matches!(answer, StartAnswer::NoCapacity(_));
         let factor = 2_u32.pow(attempts.failures.min(9)); // The limit prevents an overflow.
-        let increased = |initial: Duration| (initial * factor).min(BACKOFF_MAX);
+        let with_doublings = |initial: Duration| (initial * factor).min(BACKOFF_MAX);
         let backoff = match answer {
-            StartAnswer::ByCloud(_) => AUTO_START_BACKOFF,
-            StartAnswer::Failed(_) => increased(ERROR_BACKOFF_INITIAL),
-            StartAnswer::Yes | StartAnswer::NoCapacity(_) => increased(BACKOFF_INITIAL),
+            StartAnswer::StartsLater(_) => AUTO_START_BACKOFF,
+            StartAnswer::Failed(_) => with_doublings(ERROR_BACKOFF_INITIAL),
+            StartAnswer::Yes | StartAnswer::NoCapacity(_) => with_doublings(BACKOFF_INITIAL),
         };
         // Add jitter, so that machines that were evicted together do not all restart at the same moment.
         let backoff = backoff.mul_f64(entropy.random_range(0.75..1.25));
@@ -483,7 +483,7 @@ impl Fleet {
                 "NoCapacity",
                 format!("The cloud has no room for machine {name}, {retry_text}: {why}"),
             ),
-            StartAnswer::ByCloud(why) => (
+            StartAnswer::StartsLater(why) => (
                 Level::Normal,
                 "CloudStartsMachine",
                 format!("The cloud starts machine {name} itself when it has room: {why}"),
@@ -572,7 +572,7 @@ fn idle_notice_patch(key: &ObjectKey, node: &Node, now: Timestamp) -> Option<Req
         since: now,
         deadline: now + IDLE_NOTICE,
     };
-    let patch = json!({ "metadata": { "annotations": { EVICTION: notice.encode() } } });
+    let patch = json!({ "metadata": { "annotations": { TERMINATION_NOTICE: notice.encode() } } });
     Some(WRITER.patch::<Node>(key, patch))
 }
 

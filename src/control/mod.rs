@@ -1,4 +1,5 @@
-//! Controllers, which are pure functions `(cache, key, now) → writes` ("reconcilers"), and their work queue.
+//! Controllers and their work queue. The core of each controller is its "reconciler", a pure function `(cache, key,
+//! now) → writes`.
 //!
 //! A reconciler is not told what has changed. It reads the cache and returns the writes to make. It is called again
 //! until it returns no writes. `actors/leader/controllers.rs` runs the controllers, and owns the clock and the timers
@@ -57,7 +58,7 @@ pub use custom_resources::CustomResources;
 pub use daemon_set::DaemonSets;
 pub use deployment::Deployments;
 pub use disruption::DisruptionBudgets;
-pub use endpoints::{EndpointSlices, Mirror, WholeEndpoints};
+pub use endpoints::{EndpointSlices, EndpointsMirror, WholeEndpoints};
 pub use event_filter::EventFilter;
 pub use event_ttl::EventTtl;
 pub use events::{EventSource, Level, event};
@@ -113,7 +114,7 @@ pub fn controllers(bootstrap: Bootstrap) -> Vec<Box<dyn Controller>> {
         Box::new(EphemeralVolumes),
         Box::new(EndpointSlices),
         Box::new(WholeEndpoints),
-        Box::new(Mirror),
+        Box::new(EndpointsMirror),
         Box::new(ApiService),
         Box::new(LoadBalancers),
         Box::new(Extensions),
@@ -128,11 +129,12 @@ pub fn controllers(bootstrap: Bootstrap) -> Vec<Box<dyn Controller>> {
 pub trait Controller: Send + Sync {
     /// Its name in logs and metrics, e.g. `replicaset-controller`.
     fn name(&self) -> &'static str;
-    /// The keys to reconcile after a change. Extra keys are harmless. Every affected key must be included, unless
+    /// The keys to reconcile after a change. Extra keys are harmless. Every affected key must be included here, unless
     /// [`adopters`](Self::adopters) or [`dependents`](Self::dependents) finds that key.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey>;
-    /// If a change may affect very many dependent objects, returns an id of their owner, such as its UID. The caller
-    /// passes this id to [`dependents`](Self::dependents) to get the objects in batches.
+    /// Returns an id of the changed object, such as its UID, if that object may own very many objects ("dependents")
+    /// that must now be reconciled. The caller passes this id to [`dependents`](Self::dependents) to get the dependents
+    /// in batches.
     fn changed_owner_id(&self, _change: &Change, _cache: &Cache) -> Option<String> {
         None
     }
@@ -140,7 +142,7 @@ pub trait Controller: Send + Sync {
     /// [`DEPENDENTS_MAX`] keys.
     fn dependents(
         &self,
-        _owner: &str,
+        _owner_id: &str,
         _cache: &Cache,
         _last: Option<&ObjectKey>,
     ) -> Vec<ObjectKey> {
@@ -152,17 +154,17 @@ pub trait Controller: Send + Sync {
     }
     /// Searches the next batch of this controller's objects, after the key `last`, for those that want to adopt the
     /// given orphan.
-    fn adopters(&self, _object: &ObjectKey, _cache: &Cache, _last: Option<&ObjectKey>) -> Adopters {
+    fn adopters(&self, _orphan: &ObjectKey, _cache: &Cache, _last: Option<&ObjectKey>) -> Adopters {
         Adopters::default()
     }
     /// The store prefix of the kind that this controller reconciles. A new leader reconciles all objects of this kind.
-    fn prefix(&self) -> &'static str;
+    fn kind_prefix(&self) -> &'static str;
     /// Keys that a new leader reconciles even if their objects do not exist.
     fn initial_keys(&self) -> Vec<ObjectKey> {
         Vec::new()
     }
     /// Returns what to write now so that the object comes closer to its spec. Once the cache shows these writes,
-    /// another call does not return them again. A key whose object is gone is not an error.
+    /// another call does not return them again. It is not an error if the object no longer exists.
     fn reconcile(
         &self,
         cache: &Cache,
@@ -193,7 +195,7 @@ pub struct Adopters {
 /// What a reconciler returns.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Outcome {
-    /// The writes. They are made in this order, but each write succeeds or fails independently.
+    /// The writes. They are made in this order, but each write succeeds or fails independently of the others.
     pub writes: Vec<Write>,
     /// Reconcile again after this time, even if nothing changes.
     pub requeue_after: Option<Duration>,
@@ -254,12 +256,12 @@ pub enum ReconcileError {
         /// What is wrong.
         reason: SelectorError,
     },
-    /// A Deployment's selector that none of its ReplicaSets can match. Validation should have refused the selector.
+    /// The selector of a Deployment can match none of its ReplicaSets. Validation should have refused the selector.
     #[error(
         "Deployment {0} selects by the label {HASH_LABEL}, whose value differs for each ReplicaSet; create the Deployment again without this label"
     )]
     SelectsByHash(ObjectKey),
-    /// The same for a DaemonSet or a StatefulSet, and its ControllerRevisions.
+    /// The selector of a DaemonSet or a StatefulSet can match none of its ControllerRevisions.
     #[error(
         "{0} selects by the label controller-revision-hash, whose value differs for each revision; create it again without this label"
     )]

@@ -26,10 +26,11 @@ const WRITER: Writer = Writer {
 /// The maximum number of deletions in one reconciliation, so that they fit into one batch of writes. The next
 /// reconciliation deletes more objects.
 const DELETES_MAX: usize = 1_000;
-/// How long after its `deletionTimestamp` an object is reported as stuck. A normal deletion has finished by then, so it
-/// is never reported in the namespace's status.
+/// How long after its `deletionTimestamp` an object is reported as stuck. Most objects are gone by then, so they never
+/// appear in the namespace's status.
 const STUCK_REPORT_DELAY: SignedDuration = SignedDuration::from_secs(2);
-/// The maximum number of finalizers listed in a condition. Every object could have a different finalizer.
+/// The maximum number of finalizers listed in a condition. A limit is needed, because every object could have a
+/// different finalizer.
 const FINALIZERS_LISTED_MAX: usize = 20;
 
 /// The controller of namespaces that are being deleted.
@@ -44,18 +45,18 @@ impl Controller for NamespaceDeletion {
     /// If a namespace changed, returns that namespace. If another object changed, returns the object's namespace, but
     /// only if the namespace is being deleted.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        if change.prefix == Namespace::PREFIX {
+        if change.kind_prefix == Namespace::KIND_PREFIX {
             return vec![change.key.clone()];
         }
         let key = ObjectKey::new("", &change.key.namespace);
         let should_reconcile = cache
             .get::<Namespace>(&key)
-            .is_some_and(|n| is_terminating(n));
+            .is_some_and(|n| is_being_deleted(n));
         should_reconcile.then_some(key).into_iter().collect()
     }
 
-    fn prefix(&self) -> &'static str {
-        Namespace::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Namespace::KIND_PREFIX
     }
 
     fn reconcile(
@@ -67,7 +68,7 @@ impl Controller for NamespaceDeletion {
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
         let namespace = cache.get::<Namespace>(key);
-        let Some(namespace) = namespace.filter(|namespace| is_terminating(namespace)) else {
+        let Some(namespace) = namespace.filter(|namespace| is_being_deleted(namespace)) else {
             return Ok(outcome);
         };
         let mut remaining = RemainingContent::default();
@@ -84,11 +85,12 @@ impl Controller for NamespaceDeletion {
     }
 }
 
-fn is_terminating(namespace: &Namespace) -> bool {
+fn is_being_deleted(namespace: &Namespace) -> bool {
     namespace.metadata.deletion_timestamp.is_some()
 }
 
-/// The maximum number of different finalizers that are counted. Objects may have any number of finalizers.
+/// The maximum number of entries in `RemainingContent::finalizers`. A condition names only the first
+/// [`FINALIZERS_LISTED_MAX`] of them, and says how many more there are.
 const FINALIZERS_COUNTED_MAX: usize = 100;
 
 /// What a namespace that is being deleted still contains.
@@ -96,7 +98,8 @@ const FINALIZERS_COUNTED_MAX: usize = 100;
 struct RemainingContent {
     /// The number of all objects.
     objects: usize,
-    /// For each resource, the number of stuck objects: objects that still exist after [`STUCK_REPORT_DELAY`].
+    /// For each resource, the number of stuck objects: objects that still exist [`STUCK_REPORT_DELAY`] after their
+    /// `deletionTimestamp`.
     stuck: BTreeMap<String, usize>,
     /// The finalizers of the stuck objects, each with the number of objects that have it.
     finalizers: BTreeMap<String, usize>,
@@ -104,14 +107,14 @@ struct RemainingContent {
 
 impl RemainingContent {
     fn count_stuck<T: Cached>(&mut self, key: &ObjectKey, meta: &ObjectMeta) {
-        let prefix = if T::PREFIX == CustomObject::PREFIX {
+        let kind_prefix = if T::KIND_PREFIX == CustomObject::KIND_PREFIX {
             let (definition_name, _) = CustomObject::split_key(key);
             definition_name
         } else {
-            T::PREFIX
+            T::KIND_PREFIX
         };
         // Kubernetes writes `<plural>.<group>` even if the group is empty: `configmaps.`, `deployments.apps`.
-        let (plural, group) = prefix.split_once('.').unwrap_or((prefix, ""));
+        let (plural, group) = kind_prefix.split_once('.').unwrap_or((kind_prefix, ""));
         *self.stuck.entry(format!("{plural}.{group}")).or_default() += 1;
         for finalizer in meta.finalizers.iter().flatten() {
             if let Some(count) = self.finalizers.get_mut(finalizer) {
@@ -177,6 +180,7 @@ fn report_remaining(
     let finalizers = finalizers
         .map(|(name, count)| format!("{name} in {count} resource instances"))
         .chain((unlisted_count > 0).then(|| format!("{unlisted_count} more")));
+    // Each entry has a condition's type, its reason, the heading of its message, and the items that the message lists.
     let conditions = [
         (
             "NamespaceContentRemaining",
@@ -219,8 +223,8 @@ fn report_remaining(
     }
 }
 
-/// Deletes the namespace's Events with one request, and then removes the namespace's finalizer. If one request cannot
-/// delete all Events, the remaining Events expire later and do not delay the namespace's deletion.
+/// Deletes the namespace's Events with one request, and then removes the namespace's finalizer. Any Events that this
+/// request leaves behind expire later. They do not delay the namespace's deletion.
 fn finalize(key: &ObjectKey, namespace: &Namespace, outcome: &mut Outcome) {
     let events = ResourceName::new("", "v1", "events");
     let delete_collection = Verb::DeleteCollection {

@@ -27,8 +27,8 @@ pub(crate) fn notice_of(cache: &Cache, pod: &Pod) -> Option<TerminationNotice> {
     termination_notice_of(node)
 }
 
-/// Whether the pod has a volume that moves with the pod to another node. Such a volume can be saved only after the pod
-/// has ended. The result is also true for a pod that was created while the volume was already moving.
+/// Whether the pod has a volume that moves with the pod to another node. The node uploads such a volume to an object
+/// store, but only after the pod has ended. It does not matter whether the move has begun yet.
 pub(crate) fn has_moving_volume(cache: &Cache, pod: &Pod) -> bool {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let mut claims = claims_of(pod).filter(|claim_use| !claim_use.ephemeral);
@@ -44,9 +44,11 @@ pub(crate) fn has_moving_volume(cache: &Cache, pod: &Pod) -> bool {
     })
 }
 
-/// The latest time at which a pod is deleted. A pod with a moving volume is deleted at once. A ReplicaSet's pod keeps
-/// running for at least half of the notice period, even if that shortens its grace period. Any other pod is deleted
-/// early enough to get its whole grace period, if the notice period is long enough.
+/// The latest time at which a pod is deleted. The "notice period" is the time from the notice until pods must end.
+///
+/// - A pod with a moving volume is deleted at once.
+/// - A ReplicaSet's pod may run for at least half of the notice period, even if that shortens its grace period.
+/// - Any other pod is deleted early enough to get its whole grace period, if the notice period is long enough.
 pub(crate) fn deletion_deadline(
     pod: &Pod,
     notice: &TerminationNotice,
@@ -68,7 +70,8 @@ pub(crate) fn deletion_deadline(
 }
 
 /// The grace period in seconds for a pod that is deleted now: the pod's own grace period, but at most the time left
-/// before the deadline. A pod with a moving volume gets at most a third of that time; the rest is for saving the volume.
+/// before the deadline. A pod with a moving volume gets at most a third of that time; the rest is for uploading the
+/// volume.
 pub(crate) fn grace_seconds(
     pod: &Pod,
     notice: &TerminationNotice,
@@ -97,7 +100,7 @@ mod tests {
 
     use super::*;
 
-    fn at(seconds: i64) -> Timestamp {
+    fn timestamp(seconds: i64) -> Timestamp {
         Timestamp::from_second(seconds).unwrap()
     }
 
@@ -111,29 +114,29 @@ mod tests {
     fn the_grace_period_ends_two_seconds_before_the_machine_is_terminated() {
         let notice_with = |period: i64| TerminationNotice {
             incarnation: String::new(),
-            since: at(100),
-            deadline: at(100 + period),
+            since: timestamp(100),
+            deadline: timestamp(100 + period),
         };
-        let set = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "s", "uid": "u", "controller": true}]);
+        let replica_set_owner = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "s", "uid": "u", "controller": true}]);
         let no_owner = json!([]);
         // Inputs: notice period, the pod's own grace period, its owner, and whether it has a moving volume.
         // Expected: seconds from the notice to the deletion, and the grace period of that deletion.
         for (period, own_grace_seconds, owner, has_moving_volume, deleted_after, grace) in [
-            (30, 30, &set, false, 14, 14),
-            (30, 5, &set, false, 23, 5),
-            (120, 30, &set, false, 88, 30),
+            (30, 30, &replica_set_owner, false, 14, 14),
+            (30, 5, &replica_set_owner, false, 23, 5),
+            (120, 30, &replica_set_owner, false, 88, 30),
             (30, 30, &no_owner, false, 0, 28),
             (30, 10, &no_owner, false, 18, 10),
-            (0, 30, &set, false, -2, 1),
-            (30, 0, &set, false, 28, 1),
+            (0, 30, &replica_set_owner, false, -2, 1),
+            (30, 0, &replica_set_owner, false, 28, 1),
             (30, 30, &no_owner, true, 0, 9),
-            (30, 5, &set, true, 0, 5),
+            (30, 5, &replica_set_owner, true, 0, 5),
             (120, 30, &no_owner, true, 0, 30),
             (0, 30, &no_owner, true, 0, 1),
         ] {
             let (pod, notice) = (pod(own_grace_seconds, owner), notice_with(period));
             let deletion_deadline = deletion_deadline(&pod, &notice, has_moving_volume);
-            let deleted_at = deletion_deadline.max(at(100));
+            let deleted_at = deletion_deadline.max(timestamp(100));
             let actual = (
                 deletion_deadline.as_second() - 100,
                 grace_seconds(&pod, &notice, deleted_at, has_moving_volume),

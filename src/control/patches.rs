@@ -39,11 +39,11 @@ pub(crate) fn owners_patch(meta: &ObjectMeta, owners: &[OwnerReference]) -> Valu
     json!({ "metadata": metadata })
 }
 
-/// A patch that removes the finalizers in `removed`, if the object has not changed since it was read.
-pub(crate) fn remove_finalizers_patch(meta: &ObjectMeta, removed: &[&str]) -> Value {
+/// A patch that removes the given finalizers, if the object has not changed since it was read.
+pub(crate) fn remove_finalizers_patch(meta: &ObjectMeta, finalizers_to_remove: &[&str]) -> Value {
     let finalizers = meta.finalizers.iter().flatten();
     let remaining: Vec<_> = finalizers
-        .filter(|f| !removed.contains(&f.as_str()))
+        .filter(|f| !finalizers_to_remove.contains(&f.as_str()))
         .collect();
     let mut metadata = version_precondition(meta);
     let remaining = if remaining.is_empty() {

@@ -1,8 +1,8 @@
 //! [`PodCleanup`] deletes pods that are bound to a node whose Node object no longer exists. It also removes the Job
 //! tracking finalizer from pods that no longer belong to a Job.
 //!
-//! The controller does not wait for a missing Node to appear. The cache applies the leader's changes in order, so a
-//! Node that is missing from the cache was really deleted.
+//! The pods are deleted without delay. This is safe because the cache applies the leader's changes in order, so a Node
+//! that is missing from the cache was really deleted.
 
 use jiff::Timestamp;
 use k8s_openapi::Resource;
@@ -21,7 +21,8 @@ const WRITER: Writer = Writer {
     user: "system:kagero:pod-garbage-collector",
 };
 
-/// An owner id (see `Controller::changed_owner_id`) is either a Job's UID, or this prefix followed by a node's name.
+/// `changed_owner_id` returns an id of the Node or Job whose pods must be checked. The id is either a Job's UID, or
+/// this prefix followed by a node's name.
 const NODE_OWNER_PREFIX: &str = "node ";
 
 /// The controller of pods whose Node or Job no longer exists.
@@ -34,17 +35,17 @@ impl Controller for PodCleanup {
     }
 
     fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
-        let is_pod = change.prefix == Pod::PREFIX;
+        let is_pod = change.kind_prefix == Pod::KIND_PREFIX;
         is_pod.then(|| change.key.clone()).into_iter().collect()
     }
 
-    /// Returns an owner id if a Node was deleted, or if a Job's deletion has begun or progressed.
+    /// Returns an owner id if a Node was deleted, or if a Job is being deleted or is gone.
     fn changed_owner_id(&self, change: &Change, cache: &Cache) -> Option<String> {
-        match change.prefix.as_str() {
-            Node::PREFIX if cache.get::<Node>(&change.key).is_none() => {
+        match change.kind_prefix.as_str() {
+            Node::KIND_PREFIX if cache.get::<Node>(&change.key).is_none() => {
                 Some(format!("{NODE_OWNER_PREFIX}{}", change.key.name))
             }
-            Job::PREFIX if change.deletion_progressed => Some(change.uid.clone()),
+            Job::KIND_PREFIX if change.deletion_progressed => Some(change.uid.clone()),
             _ => None,
         }
     }
@@ -56,8 +57,8 @@ impl Controller for PodCleanup {
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        Pod::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Pod::KIND_PREFIX
     }
 
     fn reconcile(
@@ -71,7 +72,7 @@ impl Controller for PodCleanup {
         let Some(pod) = cache.get::<Pod>(key) else {
             return Ok(outcome);
         };
-        if has_finalizer(&pod.metadata, TRACKING_FINALIZER) && !has_job(cache, key, pod) {
+        if has_finalizer(&pod.metadata, TRACKING_FINALIZER) && !owning_job_exists(cache, key, pod) {
             outcome.write(untrack_pod(key, pod));
         }
         let node = node_name(pod).map(|name| ObjectKey::new("", name));
@@ -87,7 +88,7 @@ impl Controller for PodCleanup {
 }
 
 /// Whether the Job that manages the pod exists.
-fn has_job(cache: &Cache, key: &ObjectKey, pod: &Pod) -> bool {
+fn owning_job_exists(cache: &Cache, key: &ObjectKey, pod: &Pod) -> bool {
     let owner = controller_of(&pod.metadata).filter(|owner| owner.kind == Job::KIND);
     owner.is_some_and(|owner| {
         let job = cache.get::<Job>(&ObjectKey::new(&key.namespace, &owner.name));
@@ -115,7 +116,7 @@ mod tests {
         assert_eq!(world.names::<Pod>(), ["a", "c"]);
         world.remove("nodes//n1");
         let change = Change {
-            prefix: "nodes".into(),
+            kind_prefix: "nodes".into(),
             key: ObjectKey::new("", "n1"),
             uid: String::new(),
             owners: Vec::new(),

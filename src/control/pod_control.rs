@@ -22,8 +22,8 @@ pub(crate) const BURST_PODS_MAX: usize = 500;
 /// The approximate memory limit for the JSON of all pods created in one reconciliation. 500 typical pods use half of
 /// this limit. A single pod whose template has 50,000 JSON values uses the whole limit.
 const BURST_BYTES_MAX: usize = 16 << 20;
-/// How many of the pods created or deleted in one reconciliation get an Event. `event_filter.rs` would drop any further
-/// Events.
+/// In one reconciliation, only this many creations and deletions of pods get an Event. The rate limit in
+/// `event_filter.rs` would drop any further Events.
 const POD_EVENTS_MAX: usize = 25;
 
 /// A kind of workload and its controller.
@@ -46,11 +46,12 @@ pub(crate) struct PodControl<'a> {
     meta: &'a ObjectMeta,
     now: Timestamp,
     entropy: &'a mut dyn RngCore,
-    created_pods: usize,
+    created_pod_count: usize,
     /// The size of the first pod created. The other pods have about the same size.
     pod_bytes: usize,
     /// The total size of the PersistentVolumeClaims that are created together with the pods.
-    claim_bytes: usize,
+    volume_claim_bytes: usize,
+    /// How many pods were created or deleted so far.
     pod_writes: usize,
 }
 
@@ -68,22 +69,22 @@ impl<'a> PodControl<'a> {
             meta,
             now,
             entropy,
-            created_pods: 0,
+            created_pod_count: 0,
             pod_bytes: 0,
-            claim_bytes: 0,
+            volume_claim_bytes: 0,
             pod_writes: 0,
         }
     }
 
     /// Whether no more pods should be created in this reconciliation.
     pub(crate) fn is_full(&self) -> bool {
-        let bytes = (self.created_pods + 1) * self.pod_bytes + self.claim_bytes;
-        self.created_pods >= BURST_PODS_MAX || bytes > BURST_BYTES_MAX
+        let bytes = (self.created_pod_count + 1) * self.pod_bytes + self.volume_claim_bytes;
+        self.created_pod_count >= BURST_PODS_MAX || bytes > BURST_BYTES_MAX
     }
 
     /// Adds the size of a pod's new PersistentVolumeClaim to the total that [`BURST_BYTES_MAX`] limits.
-    pub(crate) fn count_claim(&mut self, claim: &Value) {
-        self.claim_bytes += memory_bytes(claim);
+    pub(crate) fn add_volume_claim_size(&mut self, claim: &Value) {
+        self.volume_claim_bytes += memory_bytes(claim);
     }
 
     /// Generates a name that starts with `name_prefix` and that no pod in the namespace has.
@@ -134,10 +135,10 @@ impl<'a> PodControl<'a> {
     pub(crate) fn create(&mut self, pod: Value, outcome: &mut Outcome) {
         let name = pod["metadata"]["name"].as_str().unwrap_or_default();
         let message = format!("Created pod: {name}");
-        if self.created_pods == 0 {
+        if self.created_pod_count == 0 {
             self.pod_bytes = memory_bytes(&pod);
         }
-        self.created_pods += 1;
+        self.created_pod_count += 1;
         let namespace = &self.key.namespace;
         let create = self
             .workload
@@ -190,7 +191,7 @@ pub(crate) fn is_namespace_terminating(cache: &Cache, namespace: &str) -> bool {
     namespace.is_some_and(|n| n.metadata.deletion_timestamp.is_some())
 }
 
-/// The workloads of this kind that have a pod on the changed node.
+/// The keys of the workloads of this kind that have a pod on a node. `change` must be a change of that Node.
 pub(crate) fn workloads_on_node(kind: &str, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
     let owners: BTreeSet<ObjectKey> = cache
         .pod_summaries_on(&change.key.name, None)

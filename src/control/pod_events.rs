@@ -1,9 +1,9 @@
-//! Writes Events about pods' containers, as Kubernetes' kubelet does: started, stopped, failed, waiting.
+//! Writes an Event when a pod's container starts, stops, fails or waits, as Kubernetes' kubelet does.
 //!
 //! The Events are derived from committed changes of the pods' statuses, so nodes need not send Events themselves. This
-//! is not a [`Controller`](super::Controller), because an Event is about a transition, and a reconciler sees only
-//! states. If the cluster has no leader when a change is applied, the change causes no Event. The Events `Pulled` and
-//! `Created` are never written, because a pod's status does not show these steps.
+//! module is not a [`Controller`](super::Controller), because an Event is about a transition, and a reconciler sees
+//! only states. If the cluster has no leader when a change is applied, the change causes no Event. The Events `Pulled`
+//! and `Created` are never written, because a pod's status does not show these steps.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use super::{EventSource, Level, event};
 use crate::resource::Request;
 use crate::store::{self, Record};
 
-const PREFIX: &str = "pods/";
+const POD_KEY_PREFIX: &str = "pods/";
 /// The component that writes these Events in Kubernetes.
 const COMPONENT: &str = "kubelet";
 
@@ -84,7 +84,7 @@ pub fn pod_events(
     entropy: &mut dyn RngCore,
 ) -> Vec<Request> {
     let mut requests = Vec::new();
-    for change in changes.iter().filter(|c| c.key.starts_with(PREFIX)) {
+    for change in changes.iter().filter(|c| c.key.starts_with(POD_KEY_PREFIX)) {
         let Some(pod) = change.current.as_ref().and_then(Pod::read) else {
             continue;
         };
@@ -183,7 +183,7 @@ fn waiting_event(
             );
             (Level::Warning, "BackOff", message)
         }
-        // The image may belong to a volume and not to the container. In that case the reported message names the image.
+        // The failing image may be that of an image volume, not the container's own. The node's message then names it.
         "ImagePullBackOff" => {
             let reported = current.message.as_deref().unwrap_or_default();
             let reported = reported.split(": ").next().unwrap_or_default();
@@ -203,8 +203,9 @@ fn waiting_event(
             };
             (Level::Warning, "Failed", message)
         }
-        // A unique pod, such as a StatefulSet's, needs the leader's permission before its first start. That wait is
-        // normal. If the container has run before, the node has lost that permission, and the Event is a warning.
+        // A pod that must never run on two machines at once, such as a StatefulSet's, needs a lease from the leader.
+        // Waiting for the lease before the first start is normal. If the container has run before, the node has lost
+        // the lease, and the next arm reports a warning.
         "WaitingForLease" if container.container_id.is_none() => {
             (Level::Normal, "WaitingForLease", current.message.clone()?)
         }
@@ -314,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_error_becomes_an_event_when_it_changes() {
+    fn only_a_new_container_error_causes_an_event() {
         let creating = pod(waiting("ContainerCreating", None));
         assert!(event_texts(None, &creating).is_empty());
         let cases = [
@@ -328,7 +329,7 @@ mod tests {
                 "later",
                 "Normal BackOff: Back-off pulling image \"i:1\"",
             ),
-            // The image of a volume.
+            // In the next two cases, the image `v:1` belongs to an image volume, not to the container.
             (
                 "ErrImagePull",
                 "Failed to pull image \"v:1\": no such",
@@ -378,8 +379,8 @@ mod tests {
 
     #[test]
     fn a_command_that_cannot_be_run_is_reported_at_every_attempt() {
-        let end = |at: &str| json!({"exitCode": 128, "reason": "StartError", "message": "no such file", "finishedAt": at});
-        let failed = |at: &str| pod(json!({"lastState": {"terminated": end(at)}}));
+        let start_error = |at: &str| json!({"exitCode": 128, "reason": "StartError", "message": "no such file", "finishedAt": at});
+        let failed = |at: &str| pod(json!({"lastState": {"terminated": start_error(at)}}));
         let (first, second) = (
             failed("2026-01-01T00:00:00Z"),
             failed("2026-01-01T00:00:10Z"),

@@ -18,17 +18,20 @@ const FAILURES_COUNTED_MAX: u32 = 13;
 
 /// Keys waiting for work.
 ///
-/// Invariants: a key is in `ready` at most once. `ready_set` holds the same keys as `ready`. `due_by_key` and `due_by_time` hold the
-/// same pairs. A busy key is never in `ready`. So the queue's size is bounded by the number of distinct keys.
+/// Invariants: a key is in `ready` at most once. `ready_set` holds the same keys as `ready`, for fast lookups.
+/// `due_by_key` and `due_by_time` hold the same pairs. A busy key is never in `ready`. So the queue's size is bounded
+/// by the number of distinct keys.
 #[derive(Debug)]
 pub struct WorkQueue<K> {
+    /// The keys that can be taken now, oldest first.
     ready: VecDeque<K>,
     ready_set: BTreeSet<K>,
+    /// The delayed keys, each with the time at which it becomes ready.
     due_by_key: BTreeMap<K, Duration>,
     due_by_time: BTreeSet<(Duration, K)>,
     /// The busy keys. The value is `true` if the key must be queued again after `done`.
     busy: BTreeMap<K, bool>,
-    failures: BTreeMap<K, u32>,
+    failure_counts: BTreeMap<K, u32>,
 }
 
 impl<K: Ord + Clone> Default for WorkQueue<K> {
@@ -39,7 +42,7 @@ impl<K: Ord + Clone> Default for WorkQueue<K> {
             due_by_key: BTreeMap::new(),
             due_by_time: BTreeSet::new(),
             busy: BTreeMap::new(),
-            failures: BTreeMap::new(),
+            failure_counts: BTreeMap::new(),
         }
     }
 }
@@ -69,16 +72,16 @@ impl<K: Ord + Clone> WorkQueue<K> {
     /// Queues a key after its back-off, which grows with each failure since [`succeeded`](Self::succeeded).
     /// Half of the back-off is jitter, so that keys that failed together are not retried together.
     pub fn add_failed(&mut self, key: K, now: Duration, entropy: &mut dyn RngCore) {
-        let failures = self.failures.entry(key.clone()).or_default();
-        let backoff = (BACKOFF_FIRST * 2_u32.pow(*failures)).min(BACKOFF_MAX);
-        *failures = (*failures + 1).min(FAILURES_COUNTED_MAX);
+        let failure_count = self.failure_counts.entry(key.clone()).or_default();
+        let backoff = (BACKOFF_FIRST * 2_u32.pow(*failure_count)).min(BACKOFF_MAX);
+        *failure_count = (*failure_count + 1).min(FAILURES_COUNTED_MAX);
         let delay = backoff / 2 + backoff.mul_f64(entropy.random_range(0.0..0.5));
         self.add_at(key, now + delay);
     }
 
     /// Queues every failed key for which `may_succeed` is true, without waiting for the key's back-off.
-    pub fn retry(&mut self, may_succeed: impl Fn(&K) -> bool) {
-        let failed = self.failures.keys().filter(|key| may_succeed(key));
+    pub fn retry_failed_now(&mut self, may_succeed: impl Fn(&K) -> bool) {
+        let failed = self.failure_counts.keys().filter(|key| may_succeed(key));
         let failed: Vec<K> = failed.cloned().collect();
         for key in failed {
             self.add(key);
@@ -87,7 +90,7 @@ impl<K: Ord + Clone> WorkQueue<K> {
 
     /// Records that the work on a key succeeded, which resets the key's back-off.
     pub fn succeeded(&mut self, key: &K) {
-        self.failures.remove(key);
+        self.failure_counts.remove(key);
     }
 
     /// Returns the next key to work on, and marks it as busy. The caller must call [`done`](Self::done) afterwards.
@@ -191,13 +194,13 @@ mod tests {
     }
 
     #[test]
-    fn failed_key_is_tried_again_when_it_may_succeed() {
+    fn only_the_selected_failed_keys_skip_their_back_off() {
         let mut queue = WorkQueue::default();
         for key in ["a", "b"] {
             queue.add_failed(key, ms(0), &mut StdRng::seed_from_u64(1));
         }
         queue.add_at("c", ms(5));
-        queue.retry(|key| *key != "b");
+        queue.retry_failed_now(|key| *key != "b");
         assert_eq!((queue.take(ms(0)), queue.take(ms(0))), (Some("a"), None));
     }
 

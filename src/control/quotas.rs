@@ -16,7 +16,7 @@ use super::kinds::each_kind;
 use super::patches::version_precondition;
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::admission::quota::{
-    Amounts, Object, counts_for, format_amount, hard_limits, is_in_scope, usage,
+    Amounts, Object, format_amount, hard_limits, is_in_scope, kind_counts_toward, usage,
 };
 use crate::resource::cache::{Cached, Change};
 use crate::resource::schema::quantity::Quantity;
@@ -35,25 +35,27 @@ impl Controller for ResourceQuotas {
         "resourcequota-controller"
     }
 
-    /// Returns the quotas in the changed object's namespace that count the object's kind.
+    /// Returns the quotas in the changed object's namespace that limit objects of its kind.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         if change.key.namespace.is_empty() {
             return Vec::new();
         }
         let quotas = cache.in_namespace::<ResourceQuota>(&change.key.namespace);
-        let counts_kind = |quota: &ResourceQuota| {
+        let limits_changed_kind = |quota: &ResourceQuota| {
             let hard = quota.spec.as_ref().and_then(|spec| spec.hard.as_ref());
             let mut names = hard.into_iter().flatten().map(|(name, _)| name);
-            names.any(|name| counts_for(&change.prefix, name))
+            names.any(|name| kind_counts_toward(&change.kind_prefix, name))
         };
-        let is_changed_quota =
-            |key: &ObjectKey| change.prefix == ResourceQuota::PREFIX && *key == change.key;
-        let affected = quotas.filter(|(key, quota)| is_changed_quota(key) || counts_kind(quota));
+        let is_changed_quota = |key: &ObjectKey| {
+            change.kind_prefix == ResourceQuota::KIND_PREFIX && *key == change.key
+        };
+        let affected =
+            quotas.filter(|(key, quota)| is_changed_quota(key) || limits_changed_kind(quota));
         affected.map(|(key, _)| key.clone()).collect()
     }
 
-    fn prefix(&self) -> &'static str {
-        ResourceQuota::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        ResourceQuota::KIND_PREFIX
     }
 
     fn reconcile(
@@ -72,9 +74,9 @@ impl Controller for ResourceQuotas {
             .keys()
             .map(|name| (name.clone(), Quantity::default()))
             .collect();
-        each_kind!(T => if limits.keys().any(|name| counts_for(T::PREFIX, name)) {
+        each_kind!(T => if limits.keys().any(|name| kind_counts_toward(T::KIND_PREFIX, name)) {
             let objects = cache.in_namespace::<T>(&key.namespace).map(|(key, _)| key);
-            add_usage(cache, quota, T::PREFIX, &mut objects.into_iter(), now, &mut used, &mut outcome);
+            add_usage(cache, quota, T::KIND_PREFIX, &mut objects.into_iter(), now, &mut used, &mut outcome);
         });
         let used = used.into_iter().map(|(name, sum)| {
             let text = format_amount(&name, sum);
@@ -100,25 +102,25 @@ impl Controller for ResourceQuotas {
 fn add_usage(
     cache: &Cache,
     quota: &ResourceQuota,
-    prefix: &str,
+    kind_prefix: &str,
     objects: &mut dyn Iterator<Item = &ObjectKey>,
     now: Timestamp,
     used: &mut Amounts,
     outcome: &mut Outcome,
 ) {
     for key in objects {
-        let object = match prefix {
-            Pod::PREFIX => cache.get(key).map(|pod| Object::Pod(pod)),
-            Service::PREFIX => cache.get(key).map(|service| Object::Service(service)),
-            PersistentVolumeClaim::PREFIX => cache.get(key).map(|claim| Object::Claim(claim)),
+        let object = match kind_prefix {
+            Pod::KIND_PREFIX => cache.get(key).map(|pod| Object::Pod(pod)),
+            Service::KIND_PREFIX => cache.get(key).map(|service| Object::Service(service)),
+            PersistentVolumeClaim::KIND_PREFIX => cache.get(key).map(|claim| Object::Claim(claim)),
             _ => None,
         };
         let object = object.unwrap_or(Object::Other);
         if !is_in_scope(quota, object) {
             continue;
         }
-        let (amounts, changes_after) = usage(prefix, object, now);
-        if let Some(delay) = changes_after {
+        let (amounts, time_until_usage_changes) = usage(kind_prefix, object, now);
+        if let Some(delay) = time_until_usage_changes {
             outcome.requeue_within(delay);
         }
         for (name, amount) in amounts {
@@ -135,6 +137,7 @@ fn as_merge_patch(quota: &ResourceQuota, mut status: Value) -> Value {
     for (part, before) in [("hard", before.hard), ("used", before.used)] {
         let before: BTreeMap<_, _> = before.unwrap_or_default();
         for name in before.into_keys() {
+            // Reading a missing entry gives null too. The assignment then adds an explicit null.
             if status[part][&name].is_null() {
                 status[part][&name] = Value::Null;
             }
@@ -196,7 +199,8 @@ mod tests {
         assert_eq!(used(&world)["pods"], "0");
     }
 
-    /// Creating an object adds its usage in the same write. The controller subtracts the usage after the deletion.
+    /// The write that creates an object also adds its usage to the quota. After the object is deleted, the controller
+    /// subtracts the usage.
     ///
     /// Conformance: `quota-counts-configmap`, `quota-counts-secret`, `quota-counts-service`, `quota-counts-replicaset`.
     /// Conformance: `quota-counts-rc`.
@@ -210,7 +214,7 @@ mod tests {
             spec["selector"] = selector;
             spec
         };
-        for (prefix, name, spec) in [
+        for (kind_prefix, name, spec) in [
             ("configmaps", "configmaps", json!(null)),
             ("secrets", "secrets", json!(null)),
             (
@@ -235,11 +239,11 @@ mod tests {
             if spec.is_object() {
                 object["spec"] = spec;
             }
-            world.create(prefix, object);
-            assert_eq!(used(&world)[name], "1", "{prefix}");
-            world.remove(&format!("{prefix}/default/o"));
+            world.create(kind_prefix, object);
+            assert_eq!(used(&world)[name], "1", "{kind_prefix}");
+            world.remove(&format!("{kind_prefix}/default/o"));
             world.settle(&[&ResourceQuotas]);
-            assert_eq!(used(&world)[name], "0", "{prefix}");
+            assert_eq!(used(&world)[name], "0", "{kind_prefix}");
         }
     }
 
@@ -253,6 +257,7 @@ mod tests {
         // `plan/tests/admission.rs` checks that a larger pod is rejected, and that a pod cannot request more later.
         world.remove("pods/default/a");
         world.settle(&[&ResourceQuotas]);
+        // This would panic if the quota still counted the deleted pod.
         world.create("pods", pod("b", "1"));
     }
 

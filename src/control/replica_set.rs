@@ -18,7 +18,7 @@ use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec, ReplicationControll
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::claim::{ControllerRefManager, HasSelector, adopters, is_orphan, managers};
+use super::claim::{ControllerRefManager, HasSelector, adopters, controlling_owners, is_orphan};
 use super::notice::{grace_seconds, has_moving_volume, notice_of};
 use super::patches::omit_zero;
 use super::pod_control::{
@@ -42,14 +42,15 @@ const WORKLOAD: Workload = Workload {
     api_version: "apps/v1",
     kind: "ReplicaSet",
 };
-/// How many of a ReplicaSet's newest failed pods are kept for inspection. Without a limit, every pod that a node
-/// refuses would stay forever.
+/// How many failed pods a ReplicaSet keeps for inspection. Older ones are deleted. Without a limit, every pod that a
+/// node refuses to run would stay forever.
 const FAILED_PODS_KEPT_MAX: usize = 20;
 /// A "held" pod is a deleted pod whose grace period has ended, but which a finalizer still keeps. A ReplicaSet stops
 /// creating pods when it has more held pods than `replicas` plus this number.
 const EXTRA_HELD_PODS_MAX: usize = 100;
-/// Pod creation is throttled if more than this many pods that were created within [`FAILURE_WINDOW`] have failed.
-/// One fault can make every new pod fail, and each pod costs the cluster some writes.
+/// Pod creation is throttled if more than this many recent pods have failed. A pod is recent if it is younger than
+/// [`FAILURE_WINDOW`]. Without throttling, a fault that makes every new pod fail would cause an endless flood of
+/// writes.
 const FAILURES_BEFORE_THROTTLE: usize = 5;
 const FAILURE_WINDOW: Duration = Duration::from_secs(600);
 /// While creation is throttled, at most this many pods are created at once.
@@ -132,11 +133,11 @@ macro_rules! impl_replicated_kind {
             }
 
             fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-                match change.prefix.as_str() {
-                    $kind::PREFIX => vec![change.key.clone()],
-                    Pod::PREFIX => managers::<$kind>(change),
+                match change.kind_prefix.as_str() {
+                    $kind::KIND_PREFIX => vec![change.key.clone()],
+                    Pod::KIND_PREFIX => controlling_owners::<$kind>(change),
                     // The node's termination notice may have been added or withdrawn.
-                    Node::PREFIX => workloads_on_node($kind::WORKLOAD.kind, change, cache),
+                    Node::KIND_PREFIX => workloads_on_node($kind::WORKLOAD.kind, change, cache),
                     _ => Vec::new(),
                 }
             }
@@ -154,8 +155,8 @@ macro_rules! impl_replicated_kind {
                 adopters::<$kind, Pod>(pod, cache, last)
             }
 
-            fn prefix(&self) -> &'static str {
-                $kind::PREFIX
+            fn kind_prefix(&self) -> &'static str {
+                $kind::KIND_PREFIX
             }
 
             fn reconcile(
@@ -199,7 +200,7 @@ fn reconcile<T: ReplicatedKind>(
         .desired()
         .ok_or_else(|| ReconcileError::no_spec::<T>(key))?;
     let owner = ControllerRefManager::of(T::WORKLOAD.writer, key, &**set)?;
-    let mut pods = owner.claim::<Pod>(cache, is_active, &mut outcome);
+    let mut pods = owner.adopt_and_release::<Pod>(cache, is_active, &mut outcome);
     if !outcome.writes.is_empty() {
         // Finish adopting and releasing pods first. A second write to the same version of a pod would conflict.
         return Ok(outcome);
@@ -212,7 +213,7 @@ fn reconcile<T: ReplicatedKind>(
             .as_ref()
             .is_some_and(|at| at.0 < now)
     };
-    let held = pods.iter().filter(|(_, pod)| is_past_grace(pod)).count();
+    let held_count = pods.iter().filter(|(_, pod)| is_past_grace(pod)).count();
     pods.retain(|(_, pod)| is_active(pod));
     let mut deleted = BTreeSet::new();
     if set.meta().deletion_timestamp.is_none() && !is_namespace_terminating(cache, &key.namespace) {
@@ -227,7 +228,7 @@ fn reconcile<T: ReplicatedKind>(
         let mut throttle = Throttle::from_failures(&failed, now);
         // A finalizer may hold pods forever. Held pods are replaced, but only up to a limit.
         let held_max = usize::try_from(desired.replicas).unwrap_or_default() + EXTRA_HELD_PODS_MAX;
-        if held > held_max {
+        if held_count > held_max {
             throttle.burst = 0;
         }
         let mut control = PodControl::new(T::WORKLOAD, key, set.meta(), now, entropy);
@@ -286,8 +287,8 @@ impl Throttle {
     }
 }
 
-/// Creates or deletes pods until the desired number of pods is on machines without a termination notice. A pod on a
-/// machine with a notice is deleted when a replacement is ready. Returns the keys of the deleted pods.
+/// Creates or deletes pods to reach the desired number. Pods on machines with a termination notice do not count. Such a
+/// pod is deleted when a replacement is ready. Returns the keys of the deleted pods.
 fn scale<'a>(
     cache: &Cache,
     desired_pods: &DesiredPods<'_>,
@@ -299,16 +300,16 @@ fn scale<'a>(
 ) -> BTreeSet<&'a ObjectKey> {
     let desired = usize::try_from(desired_pods.replicas).unwrap_or_default();
     let has_notice = |pod: &Pod| notice_of(cache, pod).is_some();
-    let (leaving, staying): (Vec<_>, Vec<_>) =
+    let (pods_with_notice, pods_without_notice): (Vec<_>, Vec<_>) =
         pods.iter().copied().partition(|(_, pod)| has_notice(pod));
-    let missing = desired.saturating_sub(staying.len());
-    if missing > 0 && is_pinned_to_draining_node(cache, desired_pods.template) {
+    let missing_count = desired.saturating_sub(pods_without_notice.len());
+    if missing_count > 0 && is_pinned_to_node_with_notice(cache, desired_pods.template) {
         // Each new pod would be evicted from that node at once, and would have to be replaced again.
         outcome.requeue_within(PINNED_RETRY_DELAY);
-    } else if missing > 0 && !throttle.wait.is_zero() {
+    } else if missing_count > 0 && !throttle.wait.is_zero() {
         outcome.requeue_within(throttle.wait);
     } else {
-        for _ in 0..missing.min(throttle.burst) {
+        for _ in 0..missing_count.min(throttle.burst) {
             if control.is_full() {
                 break;
             }
@@ -316,11 +317,18 @@ fn scale<'a>(
             control.create(pod, outcome);
         }
     }
-    let ready_count = staying.iter().filter(|(_, pod)| is_ready(pod)).count();
-    let replaced_count = (ready_count + leaving.len()).saturating_sub(desired);
-    let excess = staying.len().saturating_sub(desired).min(BURST_PODS_MAX);
-    let to_delete = pods_to_delete(&leaving, replaced_count).into_iter();
-    let to_delete = to_delete.chain(pods_to_delete(&staying, excess));
+    let ready_count = pods_without_notice
+        .iter()
+        .filter(|(_, pod)| is_ready(pod))
+        .count();
+    // The pods with a notice that are no longer needed, because enough other pods are ready.
+    let replaced_count = (ready_count + pods_with_notice.len()).saturating_sub(desired);
+    let surplus_count = pods_without_notice
+        .len()
+        .saturating_sub(desired)
+        .min(BURST_PODS_MAX);
+    let to_delete = pods_to_delete(&pods_with_notice, replaced_count).into_iter();
+    let to_delete = to_delete.chain(pods_to_delete(&pods_without_notice, surplus_count));
     let mut deleted = BTreeSet::new();
     for (pod_key, pod) in to_delete.take(BURST_PODS_MAX) {
         let notice = notice_of(cache, pod);
@@ -336,7 +344,7 @@ fn scale<'a>(
 }
 
 /// Whether the template itself names a node, bypassing the scheduler, and that node has a termination notice.
-fn is_pinned_to_draining_node(cache: &Cache, template: Option<&PodTemplateSpec>) -> bool {
+fn is_pinned_to_node_with_notice(cache: &Cache, template: Option<&PodTemplateSpec>) -> bool {
     let pod = template.and_then(|t| t.spec.as_ref());
     let node = pod.and_then(|pod| pod.node_name.as_deref());
     let node = node.and_then(|node| cache.get::<Node>(&ObjectKey::new("", node)));
@@ -417,7 +425,8 @@ fn update_status<T: ReplicatedKind>(
 }
 
 /// Builds the patch that adds the condition `ReplicaFailure` after the creation or deletion of a set's pod was refused.
-/// Returns `None` if the set already has the condition. `event` is the Event that was planned for the refused write.
+/// Returns `None` if the set already has the condition. `event` is the Event that would have reported the write's
+/// success; it identifies the set and the kind of write.
 pub fn failure_condition_patch(
     cache: &Cache,
     event: &Request,

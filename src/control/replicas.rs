@@ -43,7 +43,7 @@ pub(crate) fn resolve_int_or_percent(value: &IntOrString, replicas: i32, round_u
 }
 
 /// The highest restart count among the pod's containers.
-fn restarts(pod: &Pod) -> i32 {
+fn max_restart_count(pod: &Pod) -> i32 {
     let statuses = pod
         .status
         .as_ref()
@@ -80,17 +80,17 @@ fn phase_rank(pod: &Pod) -> u8 {
 /// 6. became ready later,
 /// 7. has restarted more often,
 /// 8. is younger,
-/// 9. has the smaller name (this makes the order total).
+/// 9. has the smaller name (so two pods are never equal).
 pub(crate) fn deletion_order(a: (&Pod, usize), b: (&Pod, usize)) -> Ordering {
-    let ((a, a_colocated), (b, b_colocated)) = (a, b);
+    let ((a, replicas_on_node_of_a), (b, replicas_on_node_of_b)) = (a, b);
     is_bound(a)
         .cmp(&is_bound(b))
         .then_with(|| phase_rank(a).cmp(&phase_rank(b)))
         .then_with(|| is_ready(a).cmp(&is_ready(b)))
         .then_with(|| deletion_cost(a).cmp(&deletion_cost(b)))
-        .then_with(|| b_colocated.cmp(&a_colocated))
+        .then_with(|| replicas_on_node_of_b.cmp(&replicas_on_node_of_a))
         .then_with(|| ready_since(b).cmp(&ready_since(a)))
-        .then_with(|| restarts(b).cmp(&restarts(a)))
+        .then_with(|| max_restart_count(b).cmp(&max_restart_count(a)))
         .then_with(|| {
             b.metadata
                 .creation_timestamp

@@ -1,6 +1,7 @@
-//! Deletes the Nodes of revoked workers. A worker is revoked if its name or its join token is on the revocation list.
+//! Deletes the Nodes of revoked workers. A worker is a node that only runs pods and has no replica of the cluster's
+//! state. A worker is revoked if its name or its join token is on the revocation list.
 //!
-//! Deleting a worker's Node ends the worker's session with the leader, and the worker's pods are replaced on other
+//! Deleting a worker's Node ends the worker's connection to the leader, and the worker's pods are replaced on other
 //! nodes. A revoked worker cannot join again (`actors/membership/workers.rs`).
 
 use jiff::Timestamp;
@@ -34,9 +35,9 @@ impl Controller for RevokedNodes {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            Node::PREFIX => vec![change.key.clone()],
-            Partial::<ConfigMap>::PREFIX if change.key == revocation_list_key() => {
+        match change.kind_prefix.as_str() {
+            Node::KIND_PREFIX => vec![change.key.clone()],
+            Partial::<ConfigMap>::KIND_PREFIX if change.key == revocation_list_key() => {
                 let workers = cache.list::<Node>();
                 let workers = workers.filter(|(_, node)| join_token(node).is_some());
                 workers.map(|(key, _)| key.clone()).collect()
@@ -45,8 +46,8 @@ impl Controller for RevokedNodes {
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        Node::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Node::KIND_PREFIX
     }
 
     fn reconcile(
@@ -94,8 +95,9 @@ mod tests {
             ("b", Some("spot")),
             ("c", Some("other")),
         ] {
-            let contact = json!({"api": "", "token": token}).to_string();
-            let meta = json!({"name": name, "finalizers": ["example.com/keep"], "annotations": {CONTACT: contact}});
+            // The annotation `CONTACT` names the token with which the node has joined.
+            let contact_json = json!({"api": "", "token": token}).to_string();
+            let meta = json!({"name": name, "finalizers": ["example.com/keep"], "annotations": {CONTACT: contact_json}});
             world.create("nodes", json!({"metadata": meta}));
         }
         world.settle(&[&RevokedNodes]);

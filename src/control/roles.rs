@@ -32,8 +32,8 @@ const AGGREGATED_BYTES_MAX: usize = 1 << 20;
 /// roles could each copy the rules of one large role.
 const ALL_AGGREGATED_BYTES_MAX: usize = 8 << 20;
 
-/// The controller of the default roles and bindings. A key is the name of a ClusterRole, of a ClusterRoleBinding or of
-/// both.
+/// The controller of the default roles and bindings. Each key is a name. The controller reconciles both the ClusterRole
+/// and the ClusterRoleBinding with that name.
 #[derive(Debug, Default)]
 pub struct Roles;
 
@@ -43,9 +43,9 @@ impl Controller for Roles {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            Partial::<ClusterRoleBinding>::PREFIX => vec![change.key.clone()],
-            ClusterRole::PREFIX => {
+        match change.kind_prefix.as_str() {
+            Partial::<ClusterRoleBinding>::KIND_PREFIX => vec![change.key.clone()],
+            ClusterRole::KIND_PREFIX => {
                 let all = cache.list::<ClusterRole>();
                 let aggregated = all.filter(|(_, role)| role.aggregation_rule.is_some());
                 let aggregated = aggregated.map(|(key, _)| key.clone());
@@ -55,8 +55,8 @@ impl Controller for Roles {
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        ClusterRole::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        ClusterRole::KIND_PREFIX
     }
 
     fn initial_keys(&self) -> Vec<ObjectKey> {
@@ -81,17 +81,13 @@ impl Controller for Roles {
                 outcome.write(WRITER.create(resource, "", default_role.object()));
             }
             (Some(role), default_role) if role.metadata.deletion_timestamp.is_none() => {
+                // `is_complete` is false if a size limit has cut off some aggregated rules.
                 let (rules, is_complete) = if role.aggregation_rule.is_some() {
                     aggregated_rules(cache, key, role)
                 } else {
                     let default_role = default_role.filter(|_| is_auto_updated(&role.metadata));
-                    (
-                        with_missing_rules(
-                            stored_rules(role),
-                            default_role.map(common::Role::rules),
-                        ),
-                        true,
-                    )
+                    let default_rules = default_role.map(common::Role::rules);
+                    (with_missing_rules(stored_rules(role), default_rules), true)
                 };
                 if rules != stored_rules(role) {
                     let version = &role.metadata.resource_version;
@@ -267,16 +263,16 @@ mod tests {
     fn default_roles_are_created_again_when_deleted() {
         let mut world = World::new();
         world.settle(&[&Roles]);
-        let admins = [
+        let admin_keys = [
             "clusterrolebindings.rbac.authorization.k8s.io//kagero:admins",
             "clusterroles.rbac.authorization.k8s.io//cluster-admin",
         ];
-        for key in admins {
+        for key in admin_keys {
             assert!(world.get(key).is_some(), "{key}");
             world.remove(key);
         }
         world.settle(&[&Roles]);
-        for key in admins {
+        for key in admin_keys {
             assert!(world.get(key).is_some(), "{key}");
         }
         let basic_user = "clusterroles.rbac.authorization.k8s.io//system:basic-user";
@@ -293,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn view_edit_and_admin_get_the_rules_of_labelled_roles() {
+    fn the_roles_view_edit_and_admin_aggregate_the_rules_of_labelled_roles() {
         let mut world = World::new();
         for role in ["view", "edit", "admin"] {
             world.create(
@@ -305,17 +301,17 @@ mod tests {
                 }),
             );
         }
-        let frog = json!({"verbs": ["get"], "apiGroups": ["pond"], "resources": ["frogs"]});
+        let frog_rule = json!({"verbs": ["get"], "apiGroups": ["pond"], "resources": ["frogs"]});
         world.create(
             "clusterroles.rbac.authorization.k8s.io",
             json!({
                 "metadata": {"name": "frogs", "labels": {aggregation_label("view"): "true"}},
-                "rules": [frog],
+                "rules": [frog_rule],
             }),
         );
         world.settle(&[&Roles]);
         // The booleans say whether `view`, `edit` and `admin` allow the request.
-        let table = [
+        let cases = [
             ("get", "", "pods", [true, true, true]),
             ("get", "", "secrets", [false, true, true]),
             ("create", "", "pods/exec", [false, true, true]),
@@ -329,7 +325,7 @@ mod tests {
             ("get", "pond", "frogs", [true, true, true]),
             ("get", "", "nodes", [false, false, false]),
         ];
-        for (verb, group, resource, expected) in table {
+        for (verb, group, resource, expected) in cases {
             let access = Access::to(verb, group, resource, "default");
             let allowed = ["view", "edit", "admin"].map(|role| is_allowed(&world, role, &access));
             assert_eq!(allowed, expected, "{verb} {resource}");
@@ -385,7 +381,8 @@ mod tests {
                 json!({"metadata": {"name": name}, "aggregationRule": rule}),
             );
         }
-        // Only eight copies of the 1 MB rule fit into `ALL_AGGREGATED_BYTES_MAX`, so only eight roles are written.
+        // Only eight copies of the 1 MB rule fit into `ALL_AGGREGATED_BYTES_MAX`, so `reconcile` changes only eight of
+        // the ten roles.
         let keys = names.iter().map(|name| ObjectKey::new("", name));
         assert_eq!(keys.filter(|key| world.reconcile(&Roles, key)).count(), 8);
     }

@@ -1,6 +1,6 @@
 //! [`RootCa`] maintains a ConfigMap `kube-root-ca.crt` in each namespace. Clients in pods use this ConfigMap to verify
-//! the API's certificate. A cluster without a cluster secret has no certificate authority (CA), and gets no such
-//! ConfigMap.
+//! the API's certificate. The certificate authority (CA) is derived from the cluster secret, which the nodes share. A
+//! cluster without this secret has no CA, and gets no such ConfigMap.
 //!
 //! A second ConfigMap in `kube-system` lets extension API servers authenticate requests from Kagero's API.
 
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::{Cached, Change, Partial};
-use crate::resource::plan::{ROOT_CA, TOKENS_ANNOTATION};
+use crate::resource::plan::{ROOT_CA_CONFIG_MAP, TOKENS_ANNOTATION};
 use crate::resource::request::FRONT_PROXY_USER;
 use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
@@ -35,17 +35,21 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The controller of the `kube-root-ca.crt` ConfigMaps. Its keys are namespaces.
 #[derive(Clone)]
-pub struct RootCa(Arc<dyn Fn() -> Option<String> + Send + Sync>);
+pub struct RootCa {
+    ca_certificates: Arc<dyn Fn() -> Option<String> + Send + Sync>,
+}
 
 impl RootCa {
     /// Creates the controller. `ca_certificates` returns the current CA certificates in PEM, if the cluster has any.
     pub fn new(ca_certificates: impl Fn() -> Option<String> + Send + Sync + 'static) -> Self {
-        Self(Arc::new(ca_certificates))
+        Self {
+            ca_certificates: Arc::new(ca_certificates),
+        }
     }
 
     /// Whether the cluster has a CA, and therefore issues tokens for pods.
-    pub(super) fn exists(&self) -> bool {
-        (self.0)().is_some()
+    pub(super) fn cluster_has_ca(&self) -> bool {
+        (self.ca_certificates)().is_some()
     }
 }
 
@@ -68,12 +72,12 @@ impl Controller for RootCa {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            Namespace::PREFIX => vec![change.key.clone()],
-            Partial::<ConfigMap>::PREFIX if change.key.name == EXTENSION_AUTH_CONFIG_MAP => {
+        match change.kind_prefix.as_str() {
+            Namespace::KIND_PREFIX => vec![change.key.clone()],
+            Partial::<ConfigMap>::KIND_PREFIX if change.key.name == EXTENSION_AUTH_CONFIG_MAP => {
                 vec![ObjectKey::new("", &*change.key.namespace)]
             }
-            Partial::<ConfigMap>::PREFIX if change.key.name == ROOT_CA => {
+            Partial::<ConfigMap>::KIND_PREFIX if change.key.name == ROOT_CA_CONFIG_MAP => {
                 if change.key.namespace == SYSTEM_NAMESPACE {
                     let all = cache.list::<Namespace>();
                     return all.map(|(key, _)| key.clone()).collect();
@@ -84,8 +88,8 @@ impl Controller for RootCa {
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        Namespace::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Namespace::KIND_PREFIX
     }
 
     fn reconcile(
@@ -96,7 +100,8 @@ impl Controller for RootCa {
         _entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
-        let (Some(ca_certificates), Some(namespace)) = ((self.0)(), cache.get::<Namespace>(key))
+        let (Some(ca_certificates), Some(namespace)) =
+            ((self.ca_certificates)(), cache.get::<Namespace>(key))
         else {
             return Ok(outcome);
         };
@@ -109,7 +114,7 @@ impl Controller for RootCa {
             outcome.requeue_within(CHECK_INTERVAL);
         }
         let description = "The authority of the API's certificates";
-        let config_map_key = ObjectKey::new(&*key.name, ROOT_CA);
+        let config_map_key = ObjectKey::new(&*key.name, ROOT_CA_CONFIG_MAP);
         ensure_config_map(
             cache,
             &config_map_key,
@@ -193,8 +198,9 @@ fn sync_extension_authentication(cache: &Cache, ca_certificates: &str, outcome: 
     }
 }
 
-/// Sets [`TOKENS_ANNOTATION`] on the default ServiceCIDR, so that new pods get service account tokens. The annotation
-/// is missing if the cluster was started without a secret.
+/// Makes new pods get service account tokens. This setting for the whole cluster is the annotation
+/// [`TOKENS_ANNOTATION`]. It is stored on the default ServiceCIDR, because that object exists before any pod. The
+/// annotation is missing if the cluster was first started without a secret.
 fn enable_tokens(cache: &Cache, outcome: &mut Outcome) {
     let key = ObjectKey::new("", "kubernetes");
     let Some(service_cidr) = cache.get::<ServiceCIDR>(&key) else {

@@ -1,5 +1,5 @@
-//! [`World`] runs controllers in tests, over the real write path, store and cache. Writes are applied at once, and the
-//! test sets the time.
+//! [`World`] runs controllers in tests. It uses the real store and cache, and the real code that validates writes.
+//! Writes are applied at once, and the test sets the time.
 //!
 //! There is no scheduler and there are no node agents: a test binds pods and makes them ready itself.
 
@@ -30,10 +30,10 @@ use crate::store::{Command, Operation, ProposalId, Store, Transaction, View};
 /// A test fails if the controllers still write after this many rounds over all keys.
 const ROUNDS_MAX: usize = 300;
 
-/// The keys that a controller reconciles when a leader starts.
-fn keys_at_leader_start(controller: &dyn Controller, cache: &Cache) -> BTreeSet<ObjectKey> {
+/// All keys that a controller reconciles: its initial keys, and the keys of all objects of its kind.
+fn all_keys_of(controller: &dyn Controller, cache: &Cache) -> BTreeSet<ObjectKey> {
     let mut keys: BTreeSet<_> = controller.initial_keys().into_iter().collect();
-    each_kind!(T => if T::PREFIX == controller.prefix() {
+    each_kind!(T => if T::KIND_PREFIX == controller.kind_prefix() {
         keys.extend(cache.list::<T>().map(|(key, _)| key.clone()));
     });
     keys
@@ -73,35 +73,42 @@ impl World {
         self.store.view()
     }
 
-    /// Creates an object as a client would, and returns its UID. `prefix` is the kind's part of a store key, such as
-    /// `pods` or `deployments.apps`.
-    pub fn create(&mut self, prefix: &str, mut object: Value) -> String {
-        let kind = kind_of(prefix);
+    /// Creates an object as a client would, and returns its UID. `kind_prefix` is the kind's part of a store key, such
+    /// as `pods` or `deployments.apps`.
+    pub fn create(&mut self, kind_prefix: &str, mut object: Value) -> String {
+        let kind = kind_of(kind_prefix);
         object["apiVersion"] = json!(kind.api_version());
         object["kind"] = json!(kind.kind);
         let meta = &object["metadata"];
         let name = meta["name"].as_str().unwrap().to_owned();
         let namespace = meta["namespace"].as_str().unwrap_or_default().to_owned();
-        self.submit(&request(prefix, &namespace, None, Verb::Create(object)));
-        let stored = self.get(&format!("{prefix}/{namespace}/{name}")).unwrap();
+        self.submit(&request(
+            kind_prefix,
+            &namespace,
+            None,
+            Verb::Create(object),
+        ));
+        let stored = self
+            .get(&format!("{kind_prefix}/{namespace}/{name}"))
+            .unwrap();
         stored["metadata"]["uid"].as_str().unwrap().to_owned()
     }
 
     /// Changes an object by a merge patch, as a client would.
     pub fn patch(&mut self, key: &str, patch: Value) {
-        let (prefix, key) = split_key(key).unwrap();
+        let (kind_prefix, key) = split_key(key).unwrap();
         let verb = Verb::Patch(PatchType::Merge, patch);
-        self.submit(&request(prefix, &key.namespace, Some(&key.name), verb));
+        self.submit(&request(kind_prefix, &key.namespace, Some(&key.name), verb));
     }
 
     /// Deletes an object as a client would, with this propagation policy.
     pub fn delete(&mut self, key: &str, policy: &str) {
-        let (prefix, key) = split_key(key).unwrap();
+        let (kind_prefix, key) = split_key(key).unwrap();
         let verb = Verb::Delete(Deletion {
             propagation_policy: Some(policy.into()),
             ..Deletion::default()
         });
-        self.submit(&request(prefix, &key.namespace, Some(&key.name), verb));
+        self.submit(&request(kind_prefix, &key.namespace, Some(&key.name), verb));
     }
 
     /// The object at a store key, such as `pods/default/web`, or `nodes//n1` for an object without a namespace.
@@ -145,7 +152,7 @@ impl World {
         assert!(unreadable.is_empty(), "{unreadable:?}");
     }
 
-    /// Plans and applies a request. Panics if the request is refused.
+    /// Converts a request to store transactions (its plan), and applies them. Panics if the request is refused.
     pub fn submit(&mut self, request: &Request) {
         if let (Verb::Create(event), "events") = (&request.verb, &*request.resource.plural) {
             let text = |name: &str| event[name].as_str().unwrap();
@@ -186,7 +193,7 @@ impl World {
         for _ in 0..ROUNDS_MAX {
             let mut has_written = false;
             for controller in controllers {
-                for key in keys_at_leader_start(*controller, &self.cache) {
+                for key in all_keys_of(*controller, &self.cache) {
                     has_written |= self.reconcile(*controller, &key);
                 }
             }
@@ -227,7 +234,7 @@ impl World {
         );
     }
 
-    /// Binds all new pods to `n1` and makes them ready.
+    /// Binds all unbound pods to the node `n1` and makes them ready.
     pub fn run_pods(&mut self) {
         for (key, pod) in self.pods() {
             if !is_bound(&pod) {
@@ -265,22 +272,22 @@ pub fn template(labels: &Value, image: &str) -> Value {
     })
 }
 
-fn kind_of(prefix: &str) -> &'static Kind {
+fn kind_of(kind_prefix: &str) -> &'static Kind {
     kinds()
         .iter()
-        .find(|kind| kind.qualified_plural() == prefix)
+        .find(|kind| kind.qualified_plural() == kind_prefix)
         .unwrap()
 }
 
-fn request(prefix: &str, namespace: &str, name: Option<&str>, verb: Verb) -> Request {
+fn request(kind_prefix: &str, namespace: &str, name: Option<&str>, verb: Verb) -> Request {
     Request {
-        resource: kind_of(prefix).resource_name(),
+        resource: kind_of(kind_prefix).resource_name(),
         namespace: (!namespace.is_empty()).then(|| namespace.to_owned()),
         name: name.map(str::to_owned),
         subresource: None,
         verb,
         options: Options::default(),
-        // Unlike an ordinary client, this user may also set the incarnation annotation of a Node.
+        // Only the user that registers nodes may set the annotation that identifies a Node's current process.
         user: REGISTRAR.into(),
         groups: Vec::new(),
     }

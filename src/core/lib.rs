@@ -3,7 +3,7 @@
 //! the input and the time that the caller passes in.
 //!
 //! The source folders of these modules are directly in `src`, and the main crate `kagero` re-exports the modules under
-//! the same names. The modules form a separate crate, so that a change in other code does not recompile them.
+//! the same names. The modules form a separate crate, so that they are not recompiled when other code changes.
 
 #[path = "../raft/mod.rs"]
 pub mod raft;

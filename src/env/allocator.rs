@@ -1,8 +1,8 @@
 //! Returns unused memory to the operating system after a peak.
 //!
-//! mimalloc returns free pages only during an allocation, and only once in 10,000 allocations that miss its fast path.
-//! An idle node allocates too rarely to reach that count. For example, after 120,000 objects had been created and
-//! deleted, Kagero's state store and its cache still held 42 MB, although only 18 MB were in use.
+//! mimalloc returns free pages only during an allocation. It does so once per 10,000 allocations, and counts only those
+//! that miss its fast path. An idle node allocates too rarely to reach that count. For example, after 120,000 objects
+//! had been created and deleted, Kagero's state store and its cache still held 42 MB, although only 18 MB were in use.
 //!
 //! A direct call into mimalloc would need `unsafe`, so [`release_memory`] allocates until mimalloc returns its pages.
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-/// The number of allocations that always makes mimalloc return pages. mimalloc's threshold (`generic_collect`) is
+/// This many allocations always make mimalloc return its free pages. mimalloc's threshold (`generic_collect`) is
 /// 10,000, and mimalloc checks the threshold every 1,000 allocations. All these allocations together take 0.3 ms.
 const ALLOCATION_COUNT: usize = 11_000;
 /// The size of each allocation. It is too large for mimalloc's fast path (`MI_SMALL_SIZE_MAX`, 1 KiB).

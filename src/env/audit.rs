@@ -14,10 +14,11 @@ use serde_json::{Value, json};
 
 /// The maximum number of queued lines. A busy node writes this many lines (about 1 MiB) in a few seconds.
 const QUEUE_LINES_MAX: usize = 4_096;
-/// The maximum number of queued bytes. Annotations of admission policies may make lines long.
+/// The maximum number of queued bytes. Lines can be long, because admission policies may add annotations to them.
 const QUEUE_BYTES_MAX: usize = 8 << 20;
-/// The maximum number of lines about unauthenticated clients in each period. Once a service has logged 10,000 lines in
-/// 30 s, journald drops its further lines. Without this limit, an attacker could suppress the records of other requests.
+/// The maximum number of lines about unauthenticated clients per [`ANONYMOUS_PERIOD`]. Once a service has logged 10,000
+/// lines in 30 s, journald drops its further lines. Without this limit, an attacker could suppress the records of other
+/// requests.
 const ANONYMOUS_LINES_MAX: u64 = 100;
 const ANONYMOUS_PERIOD: Duration = Duration::from_secs(10);
 
@@ -40,7 +41,7 @@ pub struct AuditLog {
     queued_bytes: Arc<AtomicUsize>,
     /// The number of lines that were dropped since the last line that was queued.
     dropped_lines: Rc<Cell<u64>>,
-    /// The start of the current period, and the number of unauthenticated requests in it.
+    /// The start of the current rate-limiting period, and the number of unauthenticated requests in it.
     anonymous_period: Rc<Cell<(Duration, u64)>>,
 }
 
@@ -53,10 +54,10 @@ impl AuditLog {
     pub fn new(level: AuditLevel, mut out: impl Write + Send + 'static) -> Self {
         let (queue, receiver) = sync_channel::<String>(QUEUE_LINES_MAX);
         let queued_bytes = Arc::new(AtomicUsize::new(0));
-        let byte_counter = queued_bytes.clone();
+        let thread_queued_bytes = queued_bytes.clone();
         std::thread::spawn(move || {
             for line in receiver {
-                byte_counter.fetch_sub(line.len(), Ordering::Relaxed);
+                thread_queued_bytes.fetch_sub(line.len(), Ordering::Relaxed);
                 // A write error means that the pipe is closed, so the log has no reader any more.
                 if out.write_all(line.as_bytes()).is_err() {
                     return;
@@ -73,7 +74,7 @@ impl AuditLog {
     }
 
     /// Like [`Self::write`], for an unauthenticated client. These lines are rate-limited; the first line of the next
-    /// period reports how many were dropped.
+    /// period reports the number of dropped lines as `strangersLeftOut`.
     pub fn write_anonymous(&self, mut line: Value, now: Duration) {
         let (mut period_start, mut count) = self.anonymous_period.get();
         if now.saturating_sub(period_start) >= ANONYMOUS_PERIOD {
@@ -88,7 +89,7 @@ impl AuditLog {
         }
     }
 
-    /// Queues a line. `line` must be a JSON object.
+    /// Queues a line, which must be a JSON object. If earlier lines were dropped, adds their number as `missingBefore`.
     pub fn write(&self, mut line: Value) {
         let dropped_lines = self.dropped_lines.get();
         if dropped_lines > 0 {
@@ -99,12 +100,12 @@ impl AuditLog {
         // Add the bytes before sending the line, because the writer thread may subtract them immediately.
         let queued_bytes = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         let fits_in_queue = queued_bytes + bytes <= QUEUE_BYTES_MAX;
-        let is_sent = fits_in_queue && self.queue.try_send(line).is_ok();
-        if !is_sent {
+        let is_queued = fits_in_queue && self.queue.try_send(line).is_ok();
+        if !is_queued {
             self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
         self.dropped_lines
-            .set(if is_sent { 0 } else { dropped_lines + 1 });
+            .set(if is_queued { 0 } else { dropped_lines + 1 });
     }
 }
 
@@ -151,7 +152,7 @@ mod tests {
         drop(permit_sender);
         let first = written_lines.recv().unwrap();
         assert_eq!(first, "{\"number\":0}\n");
-        let kept_count = 1 + written_lines.iter().take(QUEUE_LINES_MAX - 1).count();
+        let written_count = 1 + written_lines.iter().take(QUEUE_LINES_MAX - 1).count();
         // By now the queue has space again.
         log.write(json!({}));
         let last = written_lines
@@ -161,7 +162,7 @@ mod tests {
         let last: Value = serde_json::from_str(&last).unwrap();
         let missing = last["missingBefore"].as_u64().unwrap() as usize;
         assert!(
-            (9..=10).contains(&missing) && kept_count + missing >= total - 1,
+            (9..=10).contains(&missing) && written_count + missing >= total - 1,
             "{missing}"
         );
     }

@@ -1,5 +1,5 @@
-//! [`Bucket`]: an [`Objects`] store in a folder (`file://`), S3 (`s3://`), Azure Blob Storage (`az://`) or Google Cloud
-//! Storage (`gs://`).
+//! [`Bucket`]: implements the trait [`Objects`]. It stores objects in a folder (`file://`), S3 (`s3://`), Azure Blob
+//! Storage (`az://`) or Google Cloud Storage (`gs://`).
 //!
 //! It uses the crate `object_store`, which takes credentials from the usual variables (`AWS_*`, `AZURE_*`, `GOOGLE_*`)
 //! or from the machine's own identity.
@@ -66,7 +66,7 @@ pub fn parse(text: &str) -> Result<Url, BucketError> {
     is_valid.then_some(url).ok_or_else(invalid_url)
 }
 
-/// A client of the crate `object_store`. All object names are relative to the path in the URL.
+/// A client for one object store. All object names are relative to the path in the URL.
 pub struct Bucket {
     url: String,
     store: Arc<dyn ObjectStore>,
@@ -77,7 +77,7 @@ pub struct Bucket {
 impl Bucket {
     /// Opens the store at a URL. Does not connect yet.
     pub fn open(text: &str) -> Result<Self, BucketError> {
-        // Skip variables that are not valid Unicode. The settings of an object store always are.
+        // Skip variables that are not valid Unicode, because they cannot be settings of an object store.
         let to_strings = |(name, value): (OsString, OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         };
@@ -100,7 +100,7 @@ impl Bucket {
             root_folder = Some(folder.clone());
             Arc::new(LocalFileSystem::new_with_prefix(folder)?.with_fsync(true))
         } else {
-            install_tls();
+            install_tls_provider();
             let is_store_variable = |name: &str| {
                 VARIABLE_PREFIXES
                     .iter()
@@ -125,8 +125,8 @@ impl Bucket {
         })
     }
 
-    /// Returns an error if the folder of a `file://` store has vanished (it was probably unmounted). Otherwise the
-    /// store would seem empty, and the folder would be created on the wrong file system.
+    /// Returns an error if the folder of a `file://` store has vanished (it was probably unmounted). Without this
+    /// check, the store would seem empty, and a write would recreate the folder on the wrong file system.
     async fn check_mounted(&self, operation: &'static str, name: &str) -> Result<(), ObjectsError> {
         let Some(folder) = &self.folder else {
             return Ok(());
@@ -145,7 +145,7 @@ impl Bucket {
 }
 
 /// Selects the TLS provider, which rustls requires once per process.
-fn install_tls() {
+fn install_tls_provider() {
     // An error means that a provider is already installed. That is fine, because this program only uses `ring`.
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_needs_no_server_to_be_opened() {
+    fn opening_a_bucket_does_not_connect_to_a_server() {
         for url in ["s3://b/p", "gs://b/p"] {
             assert_eq!(
                 Bucket::open(url).map(|bucket| bucket.url).ok().as_deref(),
@@ -311,7 +311,7 @@ mod tests {
     #[tokio::test]
     async fn a_missing_folder_is_an_error_and_is_not_recreated() {
         let temp_dir = tempfile::tempdir().unwrap();
-        let folder = temp_dir.path().join("kept");
+        let folder = temp_dir.path().join("store");
         std::fs::create_dir(&folder).unwrap();
         let bucket = Bucket::open(&format!("file://{}", folder.display())).unwrap();
         assert!(bucket.create("a", vec![Bytes::new()]).await.unwrap());
@@ -362,7 +362,8 @@ mod tests {
     }
 
     /// Checks the guarantees that the archive (the cluster's backup) relies on. Most importantly, an object is never
-    /// overwritten. This ensures that only one node can claim the right to restore the cluster.
+    /// overwritten. So if several nodes create the same object, only one succeeds, and only that node may restore the
+    /// cluster.
     async fn assert_archive_guarantees(bucket: &Bucket) {
         let pieces = |text: &'static str| vec![Bytes::from_static(b"> "), text.into()];
         assert!(bucket.create("a/2", pieces("two")).await.unwrap());
@@ -398,12 +399,12 @@ mod tests {
             ("UNRELATED_VARIABLE", "ignored"),
         ];
         let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        Bucket::open_with("s3://kept/one/", variables.into_iter()).unwrap()
+        Bucket::open_with("s3://backups/one/", variables.into_iter()).unwrap()
     }
 
     #[actix::test]
     async fn an_object_in_a_bucket_is_never_overwritten() {
-        let server = Server::start("kept", "me");
+        let server = Server::start("backups", "me");
         let bucket = client(&server, "me");
         assert_archive_guarantees(&bucket).await;
         assert_eq!(
@@ -415,7 +416,7 @@ mod tests {
 
     #[actix::test]
     async fn an_access_denied_error_names_the_bucket() {
-        let server = Server::start("kept", "me");
+        let server = Server::start("backups", "me");
         let unauthorized_client = client(&server, "somebody");
         let results = [
             unauthorized_client
@@ -428,7 +429,7 @@ mod tests {
         ];
         for error in results {
             let error = error.unwrap().to_string();
-            assert!(error.contains("s3://kept/one"), "{error}");
+            assert!(error.contains("s3://backups/one"), "{error}");
             assert!(error.contains("AccessDenied"), "{error}");
         }
         assert_eq!(server.keys(), [""; 0]);

@@ -1,21 +1,21 @@
-//! Reads a cgroup's CPU and memory usage from the kernel's files. Docker's own statistics would take a second for each
-//! container.
+//! Reads a cgroup's CPU and memory usage from the kernel's files. Asking Docker for these statistics would take a
+//! second for each container.
 
 use std::fs;
 use std::path::Path;
 
 use crate::agent::Usage;
 
-/// Reads cgroup v1, which has separate hierarchies for CPU and memory.
-pub(super) fn read_v1(cpuacct: &Path, memory: &Path) -> Option<Usage> {
-    let nanos = fs::read_to_string(cpuacct.join("cpuacct.usage")).ok()?;
+/// Reads the usage from cgroup v1, which has separate directories for CPU and memory.
+pub(super) fn read_v1(cpu_dir: &Path, memory_dir: &Path) -> Option<Usage> {
+    let nanos = fs::read_to_string(cpu_dir.join("cpuacct.usage")).ok()?;
     Some(Usage {
         cpu_nanos: nanos.trim().parse().ok()?,
-        memory_bytes: working_set(memory, "memory.usage_in_bytes", "total_inactive_file")?,
+        memory_bytes: working_set(memory_dir, "memory.usage_in_bytes", "total_inactive_file")?,
     })
 }
 
-/// Reads cgroup v2.
+/// Reads the usage from cgroup v2.
 pub(super) fn read_v2(cgroup_dir: &Path) -> Option<Usage> {
     let stat = fs::read_to_string(cgroup_dir.join("cpu.stat")).ok()?;
     Some(Usage {

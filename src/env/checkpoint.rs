@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-/// Stores one value.
+/// Stores one byte string across restarts of the process.
 pub trait Checkpoint {
     /// Replaces the stored bytes atomically.
     fn put(&self, bytes: &[u8]) -> io::Result<()>;
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checkpoint_returns_what_was_put_last() {
+    fn get_returns_the_bytes_of_the_last_put() {
         let folder = std::env::temp_dir().join(format!("kagero-checkpoint-{}", std::process::id()));
         let checkpoint = FileCheckpoint::new(folder.join("run").join("leases"));
         assert_eq!(checkpoint.get(), None);

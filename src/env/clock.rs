@@ -9,9 +9,9 @@ pub trait Clock {
     /// Monotonic time since an arbitrary origin.
     fn now(&self) -> Duration;
     /// The wall-clock time.
-    fn wall(&self) -> jiff::Timestamp;
-    /// Monotonic time since the machine's boot, including time in suspend. All processes of one boot read the same
-    /// value.
+    fn wall_time(&self) -> jiff::Timestamp;
+    /// Monotonic time since the machine's boot, including time in suspend. Unlike [`Self::now`], this time has the same
+    /// origin in all processes on the machine.
     fn since_boot(&self) -> Duration;
 }
 
@@ -48,12 +48,12 @@ impl Clock for SystemClock {
         clippy::disallowed_methods,
         reason = "this is the only place that reads the real wall clock"
     )]
-    fn wall(&self) -> jiff::Timestamp {
+    fn wall_time(&self) -> jiff::Timestamp {
         jiff::Timestamp::now()
     }
 
-    /// Returns the larger of the kernel's uptime and the uptime according to tokio's clock, which tests may move
-    /// forward.
+    /// Normally this is the kernel's uptime. Tests may move tokio's clock forward, so the uptime is also calculated
+    /// from that clock, and the larger value is returned.
     fn since_boot(&self) -> Duration {
         read_uptime().max(self.uptime_at_origin + self.now())
     }

@@ -1,8 +1,8 @@
 //! [`Cloud`]: the interface to the cloud provider. It reports the state of machines, and starts and stops machines.
 //!
-//! Azure, AWS and Google Cloud are supported, and are selected by `detect.rs` or `--cloud`. With all other providers
-//! ([`NoCloud`]) a node only notices that its own operating system is shutting down. An operator must then announce a
-//! termination with `kagero evict`, and report a dead machine with `kagero recover --dead`.
+//! Azure, AWS and Google Cloud are supported. The provider is detected automatically, or is set with `--cloud`. With
+//! all other providers ([`NoCloud`]) a node only notices that its own operating system is shutting down. An operator
+//! must then announce a termination with `kagero evict`, and report a dead machine with `kagero recover --dead`.
 
 pub mod aws;
 pub mod azure;
@@ -25,7 +25,8 @@ pub use web::{RequestHandler, Web};
 
 pub use crate::control::machines::{Machine, Power, StartAnswer};
 
-/// The machine tag whose value is the name of the machine's pool. Google calls tags "labels".
+/// The tag that names a machine's pool. A pool is a group of machines that Kagero starts and stops as needed. Google
+/// calls tags "labels".
 pub const POOL_TAG: &str = "kagero-pool";
 
 /// A notice from the cloud about this machine.
@@ -57,6 +58,7 @@ impl InstanceStatus {
     /// The status that follows from a machine's power state. `power` is `None` if the machine no longer exists.
     fn of(power: Option<Power>) -> Self {
         match power {
+            // `Awaited` and `Placeholder` describe machines that the cloud has not created.
             None | Some(Power::Awaited | Power::Placeholder) => Self::Deleted,
             Some(Power::Off) => Self::Stopped,
             Some(Power::On | Power::Stopping) => Self::Exists,
@@ -82,8 +84,8 @@ pub trait Cloud {
     /// The status of a machine. `machine_id` and `boot_id` are the ids that the machine's node was started with. No
     /// supported cloud uses `boot_id`, so a machine that was stopped and started again counts as `Exists`.
     ///
-    /// This method is only called for members that do not respond. If a voter's machine is stopped or deleted, the
-    /// voter is replaced at once. Recovery after the loss of a majority also counts that voter as dead.
+    /// This method is only called for cluster members that do not respond. If the machine of a Raft voter is stopped or
+    /// deleted, the voter is replaced at once. Recovery after the loss of a majority also counts that voter as dead.
     async fn instance_status(
         &self,
         machine_id: &str,
@@ -103,9 +105,9 @@ pub trait Cloud {
     async fn machines(&self) -> Result<Option<Vec<Machine>>, CloudError> {
         Ok(None)
     }
-    /// Starts a stopped machine, or grows the machine's scale set by one. If the scale set was already grown but has
-    /// not created the machine, reports the reason. The call may take a minute, because it waits until the cloud knows
-    /// whether it has capacity.
+    /// Starts a stopped machine. The machine may also be a placeholder for one that a scale set (an auto-scaling group)
+    /// can create. In that case, grows the set by one, or reports why an already grown set has not created the machine.
+    /// The call may take a minute, because it waits until the cloud knows whether it has capacity.
     async fn start(&self, _: &Machine) -> Result<StartAnswer, CloudError> {
         Err(CloudError("starting machines is not supported".to_owned()))
     }

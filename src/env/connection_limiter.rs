@@ -45,10 +45,10 @@ impl ConnectionLimiter {
     }
 
     /// Adds a connection that can be closed with `abort_handle`. At the limit, closes another connection.
-    pub fn enter(&self, from: IpAddr, abort_handle: AbortHandle) -> ConnectionGuard {
+    pub fn register(&self, from: IpAddr, abort_handle: AbortHandle) -> ConnectionGuard {
         let mut connections = self.0.borrow_mut();
         if connections.count >= connections.limit {
-            connections.close_one();
+            connections.close_oldest_of_busiest_address();
         }
         connections.count += 1;
         connections.last_id += 1;
@@ -62,15 +62,15 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Adds a connection, and returns a future that runs `work`. The future returns `None` if the limiter has closed
-    /// this connection to make room for a newer connection.
+    /// Like [`Self::register`], for a connection that the future `work` serves. Returns a future that runs `work`. The
+    /// future returns `None` if the limiter has closed this connection to make room for a newer connection.
     pub fn admit<F: Future>(
         &self,
         from: IpAddr,
         work: F,
     ) -> impl Future<Output = Option<F::Output>> + use<F> {
         let (abort_handle, registration) = AbortHandle::new_pair();
-        let guard = self.enter(from, abort_handle);
+        let guard = self.register(from, abort_handle);
         async move {
             let result = Abortable::new(work, registration).await;
             drop(guard);
@@ -78,8 +78,8 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Whether a new connection can be added while every address keeps up to `kept_per_address` connections. This is
-    /// true below the limit, and also if some address has more connections than that.
+    /// Whether the limit is not reached yet, or some address has more than `kept_per_address` connections and can lose
+    /// one. If neither is true, the caller may wait before it accepts a new connection.
     pub fn has_room(&self, kept_per_address: usize) -> bool {
         let connections = self.0.borrow();
         connections.count < connections.limit
@@ -92,7 +92,7 @@ impl ConnectionLimiter {
 
 impl Connections {
     /// Closes the oldest connection of the address that has the most connections.
-    fn close_one(&mut self) {
+    fn close_oldest_of_busiest_address(&mut self) {
         let candidates = self.by_address.iter().filter_map(|(from, abort_handles)| {
             let id = *abort_handles.keys().next()?;
             Some((Reverse(abort_handles.len()), id, *from))
@@ -131,10 +131,11 @@ mod tests {
     #[tokio::test]
     async fn the_address_with_the_most_connections_loses_its_oldest() {
         let limiter = ConnectionLimiter::new(3);
-        let [with_one, with_two, newcomer] =
+        let [quiet_address, busy_address, new_address] =
             [1_u8, 2, 3].map(|host| IpAddr::from([10, 0, 0, host]));
         let [first, second, third, fourth] =
-            [with_one, with_two, with_two, newcomer].map(|from| limiter.admit(from, ready(())));
+            [quiet_address, busy_address, busy_address, new_address]
+                .map(|from| limiter.admit(from, ready(())));
         assert!(limiter.has_room(0) && !limiter.has_room(1));
         assert_eq!(second.await, None);
         for connection in [first, third, fourth] {

@@ -1,5 +1,5 @@
-//! Measures the lag of a node's event loop. All actors of a node share one thread, so a long computation on that thread
-//! delays everything else, including Raft's heartbeats.
+//! Measures the lag of a node's event loop: how long a ready task waits before it runs. All actors of a node share one
+//! thread, so a long computation on that thread delays everything else, including Raft's heartbeats.
 //!
 //! A task repeatedly sleeps for [`INTERVAL`], and records how late it wakes. To find the cause of a delay, use a
 //! profiler (`perf record -g -p PID`).
@@ -13,13 +13,14 @@ use super::timers;
 
 /// The time between two measurements. Measuring more often would wake an idle node too much.
 ///
-/// A computation that is long enough to cause a Raft election is always detected, but the measured lag may be too low
-/// by up to one interval. A shorter computation is detected only if it is running when a measurement is due.
+/// A computation that is long enough to cause a Raft election is always detected, although the measured lag may be up
+/// to one interval shorter than the computation. A shorter computation is detected only if it is running when a
+/// measurement is due.
 const INTERVAL: Duration = timers::GRID;
 /// The upper bounds of the histogram's buckets, in seconds. A lag of a few tenths of a second causes a Raft election.
 const BUCKETS: [f64; 11] = [0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0];
 
-/// Starts to measure the calling thread. Fails if the registry already has this metric.
+/// Starts to measure the lag of the calling thread. Fails if the registry already has the lag metric.
 pub(super) fn measure(registry: &Registry) -> Result<(), prometheus::Error> {
     let options = HistogramOpts::new(
         "kagero_event_loop_lag_seconds",
@@ -29,9 +30,9 @@ pub(super) fn measure(registry: &Registry) -> Result<(), prometheus::Error> {
     registry.register(Box::new(lag.clone()))?;
     tokio::task::spawn_local(async move {
         loop {
-            let due = timers::deadline(INTERVAL);
-            sleep_until(due).await;
-            lag.observe(due.elapsed().as_secs_f64());
+            let due_at = timers::deadline(INTERVAL);
+            sleep_until(due_at).await;
+            lag.observe(due_at.elapsed().as_secs_f64());
         }
     });
     Ok(())

@@ -1,7 +1,8 @@
 //! Types for running commands in containers ([`ContainerRuntime::exec`](super::runtime::ContainerRuntime::exec)), and
 //! the bounded channels that connect a client to such a command.
 //!
-//! A slow client causes backpressure: the channel fills, then the command's pipe, and then the command blocks.
+//! A slow client causes backpressure: first the channel fills up, then the command's pipe fills up, and then the
+//! command blocks.
 
 use std::future::Future;
 use std::io;
@@ -58,7 +59,7 @@ pub struct TerminalSize {
 pub struct Exec {
     /// The command's standard input. Dropping the sender closes the input, unless the command has a terminal.
     pub stdin: Option<mpsc::Sender<Bytes>>,
-    /// The terminal's size, if the command has one.
+    /// Sets the terminal's size; `None` if the command has no terminal.
     pub size: Option<watch::Sender<TerminalSize>>,
     /// The command's output. The last event is [`ExecOutput::Ended`]. Dropping the receiver kills the command, except
     /// under Docker, whose API cannot kill commands.
@@ -72,8 +73,8 @@ pub enum ExecOutput {
     Stdout(Bytes),
     /// A piece of standard error.
     Stderr(Bytes),
-    /// The command has ended with this exit code. If a signal ended the command, the code is 128 + the signal's number.
-    /// For a connection to a port, the code is always 0.
+    /// The command has ended with this exit code, or has failed with this error. If a signal ended the command, the
+    /// code is 128 + the signal's number. For a connection to a port, the code is always 0.
     Ended(Result<i32, ExecError>),
 }
 
@@ -83,7 +84,8 @@ pub enum ExecError {
     /// The container does not exist or is not running.
     #[error("container {0} does not run")]
     NotRunning(String),
-    /// The command cannot be executed. Docker reports that by the exit codes 126 and 127 instead.
+    /// The command cannot be executed. Under Docker, such a command gets the exit code 126 or 127 instead of this
+    /// error.
     #[error("{0}")]
     Command(String),
     /// No server in the pod accepts the connection.
@@ -97,7 +99,8 @@ pub enum ExecError {
     Engine(String),
 }
 
-/// Wraps a connection as an [`Exec`]. The `Exec` ends when the server closes its side of the connection.
+/// Wraps a connection to a pod's port as an [`Exec`]. The `Exec` ends when the server closes its side of the
+/// connection.
 pub(super) fn exec_from_stream(stream: BoxStream) -> Exec {
     let (read, write) = tokio::io::split(stream);
     let command_io = CommandIo {
@@ -120,7 +123,7 @@ pub(super) struct CommandIo {
 
 impl CommandIo {
     /// Copies data between the command and a client until the command exits or the client disconnects. The future
-    /// `exit` must wait for the command's exit, and must kill the command if it is dropped earlier.
+    /// `exit` must wait for the command's exit. Dropping that future earlier must kill the command.
     pub(super) fn connect(
         self,
         exit: impl Future<Output = Result<i32, ExecError>> + 'static,
@@ -152,7 +155,7 @@ impl CommandIo {
             exited_receiver,
         );
         actix_rt::spawn(async move {
-            let run = async {
+            let run_to_end = async {
                 let wait_for_exit = async {
                     let Some(exit) = exit else { return Ok(0) };
                     let exit_code = exit.await;
@@ -166,7 +169,7 @@ impl CommandIo {
             tokio::select! {
                 biased;
                 () = sender.closed() => {}
-                () = run => {}
+                () = run_to_end => {}
             }
         });
         Exec {
@@ -222,7 +225,7 @@ async fn forward_output(
     let mut buffer = BytesMut::new();
     loop {
         buffer.reserve(PIECE_BYTES_MAX);
-        let mut limited = (&mut output).take(PIECE_BYTES_MAX as u64);
+        let mut limited_output = (&mut output).take(PIECE_BYTES_MAX as u64);
         let idle_timeout = async {
             // An error means that the client has disconnected, so the command's end will never be signalled.
             let _ = has_exited.wait_for(|has_exited| *has_exited).await;
@@ -230,7 +233,7 @@ async fn forward_output(
         };
         let read = tokio::select! {
             biased;
-            read = limited.read_buf(&mut buffer) => read,
+            read = limited_output.read_buf(&mut buffer) => read,
             () = idle_timeout => return,
         };
         // A read error counts as EOF, because a terminal reports its end as an error.

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
-pub use backoff::{BACKOFF_MS_MAX, BACKOFF_MS_MIN, Backoff};
+pub use backoff::{BACKOFF_MS_MAX, Backoff, FIRST_BACKOFF_MS_MAX};
 pub use budget::{Budget, UNFINISHED_BYTES_MAX};
 pub use hello::{HELLO_BYTES_MAX, HELLO_MS_MAX, read_hello, write_hello};
 pub use inbox::Inbox;
@@ -46,8 +46,9 @@ pub const SILENCE_MS_MAX: u64 = 4_000;
 /// The size of a frame's header in bytes.
 const HEADER_BYTES: usize = size_of::<u32>();
 
-/// A parser's error message is truncated to this many characters, because it may quote untrusted input from the peer.
-const REASON_CHARS_MAX: usize = 200;
+/// The text of a decoding error is truncated to this many characters, because the text may quote untrusted input from
+/// the peer.
+const DECODE_ERROR_CHARS_MAX: usize = 200;
 
 /// The header of a heartbeat, which has no content.
 const HEARTBEAT_HEADER: u32 = 0;
@@ -95,7 +96,7 @@ pub enum ConnectionError {
     /// The peer uses another protocol, or another version of this protocol.
     #[error("the peer does not speak this protocol")]
     WrongProtocol,
-    /// The node's [`Budget`] for partly received messages is used up, and this peer uses more than its share.
+    /// The node's memory [`Budget`] for partly received messages is used up, and this peer uses more than its share.
     #[error("the peer has too many bytes of unfinished messages")]
     OverBudget,
     /// A frame could not be decoded as the expected message.
@@ -144,14 +145,18 @@ impl From<io::Error> for ConnectionError {
 fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, ConnectionError> {
     shape::check(message).map_err(|reason| ConnectionError::Decode(reason.to_string()))?;
     rmp_serde::from_slice(message).map_err(|error| {
-        let reason = error.to_string().chars().take(REASON_CHARS_MAX).collect();
+        let reason = error
+            .to_string()
+            .chars()
+            .take(DECODE_ERROR_CHARS_MAX)
+            .collect();
         ConnectionError::Decode(reason)
     })
 }
 
 /// Turns a stream into a connection that sends messages `S` and receives messages `R`, with the default [`Timeouts`].
-/// Must be called inside a `LocalSet`, because it spawns a task that writes. Reading happens when the [`Inbox`] is
-/// polled. Dropping either half closes the connection.
+/// This function must be called inside a `LocalSet`, because it spawns the writing task. Reading happens when the
+/// [`Inbox`] is polled. Dropping either half closes the connection.
 pub fn open<S, R>(stream: BoxStream) -> (Outbox<S>, Inbox<R>) {
     open_with_budget(stream, &Budget::default())
 }
@@ -160,7 +165,7 @@ pub fn open<S, R>(stream: BoxStream) -> (Outbox<S>, Inbox<R>) {
 pub fn open_with_budget<S, R>(stream: BoxStream, budget: &Budget) -> (Outbox<S>, Inbox<R>) {
     let timeouts = Timeouts::default();
     let (read, write) = tokio::io::split(stream);
-    let shared = outbox::Shared::new();
+    let shared = outbox::SharedState::new();
     tokio::task::spawn_local(outbox::run_writer(write, shared.clone(), timeouts));
     let inbox = Inbox::new(read, shared.clone(), timeouts, budget.add_connection());
     (Outbox::new(shared), inbox)

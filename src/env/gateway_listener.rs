@@ -17,7 +17,7 @@ use super::runtime::Gateway;
 /// The delay before binding the gateway's port is retried.
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Accepts connections at the API's primary address, and also at the gateway as soon as there is a gateway.
+/// Accepts connections at the API's primary address, and also at the gateway once the node has a pod network.
 pub struct GatewayListener {
     primary: Box<dyn Listener>,
     network: Rc<dyn Network>,
@@ -25,8 +25,8 @@ pub struct GatewayListener {
     gateway: Option<watch::Receiver<Option<Gateway>>>,
     port: u16,
     /// The listener at the gateway; `None` while there is no gateway, or if binding has failed.
-    pod_listener: Option<Box<dyn Listener>>,
-    /// Whether the gateway has changed since `pod_listener` was bound.
+    listener_at_gateway: Option<Box<dyn Listener>>,
+    /// Whether the gateway has changed since `listener_at_gateway` was bound.
     should_rebind: bool,
 }
 
@@ -42,7 +42,7 @@ impl GatewayListener {
             primary,
             network,
             gateway: Some(gateway),
-            pod_listener: None,
+            listener_at_gateway: None,
             should_rebind: true,
         })
     }
@@ -51,14 +51,16 @@ impl GatewayListener {
     async fn rebind(&mut self) {
         let gateway = self.gateway.as_mut();
         let Some(gateway) = gateway.and_then(|gateway| *gateway.borrow_and_update()) else {
-            (self.pod_listener, self.should_rebind) = (None, false);
+            (self.listener_at_gateway, self.should_rebind) = (None, false);
             return;
         };
         let address = SocketAddr::from((gateway.address, self.port)).to_string();
         // Close the old listener first, because the address may be the same.
-        self.pod_listener = None;
+        self.listener_at_gateway = None;
         match self.network.listen_for_clients(&address).await {
-            Ok(listener) => (self.pod_listener, self.should_rebind) = (Some(listener), false),
+            Ok(listener) => {
+                (self.listener_at_gateway, self.should_rebind) = (Some(listener), false);
+            }
             Err(error) => tracing::warn!(address, %error, "pods do not reach the API"),
         }
     }
@@ -78,13 +80,13 @@ impl Listener for GatewayListener {
             let should_retry = self.should_rebind;
             let Self {
                 primary,
-                pod_listener,
+                listener_at_gateway,
                 gateway,
                 ..
             } = self;
-            let pod_connection = async {
-                match pod_listener {
-                    Some(pod_listener) => pod_listener.accept().await,
+            let gateway_connection = async {
+                match listener_at_gateway {
+                    Some(listener_at_gateway) => listener_at_gateway.accept().await,
                     None => std::future::pending().await,
                 }
             };
@@ -96,7 +98,7 @@ impl Listener for GatewayListener {
             };
             tokio::select! {
                 accepted = primary.accept() => return accepted,
-                accepted = pod_connection => return accepted,
+                accepted = gateway_connection => return accepted,
                 is_runtime_alive = gateway_change => {
                     self.should_rebind = true;
                     if !is_runtime_alive {

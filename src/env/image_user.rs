@@ -6,7 +6,7 @@ use crate::agent::ContainerSpec;
 
 /// Whether the image's user must be known before this container can start. That is so if the pod forbids root, or if it
 /// sets only a group (`:GROUP`).
-pub(super) fn is_needed(spec: &ContainerSpec) -> bool {
+pub(super) fn needs_image_user(spec: &ContainerSpec) -> bool {
     spec.non_root
         || spec
             .user
@@ -14,19 +14,19 @@ pub(super) fn is_needed(spec: &ContainerSpec) -> bool {
             .is_some_and(|user| user.starts_with(':'))
 }
 
-/// The user as `user[:group]`; `None` if the image's own setting applies unchanged. `image_setting` is the user that
-/// the image names ("" for root).
+/// The user as `user[:group]`; `None` if the image's own setting applies unchanged. `image_setting` is the image's
+/// `USER` ("" for root).
 ///
 /// # Errors
-/// Fails if the pod forbids root, and the user is root or cannot be verified.
+/// Fails if the pod forbids root, and the user is root or is not given as a number.
 pub(super) fn user(
     spec: &ContainerSpec,
     image_setting: &str,
 ) -> Result<Option<String>, StartError> {
-    combine(spec.user.as_deref(), spec.non_root, image_setting)
+    combine_settings(spec.user.as_deref(), spec.non_root, image_setting)
 }
 
-fn combine(
+fn combine_settings(
     pod_setting: Option<&str>,
     must_be_non_root: bool,
     image_setting: &str,
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn a_pod_that_names_only_the_group_keeps_the_images_user() {
-        let user = |pod_setting, image| combine(pod_setting, false, image).unwrap();
+        let user = |pod_setting, image| combine_settings(pod_setting, false, image).unwrap();
         assert_eq!(user(None, "5:6"), None);
         assert_eq!(user(Some("7"), "5:6").as_deref(), Some("7"));
         assert_eq!(user(Some("7:8"), "5:6").as_deref(), Some("7:8"));
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn an_image_may_not_run_as_root_if_the_pod_forbids_it() {
         let refusal = |pod_setting, image| {
-            let refused = combine(pod_setting, true, image);
+            let refused = combine_settings(pod_setting, true, image);
             refused.err().map(|error| error.to_string())
         };
         assert_eq!(refusal(None, "5"), None);

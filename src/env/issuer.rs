@@ -1,4 +1,5 @@
-//! [`Issuer`]: reads the keys of a login service (OpenID Connect) over HTTPS, and checks tokens with them.
+//! [`Issuer`]: the client for an OpenID Connect issuer (a login service). It fetches the issuer's public keys over
+//! HTTPS, and verifies tokens with these keys.
 //!
 //! The keys are fetched when a token first needs them. They are fetched again after an hour, or when a token has an
 //! unknown key id. There is at most one fetch every ten seconds, so attackers cannot use forged tokens to flood the
@@ -43,8 +44,8 @@ pub struct Issuer {
     fetch_task: Mutex<Option<FetchTask>>,
 }
 
-/// The task that fetches the keys. The task keeps running if the API client disconnects, so a client cannot restart the
-/// fetch again and again.
+/// The task that fetches the keys. The task keeps running if the API client disconnects, so a client cannot cancel and
+/// restart the fetch again and again.
 type FetchTask = JoinHandle<Result<IssuerKeys, String>>;
 
 /// The server from which the keys are fetched.
@@ -80,8 +81,8 @@ impl Issuer {
             .timeout(RESPONSE_TIMEOUT)
             .redirect(Policy::none());
         if !authorities.is_empty() {
-            let trusted = Certificate::from_pem_bundle(authorities);
-            client = client.tls_certs_only(trusted.map_err(|error| error.to_string())?);
+            let certificates = Certificate::from_pem_bundle(authorities);
+            client = client.tls_certs_only(certificates.map_err(|error| error.to_string())?);
         }
         Ok(Self {
             server: Server {
@@ -94,13 +95,13 @@ impl Issuer {
         })
     }
 
-    /// Returns a token's claims, if the issuer has signed it.
+    /// Verifies that the issuer has signed a token, and returns the token's JWT claims.
     ///
     /// # Errors
     /// Returns the reason why the token could not be verified, as a sentence without a full stop.
     pub async fn claims(&self, token: &str) -> Result<Vec<u8>, String> {
-        let cached_claims = self.cache.borrow().keys.claims(token);
-        match cached_claims {
+        let result_with_cached_keys = self.cache.borrow().keys.claims(token);
+        match result_with_cached_keys {
             Ok(claims) if self.are_keys_fresh() => return Ok(claims),
             Err(error) if !matches!(error, VerifyError::UnknownKey(_)) => {
                 return Err(error.to_string());

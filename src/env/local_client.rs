@@ -1,4 +1,4 @@
-//! Identifies the local process at the other end of a loopback TCP connection, from the kernel's socket table.
+//! Identifies the local process at the other end of a loopback TCP connection, by searching the kernel's socket tables.
 
 use std::net::SocketAddr;
 
@@ -27,13 +27,13 @@ impl LocalClient {
     }
 
     fn find(from: SocketAddr, to: SocketAddr) -> Option<Self> {
-        // Read this process's file descriptors before the socket table. In the opposite order, this process could close
-        // its own socket in between, and would then be mistaken for `Owner`.
+        // Read this process's file descriptors first, and the socket tables second. In the opposite order, this process
+        // could close its socket between the two reads. It would then be reported as `Owner` instead of `ThisProcess`.
         let own_files: Vec<_> = Process::myself().ok()?.fd().ok()?.flatten().collect();
         let canonical = |address: SocketAddr| (address.ip().to_canonical(), address.port());
         // If a table changes while it is read, a socket may be skipped. So each table is read up to three times.
-        let tables = [procfs::net::tcp, procfs::net::tcp6].repeat(3);
-        let mut sockets = tables
+        let table_readers = [procfs::net::tcp, procfs::net::tcp6].repeat(3);
+        let mut sockets = table_readers
             .into_iter()
             .flat_map(|read_table| read_table().unwrap_or_default());
         // Skip closed sockets (inode 0), because the kernel lists them as owned by root.

@@ -1,8 +1,9 @@
-//! Reads containers' log files, and follows their rotation. Supports Docker's driver `json-file` and the files of
-//! Kagero's own runtime.
+//! Reads containers' log files, and follows their rotation. Supports the files of Docker's log driver `json-file` and
+//! the files of Kagero's own runtime.
 //!
-//! Docker's log API can lose the end of a log, or hang, if a file is rotated while the log is followed. So Docker's API
-//! is only used if this process has no permission to read Docker's files.
+//! Reading the files is more reliable than Docker's log API, which can hang or lose the end of a log if a file is
+//! rotated while a client follows the log. So that API is only used if this process has no permission to read the
+//! files.
 //!
 //! A reader that falls behind by more than one rotation misses some lines, because their file has been deleted.
 
@@ -33,8 +34,9 @@ const READING_THREADS_MAX: usize = 2;
 
 static READ_PERMITS: Semaphore = Semaphore::const_new(READING_THREADS_MAX);
 
-/// Opens or reads a log on another thread. Waits while [`READING_THREADS_MAX`] threads do that.
-pub(super) async fn read_in_turn<T: Send + 'static>(
+/// Runs `read`, which opens or reads a log, on a blocking thread. If [`READING_THREADS_MAX`] threads are already
+/// reading, waits for one of them to finish.
+pub(super) async fn run_on_log_thread<T: Send + 'static>(
     read: impl FnOnce() -> T + Send + 'static,
 ) -> T {
     run_blocking_with_permit(&READ_PERMITS, read).await
@@ -107,6 +109,7 @@ pub(super) struct Reader {
     end: Option<u64>,
     /// Whether each line is prefixed with its time.
     timestamps: bool,
+    /// Entries from before this time are skipped.
     since: Option<Timestamp>,
     at_line_start: bool,
 }
@@ -282,9 +285,10 @@ pub(super) fn stream(
         let mut expects_more = reader.is_following();
         loop {
             let next;
-            (next, reader) = read_in_turn(move || (reader.next(), reader)).await;
+            (next, reader) = run_on_log_thread(move || (reader.next(), reader)).await;
             let piece = match next {
-                // The query may filter out a whole log (up to 20 MB).
+                // Stop if the client has disconnected. Otherwise a query that filters out every line would read the
+                // whole log (up to 20 MB) for nothing.
                 Ok(Some(_)) if sender.is_closed() => return,
                 Ok(Some(piece)) if piece.is_empty() => continue,
                 Ok(Some(piece)) => Ok(piece.into()),
@@ -353,17 +357,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn few_threads_read_logs_at_once() {
+    async fn the_number_of_reading_threads_is_limited() {
         use std::sync::atomic::{AtomicUsize, Ordering};
-        static READING: AtomicUsize = AtomicUsize::new(0);
+        static ACTIVE_READERS: AtomicUsize = AtomicUsize::new(0);
         let read = || {
-            let others = READING.fetch_add(1, Ordering::SeqCst);
+            let other_readers = ACTIVE_READERS.fetch_add(1, Ordering::SeqCst);
             (0..100).for_each(|_| std::thread::yield_now());
-            READING.fetch_sub(1, Ordering::SeqCst);
-            others
+            ACTIVE_READERS.fetch_sub(1, Ordering::SeqCst);
+            other_readers
         };
-        let others = futures::future::join_all((0..100).map(|_| read_in_turn(read))).await;
-        assert!(others.iter().all(|others| *others < READING_THREADS_MAX));
+        let other_readers =
+            futures::future::join_all((0..100).map(|_| run_on_log_thread(read))).await;
+        assert!(
+            other_readers
+                .iter()
+                .all(|other_readers| *other_readers < READING_THREADS_MAX)
+        );
     }
 
     #[test]
@@ -379,7 +388,7 @@ mod tests {
         };
         let mut follower = Reader::open(Format::Json, path.clone(), &query).unwrap();
         assert_eq!(read_to_end(&mut follower), "1\n2\n");
-        // Written after the last read, and before the rotation.
+        // Line 3 is written after the follower's last read, and before the next rotation.
         append_entry(&path, "3\n");
         rotate(&path);
         append_entry(&path, "4\n");
@@ -393,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn tail_counts_lines_that_span_files_and_entries() {
+    fn a_line_that_spans_two_files_counts_as_one_line_of_the_tail() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("c.log");
         append_entry(&path, "a\n");
@@ -413,12 +422,12 @@ mod tests {
     }
 
     #[test]
-    fn timestamps_prefix_lines_but_not_continuations() {
+    fn only_the_first_part_of_a_line_gets_a_timestamp() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("c.log");
         append_entry(&path, "a ");
         append_entry(&path, "b\n");
-        // A damaged entry, and one that is not complete yet.
+        // Append a damaged entry and an incomplete entry.
         fs::OpenOptions::new()
             .append(true)
             .open(&path)

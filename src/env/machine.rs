@@ -1,7 +1,7 @@
 //! Exports metrics of the machine and of this process, read from /proc. The simulator exports none.
 //!
-//! No metric is cached: /proc is read at each scrape. The usage of pods comes from their runtime, not from
-//! here.
+//! No metric is cached: /proc is read at each scrape. The container runtime, not this module, measures the resource
+//! usage of pods.
 
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Once};
@@ -35,7 +35,7 @@ pub trait Machine {
     }
 
     /// The total and the available amount of two resources: memory and process ids. An unknown resource is omitted.
-    fn supplies(&self) -> BTreeMap<NodeResource, Supply> {
+    fn resource_amounts(&self) -> BTreeMap<NodeResource, Supply> {
         BTreeMap::new()
     }
 
@@ -75,15 +75,15 @@ impl Machine for ThisMachine {
     }
 
     fn usage(&self) -> Option<Usage> {
-        let busy = ticks_to_seconds(busy_ticks(&KernelStats::current().ok()?.total));
+        let busy_seconds = ticks_to_seconds(busy_ticks(&KernelStats::current().ok()?.total));
         let memory = Meminfo::current().ok()?;
         Some(Usage {
-            cpu_nanos: (busy * 1e9) as u64,
+            cpu_nanos: (busy_seconds * 1e9) as u64,
             memory_bytes: memory.mem_total.saturating_sub(memory.mem_available?),
         })
     }
 
-    fn supplies(&self) -> BTreeMap<NodeResource, Supply> {
+    fn resource_amounts(&self) -> BTreeMap<NodeResource, Supply> {
         let memory = Meminfo::current().ok().and_then(|memory| {
             Some(Supply {
                 available: memory.mem_available?,
@@ -92,7 +92,7 @@ impl Machine for ThisMachine {
         });
         let pids = || {
             let capacity = pids_max()?;
-            // `max` is the number of processes and threads that currently exist.
+            // Despite its name, `max` is the number of processes and threads that exist now.
             let used = u64::from(LoadAverage::current().ok()?.max);
             let available = u64::saturating_sub(capacity, used);
             Some(Supply {
@@ -100,11 +100,11 @@ impl Machine for ThisMachine {
                 capacity,
             })
         };
-        let all = [(NodeResource::Memory, memory), (NodeResource::Pids, pids())];
-        let readable = all
+        let amounts = [(NodeResource::Memory, memory), (NodeResource::Pids, pids())];
+        let known_amounts = amounts
             .into_iter()
             .filter_map(|(resource, supply)| Some((resource, supply?)));
-        readable.collect()
+        known_amounts.collect()
     }
 
     fn open_files_max(&self) -> Option<u64> {
@@ -171,7 +171,7 @@ struct MetricSource {
     read: fn() -> ProcResult<Vec<Sample>>,
 }
 
-/// The value of the label ("" if the family has none), and the value of the metric.
+/// A pair of the label's value and the metric's value. The label's value is "" if the metric has no label.
 type Sample = (&'static str, f64);
 
 /// The `process_` metrics have the names and meanings that all Prometheus clients use
@@ -334,8 +334,8 @@ impl Collector for SourceCollector {
     }
 }
 
-/// `PRETTY_NAME` of os-release(5). The file is read only once, because the node needs this name each time the leader
-/// polls it.
+/// `PRETTY_NAME` of os-release(5). The file is read only once, because the node reports this name each time the leader
+/// polls the node.
 pub(super) fn os_image() -> &'static str {
     static NAME: LazyLock<String> = LazyLock::new(|| {
         let text = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn every_metric_is_exported_on_each_nodes_own_registry() {
+    fn every_registry_gets_all_metrics() {
         for registry in [machine_registry(), machine_registry()] {
             let names: Vec<_> = registry
                 .gather()
@@ -404,7 +404,7 @@ mod tests {
         assert!(0.0 < used && used < total, "{used} of {total}");
         assert!(value("kagero_node_cpu_seconds_total") >= value("process_cpu_seconds_total"));
         let age =
-            SystemClock::new().wall().as_second() as f64 - value("process_start_time_seconds");
+            SystemClock::new().wall_time().as_second() as f64 - value("process_start_time_seconds");
         assert!((-2.0..3_600.0).contains(&age), "the test began {age} s ago");
     }
 
@@ -422,8 +422,8 @@ mod tests {
     }
 
     #[test]
-    fn the_supply_of_process_ids_is_within_both_limits_of_the_kernel() {
-        let capacity = ThisMachine.supplies()[&NodeResource::Pids].capacity;
+    fn the_pid_capacity_is_within_both_kernel_limits() {
+        let capacity = ThisMachine.resource_amounts()[&NodeResource::Pids].capacity;
         for name in ["pid_max", "threads-max"] {
             assert!(capacity <= kernel_setting(name).unwrap(), "{name}");
         }

@@ -62,10 +62,10 @@ pub struct Env {
     pub machine: Rc<dyn machine::Machine>,
     /// The object store that outlives all machines; `None` if it is not configured.
     pub objects: Option<Rc<dyn objects::Objects>>,
-    /// Stores the state that this node needs after its process restarts. The state is not kept across a reboot.
+    /// Stores the state that this node needs after its process restarts. That state is lost when the machine reboots.
     pub checkpoint: Rc<dyn checkpoint::Checkpoint>,
     /// Queries the cloud provider about virtual machines.
     pub cloud: Rc<dyn cloud::Cloud>,
-    /// A pool of threads for long computations. It has nothing to do with worker nodes.
+    /// A pool of threads for long computations. These are worker threads, not worker nodes.
     pub workers: worker_threads::WorkerThreads,
 }

@@ -19,8 +19,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Stream for T {}
 /// Any stream.
 pub type BoxStream = Box<dyn Stream>;
 
-/// A client's certificate. An invalid certificate is kept, with the reason in `problem`. The API then refuses the
-/// request in an HTTP response, because a failed TLS handshake could not explain the reason to the user.
+/// A client's certificate. An invalid certificate does not fail the TLS handshake, because a failed handshake could not
+/// tell the user what is wrong. Instead, the field `problem` holds the reason, and the API refuses the request with an
+/// HTTP response.
 pub use kagero_trust::ClientCertificate as Certificate;
 
 /// The role of the other end of a connection between nodes, as proven by its certificate.
@@ -29,7 +30,7 @@ pub enum PeerRole {
     /// A node that has the cluster's secret. In a cluster without a secret, every peer counts as a member. Such a
     /// cluster accepts connections only from the local machine.
     Member,
-    /// A node that joined with a token.
+    /// A worker: a node that only runs pods. It has joined with a token, and does not have the cluster's secret.
     Worker(Rc<WorkerCertificate>),
     /// A peer without a valid certificate. It may be a node that wants to exchange its join token for a certificate.
     Unauthenticated,
@@ -62,7 +63,7 @@ impl From<SocketAddr> for Remote {
 pub trait Network {
     /// Listens at `host:port` (IPv4, `[IPv6]` or a name; port 0 picks a free port).
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>>;
-    /// Connects to the member at `host:port`. The caller sets the timeout.
+    /// Connects to the node at `host:port`, which must be a [`PeerRole::Member`]. The caller sets the timeout.
     async fn connect(&self, address: &str) -> io::Result<BoxStream>;
 
     /// Like [`Self::connect`], but also accepts a node that is not a member. Also returns the node's role.
@@ -98,7 +99,8 @@ pub trait Network {
         self.connect(address).await
     }
 
-    /// Adds the TLS handshake to connections of API clients that this node serves itself.
+    /// Wraps `listener` so that it performs the TLS handshake with API clients. It is used for the connections that
+    /// this node serves itself and does not forward.
     fn with_client_handshake(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
         listener
     }

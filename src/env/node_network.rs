@@ -1,8 +1,9 @@
-//! [`NodeNetwork`]: the network of a node's pods. The network is created once the leader has given the node an address
-//! range.
+//! [`NodeNetwork`]: the network of a node's pods. The network is created once the cluster's leader has given the node
+//! an address range.
 //!
 //! The container runtimes attach pods to this network. The range is saved in the run directory, so a restarted agent
-//! knows its pods' addresses before it reaches a leader. The methods block on the kernel for some milliseconds.
+//! knows its pods' addresses before it reaches a leader. The methods make system calls that block for some
+//! milliseconds.
 #![expect(
     clippy::disallowed_types,
     reason = "no simulation has a machine's addresses; the sockets send nothing, they only ask the kernel about addresses"
@@ -25,7 +26,7 @@ use super::timers;
 use super::volumes::run_blocking;
 use crate::agent::{PortMapping, SandboxSpec};
 
-/// The file with the node's range.
+/// The file in which the node's address range is saved.
 const RANGE_FILE: &str = "pod-range";
 /// How often the host's firewall is checked: other programs may have removed the pods' rules.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
@@ -109,8 +110,8 @@ impl NodeNetwork {
                 return Ok(());
             }
             State::Open(old_network) => {
-                let before = old_network.ranges();
-                warn!(%before, %range, "this node's pods get other addresses, and start again");
+                let old_range = old_network.ranges();
+                warn!(%old_range, %range, "this node's pods get other addresses, and start again");
                 self.gateway.send_replace(None);
                 old_network.remove().map_err(io::Error::other)?;
             }
@@ -182,10 +183,10 @@ impl NodeNetwork {
         let ports: Vec<_> = spec.ports.iter().map(host_port).collect();
         let connected = self.with_network(|network| {
             let address = network.attach(namespace, pod, None).map_err(engine_error)?;
-            let allowed = network.set_metadata_access(pod, spec.metadata_access);
-            allowed.map_err(engine_error)?;
-            let published = network.publish(pod, &ports);
-            published.map_err(|error| match error {
+            let access_result = network.set_metadata_access(pod, spec.metadata_access);
+            access_result.map_err(engine_error)?;
+            let publish_result = network.publish(pod, &ports);
+            publish_result.map_err(|error| match error {
                 PublishError::PortInUse(binding) => SandboxError::PortInUse(binding.to_string()),
                 other => engine_error(other),
             })?;
@@ -316,16 +317,16 @@ pub(crate) fn is_local_address(address: impl Into<IpAddr>) -> bool {
 /// The source address that this machine uses for its default route in the given IP family.
 pub(crate) fn default_address(family: IpFamily) -> io::Result<IpAddr> {
     // Addresses reserved for documentation stand in for any host on the internet.
-    let (any, remote): (IpAddr, IpAddr) = match family {
+    let (bind_address, remote_address): (IpAddr, IpAddr) = match family {
         IpFamily::V4 => (Ipv4Addr::UNSPECIFIED.into(), [203, 0, 113, 1].into()),
         IpFamily::V6 => (
             Ipv6Addr::UNSPECIFIED.into(),
             [0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1].into(),
         ),
     };
-    let socket = UdpSocket::bind((any, 0))?;
+    let socket = UdpSocket::bind((bind_address, 0))?;
     // Connecting a UDP socket sends nothing, but makes the kernel choose a source address.
-    socket.connect((remote, 1))?;
+    socket.connect((remote_address, 1))?;
     Ok(socket.local_addr()?.ip())
 }
 
@@ -336,7 +337,7 @@ mod tests {
 
     /// This test needs root, because it creates a pod network. No other test may use the same address ranges.
     #[test]
-    fn a_range_is_kept_over_a_restart_until_the_leader_gives_another() {
+    fn a_range_survives_a_restart_and_can_be_replaced() {
         let directory = tempfile::tempdir().unwrap();
         let name = format!("{:016x}", fingerprint(&directory.path()));
         let open = || NodeNetwork::open(directory.path(), &name, false);

@@ -1,9 +1,10 @@
 //! [`Objects`]: the interface to an object store (a bucket, or a folder that all machines see) that outlives every
 //! machine of a cluster.
 //!
-//! The interface has only the operations that the cluster needs for its snapshots, its epoch claims
-//! (`actors/archive/claim.rs`) and its volumes. The caller sets the timeouts. Volumes are streamed, because they may be
-//! larger than the memory. All other objects are read and written whole.
+//! The interface has only the operations that the cluster needs to store snapshots, volumes and epoch claims. An epoch
+//! is a generation of the cluster, and a claim is an object that gives an epoch to one node
+//! (`actors/archive/claim.rs`). The caller sets the timeouts. Volumes are streamed, because they may be larger than the
+//! memory. All other objects are read and written whole.
 //!
 //! An object is never overwritten, so a delayed writer cannot replace another writer's object. There is one exception:
 //! a node overwrites its own volume when it retries an upload.
@@ -15,11 +16,11 @@ use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
 
 /// The maximum number of names in one listing. A cluster writes only one object for each of its epochs, and some
-/// snapshots. So a folder with more objects than this limit cannot be a cluster's archive.
+/// snapshots. So a folder with more objects than this limit cannot belong to a cluster.
 pub const LISTED_NAMES_MAX: usize = 100_000;
 
 /// The value of [`ObjectsError::operation`] if an object was read, but could not be decrypted or verified.
-pub const OPERATION_OPEN: &str = "open";
+pub const OPERATION_DECRYPT: &str = "open";
 
 /// The content of a large object, as a stream of pieces. An error ends the stream.
 pub type Pieces = LocalBoxStream<'static, io::Result<Bytes>>;
@@ -28,7 +29,7 @@ pub type Pieces = LocalBoxStream<'static, io::Result<Bytes>>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot {operation} {name} in {store}: {reason}")]
 pub struct ObjectsError {
-    /// `read`, `write`, `list`, `delete` or [`OPERATION_OPEN`].
+    /// `read`, `write`, `list`, `delete` or [`OPERATION_DECRYPT`].
     pub operation: &'static str,
     /// The object, or the prefix that was listed.
     pub name: String,

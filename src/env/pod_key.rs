@@ -7,7 +7,7 @@ use super::entropy::Entropy;
 /// Generates a key of the given Kubernetes `keyType`. Returns `None` if this node cannot generate that type.
 ///
 /// A P-384 key uses the operating system's random numbers, because the crate `ring` accepts no other generator. The
-/// simulator must be deterministic, so it must use the other key types.
+/// simulator must be deterministic, so simulated pods must use the other key types.
 pub fn pod_key(key_type: &str, entropy: &Entropy) -> Option<PodKey> {
     match key_type {
         "ECDSAP256" => Some(PodKey::p256(entropy.bytes())),

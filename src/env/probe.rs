@@ -16,15 +16,15 @@ use reqwest::redirect::{Attempt, Policy};
 use super::network::Network;
 use crate::agent::{HttpCheck, Verdict};
 
-/// The maximum number of bytes that are read from a response body. The probe reads the body, because some servers log
-/// an error if a client closes the connection without reading it.
+/// The maximum number of bytes that are read from a response body. The probe always reads the body, because some
+/// servers log an error if a client closes the connection before it has read the body.
 const BODY_BYTES_MAX: usize = 10 << 10;
 /// The maximum number of redirects that a probe follows, as in Go's HTTP client.
 const REDIRECTS_MAX: usize = 10;
 /// The value of `HealthCheckResponse.ServingStatus` for a healthy service (see `grpc/health/v1/health.proto`).
 const SERVING: u64 = 1;
 /// The names of all `ServingStatus` values, indexed by value.
-const HEALTH_STATES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
+const SERVING_STATUS_NAMES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
 /// The gRPC status of a server without the health service.
 const UNIMPLEMENTED: &str = "12";
 
@@ -79,7 +79,7 @@ fn redirect_policy(attempt: Attempt<'_>) -> reqwest::redirect::Action {
     }
 }
 
-/// The probe's own headers, plus defaults for `User-Agent` and `Accept`.
+/// The headers from the probe's spec, plus defaults for `User-Agent` and `Accept`.
 fn request_headers(check: &HttpCheck) -> Result<HeaderMap, String> {
     let mut headers = HeaderMap::new();
     for (name, value) in &check.headers {
@@ -188,8 +188,8 @@ impl Prober for NetworkProber {
             Ok(Ok(state)) => {
                 let state = usize::try_from(state)
                     .ok()
-                    .and_then(|state| HEALTH_STATES.get(state));
-                let state = state.unwrap_or(&HEALTH_STATES[0]);
+                    .and_then(|state| SERVING_STATUS_NAMES.get(state));
+                let state = state.unwrap_or(&SERVING_STATUS_NAMES[0]);
                 Verdict::Failed(format!("service unhealthy (responded with {state:?})"))
             }
             Ok(Err(text)) => Verdict::Failed(text),
@@ -201,7 +201,7 @@ impl Prober for NetworkProber {
 }
 
 impl NetworkProber {
-    /// Calls `grpc.health.v1.Health/Check`, and returns the state.
+    /// Calls `grpc.health.v1.Health/Check`, and returns the `ServingStatus` value of the response.
     async fn check_grpc_health(&self, address: &str, service: &str) -> Result<u64, String> {
         let connected = self.network.connect(address).await;
         let stream = connected.map_err(|error| {
@@ -235,7 +235,7 @@ impl NetworkProber {
             if let Some(trailers) = response.trailers().await.map_err(rpc_error)? {
                 check_grpc_status(&trailers)?;
             }
-            Ok(parse_health_state(&message))
+            Ok(parse_serving_status(&message))
         };
         tokio::select! {
             biased;
@@ -270,7 +270,7 @@ fn health_request(service: &str) -> Bytes {
 }
 
 /// Reads `status` (protobuf field number 1) from a gRPC frame with a `HealthCheckResponse`. Returns 0 if it is absent.
-fn parse_health_state(frame: &[u8]) -> u64 {
+fn parse_serving_status(frame: &[u8]) -> u64 {
     // Skip the frame's header: 1 byte for the compression flag, and 4 for the length.
     match frame.get(5..) {
         Some([0x08, state, ..]) => u64::from(*state), // field 1, varint

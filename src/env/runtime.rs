@@ -1,5 +1,6 @@
-//! [`ContainerRuntime`]: the interface between a node's agent and its containers. Implemented for Docker, for plain
-//! processes and in the simulator. Terms such as "sandbox" come from Kubernetes' Container Runtime Interface (CRI).
+//! [`ContainerRuntime`]: the interface between a node's agent and its containers. It is implemented for Docker, for
+//! plain processes, for the built-in runtime (named `kagero`) and for the simulator. Terms such as "sandbox" come from
+//! Kubernetes' Container Runtime Interface (CRI).
 //!
 //! A runtime must not depend on state in memory: after a restart, [`ContainerRuntime::list`] must find everything
 //! again. A runtime makes no decisions. The module `agent` decides what to restart, pull or remove.
@@ -34,20 +35,21 @@ pub trait ContainerRuntime {
     /// Asks the container engine for its version. An error means that the runtime cannot run pods at the moment.
     async fn version(&self) -> Result<RuntimeVersion, VersionError>;
 
-    /// Refuses new containers, and waits for containers that are being created, so that [`list`](Self::list) is
-    /// complete afterwards. Most runtimes create containers immediately and have nothing to wait for.
+    /// Makes the runtime refuse new containers. Waits for containers that are being created, so that
+    /// [`list`](Self::list) is complete afterwards. Most runtimes create containers immediately and have nothing to
+    /// wait for.
     async fn close(&self) {}
 
     /// Cleans up for a node that will never run again. Called after all pods of the node were removed. Most runtimes
     /// only have to unmount volumes.
-    async fn retire(&self) -> Result<(), RemoveError> {
+    async fn clean_up_after_node(&self) -> Result<(), RemoveError> {
         match self.volume_store() {
             Some(store) => store.unmount_all().await,
             None => Ok(()),
         }
     }
 
-    /// Gives pods addresses from these ranges from now on. The argument is the Node's `spec.podCIDRs`, separated by
+    /// Sets the IP ranges from which pods get their addresses. The argument is the Node's `spec.podCIDRs`, separated by
     /// commas, or `None`. Called before the first pod starts, and repeatedly while the node has contact with a leader.
     /// Pods with addresses from another range lose their sandboxes. Runtimes whose pods have no addresses of their own
     /// ignore the call.
@@ -62,7 +64,7 @@ pub trait ContainerRuntime {
     }
 
     /// A counter that is incremented when a container's state may have changed. Changes may be missed, so the caller
-    /// must also list from time to time.
+    /// must also call [`list`](Self::list) from time to time.
     fn changed(&self) -> watch::Receiver<u64>;
 
     /// All sandboxes and containers of this node, stopped ones included.
@@ -120,7 +122,7 @@ pub trait ContainerRuntime {
     /// Changes the resource limits of a running container. Succeeds if the container has ended.
     async fn resize_container(&self, id: &str, limits: Limits) -> Result<(), ResizeError>;
 
-    /// Removes a container with its log; kills it if it runs.
+    /// Removes a container and its log. A running container is killed first.
     async fn remove_container(&self, id: &str) -> Result<(), RemoveError>;
 
     /// The digest or id of an image, if the node has it.
@@ -171,9 +173,10 @@ pub struct RuntimeOptions {
     /// An external OCI runtime, such as `/usr/sbin/runc`. If it is set, the `kagero` runtime uses it to create
     /// containers.
     pub oci_runtime: Option<PathBuf>,
-    /// Whether pods' packets to other machines may travel over IPv6, whose longer headers reduce the MTU.
+    /// Whether the traffic between pods on different machines may use IPv6. The longer IPv6 headers reduce the MTU.
     pub over_ipv6: bool,
-    /// The bytes of the machine's memory that this node's pods may not use. Only the `kagero` runtime enforces this.
+    /// How much of the machine's memory is kept free from this node's pods, in bytes. Only the `kagero` runtime
+    /// enforces this.
     pub reserved_memory_bytes: u64,
 }
 
@@ -193,7 +196,7 @@ pub struct RuntimeVersion {
 pub struct Gateway {
     /// The node's own address in the pod network.
     pub address: IpAddr,
-    /// The node's address in the second IP family, if pods have both.
+    /// The node's address in the second IP family, if pods have both IPv4 and IPv6 addresses.
     pub second_address: Option<IpAddr>,
     /// The longest packet that pods send, in bytes.
     pub mtu: u32,

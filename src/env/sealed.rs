@@ -4,8 +4,8 @@
 //! Snapshots and volumes contain all Secrets and data of the cluster. The encryption also prevents forgery: a cluster
 //! that restored a forged snapshot would accept it as its state.
 //!
-//! Epoch claims (see `actors/archive/claim.rs`) and node lists are not encrypted. They hold only names and addresses,
-//! and must stay readable after the secret was replaced.
+//! Node lists and claims are not encrypted. (A claim records which node may start the next generation of the cluster.)
+//! They hold only names and addresses, and must stay readable after the secret was replaced.
 
 use std::io;
 use std::rc::Rc;
@@ -17,9 +17,9 @@ use kagero_trust::sealed_object::{HEADER_BYTES, OpenError, PIECE_BYTES, SealedOb
 
 use super::entropy::Entropy;
 use super::network::Network;
-use super::objects::{OPERATION_OPEN, Objects, ObjectsError, Pieces};
+use super::objects::{OPERATION_DECRYPT, Objects, ObjectsError, Pieces};
 
-/// The folder in which `create` encrypts objects. `upload` encrypts objects in every folder.
+/// `Objects::create` encrypts only the objects in this folder. `Objects::upload` encrypts objects in every folder.
 const SNAPSHOTS_FOLDER: &str = "snapshots/";
 
 /// Wraps another object store and adds encryption.
@@ -49,9 +49,9 @@ impl SealedObjects {
         }
     }
 
-    fn open_error(&self, name: &str, reason: &OpenError) -> ObjectsError {
+    fn decryption_error(&self, name: &str, reason: &OpenError) -> ObjectsError {
         ObjectsError {
-            operation: OPERATION_OPEN,
+            operation: OPERATION_DECRYPT,
             name: name.to_owned(),
             store: self.url().to_owned(),
             reason: reason.to_string(),
@@ -70,15 +70,15 @@ impl Objects for SealedObjects {
         let Some(secret) = secret.filter(|_| name.starts_with(SNAPSHOTS_FOLDER)) else {
             return self.objects.create(name, pieces).await;
         };
-        let (head, mut object) = SealedObject::create(&secret, name, self.entropy.bytes());
+        let (header, mut cipher) = SealedObject::create(&secret, name, self.entropy.bytes());
         let mut content = pieces
             .into_iter()
             .fold(ByteQueue::default(), ByteQueue::with_piece);
-        let mut sealed = vec![Bytes::from(head)];
+        let mut sealed = vec![Bytes::from(header)];
         loop {
             let mut piece = content.take(PIECE_BYTES);
             let is_last = content.is_empty();
-            object.seal_piece(&mut piece, is_last);
+            cipher.seal_piece(&mut piece, is_last);
             sealed.push(piece.into());
             if is_last {
                 return self.objects.create(name, sealed).await;
@@ -97,21 +97,21 @@ impl Objects for SealedObjects {
         ) else {
             return Ok(stored);
         };
-        let mut object = match SealedObject::open(&secret, name, bytes) {
-            Ok(object) => object,
+        let mut cipher = match SealedObject::open(&secret, name, bytes) {
+            Ok(cipher) => cipher,
             Err(OpenError::NotEncrypted) if self.accepts_unencrypted => return Ok(stored),
-            Err(error) => return Err(self.open_error(name, &error)),
+            Err(error) => return Err(self.decryption_error(name, &error)),
         };
-        let mut rest = bytes.slice(HEADER_BYTES..);
-        let mut content = Vec::with_capacity(rest.len());
+        let mut remaining = bytes.slice(HEADER_BYTES..);
+        let mut content = Vec::with_capacity(remaining.len());
         loop {
-            let length = rest.len().min(PIECE_BYTES + TAG_BYTES);
-            let mut piece = rest.split_to(length).to_vec();
-            match object.open_piece(&mut piece, rest.is_empty()) {
+            let length = remaining.len().min(PIECE_BYTES + TAG_BYTES);
+            let mut piece = remaining.split_to(length).to_vec();
+            match cipher.open_piece(&mut piece, remaining.is_empty()) {
                 Ok(piece) => content.extend(piece),
-                Err(error) => return Err(self.open_error(name, &error)),
+                Err(error) => return Err(self.decryption_error(name, &error)),
             }
-            if rest.is_empty() {
+            if remaining.is_empty() {
                 return Ok(Some(content.into()));
             }
             tokio::task::yield_now().await;
@@ -122,20 +122,20 @@ impl Objects for SealedObjects {
         let Some(secret) = self.network.secret() else {
             return self.objects.upload(name, pieces).await;
         };
-        let (head, object) = SealedObject::create(&secret, name, self.entropy.bytes());
-        let initial_state = Some((Chunks::new(pieces), object));
-        let sealed = stream::try_unfold(initial_state, |rest| async move {
-            let Some((mut chunks, mut object)) = rest else {
+        let (header, cipher) = SealedObject::create(&secret, name, self.entropy.bytes());
+        let initial_state = Some((Chunks::new(pieces), cipher));
+        let sealed = stream::try_unfold(initial_state, |remaining| async move {
+            let Some((mut chunks, mut cipher)) = remaining else {
                 return Ok(None);
             };
             let (mut piece, is_last) = chunks.next(PIECE_BYTES).await?;
-            object.seal_piece(&mut piece, is_last);
-            let rest = (!is_last).then_some((chunks, object));
-            Ok::<_, io::Error>(Some((Bytes::from(piece), rest)))
+            cipher.seal_piece(&mut piece, is_last);
+            let remaining = (!is_last).then_some((chunks, cipher));
+            Ok::<_, io::Error>(Some((Bytes::from(piece), remaining)))
         });
-        let head = stream::iter([Ok(Bytes::from(head))]);
+        let header = stream::iter([Ok(Bytes::from(header))]);
         self.objects
-            .upload(name, head.chain(sealed).boxed_local())
+            .upload(name, header.chain(sealed).boxed_local())
             .await
     }
 
@@ -148,20 +148,20 @@ impl Objects for SealedObjects {
             return Ok(None);
         };
         let mut chunks = Chunks::new(pieces);
-        let head = chunks.next(HEADER_BYTES).await;
-        let (head, _) = head.map_err(|error| self.error("read", name, &error))?;
-        let object = SealedObject::open(&secret, name, &head);
-        let object = object.map_err(|error| self.open_error(name, &error))?;
-        let opened = stream::try_unfold(Some((chunks, object)), |rest| async move {
-            let Some((mut chunks, mut object)) = rest else {
+        let header = chunks.next(HEADER_BYTES).await;
+        let (header, _) = header.map_err(|error| self.error("read", name, &error))?;
+        let cipher = SealedObject::open(&secret, name, &header);
+        let cipher = cipher.map_err(|error| self.decryption_error(name, &error))?;
+        let opened = stream::try_unfold(Some((chunks, cipher)), |remaining| async move {
+            let Some((mut chunks, mut cipher)) = remaining else {
                 return Ok(None);
             };
             let (mut piece, is_last) = chunks.next(PIECE_BYTES + TAG_BYTES).await?;
-            let content = object.open_piece(&mut piece, is_last);
+            let content = cipher.open_piece(&mut piece, is_last);
             let length = content.map_err(io::Error::other)?.len();
             piece.truncate(length);
-            let rest = (!is_last).then_some((chunks, object));
-            Ok::<_, io::Error>(Some((Bytes::from(piece), rest)))
+            let remaining = (!is_last).then_some((chunks, cipher));
+            Ok::<_, io::Error>(Some((Bytes::from(piece), remaining)))
         });
         Ok(Some(opened.boxed_local()))
     }
@@ -198,10 +198,10 @@ impl Chunks {
         }
     }
 
-    /// Returns the next `bytes` bytes, or fewer at the end, and whether they are the last ones.
-    async fn next(&mut self, bytes: usize) -> io::Result<(Vec<u8>, bool)> {
+    /// Returns the next chunk, and whether it is the last one. Only the last chunk may be shorter than `chunk_size`.
+    async fn next(&mut self, chunk_size: usize) -> io::Result<(Vec<u8>, bool)> {
         // Buffer at least one extra byte, to find out whether this chunk is the last one.
-        while self.length <= bytes && !self.has_ended {
+        while self.length <= chunk_size && !self.has_ended {
             match self.pieces.next().await.transpose()? {
                 Some(piece) => {
                     self.length += piece.len();
@@ -210,7 +210,7 @@ impl Chunks {
                 None => self.has_ended = true,
             }
         }
-        let chunk = self.buffer.take(bytes);
+        let chunk = self.buffer.take(chunk_size);
         self.length -= chunk.len();
         Ok((chunk, self.length == 0))
     }
@@ -258,6 +258,7 @@ mod tests {
     use crate::actors::testing::objects::MemoryObjectStore;
     use crate::env::network::PeerRole;
 
+    /// A store whose cluster secret is `secret` repeated twice, which gives the minimum length.
     fn sealed_store(
         bucket: &MemoryObjectStore,
         secret: &str,
@@ -328,8 +329,8 @@ mod tests {
             assert!(!stored.windows(4).any(|part| part == b"xxxx"));
         }
         let other_store = sealed_store(&bucket, "fedcba9876543210", false);
-        let open_error = other_store.read("snapshots/1", u64::MAX).await.unwrap_err();
-        assert_eq!(open_error.operation, OPERATION_OPEN);
+        let decryption_error = other_store.read("snapshots/1", u64::MAX).await.unwrap_err();
+        assert_eq!(decryption_error.operation, OPERATION_DECRYPT);
         let forged = vec![Bytes::from_static(b"forged")];
         bucket
             .as_objects()
@@ -345,6 +346,7 @@ mod tests {
                 .unwrap()
                 .is_some()
         );
+        // An object outside the snapshots folder is stored unencrypted.
         let claim = vec![Bytes::from_static(b"{}")];
         our_store.create("generations/1", claim).await.unwrap();
         assert_eq!(&*bucket.objects.borrow()["generations/1"], b"{}");

@@ -19,7 +19,8 @@ use crate::resource::request::FRONT_PROXY_USER;
 
 /// How long the client certificate for extension API servers is used before it is renewed.
 const CERTIFICATE_RENEW_INTERVAL: Duration = Duration::from_secs(86_400);
-/// How long before and after its creation that certificate is valid. The margins allow for clock differences.
+/// The certificate's validity period, as `[time before its creation, time after its creation]`. The margins allow for
+/// clock differences.
 const CERTIFICATE_VALIDITY: [Duration; 2] =
     [CERTIFICATE_RENEW_INTERVAL, Duration::from_secs(7 * 86_400)];
 
@@ -50,7 +51,7 @@ impl Signer {
         }
     }
 
-    /// Whether this node is a worker, which does not have the cluster's keys.
+    /// Whether this node is a worker: a node that only runs pods and does not have the cluster's keys.
     pub fn is_worker(&self) -> bool {
         self.network.is_worker()
     }
@@ -75,8 +76,8 @@ impl Signer {
         self.network.fingerprint()
     }
 
-    /// Signs a token for each `(name, claims)` pair, and returns the tokens by name. Returns `None` if this node has no
-    /// keys.
+    /// Signs a token for each pair of a name and JWT claims, and returns the tokens by name. Returns `None` if this
+    /// node has no keys.
     pub fn sign(&self, claims: Vec<(String, Claims)>) -> Option<BTreeMap<String, String>> {
         let keys = self.keys()?;
         let sign = |(name, claims)| {
@@ -86,9 +87,9 @@ impl Signer {
         Some(claims.into_iter().map(sign).collect())
     }
 
-    /// The client certificate with which this API forwards requests to extension API servers. Because of this
-    /// certificate, those servers trust the user name in the forwarded request. Returns `None` if the cluster has no
-    /// secret.
+    /// The client certificate that this node presents when it forwards requests to extension API servers. Because of
+    /// this certificate, those servers trust the user name in the forwarded request. Returns `None` if the cluster has
+    /// no secret.
     ///
     /// # Errors
     /// Fails if the certificate cannot be issued.
@@ -100,13 +101,13 @@ impl Signer {
         let Some(secret) = self.network.secret() else {
             return Ok(None);
         };
-        if let Some((cached_secret, issued_at, pair)) = &*self.cached_certificate.borrow()
+        if let Some((cached_secret, issued_at, certificate)) = &*self.cached_certificate.borrow()
             && *cached_secret == secret
             && now
                 .duration_since(*issued_at)
                 .is_ok_and(|age| age < CERTIFICATE_RENEW_INTERVAL)
         {
-            return Ok(Some(pair.clone()));
+            return Ok(Some(certificate.clone()));
         }
         let [before, after] = CERTIFICATE_VALIDITY;
         let leaf = LeafSpec {
@@ -114,16 +115,17 @@ impl Signer {
             groups: &[],
             names: &[],
             addresses: &[],
-            uses: CertificateUsage::Client,
-            valid: Some((now - before, now + after)),
+            usage: CertificateUsage::Client,
+            validity_period: Some((now - before, now + after)),
         };
-        let pair = Authorities::new(&secret, Realm::Api).issue(&leaf, entropy.bytes());
-        let pair = Rc::new(pair.map_err(io::Error::other)?);
-        *self.cached_certificate.borrow_mut() = Some((secret, now, pair.clone()));
-        Ok(Some(pair))
+        let certificate = Authorities::new(&secret, Realm::Api).issue(&leaf, entropy.bytes());
+        let certificate = Rc::new(certificate.map_err(io::Error::other)?);
+        *self.cached_certificate.borrow_mut() = Some((secret, now, certificate.clone()));
+        Ok(Some(certificate))
     }
 
-    /// The CA certificates in PEM with which clients in pods verify the API; `None` if the cluster has no secret.
+    /// The CA certificates, in PEM, that clients in pods use to verify the API server; `None` if the cluster has no
+    /// secret.
     pub fn authorities(&self) -> Option<String> {
         let secret = self.network.secret()?;
         let mut cached = self.cached_authorities.borrow_mut();

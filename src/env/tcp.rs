@@ -24,7 +24,8 @@ use super::network::{BoxStream, Listener, Network, Remote};
 const BACKLOG: u32 = 4_096;
 
 /// The timeout for connecting to one address, if the host name has more addresses to try. RFC 8305 starts the next
-/// attempt after 250 ms, in parallel with the first. This code cancels the first attempt, so it waits twice as long.
+/// attempt after 250 ms, in parallel with the first. This code cancels the first attempt instead, and therefore gives
+/// it twice as much time.
 const ATTEMPT_TIMEOUT_MS: u64 = 500;
 
 /// TCP keep-alive: an idle connection is probed after 15 s, then every 5 s, and is closed after 3 lost probes. So a
@@ -34,9 +35,10 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(15);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_PROBES: u32 = 3;
 
-/// How many bytes of a connection may wait in the kernel until they are sent. Linux allows 4 MB, so some hundred clients
-/// that do not read would use all memory that the kernel has for TCP. Raft's connections would then lose packets too.
-/// Bytes that wait for their acknowledgement do not count, so a connection over a long distance is not slower.
+/// The maximum number of unsent bytes that the kernel buffers for one connection. By default Linux allows 4 MB, so a
+/// few hundred clients that stop reading would use up the kernel's memory for TCP. Raft's connections would then lose
+/// packets too. Bytes that were sent but not yet acknowledged do not count, so the limit does not slow down
+/// long-distance connections.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// TCP with keep-alive, and without Nagle's algorithm.
@@ -108,7 +110,7 @@ fn no_address_error(name: &str) -> io::Error {
     )
 }
 
-/// Listens with a reusable address, so that a restarted node need not wait for the old process's connections to expire.
+/// Listens with `SO_REUSEADDR`, so that a restarted node need not wait for the old process's connections to expire.
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,

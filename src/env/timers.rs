@@ -1,6 +1,6 @@
 //! Makes the periodic timers of a node fire together.
 //!
-//! On a virtual machine, waking a thread costs about 0.1 ms, which is more than most periodic checks take. After
+//! On a virtual machine, waking a thread costs about 0.1 ms. Most periodic checks take less time than that. After
 //! [`align`] was called, long timers fire only at multiples of [`GRID`], so that one wake-up serves many timers. The
 //! simulator does not call [`align`], because all its nodes share one thread and have different clocks.
 
@@ -29,6 +29,7 @@ pub fn deadline(period: Duration) -> Instant {
     let Some(origin) = ORIGIN.get().filter(|_| period > GRID / 2) else {
         return exact;
     };
+    // How far `exact` lies after the previous multiple of `GRID`.
     let excess = Duration::from_nanos(((exact - origin).as_nanos() % GRID.as_nanos()) as u64);
     if excess < period {
         exact - excess

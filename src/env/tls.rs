@@ -4,9 +4,9 @@
 //! present a certificate that a member issued to them. A node without a certificate may also connect, to request a
 //! certificate. The listening node learns the peer's role ([`PeerRole`]), and decides which messages the peer may send.
 //!
-//! The API asks clients for a certificate. The handshake succeeds even if the certificate is missing or invalid,
-//! because only an HTTP response can explain what is wrong. `http/identity.rs` then refuses the requests of such
-//! clients.
+//! The API server asks its clients for a certificate. The handshake succeeds even if the certificate is missing or
+//! invalid, because only an HTTP response can explain what is wrong. `http/identity.rs` then refuses the requests of
+//! such clients.
 //!
 //! Kernel TLS is not used. It would save less than a second of CPU for each GiB, and would need `unsafe` code.
 
@@ -59,7 +59,7 @@ const fn days(number: u64) -> Duration {
 /// The names and addresses in the API's certificate.
 #[derive(Clone, Debug, Default)]
 pub struct ServerNames {
-    /// Host names, besides those that every cluster's API has.
+    /// Host names in addition to the default ones, such as `kubernetes.default.svc`.
     pub names: Vec<String>,
     /// IP addresses.
     pub addresses: Vec<IpAddr>,
@@ -76,8 +76,8 @@ pub struct TlsNetwork {
     issued_at: Cell<SystemTime>,
     /// Addresses of nodes with another secret, for which a warning was already logged.
     warned_addresses: RefCell<BTreeSet<String>>,
-    /// See [`TlsNetwork::refusing_two_secrets`].
-    refuses_two_secrets: bool,
+    /// See [`TlsNetwork::refusing_peers_with_two_secrets`].
+    refuses_peers_with_two_secrets: bool,
 }
 
 impl TlsNetwork {
@@ -89,20 +89,20 @@ impl TlsNetwork {
         clock: Rc<dyn Clock>,
         entropy: Entropy,
     ) -> io::Result<Self> {
-        let now = SystemTime::from(clock.wall());
+        let now = SystemTime::from(clock.wall_time());
         let keys = Keys::new(secret, &names, now, &entropy)?;
         Ok(Self::with_keys(network, keys, names, clock, entropy))
     }
 
-    /// TLS for a worker: a node without the secret. A worker forwards its API clients to another node. Until the worker
-    /// has found such a node, it presents a throwaway certificate to clients.
+    /// TLS for a worker: a node without the secret. A worker forwards the connections of API clients to another node.
+    /// Until the worker has found such a node, it presents a throwaway certificate to clients.
     pub fn for_worker(
         network: Rc<dyn Network>,
         credentials: &WorkerCredentials,
         clock: Rc<dyn Clock>,
         entropy: Entropy,
     ) -> io::Result<Self> {
-        let now = SystemTime::from(clock.wall());
+        let now = SystemTime::from(clock.wall_time());
         let keys = Keys::of_worker(credentials, now, &entropy)?;
         let names = ServerNames::default();
         Ok(Self::with_keys(network, keys, names, clock, entropy))
@@ -117,13 +117,13 @@ impl TlsNetwork {
     ) -> Self {
         Self {
             network,
-            issued_at: Cell::new(SystemTime::from(clock.wall())),
+            issued_at: Cell::new(SystemTime::from(clock.wall_time())),
             clock,
             entropy,
             names,
             keys: Rc::new(RefCell::new(keys)),
             warned_addresses: RefCell::default(),
-            refuses_two_secrets: false,
+            refuses_peers_with_two_secrets: false,
         }
     }
 
@@ -131,9 +131,9 @@ impl TlsNetwork {
     /// secrets. Such a node presents a second certificate, which links the authorities of both secrets. The node signs
     /// its handshake, so an attacker on the network cannot remove that certificate.
     #[must_use]
-    pub fn refusing_two_secrets(self) -> Self {
+    pub fn refusing_peers_with_two_secrets(self) -> Self {
         Self {
-            refuses_two_secrets: true,
+            refuses_peers_with_two_secrets: true,
             ..self
         }
     }
@@ -141,7 +141,7 @@ impl TlsNetwork {
     /// Replaces the worker's credentials with `credentials`. Open connections continue, except connections to members whose
     /// certificate authority is not in the new `credentials`.
     pub fn renew(&self, credentials: &WorkerCredentials) -> io::Result<()> {
-        let now = SystemTime::from(self.clock.wall());
+        let now = SystemTime::from(self.clock.wall_time());
         *self.keys.borrow_mut() = Keys::of_worker(credentials, now, &self.entropy)?;
         Ok(())
     }
@@ -150,7 +150,7 @@ impl TlsNetwork {
     /// Call this regularly. Open connections continue, except those whose certificates are no longer valid. Returns
     /// whether the secret has changed.
     pub fn refresh(&self, secret: &ClusterSecret) -> io::Result<bool> {
-        let now = SystemTime::from(self.clock.wall());
+        let now = SystemTime::from(self.clock.wall_time());
         let issued_at = self.issued_at.get();
         let age = now.duration_since(issued_at).unwrap_or(Duration::MAX);
         let has_changed = self.keys.borrow().secret.as_ref() != Some(secret);
@@ -162,7 +162,8 @@ impl TlsNetwork {
         Ok(has_changed)
     }
 
-    /// Adds the reason to the error of a failed handshake. If the peer has another secret, logs that once per address.
+    /// If a handshake failed because this node refused the peer's certificate (usually one from another secret),
+    /// returns the reason as the error, and logs it once per address. Returns other errors unchanged.
     fn explain_error(&self, address: &str, error: io::Error) -> io::Error {
         let source = error
             .get_ref()
@@ -187,7 +188,7 @@ impl Network for TlsNetwork {
         let (keys, clock) = (self.keys.clone(), self.clock.clone());
         let handshake_fn: HandshakeFn = Rc::new(move |stream| {
             let acceptor = TlsAcceptor::from(keys.borrow().node_server.clone());
-            let now = SystemTime::from(clock.wall());
+            let now = SystemTime::from(clock.wall_time());
             let recheck = Recheck::new(&keys, clock.clone(), PeerKind::Node);
             Box::pin(async move {
                 let stream = acceptor.accept(stream).await?;
@@ -216,9 +217,10 @@ impl Network for TlsNetwork {
         match connector.connect(name, stream).await {
             Ok(stream) => {
                 self.warned_addresses.borrow_mut().remove(address);
-                let now = SystemTime::from(self.clock.wall());
+                let now = SystemTime::from(self.clock.wall_time());
                 let chain = stream.get_ref().1.peer_certificates();
-                if self.refuses_two_secrets && !matches!(chain, Some([_])) {
+                // A node that trusts a single secret presents exactly one certificate.
+                if self.refuses_peers_with_two_secrets && !matches!(chain, Some([_])) {
                     return Err(io::Error::other("the node there still trusts two secrets"));
                 }
                 let peer_role = identify_peer(chain, now);
@@ -255,7 +257,7 @@ impl Network for TlsNetwork {
                 let keys = keys.borrow();
                 (keys.api_server.clone(), keys.authorities.clone())
             };
-            let now = SystemTime::from(clock.wall());
+            let now = SystemTime::from(clock.wall_time());
             let recheck = Recheck::new(&keys, clock.clone(), PeerKind::User);
             Box::pin(handshake_listener::handshake_with_client(
                 stream,

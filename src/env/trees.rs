@@ -2,7 +2,7 @@
 //!
 //! `std::fs::remove_dir_all` keeps a file descriptor open for each level, so a pod could create a directory that is too
 //! deep to be removed. This module first moves a directory's subdirectories to the top of the tree, and then removes
-//! the directory. This way needs only a few file descriptors.
+//! the directory. So only a few file descriptors are open at any time.
 
 use std::ffi::CStr;
 use std::io;
@@ -24,7 +24,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
         opened => opened?,
     };
     let mut move_count = 0;
-    // Directories that were moved to the top during a pass may only be listed in the next pass.
+    // Repeat until no subdirectory is left, because one pass may miss the directories that it moves to the top.
     while remove_files(&top, |name| flatten_into(&top, name, &mut move_count))? {}
     std::fs::remove_dir(path)
 }
@@ -51,7 +51,7 @@ fn open_dir(dir: impl std::os::fd::AsFd, path: impl rustix::path::Arg) -> Result
     openat(dir, path, flags, Mode::empty())
 }
 
-/// Removes a directory's files, and passes its subdirectories to `on_dir`. Returns whether it has subdirectories.
+/// Removes a directory's files, and passes its subdirectories to `on_dir`. Returns whether any subdirectory was found.
 fn remove_files(
     dir: &OwnedFd,
     mut on_dir: impl FnMut(&CStr) -> Result<(), Errno>,
@@ -75,8 +75,8 @@ fn remove_files(
     Ok(has_subdirs)
 }
 
-/// Moves the subdirectories of the directory `name` into `top`. They get the names `~1`, `~2` and so on, which
-/// `move_count` counts. Then removes `name` and its files.
+/// Moves the subdirectories of the directory `name` into `top`. They are renamed to `~1`, `~2` and so on; `move_count`
+/// holds the last number used. Then removes `name` and its files.
 fn flatten_into(top: &OwnedFd, name: &CStr, move_count: &mut u64) -> Result<(), Errno> {
     let dir = open_dir(top, name)?;
     remove_files(&dir, |subdir| {

@@ -5,9 +5,10 @@
 //! Therefore clients run in rounds. When they have used up a round's [`TIME_SLICE`], they wait until all other ready
 //! tasks have run. In the simulator computing takes no time, so clients never wait.
 //!
-//! Waiting clients form groups, by their owner (an address or a user) and by how long their polls take. Each round
-//! begins with another group. So a client does not wait for all connections of another owner, or for all slow
-//! connections of its own. The clients of one group continue in the order of their arrival.
+//! A client here is one future, such as the task of a connection. Waiting clients are grouped by their owner (an
+//! address or a user) and by how long one poll of the future takes. Each round begins with a different group. So a
+//! client does not have to wait for all clients of another owner, nor for all slow clients of its own owner. The
+//! clients of one group continue in the order of their arrival.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -25,11 +26,13 @@ const TIME_SLICE: Duration = Duration::from_millis(10);
 /// How many waiting clients are woken at once. If all clients were woken, each message between actors would wait until
 /// thousands of watchers had been polled. Raft needs several messages for one heartbeat.
 const WAKE_BATCH_MAX: usize = 32;
-/// A client is slow if its polls take this long on average. 4,096 faster polls take less than a second.
+/// A client is slow if its polls take at least this long on average. Below this limit, polling all connections of a
+/// node (at most 4,096) takes less than a second.
 const SLOW_POLL_MIN: Duration = Duration::from_micros(200);
-/// A client is very slow if its polls take this long on average. 4,096 faster polls take less than two seconds.
+/// A client is very slow if its polls take at least this long on average. Below this limit, polling all connections
+/// takes less than two seconds.
 const VERY_SLOW_POLL_MIN: Duration = Duration::from_micros(400);
-/// About how many recent polls decide a client's average. A request needs about three.
+/// Roughly how many recent polls a client's average covers. One request needs about three polls.
 const AVERAGED_POLLS: u32 = 16;
 
 /// Shared by all clients of a node. Cheap to clone.
@@ -57,17 +60,19 @@ enum Speed {
     VerySlow,
 }
 
-/// A client's group and its ticket. Tickets are numbered from 1, in the order of arrival.
-type Place = (Group, u64);
+/// The position of a waiting client: its group and its ticket. Tickets are numbered from 1, in the order of arrival.
+type QueueKey = (Group, u64);
 
 /// A client that waits.
 struct Waiter {
     waker: Waker,
     /// Whether a round has woken the client. A client that is woken by its socket must not overtake others.
-    is_called: bool,
+    is_woken_by_round: bool,
 }
 
-/// Invariant: while a client waits, a task that begins the next round is in the thread's queue.
+/// The current round, and the clients that wait.
+///
+/// Invariant: while any client waits, a task that begins the next round is ready to run.
 #[derive(Default)]
 struct Round {
     /// How long clients have run in this round.
@@ -75,11 +80,12 @@ struct Round {
     /// The last ticket that was issued.
     last_ticket: u64,
     /// The clients that wait for the next round.
-    waiting: BTreeMap<Place, Waiter>,
+    waiting: BTreeMap<QueueKey, Waiter>,
     /// The group with which this round began.
     first_group: Group,
-    /// Where the next round begins: after `first_group`, or at the start of the last other group that ran.
-    next_start: Place,
+    /// The key in `waiting` at which the next round begins. If only `first_group` has run in this round, the key is
+    /// just after that group. Otherwise the key is the start of the last group that ran, not counting `first_group`.
+    next_start: QueueKey,
 }
 
 /// One client's access to the thread.
@@ -87,11 +93,11 @@ pub struct Turn {
     turns: Turns,
     owner: Rc<str>,
     /// How long the client's recent polls took on average.
-    average_poll: Duration,
+    average_poll_time: Duration,
     /// How many polls the average covers; at most [`AVERAGED_POLLS`].
-    polls: u32,
+    poll_count: u32,
     /// This client's key in `Round::waiting`; `None` if the client is not waiting.
-    place: Option<Place>,
+    queue_key: Option<QueueKey>,
 }
 
 impl Turns {
@@ -111,9 +117,9 @@ impl Turns {
         Turn {
             turns: self.clone(),
             owner: owner.into(),
-            average_poll: Duration::ZERO,
-            polls: 0,
-            place: None,
+            average_poll_time: Duration::ZERO,
+            poll_count: 0,
+            queue_key: None,
         }
     }
 
@@ -129,15 +135,15 @@ impl Turns {
         let later = round.waiting.range(round.next_start.clone()..);
         let earlier = round.waiting.range(..round.next_start.clone());
         let next = later.chain(earlier).take(WAKE_BATCH_MAX);
-        let places: Vec<Place> = next.map(|(place, _)| place.clone()).collect();
-        let Some((group, _)) = places.first() else {
+        let queue_keys: Vec<QueueKey> = next.map(|(queue_key, _)| queue_key.clone()).collect();
+        let Some((group, _)) = queue_keys.first() else {
             return;
         };
         round.first_group = group.clone();
         round.next_start = (group.clone(), u64::MAX);
-        for place in &places {
-            if let Some(waiter) = round.waiting.get_mut(place) {
-                waiter.is_called = true;
+        for queue_key in &queue_keys {
+            if let Some(waiter) = round.waiting.get_mut(queue_key) {
+                waiter.is_woken_by_round = true;
                 waiter.waker.wake_by_ref();
             }
         }
@@ -149,12 +155,12 @@ impl Turns {
 impl Turn {
     /// Sets how long the client's polls will probably take.
     #[must_use]
-    pub fn expecting(mut self, poll_time: Duration) -> Self {
-        (self.average_poll, self.polls) = (poll_time, AVERAGED_POLLS);
+    pub fn with_expected_poll_time(mut self, poll_time: Duration) -> Self {
+        (self.average_poll_time, self.poll_count) = (poll_time, AVERAGED_POLLS);
         self
     }
 
-    /// Runs a client's work, pausing it whenever the clients' time is used up.
+    /// Runs a client's work, and pauses the work whenever the round's time slice is used up.
     pub async fn take<F: Future>(mut self, work: F) -> F::Output {
         let mut work = pin!(work);
         poll_fn(|cx| self.poll(cx, |cx| work.as_mut().poll(cx))).await
@@ -172,26 +178,30 @@ impl Turn {
         let clock = &self.turns.clock;
         let started_at = clock.now();
         let polled = with_owner(&self.owner, || work(cx));
-        let took = clock.now().saturating_sub(started_at);
-        self.turns.round.borrow_mut().time_used += took;
-        self.polls = AVERAGED_POLLS.min(self.polls + 1);
-        self.average_poll = (self.average_poll * (self.polls - 1) + took) / self.polls;
+        let poll_time = clock.now().saturating_sub(started_at);
+        self.turns.round.borrow_mut().time_used += poll_time;
+        self.poll_count = AVERAGED_POLLS.min(self.poll_count + 1);
+        self.average_poll_time =
+            (self.average_poll_time * (self.poll_count - 1) + poll_time) / self.poll_count;
         polled
     }
 
     /// Returns whether the client must wait. Adds the client to the queue if it must wait, and removes it otherwise.
     fn must_wait(&mut self, waker: &Waker) -> bool {
         let round = &mut *self.turns.round.borrow_mut();
-        let is_next = match &self.place {
-            Some(place) => round.waiting.get(place).is_some_and(|own| own.is_called),
+        let is_next = match &self.queue_key {
+            Some(queue_key) => round
+                .waiting
+                .get(queue_key)
+                .is_some_and(|waiter| waiter.is_woken_by_round),
             // A new client must not overtake those that wait.
             None => round.waiting.is_empty(),
         };
         if is_next && round.time_used < TIME_SLICE {
-            if let Some(place) = self.place.take() {
-                round.waiting.remove(&place);
-                if place.0 != round.first_group {
-                    round.next_start = (place.0, 0);
+            if let Some(queue_key) = self.queue_key.take() {
+                round.waiting.remove(&queue_key);
+                if queue_key.0 != round.first_group {
+                    round.next_start = (queue_key.0, 0);
                 }
             }
             return false;
@@ -199,24 +209,28 @@ impl Turn {
         if round.waiting.is_empty() {
             self.turns.schedule_next_round();
         }
-        let place = self.place.take().unwrap_or_else(|| {
+        let queue_key = self.queue_key.take().unwrap_or_else(|| {
             round.last_ticket += 1;
             (self.group(), round.last_ticket)
         });
-        let (waker, is_called) = (waker.clone(), false);
-        round
-            .waiting
-            .insert(place.clone(), Waiter { waker, is_called });
-        self.place = Some(place);
+        let (waker, is_woken_by_round) = (waker.clone(), false);
+        round.waiting.insert(
+            queue_key.clone(),
+            Waiter {
+                waker,
+                is_woken_by_round,
+            },
+        );
+        self.queue_key = Some(queue_key);
         true
     }
 
     fn group(&self) -> Group {
-        let speed = if self.polls < AVERAGED_POLLS {
+        let speed = if self.poll_count < AVERAGED_POLLS {
             Speed::Unknown
-        } else if self.average_poll < SLOW_POLL_MIN {
+        } else if self.average_poll_time < SLOW_POLL_MIN {
             Speed::Fast
-        } else if self.average_poll < VERY_SLOW_POLL_MIN {
+        } else if self.average_poll_time < VERY_SLOW_POLL_MIN {
             Speed::Slow
         } else {
             Speed::VerySlow
@@ -228,8 +242,8 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        if let Some(place) = &self.place {
-            self.turns.round.borrow_mut().waiting.remove(place);
+        if let Some(queue_key) = &self.queue_key {
+            self.turns.round.borrow_mut().waiting.remove(queue_key);
         }
     }
 }
@@ -255,9 +269,9 @@ mod tests {
     async fn other_tasks_run_between_clients_and_clients_take_turns() {
         let turns = Turns::new(Rc::new(SystemClock::new()));
         let polls_since_other_task = Rc::new(Cell::new(0));
-        let polls = polls_since_other_task.clone();
+        let counter_to_reset = polls_since_other_task.clone();
         let other_task = tokio::task::spawn_local(poll_fn::<(), _>(move |cx| {
-            polls.set(0);
+            counter_to_reset.set(0);
             cx.waker().wake_by_ref();
             Poll::Pending
         }));
@@ -326,7 +340,7 @@ mod tests {
             self.0.get()
         }
 
-        fn wall(&self) -> jiff::Timestamp {
+        fn wall_time(&self) -> jiff::Timestamp {
             jiff::Timestamp::UNIX_EPOCH
         }
 
@@ -335,8 +349,8 @@ mod tests {
         }
     }
 
-    /// Lets 1,000 new clients of the owner "a" wait with slow work. Then lets a client of `owner` wait, which has made
-    /// `fast_polls` polls before. Returns how long that client waited, by the test's clock.
+    /// Starts 1,000 new clients with slow work, all of the owner "a". Then starts one client of `owner`, which has
+    /// already made `fast_polls` fast polls. Returns how long this last client waited, by the test's clock.
     async fn wait_behind_slow_clients(owner: &str, fast_polls: u32) -> Duration {
         let clock = Rc::new(ManualClock::default());
         let turns = Turns::new(clock.clone());

@@ -32,20 +32,20 @@ use crate::agent::{File, Mount, MountSource, PodDiskUse, Supply, Volume, VolumeC
 /// Suffix of a file that is being written. No ConfigMap key can contain it.
 const TEMPORARY_SUFFIX: &str = "~kagero";
 
-/// Mode of the directories in a volume of files, as in Kubernetes. Each file's own mode says who may read it, because a
-/// container may run as any user.
+/// Mode of the directories in a ConfigMap, Secret or token volume, as in Kubernetes. Each file's own mode says who may
+/// read it, because a container may run as any user.
 const VOLUME_MODE: u32 = 0o755;
 /// Mode of an emptyDir, as in Kubernetes.
 const EMPTY_DIR_MODE: u32 = 0o777;
-/// Mode bits that are added for the volume's group if the group may write: Kubernetes' `rwMask`, the permission to enter
-/// directories, and the setgid bit, which gives new files the same group.
+/// Mode bits that are added if the volume's group (the pod's `fsGroup`) may write. They allow reading, writing and
+/// entering a directory. They also include the setgid bit, which gives new files the same group.
 const GROUP_WRITE_BITS: u32 = 0o2770;
 /// Mode bits that are added to directories that the volume's group may only read.
 const GROUP_READ_DIR_BITS: u32 = 0o2550;
 /// Mode bits that are added to files if the volume has a group.
 const GROUP_READ_FILE_BITS: u32 = 0o440;
-/// Mode of the directories above the volumes. No other user of the node may enter these directories. Containers do not
-/// need to, because each volume is mounted directly into its container.
+/// Mode of the directories above the volumes. No other user of the node may enter these directories. Containers are not
+/// affected, because each volume is mounted directly into its container.
 pub(super) const CLOSED_MODE: u32 = 0o700;
 /// Mode of the directories above the volumes if containers run as ordinary processes of the host. Any user may pass
 /// through these directories, but may not list them.
@@ -63,12 +63,13 @@ pub struct VolumeStore {
     /// Whether this process sees the same file system as the container engine. A systemd service often sees a different
     /// one, because of `PrivateTmp`, `ProtectHome` or `ProtectSystem`.
     sees_host: bool,
-    /// Held while a pod with large files writes them, so that two such pods do not count on the same free space.
+    /// Held while a pod's large files are written, so that two such writes do not rely on the same free space.
     large_write_lock: Arc<Mutex<()>>,
 }
 
 impl VolumeStore {
-    /// Stores volumes under `run_dir` (memory) and `data_dir` (disk), closed to other users. Creates nothing yet.
+    /// Stores volumes under `run_dir` (memory) and `data_dir` (disk). Other users cannot access the volumes. No
+    /// directory is created yet.
     pub fn new(run_dir: impl Into<PathBuf>, data_dir: impl Into<PathBuf>) -> Self {
         Self {
             run_dir: run_dir.into(),
@@ -113,14 +114,14 @@ impl VolumeStore {
     }
 
     fn write_blocking(&self, uid: &str, volumes: &[Volume]) -> Result<(), VolumeError> {
-        let is_large = reserve::is_large(volumes);
+        let has_large_files = reserve::has_large_files(volumes);
         for volume in volumes {
             let written = match &volume.content {
                 VolumeContent::Files(files) => {
                     check_paths_inside(files)?;
                     let path = self.make_parent_dirs(&self.memory_dir(uid), volume);
                     path.and_then(|path| {
-                        if is_large {
+                        if has_large_files {
                             self.replace_large_files(&path, files, volume.group)
                         } else {
                             replace_files(&path, files, volume.group)
@@ -139,21 +140,23 @@ impl VolumeStore {
                     })
                 }
                 VolumeContent::Memory { bytes } => {
-                    self.make_mounted(uid, volume, |path| mounted::mount_tmpfs(path, *bytes))
+                    self.make_mounted_volume(uid, volume, |path| mounted::mount_tmpfs(path, *bytes))
                 }
-                VolumeContent::Nfs { source, options } => self.make_mounted(uid, volume, |path| {
-                    mounted::mount_nfs(path, source, options)
-                }),
+                VolumeContent::Nfs { source, options } => {
+                    self.make_mounted_volume(uid, volume, |path| {
+                        mounted::mount_nfs(path, source, options)
+                    })
+                }
                 VolumeContent::Smb {
                     source,
                     options,
                     login,
-                } => self.make_mounted(uid, volume, |path| {
+                } => self.make_mounted_volume(uid, volume, |path| {
                     mounted::mount_smb(path, source, options, login.as_ref())
                 }),
                 VolumeContent::Folder { path } => {
                     let path = Path::new(path);
-                    folder::mount_if_managed(&self.data_dir.join(folder::STORAGE_DIR), path)
+                    folder::mount_if_sized(&self.data_dir.join(folder::STORAGE_DIR), path)
                         .and_then(|()| folder::prepare(path, volume.group, self.sees_host))
                 }
                 VolumeContent::HostPath { path, kind } => {
@@ -184,7 +187,7 @@ impl VolumeStore {
     }
 
     /// Creates a volume that is a file system of its own.
-    fn make_mounted(
+    fn make_mounted_volume(
         &self,
         uid: &str,
         volume: &Volume,
@@ -219,8 +222,8 @@ impl VolumeStore {
         }
     }
 
-    /// The host path of a mount. For a `subPath`, missing directories are created, and the result has no symbolic
-    /// links. The path stays inside the volume, unless the volume is changed after this call.
+    /// The path on the host that `mount` refers to. For a `subPath`, missing directories are created, and the result
+    /// has no symbolic links. The path stays inside the volume, unless the volume is changed after this call.
     pub fn resolve(&self, uid: &str, mount: &Mount) -> io::Result<PathBuf> {
         let base = match &mount.source {
             MountSource::HostPath { path, .. } => PathBuf::from(path),
@@ -262,8 +265,8 @@ impl VolumeStore {
         removed.map_err(|error| RemoveError::Engine(error.to_string()))
     }
 
-    /// Unmounts all volumes, so that the node's directories can be removed. Removing a mounted volume of a file server
-    /// would delete the server's files.
+    /// Unmounts all volumes, so that the node's directories can be removed safely. If an NFS or SMB volume were still
+    /// mounted, the removal would delete the server's files.
     pub async fn unmount_all(&self) -> Result<(), RemoveError> {
         let (dir, pods_dir) = (
             self.data_dir.join(folder::STORAGE_DIR),
@@ -333,7 +336,7 @@ pub(super) async fn run_blocking_with_permit<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
     let permit = permits.acquire().await.expect("nothing closes a semaphore");
-    // The thread keeps the permit, because it continues if this future is dropped.
+    // The permit moves to the thread, because the thread keeps running even if this future is dropped.
     run_blocking(move || {
         let _permit = permit;
         work()

@@ -5,7 +5,8 @@
 //! clients and cause an election. Short computations stay on that thread, because moving them costs more than it saves.
 //! If a computation panics, on any thread, the panic is logged and only that computation ends.
 //!
-//! A computation does not wait for all earlier ones: `queue.rs` has the order.
+//! Computations do not run in the order of their arrival. Different clients and kinds of work take turns (see
+//! `queue.rs`).
 
 mod queue;
 
@@ -86,9 +87,9 @@ pub(super) fn with_owner<T>(owner: &Rc<str>, work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Makes every panic end the process, except in [`catch_panic`]. Without this, tokio would only end the task that panicked,
-/// and the node would go on with a broken invariant. In a build with debug assertions a panic in [`catch_panic`] ends the
-/// process too, so that tests notice it.
+/// Makes every panic end the process, except in [`catch_panic`]. Otherwise tokio would end only the task that panicked,
+/// and the node would go on with a broken invariant. In a build with debug assertions a panic in [`catch_panic`] ends
+/// the process too, so that tests notice it.
 pub fn stop_on_panic() {
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -138,7 +139,8 @@ impl WorkerThreads {
         Self(Some(Arc::new(start_threads())))
     }
 
-    /// Returns new `WorkerThreads` with their own threads, so that their computations do not wait for those of `self`.
+    /// Creates a second pool, whose computations do not wait for those of `self`. If `self` has no threads, the new
+    /// pool has none either.
     #[must_use]
     pub fn separate_pool(&self) -> Self {
         Self(self.0.as_ref().map(|_| Arc::new(start_threads())))
@@ -161,11 +163,12 @@ impl WorkerThreads {
             }
         };
         pool.add(JobKind::new(TypeId::of::<F>(), bytes), Box::new(job));
-        // In a build with debug assertions a panic ends the thread, and the process with it.
+        // The sender is dropped without a result only if a panic ends the thread, which needs debug assertions.
         result.await.unwrap_or(Err(Panicked))
     }
 
-    /// Drops a value that may be large, on one of the pool's threads if it has any.
+    /// Drops a value on one of the pool's threads, because freeing a large value takes long. A pool without threads
+    /// drops the value at once.
     pub fn discard<T: Send + 'static>(&self, value: T) {
         if let Some(pool) = &self.0 {
             let kind = JobKind::new(TypeId::of::<T>(), LONG_BYTES_MIN);

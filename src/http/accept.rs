@@ -1,7 +1,7 @@
 //! Content negotiation: selects the format of a response from the `Accept` header.
 //!
 //! Only JSON is served, except for `/openapi/v2`. A client that accepts only protobuf, CBOR or YAML gets 406. Weights
-//! (`q=`) are ignored, as in Kubernetes; the first clause that can be served is used.
+//! (`q=`) are ignored, as in Kubernetes; the first media type in the header that can be served is used.
 
 use super::failure;
 use crate::resource::Status;
@@ -147,8 +147,12 @@ mod tests {
             form("application/json;as=Table;v=v9;g=meta.k8s.io,application/json").unwrap(),
             Form::Object
         );
-        let partial = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
-        assert_eq!(form(partial).unwrap(), Form::PartialMetadata);
+        let partial_metadata_header =
+            "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+        assert_eq!(
+            form(partial_metadata_header).unwrap(),
+            Form::PartialMetadata
+        );
         assert_eq!(form("").unwrap(), Form::Object);
     }
 

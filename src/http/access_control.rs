@@ -36,11 +36,11 @@ const PUBLIC_PATHS: [&str; 4] = ["/healthz", "/livez", "/readyz", "/version"];
 /// Reads this node's newest state, without waiting for a particular revision.
 const ANY_REVISION: Consistency = Consistency::AtLeast(0);
 
-/// How often the permissions of an open watch, log, command or forwarded port are checked again.
+/// How often permissions are checked again during a long request (a watch, log, exec or port forwarding).
 const RECHECK_INTERVAL: Duration = Duration::from_secs(4);
 
 impl Context {
-    /// The newest policy that this node knows.
+    /// The newest RBAC policy that this node knows.
     pub(super) async fn policy(&self) -> Result<Rc<Policy>, Status> {
         let view = match (self.state.newest_view)() {
             Some(view) => view,
@@ -55,7 +55,7 @@ impl Context {
         identity: &Identity,
         access: &Access<'_>,
     ) -> Result<(), Status> {
-        if identity.user.is_master() {
+        if identity.user.is_superuser() {
             return Ok(());
         }
         let policy = self.policy().await?;
@@ -74,11 +74,11 @@ impl Context {
         bindings: &mut Vec<Option<ObjectKey>>,
     ) -> bool {
         let Ok(view) = self.view(ANY_REVISION).await else {
-            return identity.user.is_master();
+            return identity.user.is_superuser();
         };
         if let Some(claims) = &identity.claims
             && claims
-                .check_bound_objects(&view, &self.bound_metadata, self.wall())
+                .check_bound_objects(&view, &self.bound_metadata, self.wall_time())
                 .is_err()
         {
             return false;
@@ -86,7 +86,7 @@ impl Context {
         let user = &identity.user;
         let real_user = identity.impersonator.as_deref().unwrap_or(user);
         let mut needed_permissions = vec![(user, *access)];
-        if identity.impersonator.is_some() && !real_user.is_master() {
+        if identity.impersonator.is_some() && !real_user.is_superuser() {
             let permissions = identity::impersonation_permissions(user).into_iter();
             needed_permissions.extend(permissions.map(|permission| (real_user, permission)));
         }
@@ -94,8 +94,8 @@ impl Context {
         let mut policy = self.policy_cache.update_to(view);
         for (index, (user, access)) in needed_permissions.iter().enumerate() {
             if index > 0 {
-                // Each check may read many roles, so yield to other tasks. Drop the policy first: if a role changed
-                // while the policy is held, the whole policy would be copied.
+                // Each check may read many roles, so yield to other tasks. Drop the policy first: an update of a role
+                // must copy the whole policy if anyone still holds it.
                 drop(policy);
                 tokio::task::yield_now().await;
                 let Ok(newest_policy) = self.policy().await else {
@@ -125,8 +125,8 @@ impl Context {
             .await
     }
 
-    /// Like [`Self::authorize_and_take_seat`], for a non-resource path. The seat is released at once, because some of
-    /// these requests wait for extension API servers.
+    /// Like [`Self::authorize_and_take_seat`], for a non-resource path. The seat is released at once. Otherwise
+    /// requests that wait for an extension API server would hold their seats for a long time.
     pub(super) async fn authorize_path(
         &self,
         identity: &Identity,
@@ -149,9 +149,10 @@ pub(super) async fn admit(
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse<BoxBody>, Error> {
-    // A node has no signing keys if it is a worker, or if the cluster has no secret. Such a node checks no credentials.
+    // A node without signing keys checks no credentials. Keys are missing if the cluster has no secret, or if the node
+    // is a worker (a node that only runs pods).
     let checks_credentials = context.state.signer.keys().is_some();
-    let may_stay_connected = !checks_credentials || has_certificate(&request);
+    let may_stay_connected = !checks_credentials || has_valid_certificate(&request);
     let (mut response, is_unauthenticated) = match identify(&context, &request).await {
         Ok(identity) => {
             let is_unauthenticated = identity == Identity::anonymous();
@@ -173,7 +174,7 @@ pub(super) async fn admit(
 }
 
 /// Whether the client has shown a certificate of this cluster.
-fn has_certificate(request: &ServiceRequest) -> bool {
+fn has_valid_certificate(request: &ServiceRequest) -> bool {
     let extensions = request.extensions();
     let certificate = extensions.get::<Rc<Certificate>>();
     certificate.is_some_and(|certificate| certificate.problem.is_none())
@@ -189,7 +190,7 @@ async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identit
     if let Some(user) = identity::impersonated_user(request.headers())? {
         for access in identity::impersonation_permissions(&user) {
             context.authorize(&identity, &access).await?;
-            if !identity.user.is_master() {
+            if !identity.user.is_superuser() {
                 // A request may have dozens of impersonation headers, and each check may read many roles.
                 tokio::task::yield_now().await;
             }
@@ -219,7 +220,8 @@ pub(super) fn permission_loss(call: &Call, verb: Verb) -> LocalBoxFuture<'static
     })
 }
 
-/// Completes when the client loses this permission, or when the secret that signed its token is retired.
+/// Completes when the client loses this permission, or when the cluster secret that signed the client's token is
+/// removed.
 pub(super) async fn until_permission_lost(
     context: &Context,
     identity: &Identity,
@@ -284,7 +286,7 @@ pub(super) fn required_access<'a>(
     };
     let name = name.unwrap_or_default();
     // A Namespace object counts as being inside that namespace, so a RoleBinding there can allow reading the object.
-    let kind = path.kind.row();
+    let kind = path.kind.info();
     let is_namespace = kind.group.is_empty() && kind.plural == "namespaces";
     let own_namespace = path.name.as_deref().filter(|_| is_namespace);
     Access {

@@ -43,7 +43,8 @@ impl<S> Application for S where
 {
 }
 
-/// Passes a request to the application. `in_progress` is dropped once the whole response has been passed to the connection.
+/// Passes a request to the application. The guard `in_progress` marks the connection as busy. It is dropped once the
+/// whole response has been passed to the connection.
 pub(super) async fn answer(
     application: &impl Application,
     request: Request<Incoming>,
@@ -129,12 +130,12 @@ fn to_hyper_response(answer: HttpResponse, in_progress: InProgress) -> Response<
         unsent: Bytes::new(),
         _in_progress: in_progress,
     });
-    let why_valid = "both versions of `http` accept the same values";
-    *response.status_mut() = StatusCode::from_u16(head.status().as_u16()).expect(why_valid);
+    let expect_message = "both versions of `http` accept the same values";
+    *response.status_mut() = StatusCode::from_u16(head.status().as_u16()).expect(expect_message);
     let headers = response.headers_mut();
     for (name, value) in head.headers() {
-        let name = header::HeaderName::from_bytes(name.as_str().as_bytes()).expect(why_valid);
-        let value = header::HeaderValue::from_bytes(value.as_bytes()).expect(why_valid);
+        let name = header::HeaderName::from_bytes(name.as_str().as_bytes()).expect(expect_message);
+        let value = header::HeaderValue::from_bytes(value.as_bytes()).expect(expect_message);
         headers.append(name, value);
     }
     response
@@ -172,8 +173,8 @@ impl Stream for RequestBodyStream {
 /// A response's body in the form that hyper reads.
 pub(super) struct ResponseBody {
     body: BoxBody,
-    /// The part of a long chunk that was not passed to hyper yet. Long chunks are passed in small pieces, because
-    /// without TLS, hyper copies what it gets, and the memory limits in `budget.rs` do not count that copy.
+    /// The part of a long chunk that was not passed to hyper yet. Long chunks are passed in small pieces, because hyper
+    /// copies each piece on a connection without TLS. The memory limits in `budget.rs` do not count that copy.
     unsent: Bytes,
     _in_progress: InProgress,
 }

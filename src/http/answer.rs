@@ -13,26 +13,27 @@ use super::text::Pieces;
 use crate::resource::request::Annotations;
 use crate::resource::{Reply, Status};
 
-/// The longest `Warning` header in bytes. Longer ones are cut, because clients refuse very long headers.
+/// The maximum length of a `Warning` header, in bytes. Longer warnings are truncated, because clients refuse very long
+/// headers.
 const WARNING_BYTES_MAX: usize = 1_024;
-/// The most `Warning` headers in a response, for the same reason. The rest are dropped.
+/// The maximum number of `Warning` headers in a response. Further warnings are dropped.
 const WARNINGS_MAX: usize = 32;
 
-/// 200 with this JSON text.
+/// A `200 OK` response with this JSON text.
 pub(super) fn json(body: impl Into<Bytes>) -> HttpResponse {
     HttpResponse::Ok()
         .content_type("application/json")
         .body(body.into())
 }
 
-/// 200 with this JSON text, passed to the connection piece by piece.
+/// A `200 OK` response with this JSON text, which is passed to the connection piece by piece.
 pub(super) fn in_pieces(text: Pieces) -> HttpResponse {
     with_pieces(HttpResponse::Ok().content_type("application/json"), text)
 }
 
 /// Builds a response whose body may have many megabytes, such as an OpenAPI document. The body is passed on in pieces,
-/// because the connection would copy a body that it gets as a whole. Fails if unread responses already use too much
-/// memory.
+/// because the connection would copy a body that it gets as a whole. Fails if the responses that clients have not read
+/// yet already use too much of the memory `budget`.
 pub(super) fn with_large_body(
     builder: &mut HttpResponseBuilder,
     body: Bytes,
@@ -50,12 +51,12 @@ fn with_pieces(builder: &mut HttpResponseBuilder, mut text: Pieces) -> HttpRespo
     builder.body(SizedStream::new(bytes, pieces))
 }
 
-/// 200 with this JSON value.
+/// A `200 OK` response with this JSON value.
 pub(super) fn value(value: &Value) -> HttpResponse {
     json(value.to_string())
 }
 
-/// 200 with this text.
+/// A `200 OK` response with this plain text.
 pub(super) fn text(body: impl Into<Bytes>) -> HttpResponse {
     HttpResponse::Ok()
         .content_type("text/plain; charset=utf-8")
@@ -69,7 +70,8 @@ pub(super) fn reply(
     budget: &MemoryBudget,
 ) -> HttpResponse {
     let Ok(body) = budget.hold_text(reply.body) else {
-        // Not 429, because clients would repeat the write.
+        // The budget has no memory left for the body. The status must not be 429, because clients would then repeat the
+        // write.
         let message = "the write succeeded, but too many large answers of this node were not read by their clients yet: \
             read the object to see the result";
         return failure(&Status::timeout(message));
@@ -150,7 +152,8 @@ fn status_code(code: u16) -> StatusCode {
 }
 
 /// The value of the `Retry-After` header. Clients retry any request, even a write, if this header is set. So the header
-/// is only set if the request certainly had no effect: for 429, and if the details contain `retryAfterSeconds`.
+/// is only set if the request certainly had no effect. That is the case if the code is 429, or if the details contain
+/// `retryAfterSeconds`.
 fn retry_after(status: &Status, body: &Value) -> Option<u64> {
     let seconds = body["details"]["retryAfterSeconds"].as_u64();
     seconds.or_else(|| (status.code == 429).then_some(1))

@@ -35,7 +35,7 @@ pub fn app(
     app_with_context(web::Data::new(Context::new(state)))
 }
 
-/// Like [`app`], with a context that the caller shares.
+/// Like [`app`], but takes an existing context, which the caller may also use.
 pub(super) fn app_with_context(
     context: web::Data<Context>,
 ) -> App<
@@ -69,13 +69,13 @@ async fn save_original_uri<B: MessageBody>(
 
 fn routes(config: &mut web::ServiceConfig) {
     config
-        .service(get("/version", discovery::version))
+        .service(route_get("/version", discovery::version))
         // Load balancers and monitors may send HEAD requests.
-        .service(get("/healthz", health::live).route(web::head().to(health::live)))
-        .service(get("/livez", health::live).route(web::head().to(health::live)))
-        .service(get("/readyz", health::ready).route(web::head().to(health::ready)))
-        .service(get("/metrics", health::metrics))
-        .service(get("/kagero/v1/status", health::cluster_status))
+        .service(route_get("/healthz", health::live).route(web::head().to(health::live)))
+        .service(route_get("/livez", health::live).route(web::head().to(health::live)))
+        .service(route_get("/readyz", health::ready).route(web::head().to(health::ready)))
+        .service(route_get("/metrics", health::metrics))
+        .service(route_get("/kagero/v1/status", health::cluster_status))
         .service(
             web::resource("/kagero/v1/recovery")
                 .route(web::post().to(recovery::recover))
@@ -86,19 +86,22 @@ fn routes(config: &mut web::ServiceConfig) {
                 .route(web::post().to(eviction::evict))
                 .default_service(web::to(method_not_allowed)),
         )
-        .service(get("/.well-known/openid-configuration", tokens::discovery))
-        .service(get("/openid/v1/jwks", tokens::keys))
-        .service(get("/openapi/v2", openapi::v2))
-        .service(get("/openapi/v3", openapi::index))
-        .service(get("/openapi/v3/{path:.*}", openapi::document))
-        .service(get("/api", discovery::core))
-        .service(get("/apis", discovery::groups))
+        .service(route_get(
+            "/.well-known/openid-configuration",
+            tokens::discovery,
+        ))
+        .service(route_get("/openid/v1/jwks", tokens::keys))
+        .service(route_get("/openapi/v2", openapi::v2))
+        .service(route_get("/openapi/v3", openapi::index))
+        .service(route_get("/openapi/v3/{path:.*}", openapi::document))
+        .service(route_get("/api", discovery::core))
+        .service(route_get("/apis", discovery::groups))
         .route("/api/{path:.*}", web::to(resources::handle))
         .route("/apis/{path:.*}", web::to(resources::handle));
 }
 
-/// A resource that only supports GET; other methods get 405.
-fn get<F, Args>(path: &str, handler: F) -> actix_web::Resource
+/// Routes GET requests for `path` to `handler`. Other methods get 405, unless the caller adds routes for them.
+fn route_get<F, Args>(path: &str, handler: F) -> actix_web::Resource
 where
     F: Handler<Args>,
     Args: FromRequest + 'static,
@@ -114,7 +117,7 @@ async fn method_not_allowed() -> HttpResponse {
 }
 
 async fn not_found(request: HttpRequest) -> HttpResponse {
-    answer::failure(&Status::unknown_resource(request.path()))
+    answer::failure(&Status::unknown_path(request.path()))
 }
 
 /// Records each request in the metrics, the log and the audit log. Also adds the flow control headers to the response.
@@ -127,12 +130,12 @@ async fn record_request<B: MessageBody>(
     let mut response = next.call(request).await?;
     let elapsed = context.now().saturating_sub(started);
     let request = response.request();
-    let label = RequestLabels::of(request);
+    let labels = RequestLabels::of(request);
     let code = response.status().as_u16();
-    context.metrics.record(label, code, elapsed);
+    context.metrics.record(labels, code, elapsed);
     log(request, code, elapsed);
     flow::add_headers(&mut response);
-    audit::record(&context, &mut response, label, elapsed);
+    audit::record(&context, &mut response, labels, elapsed);
     Ok(response)
 }
 

@@ -49,8 +49,9 @@ impl CreatedName {
     }
 }
 
-/// A guard that writes an audit record if it is dropped before [`Self::disarm`] is called. A handler is dropped when
-/// its client disconnects, but a write that the handler has started still completes, and must be audited.
+/// A guard that writes an audit record if it is dropped before [`Self::disarm`] is called. The guard is needed because
+/// a handler is cancelled when its client disconnects. A write that the handler has started still completes, and must
+/// be audited.
 pub(super) struct DisconnectGuard<'a> {
     context: &'a Context,
     request: Option<&'a HttpRequest>,
@@ -95,14 +96,14 @@ impl Drop for DisconnectGuard<'_> {
 pub(super) fn record<B: MessageBody>(
     context: &Context,
     response: &mut ServiceResponse<B>,
-    label: RequestLabels,
+    labels: RequestLabels,
     elapsed: Duration,
 ) {
     let Some(audit) = &context.state.audit else {
         return;
     };
     let code = response.status().as_u16();
-    let Some(mut line) = build_record(context, response.request(), label, code, elapsed) else {
+    let Some(mut line) = build_record(context, response.request(), labels, code, elapsed) else {
         return;
     };
     if let Some(CreatedName(name)) = response.response().extensions().get() {
@@ -116,7 +117,7 @@ pub(super) fn record<B: MessageBody>(
     }
     let is_anonymous =
         response.request().extensions().get::<Identity>() == Some(&Identity::anonymous());
-    // Anyone can send such requests, so their records are rate-limited.
+    // Anyone can send unauthenticated requests, so their records are rate-limited.
     if code == 401 || is_anonymous {
         audit.write_anonymous(line, context.now());
     } else {
@@ -128,7 +129,7 @@ pub(super) fn record<B: MessageBody>(
 fn build_record(
     context: &Context,
     request: &HttpRequest,
-    label: RequestLabels,
+    labels: RequestLabels,
     code: u16,
     elapsed: Duration,
 ) -> Option<Value> {
@@ -141,7 +142,7 @@ fn build_record(
         .any(|suffix| path.ends_with(suffix))
         || path.contains("/proxy/");
     let is_sensitive =
-        !is_read || connects_to_pod || label.resource == "secrets" || [401, 403].contains(&code);
+        !is_read || connects_to_pod || labels.resource == "secrets" || [401, 403].contains(&code);
     if !is_sensitive && level < AuditLevel::All {
         return None;
     }
@@ -149,20 +150,20 @@ fn build_record(
     let extensions = request.extensions();
     let identity = extensions.get::<Identity>();
     let user = identity.map(|identity| truncated(&identity.user.name));
-    let sender =
+    let impersonator =
         identity.and_then(|identity| Some(truncated(&identity.impersonator.as_ref()?.name)));
     // With impersonation, `user` names the real sender, and `as` names the impersonated user.
     let mut line = json!({
-        "time": time::text(context.wall()),
+        "time": time::text(context.wall_time()),
         "auditId": id,
-        "user": sender.as_ref().or(user.as_ref()),
+        "user": impersonator.as_ref().or(user.as_ref()),
         "from": request.peer_addr().map(|peer| peer.ip().to_string()),
-        "verb": label.verb,
+        "verb": labels.verb,
         "path": truncated(path),
         "code": code,
         "ms": elapsed.as_millis() as u64,
     });
-    if sender.is_some() {
+    if impersonator.is_some() {
         line["as"] = json!(user);
     }
     Some(line)

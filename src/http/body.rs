@@ -34,7 +34,8 @@ const OBJECT_TYPES: &str =
 const PATCH_TYPES: &str = "application/json-patch+json, application/merge-patch+json, \
                            application/strategic-merge-patch+json, application/apply-patch+yaml";
 
-/// Reads a body of at most [`BODY_BYTES_MAX`]. Fails if the bodies of all requests take too much memory.
+/// Reads a body of at most [`BODY_BYTES_MAX`]. `bodies` tracks the bodies of all requests; the read fails if they take
+/// too much memory.
 pub(super) async fn read(payload: web::Payload, bodies: &Bodies) -> Result<CompleteBody, Status> {
     let timeout = Duration::from_secs(BODY_SECONDS_MAX);
     let reading = tokio::time::timeout(timeout, read_all(payload, bodies));
@@ -70,7 +71,7 @@ fn media_type(headers: &HeaderMap) -> String {
     media_type.unwrap_or_default().trim().to_ascii_lowercase()
 }
 
-/// Decodes an object that a client sent. Its memory is reserved in `reservation`.
+/// Decodes an object that a client sent. Sets `reservation`, which counts the object towards the node's memory limit.
 pub(super) async fn object(
     call: &Call,
     body: &CompleteBody,
@@ -79,7 +80,7 @@ pub(super) async fn object(
     decode(call, body, decode_object, reservation).await
 }
 
-/// Decodes a patch. Its memory is reserved in `reservation`.
+/// Decodes a patch. Sets `reservation`, which counts the patch towards the node's memory limit.
 pub(super) async fn patch(
     call: &Call,
     body: &CompleteBody,
@@ -128,8 +129,8 @@ async fn decode<T: Decoded>(
     let media_type = media_type(&call.headers);
     let cost = decoding_cost(&media_type, body.len());
     let body = body.bytes();
-    // The memory of the decoded body is only counted below, after decoding. Until then, the permits limit how many
-    // uncounted bodies exist.
+    // The memory of a body can only be reserved after decoding. So a semaphore limits how many long bodies are decoded
+    // at once.
     let _permit = match cost {
         LONG_BYTES_MIN.. => Some(call.context.acquire_decoding_permit(body.len()).await?),
         _ => None,
@@ -141,15 +142,15 @@ async fn decode<T: Decoded>(
         Ok::<_, Status>((decoded, bytes))
     };
     let (decoded, bytes) = workers.run(cost, decode_and_measure).await??;
-    *reservation = Some(call.context.budget.hold_decoded(bytes)?);
+    *reservation = Some(call.context.budget.reserve_decoded_bytes(bytes)?);
     Ok(decoded)
 }
 
 /// The cost of decoding a body, as the length of a JSON text that takes equally long.
 fn decoding_cost(media_type: &str, bytes: usize) -> usize {
     if media_type.contains("yaml") {
-        // A two-byte alias may expand to thousands of values, so even a short text is not decoded on the node's main
-        // thread, which also runs Raft.
+        // A two-byte YAML alias (`*a`) may expand to thousands of values, so even a short text is not decoded on the
+        // node's main thread, which also runs Raft.
         return LONG_BYTES_MIN.max(YAML_COST_FACTOR * bytes);
     }
     bytes
@@ -201,7 +202,7 @@ fn decode_deletion(media_type: &str, body: &[u8]) -> Result<(Deletion, bool), St
     Ok(Deletion::from_options(&parsed))
 }
 
-/// Sets options of a deletion that are in the query and not in the body.
+/// Takes from the query those options of a deletion that the body did not set.
 pub(super) fn fill_from_query(deletion: &mut Deletion, query: &query::Query) -> Result<(), Status> {
     if deletion.grace_period_seconds.is_none() {
         deletion.grace_period_seconds = query.signed_number("gracePeriodSeconds")?;

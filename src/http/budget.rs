@@ -21,28 +21,29 @@ use crate::resource::Status;
 
 /// The limit for all request heads (request line and headers) that are still arriving. It fits 600 heads of maximum size.
 const HEADS_BYTES_MAX: usize = 32 << 20;
-/// The first bytes of each head are not counted, up to this number. Nearly all heads are shorter, so they are accepted
+/// This many bytes of each head do not count towards the limit. Nearly all heads are shorter, so they are accepted
 /// even if other clients use up the limit. The uncounted bytes of all connections add up to 32 MiB.
 const SMALL_HEAD_BYTES: usize = 8 << 10;
 
 /// The limit for all request bodies, each counted from its first byte until the response. It fits 21 bodies of maximum
 /// size.
 const BODIES_BYTES_MAX: usize = 64 << 20;
-/// The first bytes of each body are not counted, up to this number. Most requests are shorter, so they are accepted
+/// This many bytes of each body do not count towards the limit. Most requests are shorter, so they are accepted
 /// even if other clients use up the limit. The uncounted bytes of all connections add up to 64 MiB.
 pub(super) const SMALL_BODY_BYTES: usize = 16 << 10;
 /// If the limit is reached, a body that has been arriving for this long is dropped in favour of others. 3 MB take 0.3 s
 /// at 100 Mbit/s.
 const SLOW_BODY_AGE: Duration = Duration::from_secs(1);
 
-/// Bodies with at least this many bytes wait for a permit before they are parsed: 3 MB may become 100 MB in memory.
+/// Bodies with at least this many bytes wait for a semaphore permit before they are parsed: 3 MB may become 100 MB in
+/// memory.
 pub(super) const LARGE_BODY_BYTES: usize = 256 << 10;
 /// How many large bodies are processed at once, from parsing until the response.
 pub(super) const LARGE_BODIES_MAX: usize = 3;
-/// How long a request waits for a permit. A write may take the same time.
+/// How long a request waits for a permit. This is as long as one write may take.
 pub(super) const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most objects and changes that wait to be read by clients, in all lists and watches. This allows 13 lists of
+/// The limit for all objects and changes in lists and watches that clients have not read yet. This allows 13 lists of
 /// 150,000 pods at once. Each object takes about 50 to 200 bytes in addition to its value, which is shared with the
 /// store.
 const UNREAD_OBJECTS_MAX: usize = 2_000_000;
@@ -50,29 +51,30 @@ const UNREAD_OBJECTS_MAX: usize = 2_000_000;
 /// limit. The uncounted objects of all connections add up to 200 MB.
 const UNCOUNTED_OBJECTS: usize = 200;
 
-/// The most bytes that decoded bodies take in memory, from parsing until the response, for all requests. Two bytes of a
+/// The limit for the memory of all decoded bodies, each counted from parsing until the response. Two bytes of a
 /// body may become 700 bytes in memory, and a write holds up to three copies.
 const DECODED_BYTES_MAX: usize = 128 << 20;
-/// How many small bodies are decoded on other threads at once, and also how many others. The memory of a body is only
-/// known after decoding, and may be 100 times its length.
+/// How many bodies are decoded on other threads at once. The limit applies separately to small bodies and to all other
+/// bodies. The memory of a body is only known after decoding, and may be 100 times the body's length.
 pub(super) const CONCURRENT_DECODES_MAX: usize = 8;
 /// This many bytes of each decoded body are not counted; a usual pod takes 20 KB. The uncounted bytes of all connections
 /// add up to 256 MiB.
 const SMALL_DECODED_BYTES: usize = 64 << 10;
 
-/// The limit for all unread response texts. It covers only the texts that are not shared with the store, such as
-/// decoded or converted copies of large objects.
+/// The limit for all unread texts (encoded response bodies). It covers only the texts that are not shared with the
+/// store, such as decoded or converted copies of large objects.
 const TEXTS_BYTES_MAX: usize = 128 << 20;
 /// Texts up to this length are not counted, so they are sent even if other clients use up the limit. Nearly all
 /// responses and all pieces of lists are shorter. The uncounted texts of all connections add up to 384 MiB.
 pub(super) const SMALL_TEXT_BYTES: usize = 96 << 10;
 
-/// How many logs are read at once. A client may pause for hours with up to 32 buffered pieces of 64 KiB: 512 MiB in
-/// total. At the limit, a new reader evicts an existing reader. `connections.rs` has the rule that selects the victim.
+/// How many container logs are read at once. A client may pause for hours with up to 32 buffered pieces of 64 KiB: 512
+/// MiB in total. At the limit, a new reader evicts an existing reader. `connections.rs` has the rule that selects the
+/// victim.
 pub(super) const LOG_READERS_MAX: usize = 256;
 
-/// How many clients are connected to commands, containers and ports of pods at once. Each may keep up to 48 pieces of
-/// 16 KiB waiting: 192 MiB in all.
+/// How many clients have a stream to a pod at once (`exec`, `attach`, `port-forward`, proxy). Each may keep up to 48
+/// pieces of 16 KiB waiting: 192 MiB in all.
 const STREAMS_MAX: usize = 256;
 /// How many connections all clients of `port-forward` may have at once. One client may have 256. Each connection may
 /// keep up to 48 pieces of 16 KiB waiting: 384 MiB in all.
@@ -80,19 +82,19 @@ const FORWARDED_CONNECTIONS_MAX: usize = 512;
 
 /// Counts the heads that are still arriving, for all connections. Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct Heads(Rc<Cell<usize>>);
+pub(super) struct HeadBudget(Rc<Cell<usize>>);
 
 /// The part of a connection's next head that has arrived.
 pub(super) struct ArrivingHead {
-    total: Heads,
+    budget: HeadBudget,
     bytes: usize,
 }
 
-impl Heads {
+impl HeadBudget {
     /// Starts to count for one connection.
     pub(super) fn begin(&self) -> ArrivingHead {
         ArrivingHead {
-            total: self.clone(),
+            budget: self.clone(),
             bytes: 0,
         }
     }
@@ -107,12 +109,12 @@ impl ArrivingHead {
     /// Counts bytes that have arrived. Returns false if the limit is reached.
     pub(super) fn add(&mut self, bytes: usize) -> bool {
         let counted = |bytes: usize| bytes.saturating_sub(SMALL_HEAD_BYTES);
-        let more = counted(self.bytes + bytes) - counted(self.bytes);
-        let total = self.total.0.get() + more;
-        if more > 0 && total > HEADS_BYTES_MAX {
+        let extra = counted(self.bytes + bytes) - counted(self.bytes);
+        let total = self.budget.0.get() + extra;
+        if extra > 0 && total > HEADS_BYTES_MAX {
             return false;
         }
-        self.total.0.set(total);
+        self.budget.0.set(total);
         self.bytes += bytes;
         true
     }
@@ -120,7 +122,7 @@ impl ArrivingHead {
     /// Stops counting this head, because it is complete or was abandoned.
     pub(super) fn finish(&mut self) {
         let counted = self.bytes.saturating_sub(SMALL_HEAD_BYTES);
-        self.total.0.set(self.total.0.get() - counted);
+        self.budget.0.set(self.budget.0.get() - counted);
         self.bytes = 0;
     }
 }
@@ -140,7 +142,7 @@ pub(super) struct Bodies(Rc<RefCell<BodyTable>>);
 struct BodyTable {
     counted: usize,
     last_id: u64,
-    /// In the order of their arrival.
+    /// The bodies by id, which is the order of their arrival.
     bodies: BTreeMap<u64, Body>,
 }
 
@@ -205,7 +207,8 @@ impl BodyTable {
         Some(body)
     }
 
-    /// Frees memory for more bytes of a body by dropping the slowest other bodies. Returns false if that is not enough.
+    /// Frees memory for `bytes` more bytes of the body `id`, by dropping the slowest other bodies. Returns false if
+    /// that is not enough.
     fn make_room(&mut self, bytes: usize, id: u64) -> bool {
         while self.counted + bytes > BODIES_BYTES_MAX {
             let is_evictable = |(other, body): &(&u64, &Body)| {
@@ -229,12 +232,12 @@ impl ArrivingBody {
             return;
         };
         let counted = (body.bytes.len() + chunk.len()).saturating_sub(SMALL_BODY_BYTES);
-        let more = counted - body.counted;
-        if !table.make_room(more, self.id) {
+        let extra = counted - body.counted;
+        if !table.make_room(extra, self.id) {
             table.remove(self.id);
             return;
         }
-        table.counted += more;
+        table.counted += extra;
         if let Some(body) = table.bodies.get_mut(&self.id) {
             body.counted = counted;
             body.bytes.extend_from_slice(chunk);
@@ -317,7 +320,7 @@ pub(super) struct Reservation {
 
 impl MemoryBudget {
     /// Counts the unread objects of a list or a watch. Fails if the limit is reached.
-    pub(super) fn hold_objects(&self, objects: usize) -> Result<Reservation, Status> {
+    pub(super) fn reserve_objects(&self, objects: usize) -> Result<Reservation, Status> {
         let message = "too many answers of this node were not read by their clients yet";
         let uncounted = UNCOUNTED_OBJECTS;
         Reservation::of(
@@ -330,7 +333,7 @@ impl MemoryBudget {
     }
 
     /// Counts the memory of a decoded body. Fails if the limit is reached.
-    pub(super) fn hold_decoded(&self, bytes: usize) -> Result<Reservation, Status> {
+    pub(super) fn reserve_decoded_bytes(&self, bytes: usize) -> Result<Reservation, Status> {
         let message = "this node is busy with other writes as large as this one";
         let uncounted = SMALL_DECODED_BYTES;
         Reservation::of(&self.decoded, bytes, uncounted, DECODED_BYTES_MAX, message)
@@ -338,8 +341,8 @@ impl MemoryBudget {
 
     /// Counts the memory of a write to a stored object of this length. Even for a short patch, the write holds two
     /// copies of the object: the new value and the reply. Fails if the limit for decoded bodies is reached.
-    pub(super) fn hold_copies(&self, stored_bytes: usize) -> Result<Reservation, Status> {
-        self.hold_decoded(2 * stored_bytes)
+    pub(super) fn reserve_object_copies(&self, stored_bytes: usize) -> Result<Reservation, Status> {
+        self.reserve_decoded_bytes(2 * stored_bytes)
     }
 
     /// Counts a response text until the returned bytes and all their slices are dropped. Fails if the limit is reached.
@@ -359,13 +362,13 @@ impl MemoryBudget {
     }
 
     /// Counts a client that is connected to a pod. Fails if the limit is reached.
-    pub(super) fn hold_stream(&self) -> Result<Reservation, Status> {
+    pub(super) fn reserve_pod_stream(&self) -> Result<Reservation, Status> {
         let message = "too many clients are connected to pods through this node: use another node";
         Reservation::of_one(&self.streams, STREAMS_MAX, message)
     }
 
     /// Counts a connection that is forwarded to a port of a pod. Fails if the limit is reached.
-    pub(super) fn hold_forwarded_port(&self) -> Result<Reservation, Status> {
+    pub(super) fn reserve_forwarded_connection(&self) -> Result<Reservation, Status> {
         let message = "this node forwards too many connections to pods: use another node";
         Reservation::of_one(&self.forwarded, FORWARDED_CONNECTIONS_MAX, message)
     }
@@ -401,13 +404,13 @@ impl Reservation {
     }
 
     /// Counts more objects or bytes. Fails if the limit is reached.
-    pub(super) fn grow(&mut self, more: usize) -> Result<(), Status> {
+    pub(super) fn grow(&mut self, extra: usize) -> Result<(), Status> {
         let (total, counted_before) = (self.total.get(), self.counted());
-        self.amount += more;
+        self.amount += extra;
         let counted = self.counted() - counted_before;
-        // If no other reservation is counted, this one may exceed the limit, because a response cannot be split.
+        // A reservation may exceed the limit if it is the only one that counts, because a response cannot be split.
         if counted > 0 && total > counted_before && total + counted > self.limit {
-            self.amount -= more;
+            self.amount -= extra;
             return Err(Status::too_many_requests(self.message, 1));
         }
         self.total.set(total + counted);
@@ -431,7 +434,7 @@ mod tests {
 
     use super::*;
 
-    const LARGE: usize = 3 << 20;
+    const LARGE_BYTES: usize = 3 << 20;
 
     fn receive_body(bodies: &Bodies, bytes: usize) -> ArrivingBody {
         let body = bodies.begin();
@@ -448,18 +451,23 @@ mod tests {
     async fn unfinished_bodies_share_a_limit_that_exempts_small_bodies() {
         pause();
         let bodies = Bodies::default();
-        let stuck: Vec<_> = (0..300).map(|_| receive_body(&bodies, LARGE)).collect();
+        let stuck: Vec<_> = (0..300)
+            .map(|_| receive_body(&bodies, LARGE_BYTES))
+            .collect();
         assert!(stored_bytes(&bodies) <= BODIES_BYTES_MAX + 300 * SMALL_BODY_BYTES);
         let small = receive_body(&bodies, SMALL_BODY_BYTES).finish().unwrap();
         assert_eq!(small.len(), SMALL_BODY_BYTES);
-        let refused = receive_body(&bodies, LARGE).finish().err().unwrap();
+        let refused = receive_body(&bodies, LARGE_BYTES).finish().err().unwrap();
         assert_eq!(
             refused.code, 429,
             "no body is slow enough to be dropped yet"
         );
         // The stuck bodies now count as slow, so the oldest one is dropped for a new body.
         advance(SLOW_BODY_AGE).await;
-        assert_eq!(receive_body(&bodies, LARGE).finish().unwrap().len(), LARGE);
+        assert_eq!(
+            receive_body(&bodies, LARGE_BYTES).finish().unwrap().len(),
+            LARGE_BYTES
+        );
         let mut stuck = stuck.into_iter();
         assert_eq!(stuck.next().unwrap().finish().err().unwrap().code, 429);
         drop(stuck);
@@ -472,21 +480,29 @@ mod tests {
     async fn a_body_that_is_being_processed_is_not_dropped() {
         pause();
         let bodies = Bodies::default();
-        let complete_body = || receive_body(&bodies, LARGE).finish().unwrap();
+        let complete_body = || receive_body(&bodies, LARGE_BYTES).finish().unwrap();
         let bodies_in_progress: Vec<_> = (0..21).map(|_| complete_body()).collect();
         advance(SLOW_BODY_AGE).await;
         assert_eq!(
-            receive_body(&bodies, LARGE).finish().err().unwrap().code,
+            receive_body(&bodies, LARGE_BYTES)
+                .finish()
+                .err()
+                .unwrap()
+                .code,
             429
         );
-        assert!(bodies_in_progress.iter().all(|body| body.len() == LARGE));
+        assert!(
+            bodies_in_progress
+                .iter()
+                .all(|body| body.len() == LARGE_BYTES)
+        );
         drop(bodies_in_progress);
-        assert_eq!(complete_body().len(), LARGE);
+        assert_eq!(complete_body().len(), LARGE_BYTES);
     }
 
     #[test]
     fn unfinished_heads_share_a_limit_that_exempts_small_heads() {
-        let heads = Heads::default();
+        let heads = HeadBudget::default();
         let begin_long_head = || {
             let mut head = heads.begin();
             head.add(SMALL_HEAD_BYTES + (1 << 20)).then_some(head)
@@ -505,24 +521,26 @@ mod tests {
     #[test]
     fn unread_objects_of_all_lists_share_a_limit() {
         let budget = MemoryBudget::default();
-        let huge = budget.hold_objects(3 * UNREAD_OBJECTS_MAX).unwrap();
-        let more = budget.hold_objects(UNCOUNTED_OBJECTS + 1);
-        assert_eq!(more.map(|_| ()).unwrap_err().code, 429);
+        let huge = budget.reserve_objects(3 * UNREAD_OBJECTS_MAX).unwrap();
+        let extra = budget.reserve_objects(UNCOUNTED_OBJECTS + 1);
+        assert_eq!(extra.map(|_| ()).unwrap_err().code, 429);
         assert!(
-            budget.hold_objects(UNCOUNTED_OBJECTS).is_ok(),
+            budget.reserve_objects(UNCOUNTED_OBJECTS).is_ok(),
             "a short list should always fit"
         );
         drop(huge);
-        let mut lists: Vec<_> = (0..20).map(|_| budget.hold_objects(0).unwrap()).collect();
+        let mut lists: Vec<_> = (0..20)
+            .map(|_| budget.reserve_objects(0).unwrap())
+            .collect();
         // All these lists grow at the same time. Lists that hit the limit end, and the others continue.
         for _ in 0..15 {
             lists.retain_mut(|list| list.grow(10_000).is_ok());
         }
         assert_eq!(lists.len(), 13);
         drop(lists);
-        let half = || budget.hold_objects(UNREAD_OBJECTS_MAX / 2);
+        let half = || budget.reserve_objects(UNREAD_OBJECTS_MAX / 2);
         let (_first, _second) = (half().unwrap(), half().unwrap());
-        assert!(budget.hold_objects(3 * UNCOUNTED_OBJECTS + 1).is_err());
+        assert!(budget.reserve_objects(3 * UNCOUNTED_OBJECTS + 1).is_err());
     }
 
     #[test]
@@ -544,23 +562,23 @@ mod tests {
     #[test]
     fn forwarded_connections_of_all_clients_share_a_limit() {
         let budget = MemoryBudget::default();
-        let reservations = (0..1_000).filter_map(|_| budget.hold_forwarded_port().ok());
+        let reservations = (0..1_000).filter_map(|_| budget.reserve_forwarded_connection().ok());
         let reservations: Vec<_> = reservations.collect();
         assert_eq!(reservations.len(), FORWARDED_CONNECTIONS_MAX);
         drop(reservations);
-        assert!(budget.hold_forwarded_port().is_ok());
+        assert!(budget.reserve_forwarded_connection().is_ok());
     }
 
     #[test]
     fn writes_to_large_objects_share_a_limit_that_exempts_small_objects() {
         let budget = MemoryBudget::default();
-        let reservations = (0..1_000).filter_map(|_| budget.hold_copies(1 << 20).ok());
+        let reservations = (0..1_000).filter_map(|_| budget.reserve_object_copies(1 << 20).ok());
         let reservations: Vec<_> = reservations.collect();
         assert!(
             (60..70).contains(&reservations.len()),
             "{}",
             reservations.len()
         );
-        assert!(budget.hold_copies(10_000).is_ok());
+        assert!(budget.reserve_object_copies(10_000).is_ok());
     }
 }

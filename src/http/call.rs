@@ -1,4 +1,4 @@
-//! [`Call`]: a request for a resource, as its handler receives it, and its [`Verb`].
+//! [`Call`]: a request for a resource, in the form that handlers receive. The module also defines [`Verb`].
 
 use std::net::IpAddr;
 
@@ -37,7 +37,7 @@ pub(super) struct Call {
     /// The request's priority level and its seat (concurrency slot) in API Priority and Fairness.
     pub(super) flow: Flow,
     /// The request's labels in the metrics.
-    pub(super) label: RequestLabels,
+    pub(super) labels: RequestLabels,
     /// The timeout for a client that does not read the response.
     pub(super) write_timeout: SharedWriteTimeout,
     /// Lets the handler switch the connection to another protocol after the response.
@@ -54,7 +54,8 @@ impl Call {
     /// that is never reached, so the request releases its seat while it waits for a future revision.
     pub(super) async fn view(&self, consistency: Consistency) -> Result<View, Status> {
         let view = self.context.view(consistency);
-        // The policy cache holds the newest view that a request has seen, so a higher revision may be in the future.
+        // The cache of the RBAC policy knows the newest revision that any request has seen. A higher revision may not
+        // exist yet.
         match consistency {
             Consistency::AtLeast(revision) if revision > self.context.policy_cache.revision() => {
                 self.flow.without_seat(view).await?
@@ -63,13 +64,14 @@ impl Call {
         }
     }
 
-    /// Asks the admission webhooks whether the client may connect to a pod. `kind` is the Kubernetes kind of `options`.
+    /// Asks the admission webhooks whether the client may connect to a pod. `kind` is the Kubernetes kind of `options`,
+    /// such as `PodExecOptions`.
     pub(super) async fn admit_connect(&self, kind: &str, mut options: Value) -> Result<(), Status> {
         options["apiVersion"] = "v1".into();
         options["kind"] = kind.into();
         let (path, user) = (&self.path, &self.identity.user);
         let request = Request {
-            resource: path.kind.row().resource_name(),
+            resource: path.kind.info().resource_name(),
             namespace: path.namespace.clone(),
             name: path.name.clone(),
             subresource: path.subresource.clone(),
@@ -169,7 +171,7 @@ impl Verb {
     /// Checks that the kind supports this verb. For a namespaced kind, `create` and `deletecollection` also need a
     /// namespace in the path.
     pub(super) fn check_supported(self, path: &ResourcePath) -> Result<(), Status> {
-        let kind = path.kind.row();
+        let kind = path.kind.info();
         let verbs = match &path.subresource {
             None => kind.verbs,
             Some(name) => kind.subresource(name).map_or(&[][..], |sub| sub.verbs),

@@ -1,8 +1,9 @@
 //! [`Connection`]: a client's connection, with limits on the memory that the client can make a node hold.
 //!
-//! The connection is closed if its client stops reading, because a response stays in memory until it is read. Only the
-//! reader of a log may pause for hours. The connection is also closed if the client has disconnected, even if some of
-//! its data is still unread. Bytes that arrive while no request is in progress count as the next request's head.
+//! The connection is closed if its client stops reading, because a response stays in memory until it is read. A client
+//! that reads a container's log is an exception, and may pause for hours. The connection is also closed if the client
+//! has disconnected, even if some of its data is still unread. Bytes that arrive while no request is in progress count
+//! towards the memory limit for request heads (the request line and headers).
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
@@ -20,15 +21,16 @@ use super::connections::Activity;
 use crate::env::network::BoxStream;
 
 /// How long a client may read nothing from a list or a watch before its connection is closed. The unread data may keep
-/// a whole old state in memory. The client can list again, or resume the watch from the last change that it saw.
+/// a whole old version of the cluster state in memory. The client can list again, or resume the watch from the last
+/// change that it saw.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The maximum size of one read. While a request is in progress, hyper reads once more to detect a disconnect. So hyper
 /// buffers at most this many bytes of the requests that follow.
 const READ_BYTES_MAX: u64 = 16 << 10;
 
-/// The most bytes that are read ahead, to detect a disconnect, while a request is in progress and hyper does not read.
-/// The exact number does not matter.
+/// When hyper stops reading during a request, the connection itself reads up to this many bytes, to detect a
+/// disconnect. The exact number does not matter.
 const READ_AHEAD_BYTES_MAX: usize = 1 << 10;
 
 /// How long a closing connection still reads and discards the client's data. Closing a socket with unread data resets
@@ -41,7 +43,7 @@ pub(super) struct SharedWriteTimeout(Rc<Cell<WriteTimeout>>);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum WriteTimeout {
-    /// [`STALL_TIMEOUT`] after the client last read something.
+    /// A pending write fails [`STALL_TIMEOUT`] after the client last read something.
     #[default]
     Standard,
     /// A pending write fails at this time.
@@ -68,7 +70,7 @@ impl SharedWriteTimeout {
 pub(super) struct WriteTimeoutGuard(SharedWriteTimeout);
 
 impl WriteTimeoutGuard {
-    /// Called when something was written. The client gets [`STALL_TIMEOUT`] again, but not beyond `end`.
+    /// Called when something was written. Moves the deadline to [`STALL_TIMEOUT`] from now, but not beyond `end`.
     pub(super) fn extend(&self, end: Option<Instant>) {
         let next_deadline = Instant::now() + STALL_TIMEOUT;
         let until = end.map_or(next_deadline, |end| end.min(next_deadline));
@@ -85,6 +87,7 @@ impl Drop for WriteTimeoutGuard {
 /// A client's connection.
 pub(super) struct Connection {
     stream: Take<BoxStream>,
+    /// Tracks whether a request is in progress, and whether its response is stalled (waits for the client to read).
     activity: Rc<Activity>,
     /// The part of the next request's head that has arrived, while no request is in progress.
     head: ArrivingHead,
@@ -182,7 +185,7 @@ impl Connection {
     /// Releases the memory that is counted for the request's head, once hyper has parsed the head. Called at each read,
     /// and also at each write and flush, because hyper may not read again before the end of the response.
     fn finish_head(&mut self) {
-        if self.activity.take_has_begun() {
+        if self.activity.take_new_request_flag() {
             self.head.finish();
         }
     }
@@ -251,7 +254,7 @@ impl AsyncRead for Connection {
         if self.read_ahead.is_empty() {
             // A body may follow directly after a short head, and must not count as part of it.
             let read_limit = match self.head.uncounted_bytes_left() as u64 {
-                uncounted @ 1.. if !self.activity.is_in_progress() => uncounted,
+                uncounted @ 1.. if !self.activity.has_request_in_progress() => uncounted,
                 _ => READ_BYTES_MAX,
             };
             self.stream.set_limit(read_limit);
@@ -265,7 +268,7 @@ impl AsyncRead for Connection {
             self.read_ahead_full_timer = None;
         }
         let bytes_read = buf.filled().len() - filled_before;
-        if !self.activity.is_in_progress() && !self.head.add(bytes_read) {
+        if !self.activity.has_request_in_progress() && !self.head.add(bytes_read) {
             let message =
                 "this node has too many unfinished requests, and this one has a long head";
             return Poll::Ready(Err(io::Error::other(message)));
@@ -303,7 +306,7 @@ impl AsyncWrite for Connection {
             self.activity.set_stalled(false);
         }
         ready!(self.apply_write_timeout(flushed, cx))?;
-        if self.activity.is_in_progress() {
+        if self.activity.has_request_in_progress() {
             self.check_disconnect(cx)?;
         }
         Poll::Ready(Ok(()))
@@ -322,7 +325,7 @@ mod tests {
     use tokio::io::{AsyncWriteExt, duplex};
     use tokio::time::{advance, pause, timeout};
 
-    use super::super::budget::{ArrivingHead, Heads};
+    use super::super::budget::{ArrivingHead, HeadBudget};
     use super::super::connections::Connections;
     use super::*;
 
@@ -331,7 +334,7 @@ mod tests {
         pause();
         let (server_end, _client_end) = duplex(8);
         let (slot, _) = Connections::new(1).add([127, 0, 0, 1].into());
-        let head = Heads::default().begin();
+        let head = HeadBudget::default().begin();
         let mut connection = Connection::new(Box::new(server_end), slot.activity(), head);
         let no_timeout_guard = connection.write_timeout().disable();
         let write = timeout(2 * STALL_TIMEOUT, connection.write_all(b"more than fits"));
@@ -347,7 +350,7 @@ mod tests {
     }
 
     /// Returns an unfinished head that uses up the whole limit for heads.
-    fn fill_head_limit(heads: &Heads) -> ArrivingHead {
+    fn fill_head_limit(heads: &HeadBudget) -> ArrivingHead {
         let mut head = heads.begin();
         while head.add(1 << 10) {}
         head
@@ -355,7 +358,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_does_not_count_towards_the_limit_for_heads() {
-        let heads = Heads::default();
+        let heads = HeadBudget::default();
         let _stuck = fill_head_limit(&heads);
         let (server_end, mut client_end) = duplex(64 << 10);
         let (slot, _) = Connections::new(1).add([127, 0, 0, 1].into());
@@ -373,7 +376,7 @@ mod tests {
         pause();
         let (server_end, mut client_end) = duplex(64 << 10);
         let (slot, _) = Connections::new(1).add([127, 0, 0, 1].into());
-        let head = Heads::default().begin();
+        let head = HeadBudget::default().begin();
         let mut connection = Connection::new(Box::new(server_end), slot.activity(), head);
         let in_progress = slot.activity().begin();
         client_end

@@ -16,9 +16,9 @@ use tokio::time::Instant;
 
 use crate::store::View;
 
-/// A response is stalled while it waits for its client to read. It is aborted once this many bytes of the cluster state
-/// have changed during the stall. A response keeps the old values that it lists in memory, so this constant limits that
-/// memory. With this limit, a client that reads 100 MB/s can list 1 GB while the state changes at 25 MB/s.
+/// Limits the memory of a stalled response, which is a response that waits for its client to read. Such a response
+/// keeps old values of the cluster state in memory. So it is aborted once this many bytes of the state have changed
+/// during the stall. With this limit, a client that reads 100 MB/s can list 1 GB while the state changes at 25 MB/s.
 const OLD_BYTES_MAX: u64 = 256 << 20;
 
 /// A connection without a request only counts as idle after this time. A client that has just connected, or has just
@@ -35,7 +35,7 @@ struct ConnectionTable {
     /// The connections by id, which is the order of their arrival.
     entries: BTreeMap<u64, Entry>,
     /// The number of connections from each address.
-    addresses: BTreeMap<IpAddr, Rc<Cell<usize>>>,
+    counts_by_address: BTreeMap<IpAddr, Rc<Cell<usize>>>,
 }
 
 struct Entry {
@@ -57,18 +57,18 @@ pub(super) struct ConnectionSlot {
 
 /// What a connection is doing.
 pub(super) struct Activity {
-    is_in_progress: Cell<bool>,
+    has_request_in_progress: Cell<bool>,
     /// When the request in progress began, or when the last one ended.
     since: Cell<Instant>,
-    /// Whether a request has begun since the last call of [`Activity::take_has_begun`].
-    has_begun: Cell<bool>,
-    /// Whether a request may begin during the present poll of the connection's task.
-    may_begin: Cell<bool>,
+    /// Whether a request has begun since the last call of [`Activity::take_new_request_flag`].
+    new_request_flag: Cell<bool>,
+    /// Whether a request may still begin in the current poll of the connection's task. Each poll begins at most one.
+    may_begin_request: Cell<bool>,
     /// Whether a part of a response waits until the client has read the parts before it.
     is_stalled: Cell<bool>,
 }
 
-/// A request is in progress until this is dropped.
+/// A guard that marks a request as in progress until the guard is dropped.
 pub(super) struct InProgress(Rc<Activity>);
 
 impl Connections {
@@ -78,7 +78,7 @@ impl Connections {
             limit,
             last_id: 0,
             entries: BTreeMap::new(),
-            addresses: BTreeMap::new(),
+            counts_by_address: BTreeMap::new(),
         })))
     }
 
@@ -90,13 +90,13 @@ impl Connections {
             table.close_one();
         }
         let (abort_handle, registration) = AbortHandle::new_pair();
-        let connections_from_address = table.addresses.entry(from).or_default().clone();
+        let connections_from_address = table.counts_by_address.entry(from).or_default().clone();
         connections_from_address.set(connections_from_address.get() + 1);
         let activity = Rc::new(Activity {
-            is_in_progress: Cell::new(false),
+            has_request_in_progress: Cell::new(false),
             since: Cell::new(Instant::now()),
-            has_begun: Cell::new(false),
-            may_begin: Cell::new(true),
+            new_request_flag: Cell::new(false),
+            may_begin_request: Cell::new(true),
             is_stalled: Cell::new(false),
         });
         let entry = Entry {
@@ -129,7 +129,7 @@ impl Connections {
 
     /// Closes the connections whose responses keep too much old state in memory, because their clients read too slowly.
     /// Call it regularly.
-    pub(super) fn close_outdated(&self, newest: &View) {
+    pub(super) fn close_slow_readers(&self, newest: &View) {
         for entry in self.0.borrow_mut().entries.values_mut() {
             if !entry.activity.is_stalled() {
                 entry.view_at_stall = None;
@@ -153,12 +153,12 @@ impl ConnectionTable {
         let entries = self.entries.iter();
         let victim = entries.min_by_key(|(_, entry)| {
             let Activity {
-                is_in_progress,
+                has_request_in_progress,
                 since,
                 ..
             } = &*entry.activity;
             let busiest_address_first = usize::MAX - entry.connections_from_address.get();
-            let is_busy = is_in_progress.get() || since.get().elapsed() < IDLE_THRESHOLD;
+            let is_busy = has_request_in_progress.get() || since.get().elapsed() < IDLE_THRESHOLD;
             (busiest_address_first, is_busy, since.get())
         });
         if let Some((&id, entry)) = victim {
@@ -176,7 +176,7 @@ impl ConnectionTable {
             .connections_from_address
             .set(entry.connections_from_address.get() - 1);
         if entry.connections_from_address.get() == 0 {
-            self.addresses.remove(&entry.from);
+            self.counts_by_address.remove(&entry.from);
         }
     }
 }
@@ -197,20 +197,20 @@ impl Drop for ConnectionSlot {
 impl Activity {
     /// Called when a request begins.
     pub(super) fn begin(self: &Rc<Self>) -> InProgress {
-        self.is_in_progress.set(true);
-        self.has_begun.set(true);
+        self.has_request_in_progress.set(true);
+        self.new_request_flag.set(true);
         self.since.set(Instant::now());
         InProgress(self.clone())
     }
 
     /// Whether a request is in progress.
-    pub(super) fn is_in_progress(&self) -> bool {
-        self.is_in_progress.get()
+    pub(super) fn has_request_in_progress(&self) -> bool {
+        self.has_request_in_progress.get()
     }
 
-    /// Whether a request has begun since the last call.
-    pub(super) fn take_has_begun(&self) -> bool {
-        self.has_begun.replace(false)
+    /// Returns whether a request has begun since the last call of this method.
+    pub(super) fn take_new_request_flag(&self) -> bool {
+        self.new_request_flag.replace(false)
     }
 
     /// Whether a part of a response waits for the client.
@@ -225,13 +225,13 @@ impl Activity {
 
     /// Called before each poll of the connection's task.
     pub(super) fn on_polled(&self) {
-        self.may_begin.set(true);
+        self.may_begin_request.set(true);
     }
 
     /// Yields if a request has already begun in this poll of the task. A client may pipeline thousands of requests, and
     /// other tasks must run between them, including tasks that wait for the network.
     pub(super) async fn yield_between_requests(&self) {
-        while !self.may_begin.replace(false) {
+        while !self.may_begin_request.replace(false) {
             yield_now().await;
         }
     }
@@ -239,7 +239,7 @@ impl Activity {
 
 impl Drop for InProgress {
     fn drop(&mut self) {
-        self.0.is_in_progress.set(false);
+        self.0.has_request_in_progress.set(false);
         self.0.since.set(Instant::now());
     }
 }
@@ -290,7 +290,7 @@ mod tests {
         );
         drop((watch, newer_watches, slots));
         let table = connections.0.borrow();
-        assert!(table.entries.is_empty() && table.addresses.is_empty());
+        assert!(table.entries.is_empty() && table.counts_by_address.is_empty());
     }
 
     #[tokio::test]
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn client_with_most_connections_loses_one_first() {
+    async fn the_client_with_the_most_connections_loses_a_connection_first() {
         pause();
         let connections = Connections::new(3);
         let single_slot = add_later(&connections, CLIENT_B).await;
@@ -329,12 +329,12 @@ mod tests {
 
     #[tokio::test]
     async fn slow_reader_that_holds_an_old_state_in_memory_is_cut_off() {
-        const LARGE: usize = 64 << 20;
+        const VALUE_BYTES: usize = 64 << 20;
         let mut store = Store::new();
         let mut overwrite_value = |sequence| {
             let operation = Operation::Put {
                 key: "a".to_owned(),
-                value: vec![0; LARGE].into(),
+                value: vec![0; VALUE_BYTES].into(),
             };
             store.apply(&Command {
                 id: ProposalId {
@@ -359,7 +359,7 @@ mod tests {
             assert!(!is_cut_off(&stalled), "{sequence}");
             // The slow connection stalls too, but its client catches up at step 3.
             slow.0.activity().set_stalled(sequence != 3);
-            connections.close_outdated(&overwrite_value(sequence));
+            connections.close_slow_readers(&overwrite_value(sequence));
         }
         assert!(is_cut_off(&stalled));
         assert!(!is_cut_off(&slow) && !is_cut_off(&quick));

@@ -11,7 +11,7 @@ use super::budget::{
     PERMIT_TIMEOUT, SMALL_BODY_BYTES,
 };
 use super::connections::Connections;
-use super::continuation::Views;
+use super::continuation::ViewCache;
 use super::discovery_cache::{CustomDiscoveryCache, ExtensionDiscoveryCache};
 use super::documents::Documents;
 use super::extension_calls::ExtensionCalls;
@@ -39,13 +39,13 @@ pub(super) struct Context {
     /// Request metrics.
     pub(super) metrics: Metrics,
     /// The views (snapshots of the store) from which paginated lists continue.
-    pub(super) list_views: Views,
+    pub(super) list_views: ViewCache,
     /// Bodies that are arriving or being processed.
     pub(super) bodies: Bodies,
     /// Limits how many large bodies are processed at once.
     pub(super) large_body_permits: Semaphore,
     /// Allows one deletion of a collection at a time.
-    pub(super) collection_permits: Semaphore,
+    pub(super) delete_collection_permits: Semaphore,
     /// Limits how many bodies are decoded on other threads at once.
     decoding_permits: DecodingPermits,
     /// The clients that are reading containers' logs.
@@ -58,11 +58,11 @@ pub(super) struct Context {
     pub(super) custom_discovery: CustomDiscoveryCache,
     /// Counts the open requests to extension API servers.
     pub(super) extension_calls: ExtensionCalls,
-    /// Cached resource lists of extension API servers.
+    /// Cached discovery responses of extension API servers.
     pub(super) extension_discovery: ExtensionDiscoveryCache,
     /// The cached RBAC policy and flow control configuration.
     pub(super) policy_cache: PolicyCache,
-    /// The cached metadata of large objects that tokens are bound to.
+    /// The cached metadata of large objects, such as pods, that ServiceAccount tokens are bound to.
     pub(super) bound_metadata: BoundMetadataCache,
 }
 
@@ -75,10 +75,10 @@ impl Context {
                 &state.registry,
             ))),
             state,
-            list_views: Views::default(),
+            list_views: ViewCache::default(),
             bodies: Bodies::default(),
             large_body_permits: Semaphore::new(LARGE_BODIES_MAX),
-            collection_permits: Semaphore::new(1),
+            delete_collection_permits: Semaphore::new(1),
             decoding_permits: DecodingPermits::new(),
             log_readers: Connections::new(LOG_READERS_MAX),
             budget: MemoryBudget::default(),
@@ -96,8 +96,8 @@ impl Context {
     }
 
     /// The wall-clock time.
-    pub(super) fn wall(&self) -> jiff::Timestamp {
-        self.state.clock.wall()
+    pub(super) fn wall_time(&self) -> jiff::Timestamp {
+        self.state.clock.wall_time()
     }
 
     /// Waits for a permit to process a large body.
@@ -118,9 +118,9 @@ impl Context {
 
     /// Waits until a collection may be deleted. Such a deletion checks all objects of the collection without yielding,
     /// which may take a second.
-    async fn acquire_collection_permit(&self) -> Result<SemaphorePermit<'_>, Status> {
+    async fn acquire_delete_collection_permit(&self) -> Result<SemaphorePermit<'_>, Status> {
         let message = "this node is busy with the deletion of another collection";
-        acquire(&self.collection_permits, message).await
+        acquire(&self.delete_collection_permits, message).await
     }
 
     /// Waits until a write may run. An ordinary write needs a seat (a concurrency slot, see `flow.rs`). A write that is
@@ -129,16 +129,16 @@ impl Context {
         &self,
         needs: &WriteNeeds,
     ) -> Result<WritePermits<'_>, Status> {
-        // These writes have limits of their own. A seat held while waiting for those permits would be wasted.
+        // The permits already limit these writes. A seat would only be wasted while the write waits for a permit.
         let seat = if needs.deletes_collection || needs.has_large_body {
             needs.flow.release_seat();
             None
         } else {
             needs.flow.take_seat().await?
         };
-        // Acquired first, so that a request that waits for this permit does not block large bodies.
+        // This permit is acquired first, so that a request holds no large-body permit while it waits here.
         let collection = if needs.deletes_collection {
-            Some(self.acquire_collection_permit().await?)
+            Some(self.acquire_delete_collection_permit().await?)
         } else {
             None
         };
@@ -154,7 +154,7 @@ impl Context {
         })
     }
 
-    /// Plans and commits one write, after the matching admission webhooks have allowed it. The write releases its seat
+    /// Executes one write, after the matching admission webhooks have allowed it. The write releases its seat
     /// and permits while it waits for the webhooks.
     pub(super) async fn submit(
         &self,
@@ -165,7 +165,7 @@ impl Context {
         let view = self.view(Consistency::AtLeast(0)).await?;
         let stored = needs.key.as_deref().and_then(|key| view.get(key));
         let stored_bytes = stored.map_or(0, |record| record.value.len());
-        let _copies = self.budget.hold_copies(stored_bytes)?;
+        let _copies_reservation = self.budget.reserve_object_copies(stored_bytes)?;
         if may_need_webhooks(&view, &request) {
             drop((view, permits));
             let admission = &self.state.admission;
@@ -204,7 +204,8 @@ impl Context {
     }
 }
 
-/// Small bodies have their own permits, so that a usual server-side apply does not wait for all large bodies.
+/// The permits for decoding bodies on other threads. YAML is always decoded there, even a small server-side apply.
+/// Small bodies have their own permits, so that they do not wait behind large bodies.
 struct DecodingPermits {
     small: Semaphore,
     large: Semaphore,
@@ -227,13 +228,14 @@ impl DecodingPermits {
     }
 }
 
-/// The seat and permits that a write needs.
+/// The facts about a write that decide which seat, permits and memory it needs.
 #[derive(Default)]
 pub(super) struct WriteNeeds {
+    /// The request's priority level in API Priority and Fairness, which provides the seat.
     pub(super) flow: Flow,
     pub(super) deletes_collection: bool,
     pub(super) has_large_body: bool,
-    /// The key of the object that the request names.
+    /// The store key of the object that the request names.
     pub(super) key: Option<String>,
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A view is a snapshot of the store. It only uses memory for the values that have changed since it was taken. A node
 //! keeps the last few views for which it has issued tokens. If a token's view is gone or is on another node, the
-//! response is 410 with a token that continues from the newest state, as in Kubernetes after a compaction.
+//! response is 410, as in Kubernetes after a compaction. That response has a new token, which continues from the newest
+//! state.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -51,8 +52,8 @@ impl ContinueToken {
         URL_SAFE_NO_PAD.encode(json)
     }
 
-    /// Decodes a token for a list of the keys that start with `prefix`. Refuses a token that was changed to read other
-    /// keys.
+    /// Decodes a token. `prefix` is the prefix of all keys in the requested list. A token that points to another key is
+    /// refused, so that a client cannot forge a token to read other objects.
     pub(super) fn decode(text: &str, prefix: &str) -> Result<Self, Status> {
         if text.len() > CONTINUE_BYTES_MAX {
             return Err(Status::bad_request(format!(
@@ -74,9 +75,9 @@ struct StoredView {
 
 /// The views for which tokens were issued and may still be used. The oldest view comes first.
 #[derive(Default)]
-pub(super) struct Views(RefCell<VecDeque<StoredView>>);
+pub(super) struct ViewCache(RefCell<VecDeque<StoredView>>);
 
-impl Views {
+impl ViewCache {
     /// Stores a view. If the view is already stored, its expiry is delayed.
     pub(super) fn insert(&self, view: &View, now: Duration) {
         let mut views = self.0.borrow_mut();
@@ -160,7 +161,7 @@ mod tests {
             });
             store.view()
         };
-        let (views, now) = (Views::default(), Duration::ZERO);
+        let (views, now) = (ViewCache::default(), Duration::ZERO);
         views.insert(&put(1), now);
         // Each write replaces 1 MiB.
         let rewrites_max = OLD_BYTES_MAX >> 20;
@@ -174,7 +175,7 @@ mod tests {
 
     #[test]
     fn views_expire() {
-        let views = Views::default();
+        let views = ViewCache::default();
         views.insert(&View::default(), Duration::from_secs(1));
         assert!(views.find(0, Duration::from_secs(60)).is_some());
         assert!(views.find(1, Duration::from_secs(60)).is_none());

@@ -1,6 +1,6 @@
 //! Calls the conversion webhook for custom objects that are stored in another version than the client requests.
 //!
-//! This only applies if their definition names a webhook. Other objects are converted when they are read
+//! This only applies if their CustomResourceDefinition names a webhook. Other objects are converted when they are read
 //! (`custom::Resource::convert_for_client`).
 
 use bytes::Bytes;
@@ -16,15 +16,17 @@ use crate::resource::kinds::registry::AnyKind;
 
 /// The most objects in one request to the webhook.
 const BATCH_OBJECTS_MAX: usize = 500;
-/// A request to the webhook is sent once its objects have this many bytes. A value takes at least two bytes. So these
-/// bytes and one more object have fewer values than the answer may have (`LIST_VALUES_MAX` in `resource/limits.rs`).
+/// A batch is sent to the webhook once its objects have this many bytes. This keeps the webhook's answer below the
+/// limit on the number of JSON values (`LIST_VALUES_MAX` in `resource/limits.rs`), because each JSON value takes at
+/// least two bytes.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
-/// Converts stored values with the webhook and caches the results, so that the values can later be read in the version
-/// of `kind`.
+/// Converts stored objects with the webhook and caches the results, so that the objects can later be read in the API
+/// version of `kind`. `values` holds the objects as JSON. While the webhook works, the request gives up its concurrency
+/// slot (its seat in `flow`).
 ///
 /// # Errors
-/// Fails if the webhook does not convert the values.
+/// Fails if the webhook does not convert the objects.
 pub(super) async fn convert_and_cache(
     context: &Context,
     flow: &Flow,
@@ -34,7 +36,7 @@ pub(super) async fn convert_and_cache(
     let AnyKind::Custom(resource) = kind else {
         return Ok(());
     };
-    if !resource.has_converter() {
+    if !resource.has_conversion_webhook() {
         return Ok(());
     }
     let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -69,11 +71,11 @@ async fn convert_batch(
     }
     let id = context.state.entropy.clone().next_u64();
     let uid = uuid::Uuid::from_u64_pair(id, id).to_string();
-    let Some(review) = resource.conversion_request(&objects, None, (id, &uid)) else {
+    let Some(request) = resource.conversion_request(&objects, None, (id, &uid)) else {
         return Ok(());
     };
     let view = context.view(Consistency::AtLeast(0)).await?;
-    let response = context.state.admission.webhooks().ask(&view, &review);
+    let response = context.state.admission.webhooks().ask(&view, &request);
     let response = flow.without_seat(Box::pin(response)).await?;
     let owned_resource = resource.clone();
     let cache_response = move || owned_resource.cache_conversions(&objects, &uid, &response);

@@ -1,8 +1,8 @@
 //! Tells a watch of a custom resource that its CustomResourceDefinition has changed.
 //!
-//! A watch uses the definition that it began with, and keeps that definition's schemas in memory. So the watch ends when
-//! the definition is changed or removed, and the client opens a new watch. Kubernetes ignores changes of the metadata and
-//! of the status. Kagero does not, because it parses the schemas again after each change.
+//! A watch uses the definition that it began with, and keeps that definition's schemas in memory. So the watch ends
+//! when the definition is changed or removed, and the client opens a new watch. Unlike in Kubernetes, a change of only
+//! the metadata or the status also ends the watch, because Kagero parses the schemas again after each change.
 
 use std::future::{pending, ready};
 use std::sync::Arc;
@@ -24,8 +24,8 @@ pub(super) fn never() -> DefinitionChange {
     Box::pin(pending())
 }
 
-/// Subscribes to the next change of the kind's definition. The change that begins the definition's deletion does not
-/// count, because the client must still see how the objects are deleted.
+/// Subscribes to the next change of the kind's definition. The change that marks the definition as terminating is
+/// ignored, because the client must still see how the objects are deleted.
 pub(super) async fn subscribe(
     context: &Context,
     kind: &AnyKind,
@@ -47,19 +47,24 @@ pub(super) async fn subscribe(
     drop(view);
     let subscription = context.subscribe(key.clone(), revision).await?;
     let was_terminating = definition.terminating;
-    Ok(Box::pin(wait(subscription, key, name, was_terminating)))
+    Ok(Box::pin(wait_for_change(
+        subscription,
+        key,
+        name,
+        was_terminating,
+    )))
 }
 
 /// Waits for a change of `key`. Also returns if the subscription ends, because a change may then be missed.
-async fn wait(
+async fn wait_for_change(
     mut subscription: Subscription,
     key: String,
     name: String,
     mut was_terminating: bool,
 ) {
-    let mut next = Some(Arc::new(std::mem::take(&mut subscription.backlog)));
-    while let Some(batch) = next {
-        // The subscription also has the changes of definitions whose names begin with this name.
+    let mut next_batch = Some(Arc::new(std::mem::take(&mut subscription.backlog)));
+    while let Some(batch) = next_batch {
+        // The subscription matches a key prefix, so it may also deliver the changes of other definitions.
         for event in batch.iter().filter(|event| *event.key == *key) {
             if was_terminating || !is_terminating(&name, event) {
                 return;
@@ -67,7 +72,7 @@ async fn wait(
             was_terminating = true;
         }
         drop(batch);
-        next = subscription.events.recv().await;
+        next_batch = subscription.events.recv().await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! Kubernetes' descriptions of the fields of built-in kinds, for `kubectl explain`.
 //!
-//! `resource/schema/generate.py --descriptions` writes the compressed text. The text is unpacked whenever an OpenAPI
-//! document is built, which happens once for each group and version.
+//! `resource/schema/generate.py --descriptions` writes the descriptions to a compressed text file. The file is unpacked
+//! whenever an OpenAPI document is built, which happens once for each group and version.
 
 use std::io::Read;
 
@@ -10,12 +10,12 @@ use serde_json::Value;
 
 /// The compressed text has one line for each type, followed by one line for each of its fields. A field's line starts
 /// with a space. Each line has a name, a tab, and the description as a JSON string.
-static COMPRESSED: &[u8] = include_bytes!("descriptions.zz");
+static COMPRESSED_DESCRIPTIONS: &[u8] = include_bytes!("descriptions.zz");
 
 /// Adds the descriptions to the schemas of an OpenAPI v3 document.
 pub(super) fn add(document: &mut Value) {
     let mut text = String::new();
-    let unpacked = ZlibDecoder::new(COMPRESSED).read_to_string(&mut text);
+    let unpacked = ZlibDecoder::new(COMPRESSED_DESCRIPTIONS).read_to_string(&mut text);
     unpacked.expect("the embedded descriptions are valid zlib, which a test checks");
     let mut type_name = "";
     for line in text.lines() {
@@ -34,8 +34,8 @@ pub(super) fn add(document: &mut Value) {
         if let Some(Value::Object(schema)) = schema
             && let Ok(Value::String(description)) = serde_json::from_str(description)
         {
-            // If Kagero only stores a kind and does not act on it, the schema already has a note that says so. The note
-            // stays first.
+            // Kagero stores some kinds without acting on them. Their schemas already have a note about this, and the
+            // description is added after the note.
             let full_text = match schema.get("description").and_then(Value::as_str) {
                 Some(note) => format!("{note}\n\n{description}"),
                 None => description,
@@ -60,7 +60,7 @@ mod tests {
                 group => format!("apis/{group}/{}", root.version),
             };
             let Some(document) = documents::build(&path) else {
-                continue; // Some review kinds have no API path, and so no document.
+                continue; // Some kinds, such as webhook reviews, have no API path and no document.
             };
             let document: Value = serde_json::from_slice(&document).unwrap();
             let schema =

@@ -47,7 +47,8 @@ pub(super) async fn core(request: HttpRequest, context: web::Data<Context>) -> H
     match accept::discovery(header(request.headers(), ACCEPT)) {
         Ok(DiscoveryForm::Legacy) => answer::value(&legacy_versions()),
         Ok(form @ DiscoveryForm::Aggregated(version)) => {
-            let list = aggregated_list(true, &[], version);
+            let is_core = true;
+            let list = aggregated_list(is_core, &[], version);
             response_builder(form).body(list.to_string())
         }
         Err(status) => answer::failure(&status),
@@ -67,8 +68,8 @@ async fn list_groups(
     let form = accept::discovery(header(request.headers(), ACCEPT))?;
     let view = context.definitions_view().await?;
     let servers = Extension::all(&view, None);
-    let (format, extension_groups) = match form {
-        DiscoveryForm::Legacy => ("list", extensions::groups(&servers)),
+    let (cache_key, extension_groups) = match form {
+        DiscoveryForm::Legacy => ("list", extensions::group_entries(&servers)),
         DiscoveryForm::Aggregated(version) => {
             let extension_groups = extension::aggregated_groups(context, &view, &servers).await;
             (version, extension_groups)
@@ -78,7 +79,8 @@ async fn list_groups(
         let (mut list, field) = match form {
             DiscoveryForm::Legacy => (discovery::api_group_list(custom), "groups"),
             DiscoveryForm::Aggregated(version) => {
-                (aggregated_list(false, custom, version), "items")
+                let is_core = false;
+                (aggregated_list(is_core, custom, version), "items")
             }
         };
         if let Value::Array(groups) = &mut list[field] {
@@ -87,7 +89,7 @@ async fn list_groups(
         list.to_string().into_bytes()
     };
     let body = context
-        .cached_response(view, format, extension_groups, build)
+        .cached_discovery_response(view, cache_key, extension_groups, build)
         .await?;
     answer::with_large_body(&mut response_builder(form), body, &context.budget)
 }
@@ -111,8 +113,8 @@ fn response_builder(form: DiscoveryForm) -> HttpResponseBuilder {
     builder
 }
 
-/// `/apis/<group>`, `/api/v1`, `/apis/<group>/<version>`. `view` holds the definitions of custom resources. `view` is
-/// `None` for a built-in group.
+/// Answers `/apis/<group>`, `/api/v1` and `/apis/<group>/<version>`. `view` is the snapshot of the store from which the
+/// CustomResourceDefinitions are read; it is `None` for a built-in group.
 pub(super) async fn group(
     context: &Context,
     method: &Method,
@@ -124,12 +126,13 @@ pub(super) async fn group(
         Some(version) => format!("{group}/{version}"),
         None => group.to_owned(),
     };
-    let servers = view.as_ref();
-    let servers = servers.map(|view| Extension::all(view, Some(group)));
-    let extension_groups = extensions::groups(&servers.unwrap_or_default());
+    let servers = view.as_ref().map(|view| Extension::all(view, Some(group)));
+    let extension_groups = extensions::group_entries(&servers.unwrap_or_default());
     let (group, version) = (group.to_owned(), version.map(str::to_owned));
-    let work_bytes = view.as_ref();
-    let work_bytes = work_bytes.map_or(0, |view| custom::work_bytes(view, Some(&group)));
+    // The estimated input size decides whether `build` runs on another thread.
+    let work_bytes = view
+        .as_ref()
+        .map_or(0, |view| custom::work_bytes(view, Some(&group)));
     let build = move || {
         let custom = view.map(|view| custom::all(&view, Some(&group)));
         let custom = custom.unwrap_or_default();
@@ -148,7 +151,7 @@ pub(super) async fn group(
     };
     let document = context.state.workers.run(work_bytes, build).await?;
     let document =
-        document.ok_or_else(|| Status::unknown_resource(requested.trim_start_matches('/')))?;
+        document.ok_or_else(|| Status::unknown_path(requested.trim_start_matches('/')))?;
     if method != Method::GET {
         return Err(Status::method_not_allowed());
     }
@@ -162,12 +165,12 @@ pub(super) async fn group(
 impl Context {
     /// Returns the response that `build` creates from all custom resources and from the groups of extension API
     /// servers. There may be thousands of definitions, with a hundred megabytes in total. So the response is built on
-    /// another thread, for one client at a time, and is cached under the key `format` until a definition or
+    /// another thread, for one client at a time, and is cached under `cache_key` until a definition or
     /// `extension_groups` changes.
-    pub(super) async fn cached_response(
+    pub(super) async fn cached_discovery_response(
         &self,
         view: View,
-        format: &'static str,
+        cache_key: &'static str,
         extension_groups: Vec<Value>,
         build: impl FnOnce(&[Resource], Vec<Value>) -> Vec<u8> + Send + 'static,
     ) -> Result<Bytes, Status> {
@@ -178,7 +181,7 @@ impl Context {
             .filter(|(version, _)| *version == definitions_version);
         let (_, responses) =
             cache.insert(cached.unwrap_or_else(|| (definitions_version, BTreeMap::new())));
-        if let Some((cached_groups, body)) = responses.get(format)
+        if let Some((cached_groups, body)) = responses.get(cache_key)
             && *cached_groups == extension_groups
         {
             return Ok(body.clone());
@@ -187,7 +190,7 @@ impl Context {
         let cached_groups = extension_groups.clone();
         let build = move || build(&custom::all(&view, None), extension_groups);
         let body: Bytes = self.state.workers.run(work_bytes, build).await?.into();
-        responses.insert(format, (cached_groups, body.clone()));
+        responses.insert(cache_key, (cached_groups, body.clone()));
         Ok(body)
     }
 }

@@ -9,17 +9,18 @@ use tokio::time::Instant;
 
 use crate::store::Revision;
 
-/// The responses that list all custom resources. They are valid until a definition changes.
+/// The responses that list all custom resources. They are valid until a CustomResourceDefinition changes.
 #[derive(Default)]
 pub(super) struct CustomDiscoveryCache(
     pub(super) Mutex<Option<(DefinitionsVersion, ResponsesByFormat)>>,
 );
 
-/// For each response format: the groups of extension API servers that the response includes, and its body.
+/// The cached response for each format. Each entry holds the API groups of the extension servers that the response
+/// lists, and the response's body.
 type ResponsesByFormat = BTreeMap<&'static str, (Vec<Value>, Bytes)>;
 
-/// The number of CustomResourceDefinitions and their newest revision. See
-/// [`crate::resource::custom::definitions_version`].
+/// The number of CustomResourceDefinitions and their newest revision. This pair changes whenever a definition changes.
+/// See [`crate::resource::custom::definitions_version`].
 type DefinitionsVersion = (usize, Revision);
 
 /// The last response of each extension API server, by the name of its APIService. The mutex lets only one request at a
@@ -34,6 +35,6 @@ pub(super) struct ServerResources {
     /// When the list must be fetched again.
     pub(super) expires_at: Instant,
     pub(super) resources: Vec<Value>,
-    /// Whether the last fetch succeeded.
-    pub(super) is_current: bool,
+    /// If this is false, `resources` is empty or comes from an earlier fetch.
+    pub(super) last_fetch_succeeded: bool,
 }

@@ -28,8 +28,8 @@ pub(super) struct Index {
 }
 
 impl Documents {
-    /// The list of documents. Building it hashes the whole schema table for each group version, so it is built only
-    /// once.
+    /// The list of documents. The list is built only once, because all built-in schemas must be hashed for each group
+    /// version.
     pub(super) fn index(&self) -> &Index {
         self.index.get_or_init(|| {
             let value = openapi::index(&served_kinds());
@@ -59,7 +59,7 @@ impl Documents {
     }
 }
 
-/// Builds the document at a path, as JSON. This takes tens of milliseconds.
+/// Builds the JSON document for a path such as `apis/apps/v1`. This takes tens of milliseconds.
 pub(super) fn build(path: &str) -> Option<Vec<u8>> {
     let (group, version) = match path.split('/').collect::<Vec<_>>()[..] {
         ["api", version] => ("", version),
@@ -71,7 +71,7 @@ pub(super) fn build(path: &str) -> Option<Vec<u8>> {
     Some(document.to_string().into_bytes())
 }
 
-/// The registered kinds in the form that `openapi` needs.
+/// The built-in kinds that the API serves, in the form that the module `openapi` needs.
 pub(super) fn served_kinds() -> Vec<Served<'static>> {
     let to_served = |kind: &'static registry::Kind| Served {
         no_effect_reason: kind.no_effect_reason(),

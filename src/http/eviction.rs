@@ -23,6 +23,7 @@ pub(super) async fn evict(
     context: web::Data<Context>,
     payload: web::Payload,
 ) -> HttpResponse {
+    // The guard writes the audit record if the client disconnects before the response.
     let audit_guard = DisconnectGuard::new(&context, &request);
     let result = try_evict(&request, &context, payload).await;
     audit_guard.disarm();
@@ -44,8 +45,9 @@ async fn try_evict(
         let why = format!("inMs: {in_ms} is more than {EVICT_MS_MAX}, a day");
         return Err(Status::bad_request(why));
     }
+    // The notice applies only to the node's current process (its incarnation).
     let incarnation = current_incarnation(context, &node).await?;
-    let since = context.wall();
+    let since = context.wall_time();
     let notice = TerminationNotice {
         incarnation,
         since,

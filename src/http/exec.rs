@@ -55,7 +55,7 @@ const CLOSE: u8 = 255;
 /// How long a command may keep reading its input after its client has disconnected. Ansible, for example, sends a file
 /// to `tar` and closes the connection at once. Kubernetes lets such a command run forever.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// The most pings that wait for a pong. More are dropped, because one pong is enough.
+/// How many pings of the client may wait for a pong. Further pings are dropped, because one pong is enough.
 const PINGS_MAX: usize = 4;
 /// The longest message about the terminal's size, in bytes.
 const RESIZE_BYTES_MAX: usize = 256;
@@ -77,22 +77,22 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
         _ => "PodExecOptions",
     };
     call.admit_connect(kind, options).await?;
-    // With SPDY, clients open one stream for errors and one for each of these flags that is set. With a terminal, there
-    // is no stream for `stderr`.
+    // Older clients use SPDY instead of a WebSocket. They open one stream for errors, and one stream for each flag
+    // below that is set. With a terminal, there is no stream for `stderr`.
     let flags = ["stdin", "stdout", "stderr", "tty"].map(|name| call.query.flag(name));
     let [_, _, stderr, tty] = flags;
     let stream_count = 1 + flags.iter().filter(|flag| **flag).count() - usize::from(stderr && tty);
     let is_spdy = matches!(upgrade_request, UpgradeRequest::Spdy { .. });
-    let reservation = call.context.budget.hold_stream()?;
-    let guard = call.context.metrics.begin_stream(RequestLabels {
+    let reservation = call.context.budget.reserve_pod_stream()?;
+    let metrics_guard = call.context.metrics.begin_stream(RequestLabels {
         verb: "CONNECT",
-        ..call.label
+        ..call.labels
     });
     let stream_opener = call.context.state.streams.clone();
     Ok(call
         .upgrade
         .accept(&upgrade_request, protocol, async move |stream| {
-            let _guards = (reservation, guard);
+            let _guards = (reservation, metrics_guard);
             let result = if is_spdy {
                 by_spdy::serve_session(stream, stream_count, &stream_opener, open_message).await
             } else {
@@ -156,9 +156,9 @@ async fn serve_session(
 ) -> io::Result<()> {
     let (read, write) = tokio::io::split(stream);
     let (mut reader, mut writer) = (Reader::new(read), Writer::new(write));
-    let has_input = has_piped_stdin(&open_message.target);
+    let should_drain_input = has_piped_stdin(&open_message.target);
     // Clients wait for a first message, which shows that the connection is open.
-    writer.send_on(STDOUT, b"").await?;
+    writer.send_on_channel(STDOUT, b"").await?;
     let final_status = match open_stream(stream_opener, open_message).await {
         Ok(Exec {
             stdin,
@@ -173,7 +173,7 @@ async fn serve_session(
                 result = send_output(&mut writer, &mut output, pending_pings) => match result {
                     Ok(result) => exit_status(&result),
                     Err(error) => {
-                        if has_input {
+                        if should_drain_input {
                             drain_input(output, forwarding).await;
                         }
                         return Err(error);
@@ -182,7 +182,7 @@ async fn serve_session(
                 result = &mut forwarding => {
                     // The client may be gone already.
                     let _ = writer.close().await;
-                    if has_input {
+                    if should_drain_input {
                         drain_input(output, ready(())).await;
                     }
                     return result;
@@ -193,16 +193,16 @@ async fn serve_session(
     };
     if [V5, V4].contains(&protocol) {
         writer
-            .send_on(STATUS, final_status.to_string().as_bytes())
+            .send_on_channel(STATUS, final_status.to_string().as_bytes())
             .await?;
     } else if final_status["status"] != "Success" {
         let text = final_status["message"].as_str().unwrap_or_default();
-        writer.send_on(STATUS, text.as_bytes()).await?;
+        writer.send_on_channel(STATUS, text.as_bytes()).await?;
     }
     writer.close().await?;
-    let closed = async { while let Ok(Some(_)) = reader.next().await {} };
+    let client_closed = async { while let Ok(Some(_)) = reader.next().await {} };
     // If the client does not close the connection in time, the server closes it.
-    let _ = timeout(CLOSE_TIMEOUT, closed).await;
+    let _ = timeout(CLOSE_TIMEOUT, client_closed).await;
     Ok(())
 }
 
@@ -271,8 +271,8 @@ async fn send_output<W: tokio::io::AsyncWrite + Unpin>(
             Some(ping) = pings.recv() => writer.pong(&ping).await?,
             _ = heartbeat.tick() => writer.pong(b"").await?,
             output = output.recv() => match output {
-                Some(ExecOutput::Stdout(bytes)) => writer.send_on(STDOUT, &bytes).await?,
-                Some(ExecOutput::Stderr(bytes)) => writer.send_on(STDERR, &bytes).await?,
+                Some(ExecOutput::Stdout(bytes)) => writer.send_on_channel(STDOUT, &bytes).await?,
+                Some(ExecOutput::Stderr(bytes)) => writer.send_on_channel(STDERR, &bytes).await?,
                 Some(ExecOutput::Ended(ended)) => return Ok(ended),
                 None => return Err(io::ErrorKind::UnexpectedEof.into()),
             },
@@ -280,7 +280,7 @@ async fn send_output<W: tokio::io::AsyncWrite + Unpin>(
     }
 }
 
-/// The channels to which a client's messages are forwarded.
+/// The destinations of a client's messages: standard input, the terminal's size, and pings to answer.
 struct InputSinks {
     stdin: Option<mpsc::Sender<Bytes>>,
     size: Option<watch::Sender<TerminalSize>>,
@@ -366,24 +366,24 @@ mod tests {
     use super::*;
 
     /// Simulates a command that reads its whole input and then sends that input to the test.
-    struct FakeNode(mpsc::Sender<Vec<u8>>);
+    struct FakeStreamOpener(mpsc::Sender<Vec<u8>>);
 
-    impl Actor for FakeNode {
+    impl Actor for FakeStreamOpener {
         type Context = Context<Self>;
     }
 
-    impl Handler<OpenStream> for FakeNode {
+    impl Handler<OpenStream> for FakeStreamOpener {
         type Result = Result<Exec, Status>;
 
         fn handle(&mut self, _: OpenStream, _: &mut Context<Self>) -> Self::Result {
             let (stdin, mut input) = mpsc::channel::<Bytes>(16);
             let (sender, output) = mpsc::channel(1);
-            let inputs = self.0.clone();
+            let input_sender = self.0.clone();
             actix_rt::spawn(async move {
                 let mut whole_input = Vec::new();
                 while let Some(piece) = input.recv().await {
                     whole_input.extend_from_slice(&piece);
-                    // The command waits until its output is taken, and is killed when its output is closed.
+                    // Like a real command, this one blocks until its output is read, and ends if its output is closed.
                     for _ in 0..3 {
                         let piece = ExecOutput::Stdout(Bytes::from_static(b"..."));
                         if sender.send(piece).await.is_err() {
@@ -391,7 +391,7 @@ mod tests {
                         }
                     }
                 }
-                let _ = inputs.send(whole_input).await;
+                let _ = input_sender.send(whole_input).await;
                 let _ = sender.send(ExecOutput::Ended(Ok(0))).await;
             });
             Ok(Exec {
@@ -403,12 +403,12 @@ mod tests {
     }
 
     /// Starts a session that runs `tar`, and sends `abab` as its input. Returns the client's end of the connection and
-    /// the server's task. `unread_max` is how many unread bytes the connection can buffer.
+    /// the server's task. `buffer_bytes` is how many unread bytes the connection can buffer.
     async fn start_session(
-        inputs: mpsc::Sender<Vec<u8>>,
-        unread_max: usize,
+        input_sender: mpsc::Sender<Vec<u8>>,
+        buffer_bytes: usize,
     ) -> (DuplexStream, JoinHandle<std::io::Result<()>>) {
-        let node = FakeNode(inputs).start().recipient();
+        let stream_opener = FakeStreamOpener(input_sender).start().recipient();
         let open_message = OpenStream {
             node: "n1".to_owned(),
             namespace: "default".to_owned(),
@@ -421,9 +421,9 @@ mod tests {
                 terminal: false,
             },
         };
-        let (mut client, server) = tokio::io::duplex(unread_max);
+        let (mut client, server) = tokio::io::duplex(buffer_bytes);
         let server_task = actix_rt::spawn(async move {
-            serve_session(Box::new(server), V4, &node, open_message).await
+            serve_session(Box::new(server), V4, &stream_opener, open_message).await
         });
         // Two binary WebSocket frames. Each has two header bytes, a mask of four zeros, channel 0 and the data `ab`.
         let frames = [0x82, 0x83, 0, 0, 0, 0, 0, b'a', b'b'].repeat(2);
@@ -434,8 +434,8 @@ mod tests {
     /// Ansible's `k8s_cp` behaves like this.
     #[actix::test]
     async fn a_command_reads_the_input_sent_before_its_client_disconnected() {
-        let (inputs, mut received) = mpsc::channel(1);
-        let (mut client, server_task) = start_session(inputs, 1 << 10).await;
+        let (input_sender, mut received) = mpsc::channel(1);
+        let (mut client, server_task) = start_session(input_sender, 1 << 10).await;
         let close_frame = [0x88, 0x80, 0, 0, 0, 0];
         client.write_all(&close_frame).await.unwrap();
         assert_eq!(received.recv().await.as_deref(), Some(&b"abab"[..]));
@@ -450,9 +450,9 @@ mod tests {
 
     #[actix::test]
     async fn a_command_keeps_reading_after_its_client_stops_taking_output() {
-        let (inputs, mut received) = mpsc::channel(1);
+        let (input_sender, mut received) = mpsc::channel(1);
         // The buffer is smaller than the command's output, so some output is still unsent when the client leaves.
-        let (mut client, server_task) = start_session(inputs, 16).await;
+        let (mut client, server_task) = start_session(input_sender, 16).await;
         client.read_u8().await.unwrap(); // the first byte shows that the session has started
         drop(client);
         assert_eq!(received.recv().await.as_deref(), Some(&b"abab"[..]));

@@ -42,9 +42,9 @@ use crate::store::View;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a response may last, unless the request is long-running, such as a watch.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
-/// Prefixes of the headers that identify the user or may contain a token (`Sec-WebSocket-Protocol`). These headers are
-/// removed from the client's request, because only this node may identify the user. `_` is matched like `-`, because
-/// some servers treat them as equal.
+/// Prefixes of the headers that identify the user or, like `Sec-WebSocket-Protocol`, may contain a token. These headers
+/// are removed from the client's request, because only this node may identify the user. `_` is matched like `-`,
+/// because some servers treat them as equal.
 const IDENTITY_HEADER_PREFIXES: [&str; 4] = [
     "x-remote-",
     "x-forwarded-",
@@ -52,7 +52,9 @@ const IDENTITY_HEADER_PREFIXES: [&str; 4] = [
     "sec-websocket-",
 ];
 
-/// Forwards a request and returns the server's response. The server's Service is looked up in `view`.
+/// Forwards a request and returns the server's response. The server's Service is looked up in `view`, a snapshot of the
+/// store. The request waits for a seat (a concurrency slot) like any other, but releases the seat before it is
+/// forwarded.
 pub(super) async fn forward(
     context: web::Data<Context>,
     identity: Identity,
@@ -68,13 +70,13 @@ pub(super) async fn forward(
         .authorize_and_take_seat(&identity, request, &info.access())
         .await?
         .release_seat();
-    let label = RequestLabels {
+    let labels = RequestLabels {
         verb: info.label(request.method()),
         resource: "extensions",
     };
-    request.extensions_mut().insert(label);
+    request.extensions_mut().insert(labels);
     let call_guard = context.extension_calls.begin(&extension.name)?;
-    let target = proxy::Target::unprefixed(uri);
+    let target = proxy::SplitUri::unprefixed(uri);
     let mut outgoing =
         proxy::upstream_request(request.headers(), request.method(), &target, body.bytes())?;
     remove_identity_headers(outgoing.headers_mut());
@@ -100,7 +102,7 @@ pub(super) async fn forward(
     let no_timeout = write_timeout
         .filter(|_| info.is_long_running())
         .map(|timeout| timeout.disable());
-    let guards = (call_guard, context.metrics.begin_stream(label), no_timeout);
+    let guards = (call_guard, context.metrics.begin_stream(labels), no_timeout);
     let response = proxy::client_response(upstream, &target, &context.budget, guards).await;
     let response = response.map_err(|error| unavailable(&error.to_string()))?;
     let end_of_response = Box::pin(async move {
@@ -160,7 +162,7 @@ async fn send(
     let state = &context.state;
     let certificate = state
         .signer
-        .front_proxy_certificate(context.wall().into(), &state.entropy)?;
+        .front_proxy_certificate(context.wall_time().into(), &state.entropy)?;
     let webhooks = state.admission.webhooks();
     let stream = connect(webhooks, view, extension, certificate.as_deref()).await?;
     proxy::send(stream, request).await

@@ -1,5 +1,5 @@
-//! [`ExtensionCalls`]: limits the number of open requests to extension API servers. These requests do not count towards the
-//! limits for Kagero's own requests or for connections to pods.
+//! [`ExtensionCalls`]: limits the number of open requests to extension API servers. This limit is separate from the
+//! limits for requests that Kagero answers itself, and for connections to pods.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ const SERVER_CALLS_MAX: usize = 128;
 #[derive(Clone, Default)]
 pub(super) struct ExtensionCalls(Rc<RefCell<BTreeMap<String, usize>>>);
 
-/// Counts one open request until it is dropped.
+/// A guard that counts one request as open until the guard is dropped.
 pub(super) struct CallGuard {
     calls: ExtensionCalls,
     server: String,
@@ -59,14 +59,14 @@ mod tests {
     #[test]
     fn a_server_that_hangs_does_not_block_others() {
         let calls = ExtensionCalls::default();
-        let fill_up = |server: &str| {
+        let open_until_refused = |server: &str| {
             let guards = std::iter::from_fn(|| calls.begin(server).ok());
             guards.collect::<Vec<_>>()
         };
-        let (hung_calls, other_calls) = (fill_up("hung"), fill_up("other"));
+        let (hung_calls, other_calls) = (open_until_refused("hung"), open_until_refused("other"));
         assert_eq!([hung_calls.len(), other_calls.len()], [SERVER_CALLS_MAX; 2]);
         assert_eq!(calls.begin("hung").err().unwrap().code, 429);
-        let (third, fourth) = (fill_up("third"), fill_up("fourth"));
+        let (third, fourth) = (open_until_refused("third"), open_until_refused("fourth"));
         assert_eq!(
             third.len() + fourth.len() + 2 * SERVER_CALLS_MAX,
             TOTAL_CALLS_MAX

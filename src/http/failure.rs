@@ -20,8 +20,8 @@ pub(super) fn unsupported_media_type(accepted: &str) -> Status {
     ))
 }
 
-/// 503: an actor of this node has ended, because the node is stopping. A write may still have taken effect, so the
-/// response has no `Retry-After` header.
+/// 503: an actor of this node has ended, because the node is stopping. The response has no `Retry-After` header,
+/// because a write may have taken effect, and the client must not repeat it automatically.
 pub(super) fn stopping() -> Status {
     Status::unavailable("this node is stopping")
 }

@@ -1,10 +1,10 @@
 //! [`Flow`]: API Priority and Fairness. A request waits for a seat (a concurrency slot) of its priority level, or is
 //! refused with 429. The rules are in `resource/flow`.
 //!
-//! A request holds a seat only while the cluster works on it: from the time its body has arrived and it is authorized,
-//! until its response starts. It holds no seat while it waits for something that a client can delay: a webhook, an
-//! extension API server, a pod or a future revision. Administrators never need a seat, so they can always repair a bad
-//! configuration.
+//! A request holds a seat only while the cluster works on the request. It takes the seat once its body has arrived and
+//! it is authorized, and releases the seat when its response starts. It holds no seat while it waits for something that
+//! a client can delay: a webhook, an extension API server, a pod or a future revision. Administrators never need a
+//! seat, so they can always repair a bad configuration.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -27,8 +27,8 @@ use crate::store::View;
 
 /// How long a request waits in a queue: a quarter of the request timeout, as in Kubernetes.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The most bytes of bodies in all queues. It is a quarter of the node's limit for bodies, so that requests of other
-/// priority levels can still arrive.
+/// The limit for the bodies of all queued requests, in bytes. It is a quarter of the node's limit for all request
+/// bodies, so that requests of other priority levels can still arrive.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
 
 static SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
@@ -42,14 +42,15 @@ pub(super) struct FlowControl {
     /// One permit for each byte of [`QUEUED_BYTES_MAX`].
     queued_bytes: Semaphore,
     rejection_counter: IntCounterVec,
-    /// The priority level and the reason of each series that a refused request has added to `rejection_counter`.
+    /// The labels (priority level and reason) of each metric series in `rejection_counter` that has counted a request.
     rejection_series: RefCell<BTreeSet<(String, &'static str)>>,
 }
 
 /// The length of a request's body, stored in the request's extensions.
 pub(super) struct BodyBytes(pub(super) usize);
 
-/// The classification of one request, and its seat while it holds one. The default value needs no seat.
+/// A request's FlowSchema and priority level, and the seat that the request currently holds. `Flow::default()` stands
+/// for a request that needs no seat.
 #[derive(Default)]
 pub(super) struct Flow {
     classification: Option<Classification>,
@@ -60,7 +61,8 @@ pub(super) struct Flow {
 struct Classification {
     flow_control: Rc<FlowControl>,
     schema: Arc<Schema>,
-    /// Identifies the request's flow, for example its user. Queues are fair between flows.
+    /// A hash of the request's flow distinguisher, for example its user. Requests with different hashes are queued
+    /// fairly.
     flow_hash: u64,
     /// The bytes of the body that count towards [`QUEUED_BYTES_MAX`] while the request is queued; 0 for small bodies.
     body_bytes: u32,
@@ -125,7 +127,7 @@ impl FlowControl {
             return Ok(flow);
         };
         request.extensions_mut().insert(schema.clone());
-        if !user.is_master() {
+        if !user.is_superuser() {
             let body_bytes = request
                 .extensions()
                 .get::<BodyBytes>()
@@ -172,16 +174,17 @@ impl Flow {
 impl Classification {
     async fn wait_for_seat(&self) -> Result<Option<Seat>, Status> {
         let mut wakeup = None;
-        let waker = || {
+        // `acquire` calls this closure only if the request must wait in a queue.
+        let create_wakeup_channel = || {
             let (sender, receiver) = oneshot::channel();
             wakeup = Some(receiver);
             sender
         };
-        let ticket =
-            self.flow_control
-                .seats
-                .borrow_mut()
-                .acquire(&self.schema.level, self.flow_hash, waker);
+        let ticket = self.flow_control.seats.borrow_mut().acquire(
+            &self.schema.level,
+            self.flow_hash,
+            create_wakeup_channel,
+        );
         let ticket = ticket.map_err(|refusal| match refusal {
             Refusal::NoSeat => self.refuse("concurrency-limit"),
             Refusal::QueueFull => self.refuse("queue-full"),
@@ -226,6 +229,7 @@ impl Drop for Seat {
     }
 }
 
+/// Wakes the queued requests that have just got a seat.
 fn wake(seated_requests: Vec<Sender<()>>) {
     for request in seated_requests {
         // Sending fails if the request has stopped waiting. That request drops its `Seat`, which releases the seat.

@@ -23,8 +23,8 @@ pub(super) async fn ready(
     report(&request, &[("ping", Ok(())), ("node", readiness)])
 }
 
-/// Reports the results of named checks, in the format of Kubernetes. The body is just `ok`, unless a check failed or
-/// the query has `verbose`. Then the body has one line for each check.
+/// Reports the results of named checks, in the format of Kubernetes. If a check failed or the query has `verbose`, the
+/// body has one line for each check. Otherwise the body is just `ok`.
 fn report(request: &actix_web::HttpRequest, checks: &[(&str, Result<(), String>)]) -> HttpResponse {
     let has_failure = checks.iter().any(|(_, outcome)| outcome.is_err());
     let verbose = Query::parse(request.query_string()).is_ok_and(|query| query.flag("verbose"));
@@ -47,8 +47,8 @@ fn report(request: &actix_web::HttpRequest, checks: &[(&str, Result<(), String>)
 
 /// `/metrics`: the metrics in Prometheus' text format.
 pub(super) async fn metrics(context: web::Data<Context>) -> HttpResponse {
-    let families = context.state.registry.gather();
-    match TextEncoder::new().encode_to_string(&families) {
+    let metric_families = context.state.registry.gather();
+    match TextEncoder::new().encode_to_string(&metric_families) {
         Ok(text) => HttpResponse::Ok()
             .content_type(prometheus::TEXT_FORMAT)
             .body(text),

@@ -1,8 +1,8 @@
 //! [`Identity`]: the authenticated user of a request.
 //!
-//! Without a cluster secret, clients cannot authenticate. Such nodes listen on loopback only, and treat every client as
-//! the same administrator. The middleware in `access_control.rs` authenticates each request once, and stores the result
-//! in the request.
+//! The middleware in `access_control.rs` authenticates each request once, and stores the result in the request. A node
+//! without a cluster secret cannot authenticate clients. Such a node listens on loopback only, and treats every client
+//! as the same administrator.
 //!
 //! A user with the permission `impersonate` can send requests on behalf of other users (`kubectl --as`).
 
@@ -36,7 +36,7 @@ pub(super) struct Identity {
     pub(super) user: User,
     /// The user who really sent the request, if the request impersonates `user`.
     pub(super) impersonator: Option<Box<User>>,
-    /// The claims of the sender's token, if the sender is a ServiceAccount.
+    /// The JWT claims of the sender's token, if the sender is a ServiceAccount.
     pub(super) claims: Option<Box<Claims>>,
     /// The sender's token, if the sender is a ServiceAccount.
     pub(super) token: Option<AccountToken>,
@@ -54,7 +54,7 @@ impl std::fmt::Debug for AccountToken {
 
 impl AccountToken {
     /// Whether the token was signed by one of these keys. `verified_keys` caches the keys of the last successful check,
-    /// because thousands of watches repeat this check.
+    /// because thousands of watches repeat the check.
     pub(super) fn is_signed_by(
         &self,
         keys: Option<Rc<TokenKeys>>,
@@ -71,14 +71,15 @@ impl AccountToken {
 }
 
 impl Identity {
-    /// Authenticates a request: by the client's certificate, otherwise by its token, otherwise as the anonymous user.
+    /// Authenticates a request: by the client's certificate, otherwise by its token. A request with neither is refused.
     pub(super) async fn authenticate(
         context: &Context,
         request: &ServiceRequest,
     ) -> Result<Self, Status> {
         let certificate = request.extensions().get::<Rc<Certificate>>().cloned();
         if context.state.signer.is_worker() {
-            // A worker cannot authenticate clients. Once it has found its cluster, another node serves its clients.
+            // A worker (a node that only runs pods) cannot authenticate clients. It forwards their connections to
+            // another node, so a request only arrives here while the worker still looks for its cluster.
             return Err(Self::unauthorized(
                 "this node has not found its cluster yet",
             ));
@@ -103,7 +104,8 @@ impl Identity {
             }
         } else if let Some(token) = bearer_token(request.headers()) {
             let result = context.authenticate_token(token, &[]).await;
-            let (user, _, token_claims) = result.map_err(|why| Self::unauthorized(&why))?;
+            let (user, _audiences, token_claims) =
+                result.map_err(|why| Self::unauthorized(&why))?;
             claims = token_claims.map(Box::new);
             user
         } else {
@@ -115,7 +117,7 @@ impl Identity {
             // This node has no cluster state yet, so it cannot know which users are revoked. Refuse API requests,
             // because the state may arrive while their handler waits, and a revoked user would then be served.
             Err(status) if request.path().starts_with("/api") => return Err(status),
-            // Other paths only read or change this node.
+            // Other paths only concern this node, so they are served with an empty policy.
             Err(_) => Rc::default(),
         };
         if policy.is_revoked(&user.name) {
@@ -361,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_in_use_becomes_invalid_when_its_secret_is_retired() {
+    fn a_token_becomes_invalid_when_its_signing_secret_is_removed() {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let keys = |lines: &str| {
             let secret = kagero_trust::ClusterSecret::parse(lines).unwrap();

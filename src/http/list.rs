@@ -1,8 +1,8 @@
 //! Lists a collection or a selected part of it, in pages if requested.
 //!
-//! First the records are selected from a view, without copying them. Then they are rendered in chunks while the client
-//! reads. Other tasks run between two chunks, because Raft uses the same thread. Records that must be decoded, for a
-//! selector or a Table, are processed on other threads.
+//! First the records are selected from a view (a snapshot of the store), without copying them. Then they are rendered
+//! in chunks while the client reads. Other tasks run between two chunks, because Raft uses the same thread. Records
+//! that must be decoded, for a selector or for kubectl's Table format, are processed on other threads.
 
 use std::sync::Arc;
 use std::vec;
@@ -30,8 +30,8 @@ use crate::actors::protocol::messages::Consistency;
 use crate::resource::Status;
 use crate::store::{Revision, View};
 
-/// Remaining records are counted up to this number, which takes about 20 µs. If there are more, the optional
-/// `remainingItemCount` is left out.
+/// The records after a page are counted up to this number, which takes about 20 µs. If there are more, the optional
+/// field `remainingItemCount` is left out.
 const COUNT_RECORDS_MAX: usize = 1_000;
 
 /// Kubernetes' message for a continue token whose revision is gone.
@@ -79,11 +79,11 @@ enum ListStart {
 
 /// Finds the view to list from, and the key to start at.
 async fn find_start(call: &Call, selection: &Selection) -> Result<ListStart, Status> {
-    let exact = exact_revision(call)?;
+    let required_revision = exact_revision(call)?;
     let token = call.query.text("continue");
     if token.is_empty() {
         let view = call.view(read::consistency(&call.query)?).await?;
-        let view = match exact {
+        let view = match required_revision {
             Some(revision) if view.revision() != revision => older_view(&call.context, revision)?,
             _ => view,
         };
@@ -180,7 +180,7 @@ async fn select_page(
 ) -> Result<Page, Status> {
     let mut items = Vec::new();
     let context = &call.context;
-    let mut reservation = context.budget.hold_objects(0)?;
+    let mut reservation = context.budget.reserve_objects(0)?;
     loop {
         let (batch_len, bytes) = selection.batch_size(view, &start, selection.needs_decoding());
         let values = view
@@ -203,7 +203,7 @@ async fn select_page(
                 remaining,
             });
         };
-        if scan_result.is_full {
+        if scan_result.is_page_full {
             let is_unfiltered = selection.is_everything();
             let remaining =
                 is_unfiltered.then(|| count_remaining(view, selection.scan_prefix(), &next));
@@ -225,7 +225,7 @@ struct ScanResult {
     /// The key at which the next batch begins; `None` at the end.
     next: Option<String>,
     /// Whether the page is full and more records match. The first of those records is at `next`.
-    is_full: bool,
+    is_page_full: bool,
 }
 
 /// Checks up to `batch_len` records, beginning at the key `start`. Returns up to `items_max` matching records.
@@ -239,12 +239,12 @@ fn scan(
     let mut items = Vec::new();
     for (index, (key, record)) in view.range_from(selection.scan_prefix(), start).enumerate() {
         let is_selected = index < batch_len && selection.matches(key, record);
-        let is_full = is_selected && items.len() == items_max;
-        if is_full || index == batch_len {
+        let is_page_full = is_selected && items.len() == items_max;
+        if is_page_full || index == batch_len {
             return ScanResult {
                 items,
                 next: Some(key.to_owned()),
-                is_full,
+                is_page_full,
             };
         }
         if is_selected {
@@ -254,13 +254,13 @@ fn scan(
     ScanResult {
         items,
         next: None,
-        is_full: false,
+        is_page_full: false,
     }
 }
 
-fn count_remaining(view: &View, range: &str, start: &str) -> Option<usize> {
+fn count_remaining(view: &View, prefix: &str, start: &str) -> Option<usize> {
     let count = view
-        .range_from(range, start)
+        .range_from(prefix, start)
         .take(COUNT_RECORDS_MAX)
         .count();
     (count < COUNT_RECORDS_MAX).then_some(count)
@@ -277,12 +277,12 @@ struct ListWriter {
     tail: Option<&'static str>,
     /// Reserves memory for the items until the client has read them.
     _reservation: Reservation,
-    /// The connection's write timeout; `None` until the first chunk is complete.
+    /// Extends the connection's write timeout while the client reads; `None` until the first chunk is complete.
     write_timeout: Option<WriteTimeoutGuard>,
 }
 
 impl ListWriter {
-    /// Renders the next chunk, which begins with `out`. Returns `None` after the last chunk.
+    /// Renders the next chunk, by appending items to `out`. Returns `None` after the last chunk.
     async fn next_chunk(&mut self, mut out: Text) -> Result<Option<Pieces>, Status> {
         let Some(tail) = self.tail else {
             return Ok(None);
@@ -294,7 +294,7 @@ impl ListWriter {
                 self.tail = None;
                 break;
             }
-            let (renderer, now) = (self.renderer.clone(), self.context.wall());
+            let (renderer, now) = (self.renderer.clone(), self.context.wall_time());
             let has_written_items = std::mem::replace(&mut self.has_written_items, true);
             let render = move || renderer.put_items(out, &items, has_written_items, now);
             let work_bytes = if self.renderer.needs_decoding() {
@@ -307,8 +307,8 @@ impl ListWriter {
         out.finish(&self.context.budget).map(Some)
     }
 
-    /// Returns the next piece of `chunk`, and renders a new chunk when `chunk` is used up. Returns `None` at the end of
-    /// the list.
+    /// A chunk is a sequence of byte buffers, called pieces. Returns the next piece of `chunk`, and renders a new chunk
+    /// when `chunk` is used up. Returns `None` at the end of the list.
     async fn next_piece(&mut self, chunk: &mut Pieces) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(piece) = chunk.next() {
@@ -325,8 +325,8 @@ impl ListWriter {
         }
     }
 
-    /// Takes the next items, about [`CHUNK_BYTES`] in total. Returns the items, and the estimated work of decoding
-    /// them, in bytes.
+    /// Takes the next items, about [`CHUNK_BYTES`] in total. Returns the items and their estimated decoding cost,
+    /// measured in bytes.
     fn next_items(&mut self) -> (Vec<Item>, usize) {
         let (mut items, mut bytes) = (Vec::new(), 0);
         while bytes < CHUNK_BYTES

@@ -23,7 +23,7 @@ const LEEWAY_SECONDS: i64 = 60;
 pub struct LoginRules {
     /// The provider's URL, exactly as in the `iss` claim of its tokens.
     pub issuer: String,
-    /// The client id that tokens must have as their audience.
+    /// The OAuth client id. Tokens must name it in their audience (`aud`).
     pub client: String,
     /// The claim that holds the user name.
     pub user_claim: String,
@@ -102,7 +102,8 @@ impl LoginRules {
             .as_str()
             .filter(|name| !name.is_empty());
         let name = name.ok_or_else(|| format!("this token has no {:?}", self.user_claim))?;
-        // Require a verified e-mail address. Otherwise a user could enter another user's address to impersonate them.
+        // Refuse an e-mail address that the provider marks as unverified. A user could have entered someone else's
+        // address.
         if self.user_claim == "email"
             && claims
                 .get("email_verified")
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_for_another_audience_or_an_expired_one_is_refused() {
+    fn a_token_with_an_invalid_claim_is_refused() {
         for (claim, value, reason) in [
             ("iss", json!("https://other.example"), "somebody else"),
             ("aud", json!("other"), "not for the client"),

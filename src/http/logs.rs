@@ -1,6 +1,6 @@
 //! Streams containers' logs: finds the container, then forwards what its node sends.
 //!
-//! The errors (no container named, not started yet) have the same texts as in Kubernetes.
+//! The error messages are the same as in Kubernetes, for example if the container has not started yet.
 
 mod by_websocket;
 
@@ -26,7 +26,7 @@ type LogPiece = Result<Bytes, Status>;
 
 /// Handles `GET …/pods/<name>/log`.
 pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
-    let options = parse_options(&call.query, call.context.wall())?;
+    let options = parse_options(&call.query, call.context.wall_time())?;
     let view = call.context.view(Consistency::Linearizable).await?;
     let record = read::find(&view, &call.path)?;
     let pod = read::decode(&call, record).await?;
@@ -43,7 +43,7 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
         .map(|request| request.choose(&by_websocket::PROTOCOLS));
     let protocol = protocol.transpose()?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let open = OpenLog {
+    let open_message = OpenLog {
         node: node.to_owned(),
         namespace: text(&pod["metadata"]["namespace"]),
         pod: text(&pod["metadata"]["name"]),
@@ -51,20 +51,20 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
         container,
         options,
     };
-    let log = ask(&call.context.state.logs, open).await??;
+    let log = ask(&call.context.state.logs, open_message).await??;
     let (slot, registration) = call.context.log_readers.add(call.client_ip);
-    let abort_handle = registration.handle();
+    let abort_handle = registration.handle(); // Aborted if too many logs are read at once.
     let (sender, receiver) = mpsc::channel(1);
     tokio::task::spawn_local(Abortable::new(forward_log(log, sender, slot), registration));
-    let guard = call.context.metrics.begin_stream(RequestLabels {
+    let metrics_guard = call.context.metrics.begin_stream(RequestLabels {
         verb: "CONNECT",
-        ..call.label
+        ..call.labels
     });
     if let Some((upgrade, protocol)) = upgrade.zip(protocol) {
         return Ok(call
             .upgrade
             .accept(&upgrade, protocol, async move |stream| {
-                let _guard = guard;
+                let _guard = metrics_guard;
                 let is_aborted = || abort_handle.is_aborted();
                 if let Err(error) = by_websocket::send(stream, protocol, receiver, is_aborted).await
                 {
@@ -73,13 +73,14 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
             }));
     }
     // The client may pause for hours.
-    let guards = (guard, call.write_timeout.disable());
+    let guards = (metrics_guard, call.write_timeout.disable());
     let pieces = stream::unfold((receiver, guards), move |(mut log, guards)| {
         let abort_handle = abort_handle.clone();
         async move {
             let piece = match log.recv().await {
                 Some(piece) => piece,
-                // The reader was evicted. Send an error, so that the client does not think the log has ended.
+                // Another reader has taken this reader's place. Send an error, so that the client does not think the
+                // log has ended.
                 None if abort_handle.is_aborted() => {
                     Err(Status::too_many_requests("too many logs are being read", 1))
                 }
@@ -94,7 +95,8 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
 }
 
 /// Forwards a log until it ends, its reader disconnects, or this task is aborted in favour of another reader. The
-/// buffered data is then freed, even if the reader never reads it.
+/// buffered data is then freed, even if the reader never reads it. `slot` is the reader's place among the limited
+/// number of log readers.
 async fn forward_log(mut log: LogStream, reader: mpsc::Sender<LogPiece>, slot: ConnectionSlot) {
     loop {
         let piece = tokio::select! {
@@ -150,8 +152,8 @@ fn parse_since(query: &Query, now: jiff::Timestamp) -> Result<Option<u64>, Statu
     Ok(Some(u64::try_from(seconds).unwrap_or(0) + 1))
 }
 
-fn container_names(pod: &Value, list: &str) -> Vec<String> {
-    let containers = pod["spec"][list].as_array().map_or(&[][..], Vec::as_slice);
+fn container_names(pod: &Value, field: &str) -> Vec<String> {
+    let containers = pod["spec"][field].as_array().map_or(&[][..], Vec::as_slice);
     let names = containers.iter().filter_map(|c| c["name"].as_str());
     names.map(str::to_owned).collect()
 }
@@ -188,14 +190,14 @@ pub(super) fn select_container(pod: &Value, requested: &str) -> Result<String, S
 /// previous run.
 fn check_has_log(pod: &Value, container: &str, previous: bool) -> Result<(), Status> {
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
-    let lists = [
+    let status_fields = [
         "containerStatuses",
         "initContainerStatuses",
         "ephemeralContainerStatuses",
     ];
-    let mut statuses = lists
+    let mut statuses = status_fields
         .iter()
-        .filter_map(|list| pod["status"][*list].as_array())
+        .filter_map(|field| pod["status"][*field].as_array())
         .flatten();
     let Some(status) = statuses.find(|status| status["name"] == container) else {
         let message = format!("container {container:?} in pod {name:?} is not available");
@@ -282,6 +284,7 @@ mod tests {
 
     #[test]
     fn waiting_container_has_no_log() {
+        let (current_run, previous_run) = (false, true);
         let with_status = |status: Value| {
             let mut pod = pod(&["a"], &[]);
             pod["status"]["containerStatuses"] = json!([status]);
@@ -290,22 +293,22 @@ mod tests {
         let waiting = with_status(
             json!({"name": "a", "state": {"waiting": {"reason": "ContainerCreating"}}}),
         );
-        let error = check_has_log(&waiting, "a", false).unwrap_err();
+        let error = check_has_log(&waiting, "a", current_run).unwrap_err();
         assert_eq!(
             error.message,
             r#"container "a" in pod "p" is waiting to start: ContainerCreating"#
         );
         let running = with_status(json!({"name": "a", "state": {"running": {}}}));
-        assert!(check_has_log(&running, "a", false).is_ok());
-        assert!(check_has_log(&running, "a", true).is_err());
+        assert!(check_has_log(&running, "a", current_run).is_ok());
+        assert!(check_has_log(&running, "a", previous_run).is_err());
         let crashed = with_status(
             json!({"name": "a", "state": {"waiting": {"reason": "CrashLoopBackOff"}},
             "lastState": {"terminated": {"exitCode": 1}}}),
         );
-        assert!(check_has_log(&crashed, "a", false).is_ok());
-        assert!(check_has_log(&crashed, "a", true).is_ok());
+        assert!(check_has_log(&crashed, "a", current_run).is_ok());
+        assert!(check_has_log(&crashed, "a", previous_run).is_ok());
         assert_eq!(
-            check_has_log(&pod(&["a"], &[]), "a", false)
+            check_has_log(&pod(&["a"], &[]), "a", current_run)
                 .unwrap_err()
                 .code,
             400

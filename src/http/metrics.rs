@@ -1,7 +1,7 @@
 //! Request metrics with Kubernetes' names.
 //!
-//! Streams (watch, log) are counted when their response starts. Their durations are not measured, as in Kubernetes,
-//! because they depend on the client.
+//! Streams (watch, log) are counted when their response starts. As in Kubernetes, their durations are not measured,
+//! because the client decides how long a stream lasts.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const BUCKETS_SECONDS: &[f64] = &[
     0.001, 0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0,
 ];
 
-/// The labels of a request. The handler that routes the request adds them to its extensions.
+/// The labels of a request. The handler that routes the request stores them in the request's extensions.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestLabels {
     /// `GET`, `LIST`, `WATCH`, `POST`, …
@@ -29,8 +29,8 @@ pub(super) struct RequestLabels {
 impl RequestLabels {
     /// The labels of a request. If no handler has routed the request, only its method is known.
     pub(super) fn of(request: &HttpRequest) -> Self {
-        let label = request.extensions().get::<Self>().copied();
-        label.unwrap_or(Self {
+        let labels = request.extensions().get::<Self>().copied();
+        labels.unwrap_or(Self {
             verb: method_verb(request.method().as_str()),
             resource: "",
         })
@@ -72,22 +72,22 @@ impl Metrics {
     }
 
     /// Counts a stream as open until the guard is dropped.
-    pub(super) fn begin_stream(&self, label: RequestLabels) -> StreamGuard {
+    pub(super) fn begin_stream(&self, labels: RequestLabels) -> StreamGuard {
         let gauge = self
             .long_running
-            .with_label_values(&[label.verb, label.resource]);
+            .with_label_values(&[labels.verb, labels.resource]);
         gauge.inc();
         StreamGuard(gauge)
     }
 
     /// Counts a request and records its duration.
-    pub(super) fn record(&self, label: RequestLabels, code: u16, elapsed: Duration) {
+    pub(super) fn record(&self, labels: RequestLabels, code: u16, elapsed: Duration) {
         self.requests
-            .with_label_values(&[label.verb, label.resource, &code.to_string()])
+            .with_label_values(&[labels.verb, labels.resource, &code.to_string()])
             .inc();
-        if !matches!(label.verb, "WATCH" | "CONNECT") {
+        if !matches!(labels.verb, "WATCH" | "CONNECT") {
             self.durations
-                .with_label_values(&[label.verb, label.resource])
+                .with_label_values(&[labels.verb, labels.resource])
                 .observe(elapsed.as_secs_f64());
         }
     }
@@ -117,12 +117,12 @@ fn register<C: Collector + Clone + 'static>(
     collector
 }
 
-/// Counts an open stream until it is dropped.
+/// A guard that counts a stream as open until the guard is dropped.
 pub(super) struct StreamGuard(prometheus::IntGauge);
 
 impl StreamGuard {
     /// How many other streams of the same verb and resource are open.
-    pub(super) fn other_count(&self) -> u32 {
+    pub(super) fn other_streams(&self) -> u32 {
         u32::try_from(self.0.get() - 1).unwrap_or_default()
     }
 }

@@ -1,10 +1,10 @@
 //! The Kubernetes API as an actix-web application.
 //!
 //! [`serve`] runs the application over the streams that a [`Listener`] accepts, so the same application works over TCP
-//! and in the simulator. hyper reads and writes HTTP, and handles the requests of a connection one after the other.
-//! Handlers decode a request, call an actor, and encode the response; the module `crate::resource` decides what a write
-//! changes. The module `identity` authenticates requests, `rights` authorizes them, and `flow` prioritizes them.
-//! Protobuf responses and HTTP/2 are not supported.
+//! and in the simulator. The crate `hyper` reads and writes HTTP, and handles the requests of a connection one after
+//! the other. Handlers decode a request, call an actor, and encode the response; the module `crate::resource` decides
+//! what a write changes. The module `identity` authenticates requests, `access_control` authorizes them, and `flow`
+//! prioritizes them. Protobuf responses and HTTP/2 are not supported.
 
 mod accept;
 mod access_control;

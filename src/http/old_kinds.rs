@@ -1,4 +1,4 @@
-//! Two old resources that are never stored, and that clients still use: `bindings` and `componentstatuses`.
+//! Two deprecated resources that clients still use: `bindings` and `componentstatuses`. Their objects are never stored.
 
 use actix_web::HttpResponse;
 use serde_json::json;
@@ -23,10 +23,10 @@ pub(super) async fn bind(mut call: Call, body: CompleteBody) -> Result<HttpRespo
         let binding = body::object(&call, &body, &mut None).await?.value;
         binding["metadata"]["name"].as_str().map(str::to_owned)
     };
-    let name_required =
+    let missing_name_error =
         || Status::bad_request("metadata.name: Required value: the name of the pod");
     let pods = registry::find("", "v1", "pods").expect("the registry has pods");
-    call.path.name = Some(name.ok_or_else(name_required)?);
+    call.path.name = Some(name.ok_or_else(missing_name_error)?);
     call.path.kind = AnyKind::BuiltIn(pods);
     call.path.subresource = Some("binding".to_owned());
     write::write(call, Verb::Create, body).await
@@ -34,7 +34,7 @@ pub(super) async fn bind(mut call: Call, body: CompleteBody) -> Result<HttpRespo
 
 /// Answers `kubectl get componentstatuses`, for all components or for the named one.
 pub(super) async fn component_statuses(call: &Call) -> Result<HttpResponse, Status> {
-    let (kind, query, now) = (call.path.kind.row(), &call.query, call.context.wall());
+    let (kind, query, now) = (call.path.kind.info(), &call.query, call.context.wall_time());
     let renderer = Renderer::new(&call.path.kind, accept::form(call.accept())?, query)?;
     let (status, message) = match call.view(Consistency::Linearizable).await {
         Ok(_) => ("True", "ok"),
@@ -51,8 +51,8 @@ pub(super) async fn component_statuses(call: &Call) -> Result<HttpResponse, Stat
         if !COMPONENTS.contains(&name) {
             return Err(Status::not_found(&kind, name));
         }
-        let (value, has_columns) = (codec::encode(&component(name)), true);
-        renderer.put_single(&mut out, &value, revision, now, has_columns);
+        let (value, has_column_definitions) = (codec::encode(&component(name)), true);
+        renderer.put_single(&mut out, &value, revision, now, has_column_definitions);
     } else {
         let selector = Selector::parse(
             &kind,

@@ -39,13 +39,14 @@ async fn respond_v2(request: &HttpRequest, context: &Context) -> Result<HttpResp
         ("openapi v2", "application/json")
     };
     let served_kinds = documents::served_kinds();
-    let build = move |custom: &[Resource], _| {
-        openapi::v2::hash_and_document(&served_kinds, custom, is_protobuf)
+    let build = move |custom: &[Resource], _extension_groups| {
+        openapi::v2::document_with_hash_prefix(&served_kinds, custom, is_protobuf)
     };
     let view = context.definitions_view().await?;
     let mut hash_and_body = context
-        .cached_response(view, cache_key, Vec::new(), build)
+        .cached_discovery_response(view, cache_key, Vec::new(), build)
         .await?;
+    // The cached bytes are the hash, followed by the document.
     let hash = hash_and_body.split_to(openapi::v2::HASH_BYTES);
     let (hash, body) = (String::from_utf8_lossy(&hash), hash_and_body);
     let etag = quoted(&hash);
@@ -71,7 +72,7 @@ pub(super) async fn index(context: web::Data<Context>) -> HttpResponse {
     let built_in_index = context.openapi_documents.index().body.clone();
     let build = move |custom: &[Resource], extension_paths: Vec<Value>| {
         let mut index: Value = serde_json::from_slice(&built_in_index).unwrap_or_default();
-        for (path, document) in openapi::custom::paths(custom) {
+        for (path, document) in openapi::custom::index_entries(custom) {
             index["paths"][path] = document;
         }
         for path in extension_paths.iter().filter_map(Value::as_str) {
@@ -86,7 +87,9 @@ pub(super) async fn index(context: web::Data<Context>) -> HttpResponse {
             .iter()
             .map(|server| format!("apis/{}", server.group_version()));
         let paths = paths.map(Value::from).collect();
-        context.cached_response(view, "openapi", paths, build).await
+        context
+            .cached_discovery_response(view, "openapi", paths, build)
+            .await
     };
     match response.await {
         Ok(index) => answer::json(index),
@@ -103,14 +106,14 @@ pub(super) async fn document(
     let path = path.trim_matches('/');
     let built_in_hash = context.openapi_documents.index().hashes.get(path).cloned();
     let is_built_in = built_in_hash.is_some();
-    let found = match built_in_hash {
+    let body_and_hash = match built_in_hash {
         Some(hash) => built_in_document(&context, path, hash).await,
         None => match extension_document(&context, &request, path).await {
             Some(answer) => return answer.unwrap_or_else(|status| answer::failure(&status)),
             None => custom_document(&context, path).await,
         },
     };
-    let (body, hash) = match found {
+    let (body, hash) = match body_and_hash {
         Ok(document) => document,
         Err(status) => return answer::failure(&status),
     };
@@ -125,7 +128,7 @@ pub(super) async fn document(
         .insert_header((ETAG, quoted(&hash)))
         .content_type("application/json");
     if is_built_in {
-        // All clients share the cached bytes, so the bytes are not counted in the memory budget.
+        // All clients share the cached bytes, so this response does not count towards the node's memory limit.
         return builder.body(body);
     }
     answer::with_large_body(&mut builder, body, &context.budget)
@@ -150,7 +153,7 @@ async fn built_in_document(
     if let Some(document) = context.openapi_documents.get(path) {
         return Ok((document, hash));
     }
-    let not_found = Status::unknown_resource(&format!("/openapi/v3/{path}"));
+    let not_found = Status::unknown_path(&format!("/openapi/v3/{path}"));
     let owned_path = path.to_owned();
     let build = move || documents::build(&owned_path);
     let document = context.state.workers.run(LONG_BYTES_MIN, build).await?;
@@ -181,19 +184,20 @@ async fn extension_document(
 /// The document of a group and version of custom resources. Also returns its hash. The server does not cache the
 /// document, because it may have megabytes, and clients keep their copy until the hash changes.
 async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String), Status> {
-    let not_found = || Status::unknown_resource(&format!("/openapi/v3/{path}"));
+    let not_found = || Status::unknown_path(&format!("/openapi/v3/{path}"));
     let ["apis", group, version] = path.split('/').collect::<Vec<_>>()[..] else {
         return Err(not_found());
     };
     let view = context.definitions_view().await?;
-    // Even a tiny definition has a document of 20 KB, so the document is always built on another thread.
+    // Even a tiny CustomResourceDefinition has a document of 20 KB. This value makes `run` always use another thread.
     let work_bytes = LONG_BYTES_MIN;
     let (group, version) = (group.to_owned(), version.to_owned());
     let build = move || {
         let mut resources = custom::all(&view, Some(&group));
-        resources.retain(|resource| resource.row().version == version);
-        let paths = openapi::custom::paths(&resources);
+        resources.retain(|resource| resource.info().version == version);
+        let paths = openapi::custom::index_entries(&resources);
         let url = paths.values().next()?["serverRelativeURL"].as_str()?;
+        // The URL ends with `?hash=<hash>`.
         let hash = url.rsplit('=').next()?.to_owned();
         Some((openapi::custom::document(&resources), hash))
     };

@@ -13,9 +13,10 @@ use crate::store::{Revision, View};
 
 /// The cached RBAC policy and flow control configuration.
 pub(super) struct PolicyCache {
-    /// The newest policy, and the view that it was built from.
+    /// The newest view (snapshot of the store) that the cache has seen, and the policy that was built from it.
     cached: RefCell<Option<(View, Rc<Policy>)>>,
-    /// The flow control configuration. It is updated with the policy, so that a view's changes are scanned only once.
+    /// The configuration of API Priority and Fairness. It is updated together with the policy, so that a view's changes
+    /// are scanned only once.
     pub(super) flow_control: Rc<FlowControl>,
 }
 
@@ -44,7 +45,7 @@ impl PolicyCache {
     /// Updates the cache to a view, and returns the policy.
     pub(super) fn update_to(&self, view: View) -> Rc<Policy> {
         let mut cached = self.cached.borrow_mut();
-        let mut should_reload_flows = cached.is_none();
+        let mut should_reload_flow_control = cached.is_none();
         let policy = match cached.take() {
             None => Rc::new(Policy::of(&view)),
             Some((old_view, policy)) if old_view.revision() == view.revision() => policy,
@@ -52,7 +53,7 @@ impl PolicyCache {
                 for (key, record) in view.changes_since(&old_view) {
                     // A store key starts with `<plural>.<group>/`.
                     let key_prefix = key.split('/').next().unwrap_or_default();
-                    should_reload_flows |= key_prefix.ends_with(flow::GROUP);
+                    should_reload_flow_control |= key_prefix.ends_with(flow::GROUP);
                     if key_prefix.ends_with(rbac::GROUP) || key == rbac::REVOKED_KEY {
                         Rc::make_mut(&mut policy).update(key, record.map(|record| &*record.value));
                     }
@@ -60,7 +61,7 @@ impl PolicyCache {
                 policy
             }
         };
-        if should_reload_flows {
+        if should_reload_flow_control {
             self.flow_control.reload(&view);
         }
         *cached = Some((view, policy.clone()));

@@ -1,7 +1,8 @@
 //! `kubectl port-forward`: connects a client to ports of a pod, with one stream for each forwarded connection.
 //!
-//! kubectl sends SPDY frames inside WebSocket messages; before version 1.31 it sends plain SPDY. Other clients (Python,
-//! kube) use two WebSocket channels for each port in the query: one for data and one for errors.
+//! kubectl sends SPDY frames inside WebSocket messages; before version 1.31 it sends plain SPDY. The Python client and
+//! the Rust crate `kube` list the ports in the URL's query, and use two WebSocket channels for each port: one for data
+//! and one for errors.
 
 mod by_channels;
 mod by_spdy;
@@ -35,7 +36,8 @@ const PLAIN_SPDY: &str = "portforward.k8s.io";
 
 /// The most ports in a query. Each port uses two of the 256 channels.
 const PORTS_MAX: usize = 128;
-/// The capacity of each queue of data pieces: the queue to the client, and the queue of each connection to the pod.
+/// How many pieces of data a queue holds. There is one queue to the client, and one queue to the pod for each
+/// connection.
 const QUEUED_PIECES_MAX: usize = 16;
 /// The most bytes that are buffered between the SPDY frames and the WebSocket messages that carry them.
 const TUNNEL_BYTES_MAX: usize = 64 << 10;
@@ -67,10 +69,10 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     };
     let options = json!({"ports": ports});
     call.admit_connect("PodPortForwardOptions", options).await?;
-    let reservation = call.context.budget.hold_stream()?;
-    let guard = call.context.metrics.begin_stream(RequestLabels {
+    let reservation = call.context.budget.reserve_pod_stream()?;
+    let metrics_guard = call.context.metrics.begin_stream(RequestLabels {
         verb: "CONNECT",
-        ..call.label
+        ..call.labels
     });
     let pod = TargetPod {
         context: call.context.clone(),
@@ -79,7 +81,7 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     Ok(call
         .upgrade
         .accept(&upgrade_request, protocol, async move |stream| {
-            let _guards = (reservation, guard);
+            let _guards = (reservation, metrics_guard);
             let result = match protocol {
                 WEBSOCKET_CHANNELS => by_channels::serve(stream, &pod, ports).await,
                 SPDY_IN_WEBSOCKET => serve_spdy_tunnel(stream, &pod).await,
@@ -135,19 +137,20 @@ impl TargetPod {
             target: StreamTarget::Port(port),
             ..self.open_message
         };
-        let _reservation = match self.context.budget.hold_forwarded_port() {
+        let _reservation = match self.context.budget.reserve_forwarded_connection() {
             Ok(reservation) => reservation,
             Err(status) => {
                 return emit(PortEvent::Ended(Some(error_message(&status.message)))).await;
             }
         };
-        let connected = ask(&self.context.state.streams, open_message)
+        let connect_result = ask(&self.context.state.streams, open_message)
             .await
-            .and_then(|connected| connected);
+            .and_then(|result| result);
+        // A connection to a port has the same interface as a command: `stdin` goes to the pod, and `Stdout` comes back.
         let Exec {
             stdin, mut output, ..
-        } = match connected {
-            Ok(connected) => connected,
+        } = match connect_result {
+            Ok(connection) => connection,
             Err(status) => {
                 return emit(PortEvent::Ended(Some(error_message(&status.message)))).await;
             }

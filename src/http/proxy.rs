@@ -1,8 +1,8 @@
 //! `…/pods/NAME/proxy/PATH` and `…/services/NAME/proxy/PATH`: forwards a request to a server in a pod, so that `kubectl
 //! proxy` can show the web pages of a cluster without an Ingress.
 //!
-//! NAME may also have the form `https:NAME:PORT`, where PORT is the name or the number of a port. WebSockets, and
-//! endpoints that are not pods, are not supported.
+//! NAME may also have the form `https:NAME:PORT`, where PORT is the name or the number of a port. WebSockets are not
+//! supported. A Service's endpoints must be pods.
 
 mod links;
 mod server;
@@ -36,7 +36,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Headers that are not forwarded: hop-by-hop headers (RFC 9110, 7.6.1), and the client's credentials for this API.
 /// `Accept-Encoding` is removed so that pages arrive without compression, because their links are rewritten.
-const UNFORWARDED_HEADERS: [HeaderName; 9] = [
+const DROPPED_HEADERS: [HeaderName; 9] = [
     header::ACCEPT_ENCODING,
     header::AUTHORIZATION,
     header::CONNECTION,
@@ -48,24 +48,23 @@ const UNFORWARDED_HEADERS: [HeaderName; 9] = [
     header::UPGRADE,
 ];
 
-/// A request's URI, split into the API's prefix and the path and query for the pod.
-pub(super) struct Target {
+/// A request's URI, split into the API's prefix (which ends with `/proxy`), the path for the pod, and the query.
+pub(super) struct SplitUri {
     prefix: String,
     /// The path for the pod; `None` if nothing follows the prefix, not even a slash.
     rest: Option<String>,
     query: Option<String>,
 }
 
-impl Target {
+impl SplitUri {
     /// `uri` must be exactly as the client sent it, because a server may treat `/a` and `/a/` differently.
     fn of(uri: &Uri) -> Self {
-        // /api/v1/namespaces/NAMESPACE/pods/NAME/proxy/PATH
-        // The prefix ends before the eighth slash.
-        const PATH_SLASH_NUMBER: usize = 8;
+        // In `/api/v1/namespaces/NAMESPACE/pods/NAME/proxy/PATH`, the prefix ends before the eighth slash.
+        const SLASH_AFTER_PREFIX: usize = 8;
         let path = uri.path();
         let end = path
             .match_indices('/')
-            .nth(PATH_SLASH_NUMBER - 1)
+            .nth(SLASH_AFTER_PREFIX - 1)
             .map(|(at, _)| at);
         let (prefix, rest) = path.split_at(end.unwrap_or(path.len()));
         Self {
@@ -100,7 +99,7 @@ pub(super) async fn forward(
     uri: &Uri,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
-    let target = Target::of(uri);
+    let target = SplitUri::of(uri);
     if target.rest.is_none() && [Method::GET, Method::HEAD].contains(method) {
         // Without a slash at the end, the page's relative links would lead to the wrong place.
         let location = format!("{}{}", target.prefix, target.path_and_query());
@@ -110,21 +109,21 @@ pub(super) async fn forward(
             .finish());
     }
     let view = call.context.view(Consistency::Linearizable).await?;
-    let (path, seed) = (
+    let (path, endpoint_seed) = (
         call.path.clone(),
         call.context.now().subsec_nanos() as usize,
     );
     // The search may decode a large pod, or all EndpointSlices of the namespace.
-    let find = move || Server::find(&view, &path, seed);
+    let find = move || Server::find(&view, &path, endpoint_seed);
     let workers = &call.context.state.workers;
     let server = workers.run(LONG_BYTES_MIN, find).await??;
-    let kind = match call.path.kind.row().kind {
+    let kind = match call.path.kind.info().kind {
         "Service" => "ServiceProxyOptions",
         _ => "PodProxyOptions",
     };
     call.admit_connect(kind, json!({"path": target.path_and_query()}))
         .await?;
-    let reservation = call.context.budget.hold_stream()?;
+    let reservation = call.context.budget.reserve_pod_stream()?;
     let unreachable_error =
         |why: String| Status::unavailable(format!("error trying to reach service: {why}"));
     let opened = ask(&call.context.state.streams, server.open_message.clone()).await?;
@@ -148,12 +147,12 @@ pub(super) async fn forward(
     })?;
     let upstream_response =
         upstream_response.map_err(|error| unreachable_error(error.to_string()))?;
-    let guard = call.context.metrics.begin_stream(RequestLabels {
+    let metrics_guard = call.context.metrics.begin_stream(RequestLabels {
         verb: "CONNECT",
-        ..call.label
+        ..call.labels
     });
-    // The response may have any size and the client may pause for any time.
-    let guards = (reservation, guard, call.write_timeout.disable());
+    // The write timeout is disabled, because the client may pause as long as it likes.
+    let guards = (reservation, metrics_guard, call.write_timeout.disable());
     client_response(upstream_response, &target, &call.context.budget, guards)
         .await
         .map_err(|error| unreachable_error(error.to_string()))
@@ -163,14 +162,14 @@ pub(super) async fn forward(
 pub(super) fn upstream_request(
     headers: &HeaderMap,
     method: &Method,
-    target: &Target,
+    target: &SplitUri,
     body: Bytes,
 ) -> Result<hyper::Request<Full<Bytes>>, Status> {
     let mut request = hyper::Request::builder()
         .method(method.as_str())
         .uri(target.path_and_query());
     for (name, value) in headers {
-        if !UNFORWARDED_HEADERS.contains(name) {
+        if !DROPPED_HEADERS.contains(name) {
             request = request.header(name.as_str(), value.as_bytes());
         }
     }
@@ -207,7 +206,7 @@ where
 /// `guards` is kept alive as long as the body is streamed.
 pub(super) async fn client_response<G: 'static>(
     upstream_response: hyper::Response<Incoming>,
-    target: &Target,
+    target: &SplitUri,
     budget: &MemoryBudget,
     guards: G,
 ) -> hyper::Result<HttpResponse> {
@@ -223,7 +222,7 @@ pub(super) async fn client_response<G: 'static>(
         if name == header::LOCATION {
             let location = value.to_str().unwrap_or_default();
             response.append_header((name, links::rewrite_link(location, &target.prefix)));
-        } else if !UNFORWARDED_HEADERS.contains(&name) {
+        } else if !DROPPED_HEADERS.contains(&name) {
             response.append_header((name, value));
         }
     }
@@ -236,7 +235,8 @@ pub(super) async fn client_response<G: 'static>(
             return Ok(
                 match budget.hold_text(links::rewrite_page(&page, &target.prefix)) {
                     Ok(page) => response.body(page),
-                    // Not 429, because the pod has already handled the request, and clients would repeat it.
+                    // The page exceeds the memory limit. A 429 would make clients repeat a request that the pod has
+                    // already handled.
                     Err(status) => answer::failure(&Status::timeout(status.message)),
                 },
             );
@@ -271,7 +271,7 @@ mod tests {
             ("/x//y/?a=b&c", "/x//y/?a=b&c"),
             ("?q", "/?q"),
         ] {
-            let target = Target::of(&format!("{prefix}{rest}").parse().unwrap());
+            let target = SplitUri::of(&format!("{prefix}{rest}").parse().unwrap());
             assert_eq!(
                 (target.prefix.as_str(), target.path_and_query().as_str()),
                 (prefix, expected)

@@ -21,7 +21,7 @@ impl Query {
         if text.len() > QUERY_BYTES_MAX {
             return Err(Status::bad_request(format!(
                 "query: Too long: may have at most {QUERY_BYTES_MAX} bytes; the longest parameter is {:?}",
-                longest_parameter(text)
+                longest_parameter_name(text)
             )));
         }
         let pairs = web::Query::<Vec<(String, String)>>::from_query(text)
@@ -121,7 +121,7 @@ impl Query {
 
     /// The options of a write.
     ///
-    /// Without `fieldManager`, the manager is the user agent's text before the first `/`, as in Kubernetes.
+    /// If `fieldManager` is absent, it defaults to the part of `user_agent` before the first `/`, as in Kubernetes.
     pub(super) fn write_options(&self, user_agent: &str) -> Result<Options, Status> {
         for (_, value) in self.0.iter().filter(|(name, _)| name == "dryRun") {
             check_dry_run(value)?;
@@ -144,8 +144,8 @@ impl Query {
     }
 }
 
-/// The name of the longest parameter, for the error if a query is too long.
-fn longest_parameter(text: &str) -> String {
+/// The name of the longest parameter. The error message for a query that is too long includes this name.
+fn longest_parameter_name(text: &str) -> String {
     let pairs = text.split('&');
     let longest = pairs.max_by_key(|pair| pair.len()).unwrap_or_default();
     truncated(longest.split('=').next().unwrap_or_default())

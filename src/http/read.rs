@@ -1,4 +1,4 @@
-//! Reads one object, or its `status` or `scale`.
+//! Reads one object, or its subresource `status` or `scale`.
 
 use actix_web::HttpResponse;
 use serde_json::Value;
@@ -24,19 +24,20 @@ pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
     convert_and_cache(&call.context, &call.flow, &call.path.kind, values).await?;
     if call.path.subresource.as_deref() == Some("scale") {
         let object = decode(call, record).await?;
-        return Ok(answer::value(&scale_of(&call.path.kind.row(), &object)));
+        return Ok(answer::value(&scale_of(&call.path.kind.info(), &object)));
     }
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
     let (value, revision) = (record.value.clone(), record.mod_revision);
+    // The estimated cost decides whether `render` runs on another thread.
     let work_bytes = if renderer.needs_decoding() {
         call.path.kind.decode_work_bytes(value.len())
     } else {
         0
     };
-    let (has_columns, now) = (form == Form::Table, call.context.wall());
+    let (has_column_definitions, now) = (form == Form::Table, call.context.wall_time());
     let render = move || {
         let mut out = Text::default();
-        renderer.put_single(&mut out, &value, revision, now, has_columns);
+        renderer.put_single(&mut out, &value, revision, now, has_column_definitions);
         out.put(b"\n");
         out
     };
@@ -68,10 +69,10 @@ pub(super) async fn decode(call: &Call, record: &Record) -> Result<Value, Status
     Ok(workers.run(work_bytes, decode).await?)
 }
 
-/// Finds the record of a named object.
+/// Finds the stored record of the object that `path` names. `view` is a snapshot of the store.
 pub(super) fn find<'a>(view: &'a View, path: &ResourcePath) -> Result<&'a Record, Status> {
     let name = path.name.as_deref().unwrap_or_default();
-    let kind = path.kind.row();
+    let kind = path.kind.info();
     let key = kind.key(path.namespace.as_deref(), name);
     view.get(&key).ok_or_else(|| Status::not_found(&kind, name))
 }

@@ -1,7 +1,7 @@
 //! `/kagero/v1/recovery`: recovers from the loss of a majority of the voters.
 //!
-//! A request without the `confirm` token returns the plan and changes nothing. A request with the plan's token executes
-//! the plan.
+//! Recovery takes two requests. The first returns a recovery plan with a token, and changes nothing. The second sends
+//! that token in `confirm`, and executes the plan.
 
 use actix_web::{HttpRequest, HttpResponse, web};
 
@@ -18,6 +18,7 @@ pub(super) async fn recover(
     context: web::Data<Context>,
     payload: web::Payload,
 ) -> HttpResponse {
+    // The guard writes the audit record if the client disconnects before the response.
     let audit_guard = DisconnectGuard::new(&context, &request);
     let result = try_recover(&context, payload).await;
     audit_guard.disarm();

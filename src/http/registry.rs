@@ -1,9 +1,9 @@
 //! The image registry on a node's loopback address (`--registry-port`). It supports push and pull, as specified in
 //! <https://github.com/opencontainers/distribution-spec/blob/main/spec.md>. `actors/registry` stores the images.
 //!
-//! A user who can push decides what pods run. There is no password; instead, only root and the node's own user may
-//! connect, and both can read the cluster's secret anyway. Listing and deleting images is done with `kubectl`, not
-//! here.
+//! A user who can push decides what pods run. There is no password. Instead, only root and the user that runs this
+//! process may connect; both can read the cluster's secret anyway. Listing and deleting images is done with `kubectl`,
+//! not here.
 
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -29,8 +29,8 @@ use crate::env::local_client::LocalClient;
 use crate::env::network::Listener;
 use crate::resource::Status;
 
-/// The most open connections of untrusted local users. Such a connection only gets a 403 response. Further connections
-/// of such users are closed at once. Connections of allowed users are not limited.
+/// How many connections the other, untrusted local users may have open at once. Such a connection only gets a 403
+/// response. Further connections of such users are closed at once. Connections of allowed users are not limited.
 const UNTRUSTED_CONNECTIONS_MAX: usize = 16;
 /// Pause after a failed accept, so that the loop does not spin.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -95,7 +95,8 @@ async fn respond(
     Ok(response.expect("headers have only numbers, digests, checked names and constants"))
 }
 
-/// The reason why a request is refused; `None` if the request is allowed.
+/// The reason why a request is refused; `None` if the request is allowed. `is_worker` is true if this node only runs
+/// pods and does not have the cluster's secret.
 fn refusal_reason<B>(
     client: LocalClient,
     is_worker: bool,
@@ -111,7 +112,7 @@ fn refusal_reason<B>(
     let is_direct = matches!(host, "localhost" | "127.0.0.1" | "[::1]")
         && !headers.contains_key(ORIGIN)
         && !headers.contains_key("x-forwarded-for");
-    // This process also connects on behalf of others, for example for `kubectl port-forward`, so it may not push.
+    // This process may not push, because it connects on behalf of others, for example for `kubectl port-forward`.
     let is_push = !request.method().is_safe();
     if client == LocalClient::Stranger {
         Some(
@@ -163,7 +164,8 @@ async fn route(
         ((_, "blobs"), "GET" | "HEAD") => {
             let digest = parse_digest(last_segment)?;
             // A pushing client uses HEAD to find out which blobs it can skip. So HEAD only finds the blobs on this
-            // node's own disk.
+            // node's own disk. `renew` returns the blob's size, and keeps garbage collection from removing the blob
+            // during the push.
             let (size, pieces) = if method == Method::HEAD {
                 (registry.renew(&digest).await?, single_piece(Bytes::new()))
             } else {
@@ -271,7 +273,8 @@ async fn put_manifest(
         Version::Digest(digest) => digest.clone(),
     };
     registry.write(&digest, single_piece(text)).await?;
-    // A manifest without a tag is for one platform; the index that lists it is pushed later.
+    // Only a tagged manifest is published. An untagged one is a part of a multi-platform image, whose tagged index is
+    // pushed later.
     if let Version::Tag(tag) = &name.version {
         registry
             .publish_image(format!("{}:{tag}", name.repository), digest.clone())
@@ -319,6 +322,8 @@ mod tests {
     #[test]
     fn requests_through_a_browser_or_proxy_are_refused_even_for_root() {
         use LocalClient::{Owner, ThisProcess};
+        // `Owner` is root, or the user that runs this process.
+        let is_worker = false;
         for (client, method, host, header, is_allowed) in [
             (Owner, "PUT", "localhost:5000", "accept", true),
             (Owner, "GET", "rebound.example:5000", "accept", false),
@@ -330,7 +335,7 @@ mod tests {
             let request = Request::builder().method(method).header(HOST, host);
             let request = request.header(header, "a").body(()).unwrap();
             assert_eq!(
-                refusal_reason(client, false, &request).is_none(),
+                refusal_reason(client, is_worker, &request).is_none(),
                 is_allowed,
                 "{client:?} {request:?}"
             );

@@ -43,7 +43,7 @@ impl Renderer {
         &self.kind
     }
 
-    /// Whether objects must be decoded, which takes about 100 times as long as copying them.
+    /// Whether objects must be decoded. Decoding an object takes about 100 times as long as copying it.
     pub(super) fn needs_decoding(&self) -> bool {
         let is_served_as_stored = match &self.kind {
             AnyKind::BuiltIn(kind) => kind.translation().is_none(),
@@ -69,7 +69,8 @@ impl Renderer {
         out
     }
 
-    /// Appends one item of a list: an object or a row.
+    /// Appends one item of a list: an object or a Table row. If the client asked for another API version than the
+    /// stored one, the kind's `translation` converts the object.
     pub(super) fn put_item(
         &self,
         out: &mut Text,
@@ -83,7 +84,7 @@ impl Renderer {
             }
             (Form::Object, _) => {
                 let mut object = decode(&self.kind, value, revision);
-                if let Some(translate) = self.kind.row().translation() {
+                if let Some(translate) = self.kind.info().translation() {
                     translate(&mut object);
                 }
                 out.put_json(&object);
@@ -95,8 +96,8 @@ impl Renderer {
         }
     }
 
-    /// Appends a single object. In the Table form, appends a Table with one row. `has_columns` says whether the Table
-    /// includes column definitions. In a watch, only the first event includes them.
+    /// Appends an object that is not part of a list. In the Table form, appends a Table with one row. `has_columns`
+    /// says whether the Table includes column definitions. In a watch, only the first event includes them.
     pub(super) fn put_single(
         &self,
         out: &mut Text,
@@ -118,10 +119,10 @@ impl Renderer {
             let has_columns = false;
             return out.put_json(&self.table(&[], revision, has_columns));
         }
-        let kind = self.kind.row();
+        let kind_info = self.kind.info();
         let (kind, api_version) = match self.form {
             Form::PartialMetadata => ("PartialObjectMetadata", "meta.k8s.io/v1".to_owned()),
-            _ => (kind.kind, kind.api_version()),
+            _ => (kind_info.kind, kind_info.api_version()),
         };
         let mut metadata =
             json!({"resourceVersion": revision.to_string(), "creationTimestamp": null});
@@ -132,9 +133,9 @@ impl Renderer {
         out.put_json(&object);
     }
 
-    /// The JSON before and after the items of a list with this metadata.
+    /// Returns two texts: the JSON before the items of a list, which includes `metadata`, and the JSON after the items.
     pub(super) fn list_envelope(&self, metadata: &Value) -> (String, &'static str) {
-        let kind_info = self.kind.row();
+        let kind_info = self.kind.info();
         let (kind, api_version, items_opening) = match self.form {
             Form::Object => (
                 kind_info.list_kind(),
@@ -163,11 +164,11 @@ impl Renderer {
 
     fn table_row(&self, value: &[u8], revision: Revision, now: jiff::Timestamp) -> Value {
         let object = decode(&self.kind, value, revision);
-        table::row(&self.kind.row(), &object, now, self.include_object)
+        table::row(&self.kind.info(), &object, now, self.include_object)
     }
 
     fn table(&self, rows: &[Value], revision: Revision, has_columns: bool) -> Value {
-        let columns = has_columns.then(|| table::column_definitions(&self.kind.row()));
+        let columns = has_columns.then(|| table::column_definitions(&self.kind.info()));
         json!({
             "kind": "Table",
             "apiVersion": "meta.k8s.io/v1",
@@ -178,7 +179,7 @@ impl Renderer {
     }
 }
 
-/// Decodes a stored value as its clients see it, with its resourceVersion.
+/// Decodes a stored value into the object that clients see, including the resourceVersion.
 pub(super) fn decode(kind: &AnyKind, value: &[u8], revision: Revision) -> Value {
     let mut object = decode_stored(value, revision);
     if let AnyKind::Custom(resource) = kind {

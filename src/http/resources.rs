@@ -26,7 +26,8 @@ use crate::resource::discovery::extensions::Extension;
 use crate::resource::kinds::registry::{self, AnyKind};
 use crate::store::View;
 
-/// Answers a request below `/api/` or `/apis/`.
+/// Answers a request below `/api/` or `/apis/`. If the client disconnects first, `audit_guard` writes the request to
+/// the audit log.
 pub(super) async fn handle(
     request: HttpRequest,
     payload: web::Payload,
@@ -50,6 +51,8 @@ async fn read_and_dispatch(
     dispatch(request, body, context).await
 }
 
+/// Parses and authorizes a request, and calls its handler. The request first waits for a seat, which is one of the
+/// limited slots for concurrent requests (see `flow.rs`).
 async fn dispatch(
     request: &HttpRequest,
     body: CompleteBody,
@@ -89,14 +92,14 @@ async fn dispatch(
         convert_watch_path(request, &mut resource_path, &mut query)?;
     }
     let verb = Verb::of(request.method(), &resource_path, &query)?;
-    let label = RequestLabels {
+    let labels = RequestLabels {
         verb: verb.label(request.method()),
         resource: match &resource_path.kind {
             AnyKind::BuiltIn(kind) => kind.plural,
             AnyKind::Custom(_) => "customresources",
         },
     };
-    request.extensions_mut().insert(label);
+    request.extensions_mut().insert(labels);
     verb.check_supported(&resource_path)?;
     let access = access_control::required_access(verb, &resource_path, query.text("fieldSelector"));
     let flow = context
@@ -113,7 +116,7 @@ async fn dispatch(
             .map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip()),
         identity,
         flow,
-        label,
+        labels,
         write_timeout: request.extensions().get().cloned().unwrap_or_default(),
         upgrade: request.extensions().get().cloned().unwrap_or_default(),
     };
@@ -127,7 +130,7 @@ fn convert_watch_path(
     query: &mut Query,
 ) -> Result<(), Status> {
     if resource_path.subresource.is_some() {
-        return Err(Status::unknown_resource(request.path()));
+        return Err(Status::unknown_path(request.path()));
     }
     if request.method() != Method::GET {
         return Err(Status::method_not_allowed());
@@ -139,8 +142,8 @@ fn convert_watch_path(
     Ok(())
 }
 
-/// Returns the extension API server that serves `path`, if there is one. Also returns the view in which to look up the
-/// Service of that server.
+/// Returns the extension API server that serves `path`, if there is one. Also returns the view (a snapshot of the
+/// store) in which to look up the Service of that server.
 fn find_extension(path: &str, view: Option<&View>) -> Result<Option<(View, Extension)>, Status> {
     route::check_length(path)?;
     let found = view.and_then(|view| Some((view.clone(), Extension::for_path(view, path)?)));
@@ -155,7 +158,9 @@ async fn load_schema(context: &Context, kind: &AnyKind) -> Result<(), Status> {
     {
         let resource = resource.clone();
         let load = move || resource.load_schema();
-        if !context.state.workers.run(LONG_BYTES_MIN, load).await? {
+        // `run` uses another thread for a job of at least `LONG_BYTES_MIN` bytes.
+        let is_loaded = context.state.workers.run(LONG_BYTES_MIN, load).await?;
+        if !is_loaded {
             let message = "the schemas of the custom resources that clients of this node watch take too much memory";
             return Err(Status::too_many_requests(message, 1));
         }
@@ -181,7 +186,7 @@ async fn respond_while_allowed(
         return respond(call, verb, request, body).await;
     }
     if verb != Verb::Watch {
-        // Release the request's seat (its concurrency slot, see `flow.rs`), because the request now waits for a pod.
+        // Release the request's concurrency slot, because the request now only waits for a pod.
         call.flow.release_seat();
     }
     let (permission_lost, upgrade) = (
@@ -189,7 +194,8 @@ async fn respond_while_allowed(
         call.upgrade.clone(),
     );
     let response = respond(call, verb, request, body).await?;
-    // An upgraded connection takes the future and closes itself. Otherwise the response body polls the future.
+    // `permission_lost` is a future. An upgraded connection (WebSocket or SPDY) keeps the future, and closes when it
+    // completes. For any other connection, `close_when` returns the future, and the response body polls it.
     Ok(match upgrade.close_when(permission_lost) {
         None => response,
         Some(permission_lost) => response.map_body(|_, body| {
@@ -202,6 +208,7 @@ async fn respond_while_allowed(
     })
 }
 
+/// Calls the handler for the request's kind, subresource and verb. Kinds that are never stored have their own handlers.
 async fn respond(
     call: Call,
     verb: Verb,
@@ -209,7 +216,7 @@ async fn respond(
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
     if matches!(&call.path.kind, AnyKind::BuiltIn(kind) if registry::is_unstored(kind)) {
-        return match call.path.kind.row().plural {
+        return match call.path.kind.info().plural {
             "bindings" => Box::pin(old_kinds::bind(call, body)).await,
             "componentstatuses" => old_kinds::component_statuses(&call).await,
             _ => reviews::review(&call, &body).await,

@@ -24,13 +24,13 @@ pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
     let mut review = body::object(call, body, &mut memory_reservation)
         .await?
         .value;
-    let kind = call.path.kind.row();
+    let kind = call.path.kind.info();
     review["apiVersion"] = kind.api_version().into();
     review["kind"] = kind.kind.into();
     review["metadata"]["creationTimestamp"] = Value::Null;
     let user = &call.identity.user;
-    // Each arm below fetches the RBAC policy itself, and does not hold it across an `await`. If a role changed while
-    // the policy is held, the whole policy would be copied.
+    // The RBAC policy is copied if a role changes while a request holds the policy. To avoid this copy, each arm below
+    // fetches the policy itself and does not hold it across an `await`.
     let context = &call.context;
     let spec = &review["spec"];
     review["status"] = match kind.kind {
@@ -104,6 +104,8 @@ fn review_subject_access(
     review_access(policy, &user, resource.as_ref(), non_resource.as_ref())
 }
 
+/// Decides whether `user` may access a resource or a non-resource URL, and returns the review's status. A master is a
+/// member of the group [`MASTERS`], and may do everything.
 fn review_access(
     policy: &Policy,
     user: &User,
@@ -133,7 +135,7 @@ fn review_access(
             return Err(Status::bad_request(message));
         }
     };
-    if user.is_master() {
+    if user.is_superuser() {
         let reason = format!("members of {MASTERS} may do everything");
         return Ok(json!({"allowed": true, "reason": reason}));
     }
@@ -143,11 +145,12 @@ fn review_access(
     })
 }
 
-/// The rules that apply to a user in a namespace. The result is built on the thread that also runs Raft, so its size is
-/// limited. If the rules have more than [`VALUES_MAX`] strings, the result is cut and marked `incomplete`.
+/// Lists the rules that apply to a user in a namespace. The size of the result is limited, because building it blocks
+/// the thread that also runs Raft. If the rules have more than [`VALUES_MAX`] strings, the result is cut and marked
+/// `incomplete`.
 fn review_rules(policy: &Policy, user: &User, namespace: &str) -> Value {
     let everything = Rule::everything();
-    let mut rules: Vec<&Rule> = if user.is_master() {
+    let mut rules: Vec<&Rule> = if user.is_superuser() {
         everything.iter().collect()
     } else {
         let grants = policy.grants(user, namespace);
@@ -184,8 +187,8 @@ mod tests {
             Some(binding.as_bytes()),
         );
         // Each rule has 1,002 strings, and `VALUES_MAX` is 50,000.
-        for (count, is_incomplete) in [(49, false), (50, true)] {
-            let role = json!({"rules": vec![rule.clone(); count]}).to_string();
+        for (rule_count, is_incomplete) in [(49, false), (50, true)] {
+            let role = json!({"rules": vec![rule.clone(); rule_count]}).to_string();
             policy.update(&format!("roles.{GROUP}/shop/a"), Some(role.as_bytes()));
             let status = review_rules(&policy, &User::new("eve", &[]), "shop");
             assert_eq!(status["incomplete"], is_incomplete);

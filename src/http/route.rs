@@ -1,4 +1,4 @@
-//! Parses URL paths: the resource's kind, the object and the subresource.
+//! Parses a URL path into the resource's kind, the object's name and the subresource.
 //!
 //! Resource paths are not registered with the router, because custom resources are added and removed at run time.
 //! Instead, each request's path is looked up among the kinds that currently exist.
@@ -12,7 +12,8 @@ use crate::resource::kinds::registry::{AnyKind, find_served};
 use crate::resource::limits::{PATH_BYTES_MAX, truncated};
 use crate::store::View;
 
-/// A request's URI as the client sent it. Servers in pods may treat `/a` and `/a/` differently.
+/// A request's URI as the client sent it. Requests that are proxied to a pod use this URI, because the server in the
+/// pod may treat `/a` and `/a/` differently.
 #[derive(Clone)]
 pub(super) struct OriginalUri(pub(super) Uri);
 
@@ -21,7 +22,7 @@ pub(super) struct OriginalUri(pub(super) Uri);
 pub(super) struct ResourcePath {
     /// The kind of the resource.
     pub(super) kind: AnyKind,
-    /// The namespace; `None` for cluster-scoped resources and for all namespaces.
+    /// The namespace; `None` for a cluster-scoped resource, and for a request across all namespaces.
     pub(super) namespace: Option<String>,
     /// The object's name; `None` for the collection.
     pub(super) name: Option<String>,
@@ -79,8 +80,8 @@ pub(super) fn strip_watch_segment(path: &str) -> Option<String> {
     Some(format!("/{}", parts.join("/")))
 }
 
-/// Parses a path that starts with `/api/` or `/apis/`. Custom resources are looked up in `view`. `view` may be `None`
-/// if [`is_built_in`] is true for the path.
+/// Parses a path that starts with `/api/` or `/apis/`. Custom resources are looked up in `view`, a snapshot of the
+/// store. The view may be `None` if [`is_built_in`] is true for the path.
 pub(super) fn parse<'a>(path: &'a str, view: Option<&View>) -> Result<Route<'a>, Status> {
     check_length(path)?;
     match segments(path)[..] {
@@ -94,7 +95,7 @@ pub(super) fn parse<'a>(path: &'a str, view: Option<&View>) -> Result<Route<'a>,
             ref rest @ ..,
         ] => {
             let route = usage::route(rest).map(Route::Usage);
-            route.ok_or_else(|| Status::unknown_resource(path))
+            route.ok_or_else(|| Status::unknown_path(path))
         }
         ["api", version, ref rest @ ..] => {
             parse_resource_path("", version, rest, None).map(Route::ResourcePath)
@@ -102,7 +103,7 @@ pub(super) fn parse<'a>(path: &'a str, view: Option<&View>) -> Result<Route<'a>,
         ["apis", group, version, ref rest @ ..] => {
             parse_resource_path(group, version, rest, view).map(Route::ResourcePath)
         }
-        _ => Err(Status::unknown_resource(path)),
+        _ => Err(Status::unknown_path(path)),
     }
 }
 
@@ -131,14 +132,14 @@ fn parse_resource_path(
             let subresource = extra_segments[1..].join("/");
             return Err(Status::not_served(group, plural, Some(&subresource)));
         }
-        [] => return Err(Status::unknown_resource(&format!("{group}/{version}"))),
+        [] => return Err(Status::unknown_path(&format!("{group}/{version}"))),
     };
     let any_kind = match view {
         Some(view) => AnyKind::find(view, group, version, plural),
         None => find_served(group, version, plural).map(AnyKind::BuiltIn),
     };
     let any_kind = any_kind.ok_or_else(|| Status::not_served(group, plural, subresource))?;
-    let kind = any_kind.row();
+    let kind = any_kind.info();
     let has_wrong_scope = match namespace {
         Some(_) => !kind.namespaced,
         None => kind.namespaced && name.is_some(),
@@ -149,7 +150,7 @@ fn parse_resource_path(
         return Err(Status::not_served(group, plural, subresource));
     }
     if has_wrong_scope || has_empty_segment {
-        return Err(Status::unknown_resource(&format!("{plural} at this path")));
+        return Err(Status::unknown_path(&format!("{plural} at this path")));
     }
     Ok(ResourcePath {
         kind: any_kind,
@@ -163,7 +164,7 @@ fn parse_resource_path(
 mod tests {
     use super::*;
 
-    /// Formats a path as `prefix namespace name subresource`, with "-" for missing parts.
+    /// Formats a path as `resource namespace name subresource`, with "-" for missing parts.
     fn summarize(path: &str) -> String {
         let Ok(Route::ResourcePath(resource_path)) = parse(path, None) else {
             return "not a resource path".to_owned();
@@ -176,7 +177,7 @@ mod tests {
         let parts = parts.map(|part| part.unwrap_or_else(|| "-".to_owned()));
         format!(
             "{} {}",
-            resource_path.kind.row().qualified_plural(),
+            resource_path.kind.info().qualified_plural(),
             parts.join(" ")
         )
     }
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_scope_kind_or_subresource_is_not_found() {
+    fn a_path_is_refused_if_its_scope_or_kind_or_subresource_is_wrong() {
         let paths = [
             "/api/v1/pods/b",
             "/api/v1/namespaces/a/nodes",

@@ -11,8 +11,8 @@ use crate::resource::limits::SELECTOR_VALUES_MAX;
 use crate::resource::selector::Selector;
 use crate::store::{Record, View};
 
-/// The longest name of any object, in bytes. A longer name in a selector cannot match, so it is not turned into a key.
-/// Otherwise thousands of watches could each store a huge key and compare it with every change.
+/// The longest name of any object, in bytes. A name in a field selector is turned into a store key only up to this
+/// length. Without this limit, thousands of watches could each hold a huge key and compare it with every change.
 const NAME_BYTES_MAX: usize = 253;
 /// The maximum number of records in a batch. Records are read in batches, so that other tasks can run in between.
 const BATCH_RECORDS: usize = 256;
@@ -35,12 +35,12 @@ impl Selection {
     /// The part of a collection that a query selects.
     pub(super) fn new(path: &ResourcePath, query: &Query) -> Result<Self, Status> {
         let field_selector = query.text("fieldSelector");
-        let kind = path.kind.row();
+        let kind = path.kind.info();
         let selector = Selector::parse(&kind, query.text("labelSelector"), field_selector)?;
         let namespace = path.namespace.as_deref();
-        let name_identifies_object = !kind.namespaced || namespace.is_some();
+        let is_name_unique = !kind.namespaced || namespace.is_some();
         let single_key = required_name(field_selector)
-            .filter(|_| name_identifies_object)
+            .filter(|_| is_name_unique)
             .map(|name| kind.key(namespace, name));
         let is_key_enough = single_key.is_some()
             && !field_selector.contains(',')
@@ -84,8 +84,8 @@ impl Selection {
         self.selector.is_some()
     }
 
-    /// Measures the batch that begins at the key `start`. Returns the number of records and their total bytes. The bytes
-    /// are 0 unless `should_count_bytes` is set.
+    /// Measures the batch that begins at the key `start`. Returns the number of records, and an estimate of the bytes
+    /// that decoding them would process. The estimate is 0 unless `should_count_bytes` is set.
     pub(super) fn batch_size(
         &self,
         view: &View,
@@ -127,7 +127,7 @@ impl Selection {
     }
 }
 
-/// Returns the name from a field selector's term `metadata.name=<name>`, if an object can have that name.
+/// Returns `<name>` if a field selector contains `metadata.name=<name>`, unless no object can have such a name.
 pub(super) fn required_name(field_selector: &str) -> Option<&str> {
     field_selector.split(',').find_map(|term| {
         let name = term.trim().strip_prefix("metadata.name=")?;

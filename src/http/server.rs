@@ -1,7 +1,7 @@
 //! [`serve`]: accepts connections and passes their requests to the actix-web application.
 //!
-//! hyper handles HTTP/1.1 on the caller's thread. Each connection is a local task. Dropping [`serve`] ends all tasks.
-//! A panic ends only the connection in which it happens.
+//! hyper handles HTTP/1.1 on the caller's thread. Each connection is a local task. Dropping the future of [`serve`]
+//! ends all tasks. A panic ends only the connection in which it happens.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 
 use super::adapter::{self, Application};
 use super::app::app_with_context;
-use super::budget::Heads;
+use super::budget::HeadBudget;
 use super::connection::Connection;
 use super::connections::{ConnectionSlot, Connections};
 use super::context::Context;
@@ -47,10 +47,10 @@ const UNAUTHENTICATED_MAX: usize = 1_024;
 /// How long the server waits for the next request's headers after a response. Go's clients close idle connections after
 /// 90 s, and the server must not close them first.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Delay after a failed accept (too many open files), to avoid a busy loop.
+/// The delay after `accept` has failed, for example because too many files are open. The delay avoids a busy loop.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// The interval of the cleanup. The cleanup drops the views (snapshots of the store) that have expired. It also drops
-/// views and responses that hold too much memory.
+/// How often the server frees memory. It drops cached views (snapshots of the store) that have expired or hold too much
+/// memory. It also closes the connections of slow clients whose responses hold too much memory.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns how many connections to serve if the process may open `open_files` files. The API gets at most half of the
@@ -77,7 +77,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
     let Ok(application) = factory.new_service(()).await else {
         unreachable!("the application has no part that can fail to start");
     };
-    let (application, head_budget) = (Rc::new(application), Heads::default());
+    let (application, head_budget) = (Rc::new(application), HeadBudget::default());
     let mut tasks = JoinSet::new();
     let mut cleanup_timer = pin!(timers::sleep(CLEANUP_INTERVAL));
     loop {
@@ -93,7 +93,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                     let (slot, abort_registration) = connections.add(peer.address.ip());
                     let address = peer.address;
                     let (application, turn) = (application.clone(), turns.enter_as(&address.ip().to_string()));
-                    let unauthenticated_slot = needs_token(&context, &peer).then(|| unauthenticated_limiter.enter(address.ip(), abort_registration.handle()));
+                    let unauthenticated_slot = needs_token(&context, &peer).then(|| unauthenticated_limiter.register(address.ip(), abort_registration.handle()));
                     let connection_future = serve_requests(application, stream, peer, (slot, unauthenticated_slot), head_budget.clone(), turn);
                     tasks.spawn_local(async move {
                         if Abortable::new(connection_future, abort_registration).await.is_err() {
@@ -118,7 +118,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                         // An error means that the node is stopping, or that it is no longer a member.
                         let newest_view = context.view(Consistency::AtLeast(0)).await.unwrap_or_default();
                         context.list_views.expire(&newest_view, context.now());
-                        connections.close_outdated(&newest_view);
+                        connections.close_slow_readers(&newest_view);
                         context.policy_cache.update_to(newest_view);
                     });
                 }
@@ -127,7 +127,8 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
     }
 }
 
-/// Whether a client has no valid certificate, and so must authenticate with a token.
+/// Whether a client must authenticate with a token: authentication is on (the signer has keys), and the client has no
+/// valid certificate.
 fn needs_token(context: &Context, peer: &Remote) -> bool {
     let certificate = peer.certificate.as_deref();
     context.state.signer.keys().is_some()
@@ -141,14 +142,17 @@ fn proves_authentication<B>(response: &Response<B>) -> bool {
     response.status().as_u16() < 300 && connection.is_none_or(|connection| connection != "close")
 }
 
-/// Answers the requests of one connection, one after the other. `unauthenticated_slot` is held until a request
-/// succeeds. `turn` pauses the connection whenever all clients together have used up their share of the thread's time.
+/// Answers the requests of one connection, one after the other.
+///
+/// `slot` counts the connection as open. `unauthenticated_slot` counts it as unauthenticated until a request succeeds.
+/// `head_budget` limits the memory for request headers that are still arriving. `turn` pauses the connection when the
+/// clients have used up their share of this thread's time.
 async fn serve_requests(
     application: Rc<impl Application>,
     stream: BoxStream,
     peer: Remote,
     (slot, unauthenticated_slot): (ConnectionSlot, Option<ConnectionGuard>),
-    head_budget: Heads,
+    head_budget: HeadBudget,
     turn: Turn,
 ) {
     let (activity, address) = (slot.activity(), peer.address);

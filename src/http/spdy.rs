@@ -1,7 +1,7 @@
 //! The part of SPDY/3.1 that kubectl needs to forward ports. SPDY carries several byte streams on one connection.
 //!
 //! kubectl sends the frames inside WebSocket messages. Older versions of kubectl send the frames directly. Kubernetes'
-//! clients have no flow control, so a stream that is not read blocks the other streams of its connection.
+//! clients have no flow control. So if nobody reads one stream, the other streams of its connection are blocked too.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +20,7 @@ const CONTROL_BYTES_MAX: usize = 16 << 10;
 const HEADERS_BYTES_MAX: usize = 4 << 10;
 
 /// The first two bytes of a control frame: the control bit and the version number 3.
-const VERSION: u16 = 0x8003;
+const CONTROL_FRAME_START: u16 = 0x8003;
 // The types of control frames.
 const SYN_STREAM: u16 = 1;
 const SYN_REPLY: u16 = 2;
@@ -32,8 +32,8 @@ const FIN: u8 = 1;
 /// The status of a RST_STREAM frame: `REFUSED_STREAM`.
 const REFUSED: u32 = 3;
 
-/// The first part of the zlib dictionary for headers (SPDY draft 3, 2.6.10.1). In the dictionary, each of these words
-/// has a length prefix, and `_` stands for a space. `DICTIONARY_TAIL` follows without a prefix.
+/// The first part of the zlib dictionary for headers (SPDY draft 3, 2.6.10.1). Here, `_` stands for a space within a
+/// word. In the dictionary, each word has a length prefix. `DICTIONARY_TAIL` follows the words and has no prefix.
 const DICTIONARY_WORDS: &str = "options head post put delete trace accept accept-charset accept-encoding accept-language \
     accept-ranges age allow authorization cache-control connection content-base content-encoding content-language \
     content-length content-location content-md5 content-range content-type date etag expect expires from host if-match \
@@ -82,7 +82,7 @@ pub(super) enum Frame {
     GoAway,
 }
 
-fn invalid(message: impl Into<String>) -> io::Error {
+fn invalid_data(message: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message.into())
 }
 
@@ -116,8 +116,8 @@ impl<R: AsyncRead + Unpin> Reader<R> {
 
     /// The next frame; `None` if the client has closed the connection. Cancel-safe.
     pub(super) async fn next(&mut self) -> io::Result<Option<Frame>> {
-        // tokio makes a task yield after a number of reads, but one read may bring hundreds of frames. So count each
-        // frame like a read.
+        // Let other tasks run. tokio makes a task yield after a number of reads, but one read may bring hundreds of
+        // frames. So each frame counts as one read.
         tokio::task::coop::consume_budget().await;
         loop {
             match self.parse_frame()? {
@@ -151,13 +151,14 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                     is_last: data.has_fin && available == remaining,
                 }));
             }
+            // Every frame has a head of 8 bytes: a first word of 4 bytes, 1 byte of flags, and 3 bytes for the length.
             let Some(mut head) = self.buffer.get(..8) else {
                 return Ok(None);
             };
             let (first_word, flags) = (head.get_u32(), head.get_u8());
             let length = head.get_uint(3) as usize;
-            // A data frame begins with a zero bit and the stream's ID. A control frame begins with `VERSION` and its
-            // type.
+            // A data frame begins with a zero bit and the stream's ID. A control frame begins with
+            // `CONTROL_FRAME_START` and the frame's type.
             if first_word >> 31 == 0 {
                 self.buffer.advance(8);
                 self.unfinished_data = Some(UnfinishedData {
@@ -167,8 +168,8 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                 });
                 continue;
             }
-            if length > CONTROL_BYTES_MAX || (first_word >> 16) as u16 != VERSION {
-                return Err(invalid("the frame is not SPDY/3, or is too long"));
+            if length > CONTROL_BYTES_MAX || (first_word >> 16) as u16 != CONTROL_FRAME_START {
+                return Err(invalid_data("the frame is not SPDY/3, or is too long"));
             }
             if self.buffer.len() < 8 + length {
                 return Ok(None);
@@ -183,9 +184,10 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     }
 
     fn parse_control(&mut self, kind: u16, mut payload: Bytes) -> io::Result<Option<Frame>> {
+        // The fixed fields of SYN_STREAM take 10 bytes. RST_STREAM and PING begin with an ID of 4 bytes.
         let length_min = if kind == SYN_STREAM { 10 } else { 4 };
         if matches!(kind, SYN_STREAM | RST_STREAM | PING) && payload.len() < length_min {
-            return Err(invalid("a frame of SPDY/3 is too short"));
+            return Err(invalid_data("a frame of SPDY/3 is too short"));
         }
         Ok(match kind {
             SYN_STREAM => {
@@ -204,7 +206,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         })
     }
 
-    /// Decompresses a frame's headers. The headers of all frames form one zlib stream, which each frame continues.
+    /// Decompresses a frame's headers. The headers of all frames together form one zlib stream.
     fn read_headers(&mut self, compressed: &[u8]) -> io::Result<BTreeMap<String, String>> {
         let mut uncompressed = Vec::with_capacity(HEADERS_BYTES_MAX);
         let offset_before = self.decompressor.total_in();
@@ -219,7 +221,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                     let result = self.decompressor.set_dictionary(&DICTIONARY);
                     result.map_err(io::Error::other)?;
                 }
-                Err(error) => return Err(invalid(error.to_string())),
+                Err(error) => return Err(invalid_data(error.to_string())),
             }
         }
         let mut uncompressed = Bytes::from(uncompressed);
@@ -237,7 +239,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
 fn read_string(bytes: &mut Bytes) -> io::Result<String> {
     let length = bytes.try_get_u32().map_err(io::Error::other)? as usize;
     if length > bytes.len() {
-        return Err(invalid("a SPDY/3 header is truncated"));
+        return Err(invalid_data("a SPDY/3 header is truncated"));
     }
     String::from_utf8(bytes.split_to(length).to_vec()).map_err(io::Error::other)
 }
@@ -258,7 +260,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
 
     async fn send_control(&mut self, kind: u16, payload: &[u8]) -> io::Result<()> {
         let mut frame = BytesMut::with_capacity(8 + payload.len());
-        frame.put_u16(VERSION);
+        frame.put_u16(CONTROL_FRAME_START);
         frame.put_u16(kind);
         frame.put_u32(payload.len() as u32);
         frame.put_slice(payload);
@@ -266,7 +268,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         self.connection.flush().await
     }
 
-    /// Accepts a stream.
+    /// Accepts a stream by sending a SYN_REPLY frame without headers.
     pub(super) async fn reply(&mut self, stream: u32) -> io::Result<()> {
         let mut payload = stream.to_be_bytes().to_vec();
         if !std::mem::replace(&mut self.has_sent_zlib_header, true) {
@@ -314,7 +316,7 @@ mod tests {
     use super::*;
 
     /// A SYN_STREAM frame, compressed as kubectl does.
-    fn open_frame(zlib: &mut Compress, stream: u32, headers: &[(&str, &str)]) -> Vec<u8> {
+    fn syn_stream_frame(zlib: &mut Compress, stream: u32, headers: &[(&str, &str)]) -> Vec<u8> {
         let mut uncompressed = (headers.len() as u32).to_be_bytes().to_vec();
         for text in headers.iter().flat_map(|(name, value)| [name, value]) {
             uncompressed.extend((text.len() as u32).to_be_bytes());
@@ -340,8 +342,8 @@ mod tests {
         zlib.set_dictionary(&DICTIONARY).unwrap();
         // Open two streams. Then send "hi" on stream 3, the end of stream 3, a ping with the ID 9, and GOAWAY.
         let sent = [
-            open_frame(&mut zlib, 1, &[("port", "80"), ("streamtype", "error")]),
-            open_frame(&mut zlib, 3, &[("port", "80"), ("streamtype", "data")]),
+            syn_stream_frame(&mut zlib, 1, &[("port", "80"), ("streamtype", "error")]),
+            syn_stream_frame(&mut zlib, 3, &[("port", "80"), ("streamtype", "data")]),
             vec![0, 0, 0, 3, 0, 0, 0, 2, b'h', b'i'],
             vec![0, 0, 0, 3, 1, 0, 0, 0],
             vec![0x80, 3, 0, 6, 0, 0, 0, 4, 0, 0, 0, 9],
@@ -409,7 +411,7 @@ mod tests {
     #[actix::test]
     async fn long_headers_are_refused() {
         let mut zlib = Compress::new(Compression::best(), true);
-        let sent = open_frame(&mut zlib, 1, &vec![("a", "b"); 1_000]);
+        let sent = syn_stream_frame(&mut zlib, 1, &vec![("a", "b"); 1_000]);
         assert!(Reader::new(&sent[..]).next().await.is_err());
     }
 
@@ -418,6 +420,7 @@ mod tests {
         let pings = [0x80_u8, 3, 0, 6, 0, 0, 0, 4, 0, 0, 0, 9].repeat(1_000);
         let mut reader = Reader::new(&pings[..]);
         let read_all = async { while reader.next().await.unwrap().is_some() {} };
+        // `None` means that `read_all` has yielded before it read all pings.
         assert!(futures::FutureExt::now_or_never(read_all).is_none());
     }
 }

@@ -24,11 +24,12 @@ pub struct State {
     pub submit: Recipient<Submit>,
     /// Asks admission webhooks about writes.
     pub admission: Admission,
-    /// Returns views (snapshots of the store). Before a view is returned, all changes up to its revision must have been
-    /// sent to the subscriptions of [`State::watch`]. Bookmarks rely on this order: a bookmark tells the client that no
-    /// earlier change will follow.
+    /// Returns views (snapshots of the store). The actor must first send all changes up to the view's revision to the
+    /// subscriptions of [`State::watch`]. The `BOOKMARK` events of a watch rely on this order, because they tell the
+    /// client that no earlier change will follow.
     pub get_view: Recipient<GetView>,
-    /// Returns this node's newest view without waiting for an actor. If it returns `None`, [`State::get_view`] is used.
+    /// Returns this node's newest view without waiting for an actor. If this function returns `None`, the API uses
+    /// [`State::get_view`] instead.
     pub newest_view: Rc<dyn Fn() -> Option<View>>,
     /// Opens subscriptions to changes.
     pub watch: Recipient<Watch>,
@@ -46,11 +47,11 @@ pub struct State {
     pub registry: prometheus::Registry,
     /// Reads the time.
     pub clock: Rc<dyn Clock>,
-    /// Decodes and renders large objects on other threads.
+    /// The threads that decode and render large objects.
     pub workers: WorkerThreads,
-    /// Randomises how long watches last.
+    /// The source of random numbers, for example for the duration of a watch.
     pub entropy: Entropy,
-    /// Checks whether this node can serve requests, for `/readyz`. An error contains the reason why it cannot.
+    /// Checks whether this node can serve requests, for `/readyz`. An error says why the node is not ready.
     pub readiness: Rc<dyn Fn() -> Result<(), String>>,
     /// Signs and checks tokens. If the signer has no keys, authentication is off and every client is an administrator.
     pub signer: Signer,

@@ -16,11 +16,11 @@ use crate::store::Revision;
 
 /// Roughly how many bytes of a text are built at once, and passed to the connection at once.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
-/// Stored values with at least this many bytes are shared. Copying a smaller value is cheaper than sending it as a
-/// separate piece.
+/// Stored values with at least this many bytes are shared with the store instead of copied. Copying a smaller value is
+/// cheaper than sending it as a separate piece.
 const SHARED_BYTES_MIN: usize = 32 << 10;
-/// The maximum length of a piece that is passed to the connection. A text grows until it reaches [`CHUNK_BYTES`], so
-/// its last value usually ends slightly beyond that length. Sending those extra bytes as a separate piece would cost
+/// The maximum length of a piece that is passed to the connection. The limit is above [`CHUNK_BYTES`], because the last
+/// value of a chunk usually ends slightly beyond that length. Sending the extra bytes as a separate piece would cost
 /// another system call.
 const PIECE_BYTES_MAX: usize = CHUNK_BYTES + SHARED_BYTES_MIN;
 const _: () = assert!(
@@ -83,7 +83,8 @@ impl Text {
         self.parts.push(Part::Shared(value.slice(offset..)));
     }
 
-    /// Completes the text, and counts its memory in `answers`. Fails if unread responses already use too much memory.
+    /// Completes the text, and counts its memory against `budget`. Fails if unread responses already use too much
+    /// memory.
     pub(super) fn finish(mut self, budget: &MemoryBudget) -> Result<Pieces, Status> {
         let buffer = std::mem::take(&mut self.buffer);
         let parts = self.parts.into_iter().chain([Part::Owned(buffer)]);
@@ -97,7 +98,7 @@ impl Text {
     }
 }
 
-/// The pieces of a text that the client has not read yet.
+/// The remaining pieces of a text. The client has not read them yet.
 #[derive(Default)]
 pub(super) struct Pieces(VecDeque<Bytes>);
 
@@ -140,8 +141,8 @@ mod tests {
 
     #[test]
     fn a_large_value_is_shared_and_a_small_one_is_copied() {
-        for (bytes, should_be_shared) in [(100, false), (1 << 20, true)] {
-            let object = json!({"metadata": {"name": "a"}, "data": {"k": "x".repeat(bytes)}});
+        for (data_bytes, should_be_shared) in [(100, false), (1 << 20, true)] {
+            let object = json!({"metadata": {"name": "a"}, "data": {"k": "x".repeat(data_bytes)}});
             let value = codec::encode(&object);
             let mut text = Text::default();
             text.put(b"[");

@@ -1,7 +1,8 @@
 //! Issues ServiceAccount tokens (`kubectl create token`), checks tokens for other programs (`TokenReview`), and
 //! publishes the public keys that verify tokens.
 //!
-//! `resource/account_token.rs` decides the claims of a token. The signing key is derived from the cluster's secret.
+//! A token is a JSON Web Token. Its claims are its signed fields, which `resource/account_token.rs` chooses. The
+//! signing key is derived from the cluster's secret.
 
 use std::rc::Rc;
 
@@ -40,10 +41,9 @@ impl Context {
         requested_audiences: &[String],
     ) -> Result<(User, Vec<String>, Option<Claims>), String> {
         if let Some(login) = &self.state.login
-            && let Some(login_result) = login.user(token, self.wall().as_second()).await
+            && let Some(login_result) = login.user(token, self.wall_time().as_second()).await
         {
-            // A token of the OpenID Connect provider is valid only for the audience `ISSUER`, which stands for this
-            // API.
+            // A token of the OpenID Connect provider is valid only for this API. The API's audience name is `ISSUER`.
             let audiences = common_audiences(&[ISSUER.to_owned()], requested_audiences);
             if audiences.is_empty() {
                 return Err("this token is for another audience".to_owned());
@@ -53,16 +53,17 @@ impl Context {
         let claims = self.state.signer.keys().and_then(|keys| keys.claims(token));
         let claims = claims.and_then(|claims| serde_json::from_slice::<Claims>(&claims).ok());
         let claims = claims.ok_or("this token was not issued by this cluster")?;
-        let audiences = claims.audiences(requested_audiences);
+        let audiences = claims.valid_audiences(requested_audiences);
         if audiences.is_empty() {
             return Err("this token is for another audience".to_owned());
         }
         let view = self.view(Consistency::AtLeast(0)).await;
         let view = view.map_err(|status| status.message)?;
-        let user = claims.user(&view, &self.bound_metadata, self.wall())?;
+        let user = claims.user(&view, &self.bound_metadata, self.wall_time())?;
         Ok((user, audiences, Some(claims)))
     }
 
+    /// Returns the keys that sign and verify tokens. Fails if authentication is off.
     fn token_keys(&self) -> Result<Rc<TokenKeys>, Status> {
         let reason =
             "this cluster has no secret, so it issues no tokens: every client has all permissions";
@@ -73,17 +74,20 @@ impl Context {
 
 /// Answers a `TokenRequest`.
 pub(super) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpResponse, Status> {
-    accept::form(call.accept())?;
+    accept::form(call.accept())?; // only validates the `Accept` header
     let keys = call.context.token_keys()?;
-    let mut reservation = None;
-    let mut request = body::object(call, body, &mut reservation).await?.value;
+    // Holds the decoded body's share of the memory budget until this function returns.
+    let mut memory_reservation = None;
+    let mut request = body::object(call, body, &mut memory_reservation)
+        .await?
+        .value;
     let spec: Option<TokenRequestSpec> = Deserialize::deserialize(&request["spec"])
         .map_err(|error| Status::bad_request(format!("spec: {error}")))?;
     let spec = spec.unwrap_or_default();
     let seconds = spec.expiration_seconds.unwrap_or(LIFETIME_SECONDS_DEFAULT);
     let params = TokenParams {
         audiences: spec.audiences,
-        seconds,
+        lifetime_seconds: seconds,
         bound: spec.bound_object_ref.map(|object| {
             let or_empty = |text: Option<String>| text.unwrap_or_default();
             (
@@ -97,7 +101,7 @@ pub(super) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpRespon
     let account = call.path.name.as_deref().unwrap_or_default();
     let view = call.context.view(Consistency::Linearizable).await?;
     let mut entropy = call.context.state.entropy.clone();
-    let now = call.context.wall();
+    let now = call.context.wall_time();
     let claims = Claims::new(&view, (namespace, account), params, now, &mut entropy)?;
     let claims_json =
         serde_json::to_vec(&claims).expect("serialising claims to memory cannot fail");

@@ -19,9 +19,9 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use crate::env::network::BoxStream;
 use crate::resource::Status;
 
-/// How often the server sends a keep-alive to the client. If the command of a `kubectl exec` does not read its input,
-/// the server stops reading the connection, and so does not see the client's pings. Without keep-alives, kubectl would
-/// then give up after 60 s.
+/// How often the server sends a heartbeat to the client. kubectl gives up after 60 s without a heartbeat or an answer
+/// to its pings. The server cannot always answer pings: it stops reading the connection while a command that runs
+/// through `exec` does not read its input.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a client may take to close its side of the connection.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,12 +41,12 @@ pub(super) struct Upgrade(Rc<RefCell<Option<OnUpgrade>>>);
 /// The protocol that a client wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum UpgradeRequest {
-    /// WebSocket with one of these subprotocols, and the value for the `Sec-WebSocket-Accept` header.
+    /// WebSocket with one of the `offered` subprotocols. `accept_header` is the response's `Sec-WebSocket-Accept`.
     WebSocket {
         offered: Vec<String>,
-        accept: String,
+        accept_header: String,
     },
-    /// SPDY/3.1 with one of these subprotocols.
+    /// SPDY/3.1 with one of the `offered` subprotocols.
     Spdy { offered: Vec<String> },
 }
 
@@ -85,12 +85,12 @@ impl UpgradeRequest {
         );
         Some(Self::WebSocket {
             offered: header_tokens(header::SEC_WEBSOCKET_PROTOCOL),
-            accept: STANDARD.encode(accept_hash),
+            accept_header: STANDARD.encode(accept_hash),
         })
     }
 
-    /// Returns the client's first offered protocol that is in `supported`. If the client offers no protocol, returns the
-    /// last entry of `supported`.
+    /// Chooses the first subprotocol that the client offers and that is in `supported`. If the client offers none,
+    /// chooses the last entry of `supported`.
     pub(super) fn choose<'a>(&self, supported: &[&'a str]) -> Result<&'a str, Status> {
         let (Self::WebSocket { offered, .. } | Self::Spdy { offered }) = self;
         if offered.is_empty() {
@@ -127,9 +127,9 @@ impl Upgrade {
         let mut response = HttpResponse::build(StatusCode::SWITCHING_PROTOCOLS);
         response.insert_header((header::CONNECTION, "Upgrade"));
         match request {
-            UpgradeRequest::WebSocket { accept, .. } => {
+            UpgradeRequest::WebSocket { accept_header, .. } => {
                 response.insert_header((header::UPGRADE, "websocket"));
-                response.insert_header((header::SEC_WEBSOCKET_ACCEPT, accept.as_str()));
+                response.insert_header((header::SEC_WEBSOCKET_ACCEPT, accept_header.as_str()));
                 if request.has_offered(protocol) {
                     response.insert_header((header::SEC_WEBSOCKET_PROTOCOL, protocol));
                 }
@@ -196,10 +196,10 @@ mod tests {
             ("Sec-WebSocket-Protocol", "v9.x, v4.x"),
         ]);
         let request = UpgradeRequest::of(&request_headers).unwrap();
-        let UpgradeRequest::WebSocket { accept, .. } = &request else {
+        let UpgradeRequest::WebSocket { accept_header, .. } = &request else {
             panic!("{request:?}")
         };
-        assert_eq!(accept, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
+        assert_eq!(accept_header, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
         assert_eq!(request.choose(&["v5.x", "v4.x", "x"]).unwrap(), "v4.x");
         assert_eq!(request.choose(&["v5.x"]).unwrap_err().code, 400);
         assert_eq!(

@@ -94,7 +94,7 @@ pub(super) async fn get(
     request: &HttpRequest,
     target: UsageTarget,
 ) -> Result<HttpResponse, Status> {
-    // The seat is the request's place in flow control (`flow.rs`). It is held until the response is built.
+    // A seat is one of the limited slots for concurrent requests (`flow.rs`). It is held until the response is built.
     let _seat = context
         .authorize_and_take_seat(identity, request, &target.access())
         .await?;
@@ -111,7 +111,8 @@ pub(super) async fn get(
         labels.map_err(|reason| Status::bad_request(format!("labelSelector: {reason}")))?;
     let usage = ask(&context.state.usage, MeasureCluster).await??;
     let view = context.view(Consistency::AtLeast(0)).await?;
-    // Estimate the work, which decides whether another thread builds the response. A list may decode most of the store.
+    // `workers.run` builds the response on another thread if `work_bytes` is large. A list may decode most of the
+    // store.
     let work_bytes = match &target {
         UsageTarget::Nodes(None) | UsageTarget::Pods(_, None) => view.value_bytes() as usize,
         _ => 0,
@@ -131,7 +132,8 @@ pub(super) async fn get(
     Ok(answer::json(context.budget.hold_text(text)?))
 }
 
-/// Returns the objects that match `labels`. `key` is an object's key if `is_exact_key` is set, and otherwise a prefix.
+/// Returns the objects that match `labels`. If `is_exact_key` is set, `key` is the store key of one object. Otherwise
+/// `key` is a key prefix.
 fn find_objects(view: &View, key: &str, is_exact_key: bool, labels: &Labels) -> Vec<NodeOrPod> {
     let records = view
         .range(key)
@@ -150,19 +152,20 @@ fn node_metrics(
     name: Option<&str>,
     labels: &Labels,
 ) -> Result<Value, Status> {
+    // A store key is `resource/namespace/name`, and a node has no namespace.
     let key = format!("nodes//{}", name.unwrap_or_default());
     let nodes = find_objects(view, &key, name.is_some(), labels).into_iter();
     let items = nodes.filter_map(|node| {
-        let usage = usage.get(&node.metadata.name)?;
-        let mut item = common_fields("NodeMetrics", &node.metadata, usage);
+        let node_usage = usage.get(&node.metadata.name)?;
+        let mut item = common_fields("NodeMetrics", &node.metadata, node_usage);
         let sum_of_pods = || {
-            let containers = usage.pods.values().flat_map(BTreeMap::values);
+            let containers = node_usage.pods.values().flat_map(BTreeMap::values);
             containers.fold(ResourceUsage::default(), |sum, used| ResourceUsage {
                 cpu_nanos: sum.cpu_nanos + used.cpu_nanos,
                 memory_bytes: sum.memory_bytes + used.memory_bytes,
             })
         };
-        item["usage"] = usage_json(usage.machine.unwrap_or_else(sum_of_pods));
+        item["usage"] = usage_json(node_usage.machine.unwrap_or_else(sum_of_pods));
         Some(item)
     });
     object_or_list("NodeMetrics", name, items.collect())
@@ -182,11 +185,11 @@ fn pod_metrics(
     };
     let pods = find_objects(view, &key, name.is_some(), labels).into_iter();
     let items = pods.filter_map(|pod| {
-        let usage = usage.get(pod.spec.node_name.as_deref()?)?;
-        let containers = usage.pods.get(pod.metadata.uid.as_deref()?)?.iter();
+        let node_usage = usage.get(pod.spec.node_name.as_deref()?)?;
+        let containers = node_usage.pods.get(pod.metadata.uid.as_deref()?)?.iter();
         let containers =
             containers.map(|(name, used)| json!({"name": name, "usage": usage_json(*used)}));
-        let mut item = common_fields("PodMetrics", &pod.metadata, usage);
+        let mut item = common_fields("PodMetrics", &pod.metadata, node_usage);
         item["containers"] = containers.collect();
         Some(item)
     });

@@ -1,4 +1,4 @@
-//! Watches: sends each change as a line of JSON, until the client disconnects or the watch times out.
+//! Serves watches. A watch sends each change as a line of JSON, until the client disconnects or the watch times out.
 //!
 //! A watch without a revision, or from revision 0, first sends the existing objects as `ADDED`. If an object starts to
 //! match the selector, the client sees `ADDED`. If it stops matching, the client sees `DELETED`. If a client is too slow,
@@ -38,7 +38,7 @@ use crate::resource::Status;
 use crate::resource::kinds::registry::AnyKind;
 use crate::store::{Event, Record, Revision, View};
 
-/// A watch without `timeoutSeconds` lasts between one and two times this many seconds, as in Kubernetes. The duration
+/// A watch without `timeoutSeconds` lasts at least this long and at most twice as long, as in Kubernetes. The duration
 /// is random, so that clients do not all reconnect at once.
 const DEFAULT_TIMEOUT_SECONDS: u64 = 1_800;
 /// The longest duration of any watch.
@@ -46,7 +46,7 @@ const TIMEOUT_SECONDS_MAX: u64 = 24 * 3_600;
 /// How often a bookmark is sent to a client that asked for bookmarks, as in Kubernetes.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a client may take to read the remaining data after its watch has ended.
-const END_GRACE: Duration = Duration::from_secs(5);
+const END_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// The maximum number of pending changes that are sent together with a bookmark. If more changes are pending, they are
 /// sent first, and the bookmark follows later.
 const EVENTS_BEFORE_BOOKMARK_MAX: usize = 16;
@@ -59,9 +59,8 @@ const PAUSE_PER_WATCH: Duration = Duration::from_micros(400);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// The shortest pause. A watch skips shorter pauses, because timers count whole milliseconds.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
-/// Each watch decodes small changes on the main thread, which takes up to 1 ms. Other clients must wait until all
-/// watches have done so. So if a resource has more than this many watches, the size limit for a "small" change is
-/// lowered, and more changes are decoded on worker threads.
+/// If a resource has more than this many watches, even small changes may be decoded on worker threads. Normally each
+/// watch decodes a small change on the main thread. That takes up to 1 ms per watch, and other clients must wait.
 const DECODING_WATCHES_MAX: usize = 32;
 
 /// Answers a watch request.
@@ -76,7 +75,7 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
         Some(consistency) => Some(call.view(consistency).await?),
         None => None,
     };
-    call.flow.release_seat();
+    call.flow.release_seat(); // a running watch does not count against the limit of concurrent requests
     let after_revision = view.as_ref().map_or(plan.after_revision, View::revision);
     let subscribe_result = call
         .context
@@ -91,7 +90,7 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
     let reservation = call
         .context
         .budget
-        .hold_objects(subscription.backlog.len())?;
+        .reserve_objects(subscription.backlog.len())?;
     let definition_change = definition_change::subscribe(&call.context, &call.path.kind).await?;
     let now = Instant::now();
     let watcher = Watcher {
@@ -103,8 +102,8 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
             (true, false) => Bookmarks::Periodic,
             (true, true) => Bookmarks::WithInitialEnd,
         },
-        metrics_guard: call.context.metrics.begin_stream(call.label),
-        write_timeout: call.write_timeout.set(now + timeout + END_GRACE),
+        metrics_guard: call.context.metrics.begin_stream(call.labels),
+        write_timeout: call.write_timeout.set(now + timeout + END_GRACE_PERIOD),
         initial: view
             .filter(|_| plan.should_send_initial)
             .map(|view| InitialObjects {
@@ -136,7 +135,8 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
 
 /// Where a watch begins.
 struct StartPlan {
-    /// The consistency of the view that the watch begins with. `None` if the watch needs no view.
+    /// The consistency of the view (a snapshot of the store) that the watch begins with. `None` if the watch needs no
+    /// view.
     consistency: Option<Consistency>,
     /// The watch sends the changes after this revision. Used only if there is no view.
     after_revision: Revision,
@@ -222,10 +222,12 @@ struct Watcher {
     pending: PendingChanges,
     /// Reserves memory for the backlog (the changes from before the subscription) until the client has read all of it.
     backlog_reservation: Option<Reservation>,
-    /// The pieces of the last lines that the client has not read yet.
+    /// Output that is already built, but that the client has not read yet.
     unsent: Pieces,
     events: Receiver<Arc<Vec<Event>>>,
+    /// Completes when the CustomResourceDefinition of the watched kind changes. The watch must then end.
     definition_change: DefinitionChange,
+    /// The watch sends only the changes after this revision.
     after_revision: Revision,
     /// The newest revision up to which the watch has received all changes.
     revision: Revision,
@@ -320,7 +322,8 @@ impl Watcher {
     async fn next_piece(mut self) -> Option<(Piece, Self)> {
         loop {
             if let Some(piece) = self.unsent.next() {
-                self.write_timeout.extend(Some(self.ends_at + END_GRACE));
+                self.write_timeout
+                    .extend(Some(self.ends_at + END_GRACE_PERIOD));
                 return Some((Ok(piece), self));
             }
             if self.has_ended {
@@ -411,7 +414,7 @@ impl Watcher {
     fn end_after_queued_changes(&mut self) {
         self.definition_change = definition_change::never();
         self.events.close();
-        // After a bookmark, the client would skip the changes that no longer arrive.
+        // Later changes no longer arrive here. A bookmark would make the client skip them when it reconnects.
         self.bookmarks = Bookmarks::Disabled;
     }
 
@@ -433,7 +436,7 @@ impl Watcher {
             };
             batch = next;
         }
-        let pause = PAUSE_PER_WATCH.saturating_mul(self.metrics_guard.other_count());
+        let pause = PAUSE_PER_WATCH.saturating_mul(self.metrics_guard.other_streams());
         if pause >= PAUSE_MIN {
             self.paused_until = Instant::now() + pause.min(PAUSE_MAX);
         }
@@ -452,8 +455,8 @@ impl Watcher {
         if self.bookmarks == Bookmarks::Disabled {
             return Ok(());
         }
-        // A view is returned only after all changes up to its revision were sent to the channel. So any change that
-        // reaches the channel later is newer than the view.
+        // A view is returned only after all changes up to its revision were sent to `self.events`. So any change that
+        // arrives there later is newer than the view.
         let Ok(view) = self.context.view(Consistency::AtLeast(self.revision)).await else {
             return Ok(());
         };
@@ -468,7 +471,7 @@ impl Watcher {
             self.put_pending(out).await?;
         }
         if !self.pending.is_empty() {
-            // First send these changes piece by piece, as the client reads them. Then try the bookmark again.
+            // First send the pending changes piece by piece, as the client reads them. Then try the bookmark again.
             self.next_bookmark_at = Instant::now();
             self.has_ended = false;
             return Ok(());
@@ -516,9 +519,9 @@ impl Watcher {
         // Call the conversion webhook, if the kind is a custom resource that has one.
         convert_and_cache(&self.context, &Flow::default(), &kind, values).await?;
         let mut encoder = self.encoder.clone();
-        let (now, mut text) = (self.context.wall(), std::mem::take(out));
+        let (now, mut text) = (self.context.wall_time(), std::mem::take(out));
         let work_bytes = if encoder.needs_decoding() {
-            decoding_work_bytes(bytes, self.metrics_guard.other_count())
+            work_bytes_for_all_watches(bytes, self.metrics_guard.other_streams())
         } else {
             0
         };
@@ -546,7 +549,7 @@ impl Watcher {
 
 /// Estimates the work of decoding changes, which `WorkerThreads::run` uses to choose a thread. The estimate grows with
 /// the number of other watches of the resource, because they may decode the same changes.
-fn decoding_work_bytes(bytes: usize, other_watches: u32) -> usize {
+fn work_bytes_for_all_watches(bytes: usize, other_watches: u32) -> usize {
     bytes.saturating_mul(1 + other_watches as usize / DECODING_WATCHES_MAX)
 }
 
@@ -573,8 +576,8 @@ mod tests {
     use crate::env::worker_threads::LONG_BYTES_MIN;
 
     #[test]
-    fn thousands_of_watches_decode_a_short_change_on_another_thread() {
-        assert!(decoding_work_bytes(6_000, 100) < LONG_BYTES_MIN);
-        assert!(decoding_work_bytes(1_000, 2_000) >= LONG_BYTES_MIN);
+    fn a_small_change_is_decoded_on_another_thread_if_thousands_of_watches_are_open() {
+        assert!(work_bytes_for_all_watches(6_000, 100) < LONG_BYTES_MIN);
+        assert!(work_bytes_for_all_watches(1_000, 2_000) >= LONG_BYTES_MIN);
     }
 }

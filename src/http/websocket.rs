@@ -64,7 +64,7 @@ pub(super) struct Reader<R> {
     is_at_message_start: bool,
 }
 
-fn invalid(message: &str) -> io::Error {
+fn invalid_data(message: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
@@ -97,9 +97,10 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                             PING => return Ok(Some(Incoming::Ping(bytes))),
                             CLOSE => return Ok(None),
                             PONG => continue,
-                            _ => return Err(invalid("an unknown WebSocket frame")),
+                            _ => return Err(invalid_data("an unknown WebSocket frame")),
                         }
                     }
+                    // The payload of this control frame has not arrived completely.
                     _ => self.frame = Some(frame),
                 }
             }
@@ -122,9 +123,9 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             _ => 0,
         };
         if length_byte & MASKED == 0 {
-            return Err(invalid("a WebSocket frame of a client is not masked"));
+            return Err(invalid_data("a WebSocket frame of a client is not masked"));
         }
-        // The header consists of the first two bytes, the longer length if any, and a mask of four bytes.
+        // The header consists of the first two bytes, the extra length bytes, and a mask of four bytes.
         if self.buffer.len() < 2 + extra_length_bytes + 4 {
             return Ok(None);
         }
@@ -135,7 +136,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             _ => u64::from(length_byte & !MASKED),
         };
         if first_byte & CONTROL_BIT != 0 && length > CONTROL_BYTES_MAX {
-            return Err(invalid("a control frame of a WebSocket is too long"));
+            return Err(invalid_data("a control frame of a WebSocket is too long"));
         }
         let mut mask = [0; 4];
         self.buffer.copy_to_slice(&mut mask);
@@ -189,8 +190,9 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     /// Sends one frame, whose payload is the two `parts` joined together.
     async fn send_frame(&mut self, opcode: u8, parts: [&[u8]; 2]) -> io::Result<()> {
         let length = parts[0].len() + parts[1].len();
-        let mut frame = BytesMut::with_capacity(length + 10);
+        let mut frame = BytesMut::with_capacity(length + 10); // the header has at most 10 bytes
         frame.put_u8(FIN | opcode);
+        // The values 126 and 127 mean that the real length follows in 2 or 8 bytes.
         match length {
             0..126 => frame.put_u8(length as u8),
             126..0x1_0000 => {
@@ -221,7 +223,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
 
     /// Sends a message whose first byte is a channel number. Kubernetes uses channels to separate stdout, stderr and
     /// other streams.
-    pub(super) async fn send_on(&mut self, channel: u8, bytes: &[u8]) -> io::Result<()> {
+    pub(super) async fn send_on_channel(&mut self, channel: u8, bytes: &[u8]) -> io::Result<()> {
         self.send_frame(BINARY, [&[channel], bytes]).await
     }
 
@@ -267,7 +269,7 @@ mod tests {
         frame
     }
 
-    /// Reads `sent`, delivered in parts of `buffer_bytes` bytes.
+    /// Passes `sent` to a `Reader` in parts of `buffer_bytes` bytes, and returns everything that the reader yields.
     async fn read(sent: &[u8], buffer_bytes: usize) -> io::Result<Vec<Incoming>> {
         let (mut client, server) = tokio::io::duplex(buffer_bytes);
         let sending = async move {
@@ -291,7 +293,7 @@ mod tests {
             let sent = [
                 frame(TEXT, b"he"),
                 frame(FIN | PING, b"?"),
-                frame(FIN, b"llo"),
+                frame(FIN | CONTINUATION, b"llo"),
                 frame(FIN | BINARY, &long_payload),
                 frame(FIN | BINARY, b""),
                 frame(FIN | CLOSE, b""),
@@ -316,6 +318,7 @@ mod tests {
                     }
                 }
             }
+            // The third message is empty. The fourth entry is the buffer for a next message, which never came.
             assert_eq!(
                 messages,
                 [b"hello".to_vec(), long_payload.clone(), vec![], vec![]]

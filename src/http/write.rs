@@ -29,13 +29,8 @@ pub(super) async fn write(
     let form = accept::form(call.accept())?;
     let mut options = call.query.write_options(call.user_agent())?;
     let context = call.context.clone();
-    let (namespace, name) = (call.path.namespace.as_deref(), call.path.name.as_deref());
-    let needs = WriteNeeds {
-        key: name.map(|name| call.path.kind.row().key(namespace, name)),
-        flow: std::mem::take(&mut call.flow),
-        deletes_collection: verb == Verb::DeleteCollection,
-        has_large_body: body.len() >= LARGE_BODY_BYTES,
-    };
+    let needs = take_write_needs(&mut call, verb, &body);
+    // Wait until the limits on concurrent writes allow this write to run.
     let permits = context.acquire_permits(&needs).await?;
     // Reserves memory for the decoded body until the response is built.
     let mut reservation = None;
@@ -70,7 +65,7 @@ pub(super) async fn write(
         }
         Verb::Get | Verb::List | Verb::Watch => unreachable!("reads are dispatched elsewhere"),
     };
-    let translation = call.path.kind.row().translation();
+    let translation = call.path.kind.info().translation();
     let is_audited = context.state.audit.is_some();
     let mut reply = context
         .submit(build_request(call, verb, options), permits, &needs)
@@ -79,24 +74,35 @@ pub(super) async fn write(
     if form == Form::PartialMetadata {
         let (workers, full_body) = (&context.state.workers, reply.body);
         reply.body = workers
-            .run(full_body.len(), || metadata_only(full_body))
+            .run(full_body.len(), || body_to_partial_metadata(full_body))
             .await?;
     }
     drop(reservation);
     let is_audited_creation = is_audited && reply.code == 201;
-    let created = is_audited_creation.then(|| CreatedName::of(&reply.body));
+    let created_name = is_audited_creation.then(|| CreatedName::of(&reply.body));
     let mut response = answer::reply(reply, warnings, &context.budget);
-    if let Some(created) = created.flatten() {
-        response.extensions_mut().insert(created);
+    if let Some(created_name) = created_name.flatten() {
+        response.extensions_mut().insert(created_name);
     }
     Ok(response)
+}
+
+/// Describes what a write needs in order to run. Takes the flow out of `call`.
+fn take_write_needs(call: &mut Call, verb: Verb, body: &CompleteBody) -> WriteNeeds {
+    let (namespace, name) = (call.path.namespace.as_deref(), call.path.name.as_deref());
+    WriteNeeds {
+        key: name.map(|name| call.path.kind.info().key(namespace, name)),
+        flow: std::mem::take(&mut call.flow),
+        deletes_collection: verb == Verb::DeleteCollection,
+        has_large_body: body.len() >= LARGE_BODY_BYTES,
+    }
 }
 
 /// Builds the request for the write that a client asked for.
 fn build_request(call: Call, verb: resource::Verb, options: Options) -> Request {
     let Call { path, identity, .. } = call;
     Request {
-        resource: path.kind.row().resource_name(),
+        resource: path.kind.info().resource_name(),
         namespace: path.namespace,
         name: path.name,
         subresource: path.subresource,
@@ -123,7 +129,7 @@ fn translate_body(body: Bytes, translate: Option<fn(&mut Value)>) -> Bytes {
 
 /// Converts a response body to `PartialObjectMetadata`. A body without a name, such as a `Status` or a list, is left
 /// unchanged.
-fn metadata_only(body: Bytes) -> Bytes {
+fn body_to_partial_metadata(body: Bytes) -> Bytes {
     match serde_json::from_slice::<Value>(&body) {
         Ok(object) if object["metadata"]["name"].is_string() => {
             to_partial_metadata(object).to_string().into()
@@ -146,9 +152,10 @@ fn delete_collection_verb(call: &Call, deletion: Deletion) -> Result<resource::V
     })
 }
 
-/// Handles duplicate keys according to `fieldValidation`: returns an error, warnings, or nothing. For a full object
-/// (not a patch), the error also lists unknown fields, because the failed request does not reach the later check that
-/// normally reports them.
+/// Handles duplicate keys in the body according to `fieldValidation`: returns an error, warnings, or nothing.
+///
+/// For a full object (not a patch), the error also lists unknown fields. A later check normally reports unknown fields,
+/// but a request that fails here never reaches that check.
 fn check_duplicates(
     path: &ResourcePath,
     document: &Document,
@@ -158,14 +165,14 @@ fn check_duplicates(
     let messages: Vec<String> = document
         .duplicates
         .iter()
-        .map(|path| format!("duplicate field {path:?}"))
+        .map(|field| format!("duplicate field {field:?}"))
         .collect();
     match options.field_validation.as_str() {
         "Ignore" => Ok(Vec::new()),
         "Strict" if !messages.is_empty() => {
-            let row = path.kind.row();
-            let (kind, version) = (row.kind, row.version);
-            let schema = schema::root(&row.api_version(), kind).filter(|_| is_full_object);
+            let kind_info = path.kind.info();
+            let (kind, version) = (kind_info.kind, kind_info.version);
+            let schema = schema::root(&kind_info.api_version(), kind).filter(|_| is_full_object);
             let problems = schema.map(|schema| strict::check(&document.value, schema));
             let unknown_fields = problems
                 .into_iter()

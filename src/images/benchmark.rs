@@ -1,7 +1,8 @@
-//! Compares `docker pull` with this crate. Both pull the same image in turn, from Debian's `docker-registry` on loopback.
+//! Compares `docker pull` with this crate. Both pull the same image, one after the other, from a local registry
+//! (Debian's `docker-registry`).
 //!
-//! Run `cargo bench -p kagero-images -- DIRECTORY…` to build an image with one layer for each directory. To use an image
-//! in a running registry, pass `127.0.0.1:PORT/NAME:TAG` instead.
+//! Run `cargo bench -p kagero-images -- DIRECTORY…`. The benchmark then builds an image with one layer per directory.
+//! To use an image in a running registry, pass `127.0.0.1:PORT/NAME:TAG` instead.
 //!
 //! The benchmark needs root, a running dockerd and the package `docker-registry`. It cleans up after itself. Docker's
 //! store should be on the same disk as `/var/tmp`, where this crate's store is created.
@@ -37,7 +38,7 @@ fn main() -> Result<()> {
         directories => {
             let registry = docker_registry::DockerRegistry::start();
             let image = format!("{}/benchmark:1", registry.address);
-            push(&image, directories)?;
+            build_and_push(&image, directories)?;
             compare(&image)
         }
     }
@@ -72,12 +73,12 @@ fn compare(image: &str) -> Result<()> {
 }
 
 /// Builds an image, pushes it and removes it from Docker's store.
-fn push(image: &str, directories: &[String]) -> Result<()> {
-    let context = TempDir::new_in("/var/tmp")?;
+fn build_and_push(image: &str, directories: &[String]) -> Result<()> {
+    let build_context = TempDir::new_in("/var/tmp")?;
     let mut dockerfile = "FROM scratch\n".to_owned();
     for (number, directory) in directories.iter().enumerate() {
         let archive = format!("{number}.tar");
-        let path = context.path().join(&archive);
+        let path = build_context.path().join(&archive);
         let path = path.display().to_string();
         run(
             "tar",
@@ -89,7 +90,7 @@ fn push(image: &str, directories: &[String]) -> Result<()> {
         );
         writeln!(dockerfile, "ADD {archive} /")?;
     }
-    fs::write(context.path().join("Dockerfile"), dockerfile)?;
+    fs::write(build_context.path().join("Dockerfile"), dockerfile)?;
     run(
         "docker",
         &[
@@ -97,7 +98,7 @@ fn push(image: &str, directories: &[String]) -> Result<()> {
             "--quiet",
             "--tag",
             image,
-            &context.path().display().to_string(),
+            &build_context.path().display().to_string(),
         ],
     )?;
     run("docker", &["push", "--quiet", image])?;
@@ -125,6 +126,7 @@ impl std::fmt::Display for Measurement {
     }
 }
 
+/// Runs `work`. Measures the elapsed time, and the processor time that the processes `pids` use meanwhile.
 #[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 fn measure(pids: &[String], work: impl FnOnce() -> Result<()>) -> Result<Measurement> {
     let cpu_used = || -> Result<f64> { pids.iter().map(|pid| cpu_seconds_of(pid)).sum() };

@@ -13,8 +13,8 @@ use crate::ImageError;
 use crate::digest::{Digest, Hasher};
 use crate::manifest::{self, Document};
 
-/// The percentage of the disk that must stay free. With less free space, the node removes unused images and may soon
-/// evict pods.
+/// Uploads are refused if less than this percentage of the disk is free. At that level, the node already removes unused
+/// images and may soon evict pods.
 const FREE_PERCENT_MIN: u64 = 15;
 /// The size of the buffer for hashing an upload.
 const HASH_BUFFER_BYTES: usize = 256 << 10;
@@ -73,12 +73,12 @@ impl Blobs {
     /// Turns an upload into the blob with this digest. Fails with `InvalidData` if the content has a different digest.
     pub fn finish(&self, upload_id: u64, digest: &Digest) -> io::Result<()> {
         let mut file = File::open(self.upload_path(upload_id))?;
-        let (mut hasher, mut piece) = (
+        let (mut hasher, mut buffer) = (
             Hasher::with_algorithm_of(digest),
             vec![0; HASH_BUFFER_BYTES],
         );
-        while let length @ 1.. = file.read(&mut piece)? {
-            hasher.update(&piece[..length]);
+        while let length @ 1.. = file.read(&mut buffer)? {
+            hasher.update(&buffer[..length]);
         }
         let actual = hasher.finish();
         if actual != *digest {
@@ -118,6 +118,7 @@ impl Blobs {
     }
 }
 
+/// Parses a file's name as a digest. Returns `None` for an unfinished upload.
 fn digest_of(entry: &fs::DirEntry) -> Option<Digest> {
     entry.file_name().to_str()?.parse().ok()
 }
@@ -159,17 +160,17 @@ mod tests {
         let disk = TempMount::new("tmpfs", "size=1m");
         let blobs = Blobs(disk.0.path().join("blobs"));
         // 2^25 seconds are roughly one year.
-        let year = |year: u64| SystemTime::UNIX_EPOCH + Duration::from_secs((year - 1970) << 25);
+        let in_year = |year: u64| SystemTime::UNIX_EPOCH + Duration::from_secs((year - 1970) << 25);
         let [used, old, renewed] = [b"a", b"b", b"c"].map(|content| {
             blobs.begin(1).unwrap();
             blobs.append(1, content).unwrap();
             blobs.finish(1, &Digest::of(content)).unwrap();
             Digest::of(content)
         });
-        blobs.begin(2).unwrap();
-        blobs.renew(&renewed, year(2200)).unwrap();
+        blobs.begin(2).unwrap(); // this upload stays unfinished, so `sweep` must remove it
+        blobs.renew(&renewed, in_year(2200)).unwrap();
         blobs
-            .sweep(&[old.clone(), renewed.clone()], year(2100))
+            .sweep(&[old.clone(), renewed.clone()], in_year(2100))
             .unwrap();
         let is_present = [used, old, renewed].map(|digest| blobs.list().contains(&digest));
         assert_eq!(is_present, [true, false, true]);

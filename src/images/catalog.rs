@@ -1,7 +1,8 @@
-//! [`Catalog`]: the list of the store's images and their names, kept in the file `images.json`.
+//! [`Catalog`]: the list of all images in the image store, with their names. The list is kept in the file
+//! `images.json`.
 //!
 //! A writer takes a lock and replaces the whole file atomically, so readers need no lock. The store also keeps each
-//! image's configuration, and one file for each user. A user is a container that uses images.
+//! image's configuration, and one file for each container that uses images. Such a container is called a user.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -43,7 +44,7 @@ impl Catalog {
         id.or_else(|| self.find_by_digest(reference.digest()?))
     }
 
-    /// Finds an image by its id, by the digest that a registry has for one of its names, or by its manifest's digest.
+    /// Finds an image by a digest: the image's id, a [`NameTarget::digest`], or the digest of the image's manifest.
     fn find_by_digest(&self, digest: &Digest) -> Option<Digest> {
         let by_id = self.images.contains_key(digest).then(|| digest.clone());
         let by_name = || {
@@ -76,7 +77,8 @@ impl Catalog {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NameTarget {
     pub id: Digest,
-    /// The digest that the registry has for this name. It is the digest of an index or of the image's own manifest.
+    /// The digest to which the registry resolved this name. It identifies either a multi-platform index or the image's
+    /// own manifest.
     pub digest: Digest,
 }
 
@@ -97,7 +99,7 @@ pub(crate) struct StoredImage {
 pub(crate) enum Origin {
     /// A registry, from which it can be pulled again.
     Registry,
-    /// An imported archive. The store may have the only copy of the image.
+    /// An imported tar archive, such as the output of `docker save`. The store may have the only copy of the image.
     Archive,
 }
 
@@ -195,12 +197,14 @@ impl CatalogFiles {
         self.configurations.join(id.hex())
     }
 
-    /// Records that `user` uses an image, in addition to its other images. Call it only within
-    /// [`change`](Self::change). The file is not synced. Losing it in a crash of the machine is harmless, because the
-    /// crash also ends the container.
+    /// Adds an image to the images that `user` uses. Call this only inside [`change`](Self::change). The user's file is
+    /// not synced to the disk. A crash of the machine may lose the file, but the crash also ends the container.
     pub fn add_user(&self, user: &str, id: &Digest) -> io::Result<()> {
-        let mut file = File::options();
-        let mut file = file.create(true).append(true).open(self.user_path(user)?)?;
+        let mut options = File::options();
+        let mut file = options
+            .create(true)
+            .append(true)
+            .open(self.user_path(user)?)?;
         file.write_all(format!("{}\n", id.as_str()).as_bytes())
     }
 

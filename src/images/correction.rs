@@ -1,11 +1,11 @@
-//! Correction layers, which repair undescribed directories. A directory is undescribed if a layer's archive has files
-//! in the directory, but no entry for the directory itself.
+//! Builds correction layers. An image layer needs one if its tar archive has files in a directory, but no entry for the
+//! directory itself. Such a directory is called implicit.
 //!
 //! For example, an archive may contain `tmp/x` without `tmp`. Or it may contain `lib/x`, while a lower layer has `lib`
-//! as a link to `usr/lib`. Each layer is unpacked separately, because images share layers. So unpacking creates new
-//! `tmp` and `lib` directories, which hide the lower ones: `/tmp` would lose its mode, and `/lib` would lose its
-//! libraries. A correction is an extra layer that restores the mode and the link. It is mounted directly above the
-//! faulty layer. Most images need no correction.
+//! as a link to `usr/lib`. Each layer is unpacked separately, because images share layers. Unpacking therefore creates
+//! new directories `tmp` and `lib`, which hide those of the lower layers: `/tmp` would lose its mode, and `/lib` would
+//! lose its libraries. A correction is an extra layer that restores the mode and the link. It is mounted directly above
+//! the faulty layer. Most images need no correction.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -27,9 +27,9 @@ pub(crate) struct Correction<'a> {
     /// The lower layers, the lowest first.
     lower_layers: &'a [PathBuf],
     layer: PathBuf,
-    undescribed: &'a BTreeSet<PathBuf>,
-    /// The undescribed directories that hide a link, or a directory with another owner or mode. Each path comes with
-    /// the file that it hides.
+    implicit_dirs: &'a BTreeSet<PathBuf>,
+    /// The implicit directories that need a fix, each with the lower file that it hides. That file is either a link,
+    /// or a directory with another owner or mode.
     mismatches: Vec<(PathBuf, FileInfo)>,
 }
 
@@ -45,14 +45,14 @@ impl<'a> Correction<'a> {
     pub fn find(
         lower_layers: &'a [PathBuf],
         layer: PathBuf,
-        undescribed: &'a BTreeSet<PathBuf>,
+        implicit_dirs: &'a BTreeSet<PathBuf>,
     ) -> io::Result<Option<Self>> {
         let mut mismatches: Vec<(PathBuf, FileInfo)> = Vec::new();
-        for path in undescribed {
-            let is_link_above_path = |(parent_path, lower_file): &(PathBuf, FileInfo)| {
+        for path in implicit_dirs {
+            let is_ancestor_link = |(parent_path, lower_file): &(PathBuf, FileInfo)| {
                 lower_file.metadata.is_symlink() && path.starts_with(parent_path)
             };
-            if mismatches.iter().any(is_link_above_path) {
+            if mismatches.iter().any(is_ancestor_link) {
                 continue;
             }
             let Some(lower_file) = look_up(lower_layers, path)? else {
@@ -76,7 +76,7 @@ impl<'a> Correction<'a> {
         let correction = Self {
             lower_layers,
             layer,
-            undescribed,
+            implicit_dirs,
             mismatches,
         };
         Ok(Some(correction).filter(|correction| !correction.mismatches.is_empty()))
@@ -116,7 +116,7 @@ impl<'a> Correction<'a> {
         }
         match fs::symlink_metadata(output_root.join(path)) {
             Ok(metadata) if metadata.is_dir() => return Ok(()),
-            // Continuing would follow a link of the image, which may lead anywhere.
+            // Do not write through a link from the image, because the link may lead anywhere.
             Ok(_) => {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
@@ -133,13 +133,13 @@ impl<'a> Correction<'a> {
     /// Copies a directory's owner and mode from the topmost layer that describes the directory.
     fn copy_metadata(&self, path: &Path, output_root: &Path) -> io::Result<()> {
         let in_layer = look_up(std::slice::from_ref(&self.layer), path)?;
-        let is_described = in_layer.is_some() && !self.undescribed.contains(path);
-        let template = if is_described {
+        let is_described = in_layer.is_some() && !self.implicit_dirs.contains(path);
+        let metadata_source = if is_described {
             in_layer
         } else {
             look_up(self.lower_layers, path)?.or(in_layer)
         };
-        let (mode, uid, gid) = match template {
+        let (mode, uid, gid) = match metadata_source {
             Some(FileInfo { metadata, .. }) if metadata.is_dir() => {
                 (metadata.mode(), metadata.uid(), metadata.gid())
             }
@@ -152,7 +152,8 @@ impl<'a> Correction<'a> {
         )
     }
 
-    /// Copies the content of one of the layer's directories into another directory. Files are hard-linked.
+    /// Copies the content of the layer's directory `from` into the correction's directory `target`. Files are
+    /// hard-linked.
     fn copy_content(&self, from: &Path, target: &Path, output_root: &Path) -> io::Result<()> {
         self.create_directory(target, output_root)?;
         for entry in fs::read_dir(self.layer.join(from))? {
@@ -167,7 +168,7 @@ impl<'a> Correction<'a> {
                 continue;
             }
             self.copy_content(&source_path, &target_path, output_root)?;
-            if !self.undescribed.contains(&source_path) {
+            if !self.implicit_dirs.contains(&source_path) {
                 let metadata = entry.metadata()?;
                 chown(
                     output_root.join(&target_path),
@@ -230,6 +231,7 @@ fn look_up(stack: &[PathBuf], path: &Path) -> io::Result<Option<FileInfo>> {
         .transpose()
 }
 
+/// Whether a directory is opaque in overlayfs, which means that it hides the same directory in all lower layers.
 fn is_opaque(directory: &Path) -> io::Result<bool> {
     let mut value = [0; 1];
     match getxattr(directory, OPAQUE_ATTRIBUTE, &mut value) {
@@ -289,31 +291,31 @@ mod tests {
     #[test]
     fn a_link_that_replaces_a_directory_does_not_expose_the_nodes_files() {
         let root = tempfile::tempdir().unwrap();
-        let [node, below, layer, _] = make_folders(root.path());
-        symlink("/loot", below.join("a")).unwrap();
+        let [node, lower_layer, layer, _] = make_folders(root.path());
+        symlink("/loot", lower_layer.join("a")).unwrap();
         symlink(node.join("folder"), layer.join("a")).unwrap();
-        fs::create_dir(below.join("b")).unwrap();
-        symlink("/loot", below.join("b/folder")).unwrap();
+        fs::create_dir(lower_layer.join("b")).unwrap();
+        symlink("/loot", lower_layer.join("b/folder")).unwrap();
         symlink(&node, layer.join("b")).unwrap();
-        let undescribed = BTreeSet::from(["a", "b/folder"].map(PathBuf::from));
-        let lower_layers = [below];
-        let correction = Correction::find(&lower_layers, layer, &undescribed).unwrap();
+        let implicit_dirs = BTreeSet::from(["a", "b/folder"].map(PathBuf::from));
+        let lower_layers = [lower_layer];
+        let correction = Correction::find(&lower_layers, layer, &implicit_dirs).unwrap();
         assert!(correction.is_none());
     }
 
     #[test]
     fn a_correction_does_not_write_through_a_link_of_the_image() {
         let root = tempfile::tempdir().unwrap();
-        let [node, below, layer, output] = make_folders(root.path());
+        let [node, lower_layer, layer, output] = make_folders(root.path());
         for (name, target) in [("a", "/t"), ("b", "/t/out/folder")] {
-            symlink(target, below.join(name)).unwrap();
+            symlink(target, lower_layer.join(name)).unwrap();
             fs::create_dir(layer.join(name)).unwrap();
         }
         symlink(&node, layer.join("a/out")).unwrap();
         fs::write(layer.join("b/planted"), "").unwrap();
-        let undescribed = BTreeSet::from(["a", "b"].map(PathBuf::from));
-        let lower_layers = [below];
-        let correction = Correction::find(&lower_layers, layer, &undescribed).unwrap();
+        let implicit_dirs = BTreeSet::from(["a", "b"].map(PathBuf::from));
+        let lower_layers = [lower_layer];
+        let correction = Correction::find(&lower_layers, layer, &implicit_dirs).unwrap();
         correction.unwrap().write(&output).unwrap_err();
         assert!(!node.join("folder/planted").exists());
     }

@@ -1,4 +1,5 @@
-//! [`Credentials`] for registries, from pull secrets and from Docker's configuration with its credential helpers.
+//! [`Credentials`]: logins for registries. They come from pull secrets, from Docker's configuration file, and from the
+//! credential helpers (programs) that this file names.
 //!
 //! Only the node's own configuration file may name helper programs to run. Helpers named in a Secret are ignored, because
 //! many users may write Secrets.
@@ -31,7 +32,8 @@ const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
 #[derive(Clone, Default)]
 pub struct Credentials {
     logins_by_pattern: Vec<(Pattern, Login)>,
-    /// The helper for each registry: `NAME` runs `docker-credential-NAME`. The empty key is for all other registries.
+    /// The helper's name for each registry. The name `NAME` stands for the program `docker-credential-NAME`. The entry
+    /// with the empty key applies to all other registries.
     helpers: BTreeMap<String, String>,
 }
 
@@ -81,7 +83,7 @@ pub enum CredentialsError {
 /// The content of Docker's `config.json`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct File {
+struct DockerConfig {
     #[serde(default)]
     auths: BTreeMap<String, Auth>,
     #[serde(default)]
@@ -154,7 +156,7 @@ impl Credentials {
                 .as_object()
                 .is_some_and(|map| map.values().all(serde_json::Value::is_object))
         {
-            File {
+            DockerConfig {
                 auths: serde_json::from_value(json).map_err(malformed)?,
                 creds_store: None,
                 cred_helpers: BTreeMap::new(),
@@ -184,8 +186,8 @@ impl Credentials {
         })
     }
 
-    /// Returns the user name and password whose pattern matches the image most specifically. This is for container engines
-    /// that accept only one login. Helpers are not run.
+    /// Returns the user name and password of the most specific login that matches the image. Use this for container
+    /// engines that accept only one login. Helpers are not run.
     pub fn password(&self, image: &str) -> Option<(String, String)> {
         let image: Reference = image.parse().ok()?;
         let matching = self
@@ -227,7 +229,8 @@ impl Credentials {
 }
 
 impl Auth {
-    /// Converts the entry to a login. `key` is the entry's key in `auths`, and is only used in errors.
+    /// Converts the entry to a login, or to `None` if the entry is empty. `key` is the entry's key in `auths`, and is
+    /// only used in errors.
     fn login(self, key: &str) -> Result<Option<Login>, CredentialsError> {
         if !self.registrytoken.is_empty() {
             return Ok(Some(Login::Token(self.registrytoken)));
@@ -278,6 +281,7 @@ impl Pattern {
             .unwrap_or(key);
         let (host, path) = key.split_once('/').unwrap_or((key, ""));
         let path = path.trim_matches('/');
+        // `v1` and `v2` are versions of the registry API, not repositories.
         let path = if matches!(path, "v1" | "v2") {
             ""
         } else {
@@ -309,8 +313,8 @@ impl Pattern {
             && is_under_path
     }
 
-    /// A sort key that is greater for a more specific pattern. The path's length counts most, then whether the host has
-    /// no wildcard, then the host's length.
+    /// A sort key that is greater for a more specific pattern. A longer path wins first, then a host without a
+    /// wildcard, then a longer host.
     fn specificity(&self) -> (usize, bool, usize) {
         (self.path.len(), !self.host.contains('*'), self.host.len())
     }
@@ -323,7 +327,8 @@ fn split_port(host: &str) -> (&str, &str) {
     host.split_at(colon.unwrap_or(host.len()))
 }
 
-/// Whether a label of a host name matches a pattern. The pattern may have one `*`, which matches any characters.
+/// Whether a label (one dot-separated part of a host name) matches a pattern. The pattern may have one `*`, which
+/// matches any characters.
 fn label_matches(pattern: &str, label: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == label,

@@ -11,8 +11,8 @@ use crate::credentials::Login;
 use crate::testing::run;
 use crate::{Credentials, CredentialsError};
 
-/// A fake credential helper. It returns its own name as the user, and the requested registry as the password.
-const HELPER: &str = r#"#!/bin/sh
+/// A fake credential helper. For most registries, it returns its own name as the user and the registry as the password.
+const HELPER_SCRIPT: &str = r#"#!/bin/sh
 [ "$1" = get ] || exit 2
 read -r registry
 case "$registry" in
@@ -40,7 +40,7 @@ fn load_config(content: &Value) -> Result<Credentials, CredentialsError> {
 #[tokio::test]
 async fn the_most_specific_login_of_a_file_comes_first() {
     let credentials = load_config(&json!({"psFormat": "table", "auths": {
-        "https://index.docker.io/v1/": {"auth": "aHViOnM6MQ"}, // hub:s:1
+        "https://index.docker.io/v1/": {"auth": "aHViOnM6MQ"}, // the base64 of `hub:s:1`
         "*.example": {"username": "all", "password": "1"},
         "a.example": {"identitytoken": "2"},
         "a.example/team": {"registrytoken": "3"},
@@ -78,24 +78,29 @@ async fn a_missing_file_is_accepted_and_errors_do_not_show_passwords() {
     }
 }
 
-/// Helpers are found through `PATH`. A test cannot change its own `PATH`, so the checks run in a child process.
+/// Helpers are found through `PATH`. A test cannot change its own `PATH`, so this test runs the next test in a child
+/// process.
 #[test]
 fn helpers_are_run_for_the_nodes_config_but_not_for_secrets() {
     let folder = TempDir::new().unwrap();
     for name in ["store", "cloud"] {
         let helper = folder.path().join(format!("docker-credential-{name}"));
-        fs::write(&helper, HELPER).unwrap();
+        fs::write(&helper, HELPER_SCRIPT).unwrap();
         fs::set_permissions(&helper, fs::Permissions::from_mode(0o755)).unwrap();
     }
     let mut child = Command::new(std::env::current_exe().unwrap());
-    child.args(["--ignored", "--nocapture", "with_helpers_in_the_path"]);
+    child.args([
+        "--ignored",
+        "--nocapture",
+        "helpers_in_the_path_provide_logins",
+    ]);
     let output = run(child.env("PATH", folder.path()));
     assert!(output.contains("1 passed"), "{output}");
 }
 
 #[tokio::test]
 #[ignore = "the test above runs this test in a child process"]
-async fn with_helpers_in_the_path() {
+async fn helpers_in_the_path_provide_logins() {
     let config = json!({
         "auths": {"both.example": {"username": "file", "password": "1"}},
         "credsStore": "store",
@@ -118,8 +123,16 @@ async fn with_helpers_in_the_path() {
         let logins = credentials.logins(registry, "app").await;
         assert!(logins == expected, "{registry}");
     }
-    let secret = Credentials::from_secret(config.to_string().as_bytes()).unwrap();
-    assert!(secret.logins("cloud.example", "app").await.is_empty());
-    let logins = secret.and(credentials).logins("cloud.example", "app").await;
+    let secret_credentials = Credentials::from_secret(config.to_string().as_bytes()).unwrap();
+    assert!(
+        secret_credentials
+            .logins("cloud.example", "app")
+            .await
+            .is_empty()
+    );
+    let logins = secret_credentials
+        .and(credentials)
+        .logins("cloud.example", "app")
+        .await;
     assert!(logins == [password("cloud", "cloud.example")]);
 }

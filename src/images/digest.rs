@@ -1,4 +1,4 @@
-//! [`Digest`]: identifies content in a registry and in the store by the content's hash.
+//! [`Digest`]: the hash that identifies content, such as a layer, in a registry and in the image store.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,8 +6,8 @@ use std::str::FromStr;
 use ring::digest::{Algorithm, Context, SHA256, SHA512};
 use serde::{Deserialize, Serialize};
 
-/// The hash of some content, as `sha256:<64 hexadecimal digits>`. SHA-512, the specification's only other algorithm, is
-/// supported too.
+/// The hash of some content, as `sha256:<64 hexadecimal digits>`. SHA-512 is supported too. The OCI image specification
+/// defines no other algorithm.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Digest(String);
@@ -139,16 +139,16 @@ mod tests {
 
     #[test]
     fn malformed_digests_and_path_traversal_are_refused() {
-        let short = format!("sha256:{}", "a".repeat(63));
-        let upper = format!("sha256:{}", "A".repeat(64));
+        let too_short = format!("sha256:{}", "a".repeat(63));
+        let upper_case = format!("sha256:{}", "A".repeat(64));
         let traversal = format!("sha256:{}", "../".repeat(22));
-        // 71 characters is the length of a valid digest.
+        // `traversal` is cut to 71 characters, which is the length of a valid digest.
         for text in [
             "",
             "sha256:",
             "sha1:da39a3",
-            &short,
-            &upper,
+            &too_short,
+            &upper_case,
             &traversal[..71],
         ] {
             assert!(text.parse::<Digest>().is_err(), "{text}");

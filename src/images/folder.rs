@@ -3,7 +3,7 @@
 //! The archive is a zstd-compressed tar stream. It keeps owners, modes, times, extended attributes, hard and symbolic
 //! links, and the holes of sparse files. Sockets and devices are left out: they hold no data, and programs recreate them.
 //!
-//! Both functions block: call them on a thread of their own.
+//! Packing and unpacking block, so run them on a separate thread.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -43,8 +43,8 @@ pub fn pack_folder(folder: &Path, writer: impl Write) -> io::Result<()> {
 }
 
 /// Unpacks an archive from [`pack_folder`] into an empty folder, and syncs the folder to the disk. Fails if the archive
-/// is truncated or the disk is too small. After a failure the folder is unusable. Set `may_fill_disk` if nothing else
-/// uses the folder's disk.
+/// is truncated or the disk is too small. After a failure the folder is unusable. Unpacking normally leaves some of the
+/// disk free. Set `may_fill_disk` if nothing else uses that disk.
 pub fn unpack_folder(
     reader: impl BufRead,
     destination: &Path,
@@ -57,6 +57,7 @@ pub fn unpack_folder(
     } else {
         FreeSpace::of(destination).map_err(to_io_error)?
     };
+    // Whiteouts (`.wh.*` entries that delete files) exist only in image layers. In a volume, they are ordinary files.
     let has_whiteouts = false;
     unpack_uncompressed(&mut decoder, destination, space, has_whiteouts).map_err(to_io_error)?;
     // Read the stream to its end, to detect truncation.
@@ -68,7 +69,7 @@ pub fn unpack_folder(
 struct Packer<'a, W: Write> {
     folder: &'a Path,
     archive: Builder<W>,
-    /// The first path of each file that has several hard links, by device and inode.
+    /// For each file with several hard links, the path under which it was first packed. The key is (device, inode).
     hard_links: BTreeMap<(u64, u64), PathBuf>,
 }
 
@@ -189,8 +190,8 @@ mod tests {
 
     use super::*;
 
-    /// The content and metadata that must survive packing, by path.
-    fn snapshot(folder: &Path) -> BTreeMap<PathBuf, String> {
+    /// Describes each file in a folder: the content and metadata that must survive packing.
+    fn describe_files(folder: &Path) -> BTreeMap<PathBuf, String> {
         let mut descriptions = BTreeMap::new();
         let mut pending = vec![folder.to_owned()];
         while let Some(path) = pending.pop() {
@@ -235,7 +236,8 @@ mod tests {
         let mut packed = Vec::new();
         pack_folder(source, &mut packed)?;
         fs::create_dir(destination)?;
-        unpack_folder(&packed[..], destination, false)?;
+        let may_fill_disk = false;
+        unpack_folder(&packed[..], destination, may_fill_disk)?;
         Ok(packed)
     }
 
@@ -260,7 +262,7 @@ mod tests {
         chown(source.join("empty"), Some(999), Some(4_000_000_000)).unwrap();
         fs::set_permissions(&source, fs::Permissions::from_mode(0o1770)).unwrap();
         pack_and_unpack(&source, &destination).unwrap();
-        assert_eq!(snapshot(&destination), snapshot(&source));
+        assert_eq!(describe_files(&destination), describe_files(&source));
     }
 
     #[test]
@@ -291,8 +293,9 @@ mod tests {
         for (number, length) in [0, 20, packed.len() - 1].into_iter().enumerate() {
             let destination = dir.path().join(number.to_string());
             fs::create_dir(&destination).unwrap();
-            let unpacked = unpack_folder(&packed[..length], &destination, true);
-            assert!(unpacked.is_err(), "{length} of {} bytes", packed.len());
+            let may_fill_disk = true;
+            let result = unpack_folder(&packed[..length], &destination, may_fill_disk);
+            assert!(result.is_err(), "{length} of {} bytes", packed.len());
         }
     }
 
@@ -319,7 +322,8 @@ mod tests {
         add("link/file", EntryType::Regular, None);
         add("../host/file", EntryType::Regular, None);
         let packed = archive.into_inner().unwrap().finish().unwrap();
-        let error = unpack_folder(&packed[..], &destination, false)
+        let may_fill_disk = false;
+        let error = unpack_folder(&packed[..], &destination, may_fill_disk)
             .unwrap_err()
             .to_string();
         assert!(error.contains("leads out"), "{error}");

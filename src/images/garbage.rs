@@ -1,7 +1,6 @@
-//! Garbage collection: tracks which containers use an image, and removes unused images.
-//!
-//! Several nodes on a machine may share a store. Each user of an image (a container) is recorded as a file in the store,
-//! so that no node removes an image that another node runs.
+//! Garbage collection: tracks which containers use an image, and removes unused images. A container that uses an image
+//! is called a user. Several nodes on a machine may share an image store. So each user is recorded as a file in that
+//! store, and no node removes an image that another node runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,7 +13,7 @@ use crate::digest::Digest;
 use crate::name::Reference;
 use crate::store::{Image, ImageId, ImageStore, StoreError};
 
-/// When images are removed automatically. The defaults are the kubelet's.
+/// The thresholds for removing images automatically. The defaults are the kubelet's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Collection starts when disk usage reaches this percentage.
@@ -66,9 +65,9 @@ pub enum RemoveError {
 }
 
 impl ImageStore {
-    /// Finds an image and protects it from removal until [`release`](Self::release) is called for `user`, even across
-    /// reboots. `user` must be a valid file name, ideally made of a container's id and its node's name. A user may
-    /// acquire several images.
+    /// Finds an image and protects it from removal until [`release`](Self::release) is called for `user`. The
+    /// protection survives a reboot. `user` must be a valid file name, and should contain the container's id and the
+    /// node's name. A user may acquire several images.
     pub fn acquire(&self, name: &str, user: &str) -> Result<Option<Image>, StoreError> {
         let acquire = || {
             self.catalog_files.change(|catalog| {
@@ -133,13 +132,14 @@ impl ImageStore {
                 Ok(Ok(()))
             })
         };
-        let removed = remove().map_err(|error| self.store_error(error))?;
+        let result = remove().map_err(|error| self.store_error(error))?;
         self.sweep().map_err(|error| self.store_error(error))?;
-        removed
+        result
     }
 
-    /// Removes the leftovers of interrupted pulls and removals. If the disk is too full, also removes unused images, the
-    /// least recently used first. Imported images are never removed. Call it periodically, on a thread that may block.
+    /// Removes the leftovers of interrupted pulls and removals. If the disk is too full, also removes unused images,
+    /// the least recently used first. Imported images are never removed. Call this function periodically, on a thread
+    /// that may block.
     pub fn collect(&self, limits: Limits, now: SystemTime) -> Result<CollectionReport, StoreError> {
         let collect = || {
             self.layers.sync()?;
@@ -178,7 +178,8 @@ impl ImageStore {
             let used_ids: BTreeSet<&Digest> = users.values().flatten().collect();
             let mut oldest: Option<(SystemTime, Digest)> = None;
             for (id, image) in &catalog.images {
-                if used_ids.contains(id) || image.origin == Origin::Archive {
+                let is_imported = image.origin == Origin::Archive;
+                if used_ids.contains(id) || is_imported {
                     continue;
                 }
                 let last_use = self.catalog_files.last_use(id)?;

@@ -12,7 +12,7 @@ use crate::testing::registry::{PackedImage, Server};
 use crate::testing::{Tar, TempMount};
 use crate::{Credentials, ImageStore, Limits, Options, Progress, RemoveError};
 
-/// Starts a registry with the images `a` to `f`. Each image has a layer that all images share, and its own layer of 1 MiB.
+/// Starts a registry with the images `a` to `f`. Each image has two layers: a shared one, and its own layer of 1 MiB.
 fn registry() -> Server {
     let pack_image = |letter: &str| {
         let own_layer = Tar::default().file("own", &letter.repeat(1 << 20));
@@ -97,11 +97,13 @@ async fn on_a_full_disk_the_least_recently_used_images_are_removed_first() {
         low_percent: 25,
         unused_duration_min: Duration::from_secs(60),
     };
+    // All images were used within the last 60 s, so none may be removed yet.
     let early_report = store.collect(limits, now).unwrap();
     assert!(
         early_report.is_still_full && early_report.removed.is_empty() && early_report.percent >= 30,
         "{early_report:?}"
     );
+    // `a` is in use and `b` was used last, so the removal begins with `c`.
     let later: SystemTime = now + Duration::from_secs(120);
     let report = store.collect(limits, later).unwrap();
     assert_eq!(
@@ -140,8 +142,10 @@ async fn layers_left_incomplete_by_a_crash_are_removed() {
     let name = format!("{}/a", registry.address);
     pull(&store, &name).await;
     let layers_directory = directory.path().join("layers");
+    // Simulate a layer that was only half unpacked.
     fs::create_dir_all(layers_directory.join("abc.part/fs/half")).unwrap();
-    // Simulate a machine that stopped before this layer was synced to the disk: the marker names an earlier boot.
+    // Simulate a machine that stopped before the second layer was synced to the disk. Such a layer has the marker file
+    // `unsynced`, which holds the id of an earlier boot.
     let image = store.find(&name).unwrap().unwrap();
     let layer = image.layers[1].parent().unwrap();
     fs::write(layer.join("unsynced"), "an earlier boot").unwrap();
@@ -170,6 +174,7 @@ async fn releasing_an_image_updates_its_last_use() {
     let image = store.acquire(&name, "user").unwrap().unwrap();
     let long_ago = fs::metadata(directory.path()).unwrap().modified().unwrap()
         - Duration::from_secs(48 * 3600);
+    // The store records an image's last use as the modification time of its configuration file.
     let configuration = directory.path().join("configurations").join(image.id.hex());
     let file = fs::File::open(&configuration).unwrap();
     file.set_modified(long_ago).unwrap();
@@ -182,13 +187,13 @@ async fn releasing_an_image_updates_its_last_use() {
 }
 
 #[tokio::test]
-async fn all_images_of_a_user_are_protected_until_it_is_released() {
+async fn images_are_protected_until_their_container_releases_them() {
     let (registry, directory) = (registry(), TempDir::new().unwrap());
     let store = ImageStore::open(directory.path(), Options::default()).unwrap();
     let names = ["a", "b"].map(|image| format!("{}/{image}", registry.address));
     for name in &names {
         pull(&store, name).await;
-        store.acquire(name, "both").unwrap().unwrap();
+        store.acquire(name, "container").unwrap().unwrap();
     }
     for name in &names {
         let error = store.remove(name);
@@ -197,7 +202,7 @@ async fn all_images_of_a_user_are_protected_until_it_is_released() {
             "{error:?}"
         );
     }
-    store.release("both").unwrap();
+    store.release("container").unwrap();
     for name in &names {
         store.remove(name).unwrap();
     }

@@ -24,11 +24,11 @@ use crate::platform::Platform;
 use crate::specification::Descriptor;
 use crate::store::{Image, ImageStore};
 
-/// The maximum size of a document, which is a manifest, an index or a configuration.
+/// The maximum size of a document. A document is a JSON file: a manifest, an index or a configuration.
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 /// The maximum total size of these documents in one archive.
 const TOTAL_DOCUMENT_BYTES_MAX: u64 = 64 << 20;
-/// How deep indexes may be nested: an index may name further indexes.
+/// The maximum nesting depth of indexes. An index lists manifests, and may also list further indexes.
 const INDEX_DEPTH_MAX: usize = 3;
 /// The annotation with an image's full name, as containerd, Docker and buildx write it in an index.
 const FULL_NAME_ANNOTATION: &str = "io.containerd.image.name";
@@ -55,6 +55,7 @@ impl ImageStore {
         let given_name = name.map(full_name).transpose()?;
         let mut archive = Archive::new(layer::decode(BufReader::new(archive)).map_err(read_error)?);
         let mut documents = Documents::default();
+        // The locks keep garbage collection from removing the unpacked layers before their images are recorded.
         let mut locks = Vec::new();
         while let Some(entry) = archive.next().map_err(read_error)? {
             if entry.kind != EntryKind::File {
@@ -146,8 +147,11 @@ impl ImageStore {
     fn import_layer(&self, content: impl BufRead) -> Result<(Digest, Lock), ImageError> {
         let store_error = |error| ImageError::from(self.store_error(error));
         let (temporary_name, _name_lock) = self.layers.reserve_name().map_err(store_error)?;
-        let partial_layer = self.layers.begin(&temporary_name).map_err(store_error)?;
-        let (id, summary) = layer::unpack(content, &partial_layer.content())?;
+        let partial_layer = self
+            .layers
+            .create_partial_layer(&temporary_name)
+            .map_err(store_error)?;
+        let (id, summary) = layer::unpack(content, &partial_layer.content_dir())?;
         let lock = match self.layers.wait_for_lock(&id).map_err(store_error)? {
             LayerLock::Present(lock) => return Ok((id, lock)),
             LayerLock::Missing(lock) => lock,
@@ -156,6 +160,8 @@ impl ImageStore {
         self.layers
             .commit(partial_layer, &id, &summary)
             .map_err(store_error)?;
+        // Turn the exclusive lock into a shared one. This is not atomic, so another process may remove the layer
+        // meanwhile.
         if !lock.downgrade().map_err(store_error)? || !self.layers.has(&id) {
             return Err(ImageError::Store(
                 "a layer was removed just after it was imported; import the archive again"
@@ -213,6 +219,7 @@ impl Documents {
             .collect()
     }
 
+    /// Returns the names and the description of an image that Docker's `manifest.json` lists.
     fn docker_image(
         &self,
         entry: DockerManifestEntry,
@@ -232,7 +239,7 @@ impl Documents {
         let config = self.0.get(&entry.config).ok_or_else(missing)?.clone();
         let id = Digest::of(&config);
         let layers = manifest::layer_ids(display_name, &config, platform)?;
-        // This archive format has no registry manifests, so the id stands in for the manifest's digest.
+        // This archive format has no registry manifests, so the image's id is used as the manifest's digest.
         let image = ImageDescription {
             digest: id.clone(),
             manifest: id.clone(),
@@ -274,6 +281,7 @@ impl Documents {
         }
     }
 
+    /// Follows `descriptor` through nested indexes to the image for `platform`.
     fn resolve_image(
         &self,
         name: &str,
@@ -332,8 +340,8 @@ fn full_name(name: &str) -> Result<String, ImageError> {
         .map_err(|error| ImageError::Name(error.to_string()))
 }
 
-/// Whether a file that begins with `first_bytes` is JSON. A tar archive begins with the name of its first file, so it
-/// may begin with a brace too.
+/// Whether a file that begins with `first_bytes` is JSON. The first byte is not enough: a tar archive begins with a
+/// file name, which may start with a brace too.
 fn is_document(first_bytes: &[u8]) -> bool {
     matches!(first_bytes.first(), Some(b'{' | b'[')) && !is_tar(first_bytes)
 }
@@ -345,7 +353,7 @@ fn is_layer(first_bytes: &[u8]) -> bool {
         || (first_bytes.len() >= 512 && first_bytes[..512].iter().all(|byte| *byte == 0))
 }
 
-/// Checks the magic field of the first tar header.
+/// Whether the first header has the magic text of a tar archive.
 fn is_tar(first_bytes: &[u8]) -> bool {
     first_bytes.get(257..262) == Some(b"ustar")
 }

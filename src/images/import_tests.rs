@@ -1,4 +1,4 @@
-//! Imports archives as `docker save` and other tools write them.
+//! Tests the import of image archives from `docker docker_save` and other tools.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -29,14 +29,14 @@ fn output_of_docker_save_is_imported_through_a_pipe() {
         .args(["import", "-c", "ENTRYPOINT [\"/bin/a\"]"])
         .arg(&archive)
         .arg(&name));
-    let mut save = Command::new("docker")
+    let mut docker_save = Command::new("docker")
         .args(["save", &name])
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
     let (_directory, store) = new_store();
-    let images = store.import(save.stdout.take().unwrap(), None);
-    assert!(save.wait().unwrap().success());
+    let images = store.import(docker_save.stdout.take().unwrap(), None);
+    assert!(docker_save.wait().unwrap().success());
     let id = run(Command::new("docker").args(["image", "inspect", "-f", "{{.Id}}", &name]));
     run(Command::new("docker").args(["image", "rm", &name]));
     let [image] = &images.unwrap()[..] else {
@@ -51,7 +51,7 @@ fn output_of_docker_save_is_imported_through_a_pipe() {
     assert_eq!(store.find(&name).unwrap().as_ref(), Some(image));
 }
 
-/// Builds an OCI layout with one image. `annotations` give the image its name in the index.
+/// Builds a tar archive in the OCI layout, with one image. The index gets `annotations`, which may name the image.
 fn oci_layout(image: &PackedImage, annotations: &serde_json::Value) -> Tar {
     let digest = Digest::of(&image.manifest);
     let index = json!({"schemaVersion": 2, "manifests": [{"mediaType": "application/vnd.oci.image.manifest.v1+json",
@@ -65,7 +65,7 @@ fn oci_layout(image: &PackedImage, annotations: &serde_json::Value) -> Tar {
 }
 
 #[test]
-fn an_oci_layout_is_imported_by_its_own_or_a_given_name() {
+fn an_oci_image_gets_the_name_from_its_archive_or_from_the_caller() {
     let packed_image =
         PackedImage::new(&[Tar::default().file("a", "a"), Tar::default().file("b", "b")]);
     let (_directory, store) = new_store();
@@ -79,6 +79,7 @@ fn an_oci_layout_is_imported_by_its_own_or_a_given_name() {
         (1, &["docker.io/me/app:2".to_owned()][..])
     );
     assert_eq!(images[0].digest, Digest::of(&packed_image.manifest));
+    // A tag alone is not a name. This archive holds the same image, so the image gets a second name.
     let unnamed_archive = oci_layout(
         &packed_image,
         &json!({"org.opencontainers.image.ref.name": "latest"}),
@@ -103,6 +104,7 @@ fn only_the_image_for_this_machines_platform_is_imported() {
         let digest = Digest::of(&image.manifest);
         manifests.push(json!({"digest": digest, "size": image.manifest.len()}));
         for (digest, blob) in image.blobs.iter().chain([(&digest, &image.manifest)]) {
+            // `b'0'` is the type of a regular file.
             tar = tar.entry(&format!("blobs/sha256/{}", digest.hex()), b'0', "", blob);
         }
     }
@@ -124,6 +126,7 @@ fn only_the_image_for_this_machines_platform_is_imported() {
 #[test]
 fn an_incomplete_or_invalid_archive_is_refused() {
     let mut packed_image = PackedImage::new(&[Tar::default().file("a", "a")]);
+    // Keep only the configuration, whose digest is the image's id.
     packed_image
         .blobs
         .retain(|digest, _| *digest == packed_image.id);

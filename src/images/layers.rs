@@ -1,5 +1,5 @@
 //! Stores layers on the disk. A layer's content is in `layers/<diff id>/fs`. The diff id is the digest of the layer's
-//! uncompressed archive. All images and all nodes of the machine share these directories.
+//! uncompressed tar archive. All images and all nodes of the machine share these directories.
 //!
 //! A layer is either complete or absent, because it is unpacked into a `.part` directory and then renamed. A process
 //! holds an exclusive lock on a layer while it writes or removes the layer. A process holds a shared lock while it needs
@@ -19,18 +19,20 @@ use crate::lock::{Lock, LockKind};
 
 /// The directory with a layer's content.
 const CONTENT_DIR: &str = "fs";
-/// The file with a layer's size and its [`LayerSummary::undescribed`] directories, separated by zero bytes.
+/// The file with a layer's size and its [`LayerSummary::implicit_dirs`]: the directories for which the tar archive has
+/// no entry of their own. Zero bytes separate the values.
 const METADATA_FILE: &str = "facts";
-/// A marker file that exists until the layer has been synced to the disk. It contains the kernel's boot id from the time
-/// when the layer was written.
+/// A marker file that exists until the layer has been synced to the disk. It contains the kernel's boot id from the
+/// time when the layer was written. If the current boot id differs, the machine has restarted before the sync.
 const UNSYNCED_MARKER: &str = "unsynced";
 const PART_SUFFIX: &str = ".part";
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
+/// The layers of one image store, and their lock files.
 #[derive(Clone, Debug)]
 pub(crate) struct Layers {
-    layers: PathBuf,
-    locks: PathBuf,
+    layers_dir: PathBuf,
+    locks_dir: PathBuf,
 }
 
 /// The result of locking a layer.
@@ -46,10 +48,10 @@ pub(crate) enum LayerLock {
 impl Layers {
     pub fn open(store: &Path) -> io::Result<Self> {
         let layers = Self {
-            layers: store.join("layers"),
-            locks: store.join("locks"),
+            layers_dir: store.join("layers"),
+            locks_dir: store.join("locks"),
         };
-        for directory in [store, &layers.layers, &layers.locks] {
+        for directory in [store, &layers.layers_dir, &layers.locks_dir] {
             // Images contain setuid programs and devices, so only root may access them.
             fs::DirBuilder::new()
                 .recursive(true)
@@ -60,22 +62,22 @@ impl Layers {
     }
 
     /// Where a layer's content is, or would be.
-    pub fn content(&self, id: &Digest) -> PathBuf {
-        self.layers.join(id.hex()).join(CONTENT_DIR)
+    pub fn content_dir(&self, id: &Digest) -> PathBuf {
+        self.layers_dir.join(id.hex()).join(CONTENT_DIR)
     }
 
     pub fn lock_file(&self, name: &str) -> PathBuf {
-        self.locks.join(name)
+        self.locks_dir.join(name)
     }
 
     /// Whether the layer exists and is complete. If the machine crashed before the layer was synced, it is incomplete.
     pub fn has(&self, id: &Digest) -> bool {
-        let layer = self.layers.join(id.hex());
+        let layer = self.layers_dir.join(id.hex());
         layer.join(CONTENT_DIR).is_dir() && !is_damaged_by_crash(&layer)
     }
 
     pub fn metadata(&self, id: &Digest) -> io::Result<LayerSummary> {
-        read_metadata(&self.layers.join(id.hex()).join(METADATA_FILE))
+        read_metadata(&self.layers_dir.join(id.hex()).join(METADATA_FILE))
     }
 
     pub fn try_lock(&self, id: &Digest) -> io::Result<LayerLock> {
@@ -133,8 +135,8 @@ impl Layers {
 
     /// Creates an empty directory to unpack into, and removes any leftovers of an interrupted attempt. The caller must hold
     /// the lock for `name`.
-    pub fn begin(&self, name: &str) -> io::Result<PartialLayer> {
-        let part = self.layers.join(format!("{name}{PART_SUFFIX}"));
+    pub fn create_partial_layer(&self, name: &str) -> io::Result<PartialLayer> {
+        let part = self.layers_dir.join(format!("{name}{PART_SUFFIX}"));
         remove_all(&part)?;
         fs::create_dir(&part)?;
         fs::create_dir(part.join(CONTENT_DIR))?;
@@ -150,7 +152,7 @@ impl Layers {
     ) -> io::Result<()> {
         write_metadata(&part.0.join(METADATA_FILE), summary)?;
         fs::write(part.0.join(UNSYNCED_MARKER), fs::read(BOOT_ID_PATH)?)?;
-        let layer = self.layers.join(id.hex());
+        let layer = self.layers_dir.join(id.hex());
         remove_all(&layer)?; // a crash may have left a damaged copy
         fs::rename(&part.0, layer)?;
         std::mem::forget(part); // the directory was renamed, so `Drop` has nothing to remove
@@ -160,9 +162,9 @@ impl Layers {
     /// Waits until all layers are on the disk.
     pub fn sync(&self) -> io::Result<()> {
         let markers: Vec<PathBuf> = self
-            .entries()?
+            .directory_names()?
             .into_iter()
-            .map(|name| self.layers.join(name).join(UNSYNCED_MARKER))
+            .map(|name| self.layers_dir.join(name).join(UNSYNCED_MARKER))
             .collect();
         let markers: Vec<_> = markers
             .into_iter()
@@ -171,7 +173,7 @@ impl Layers {
         if markers.is_empty() {
             return Ok(());
         }
-        let disk = fs::File::open(&self.layers)?;
+        let disk = fs::File::open(&self.layers_dir)?;
         rustix::fs::syncfs(&disk)?;
         for marker in &markers {
             ignore_missing(fs::remove_file(marker))?;
@@ -181,27 +183,27 @@ impl Layers {
     }
 
     /// Removes unneeded layers, unfinished layers, and layers damaged by a crash. Skips layers that are locked.
-    /// `needed` returns the layers that images currently use.
-    pub fn sweep(&self, needed: impl Fn() -> io::Result<BTreeSet<Digest>>) -> io::Result<()> {
+    /// `list_needed` returns the layers that images currently use.
+    pub fn sweep(&self, list_needed: impl Fn() -> io::Result<BTreeSet<Digest>>) -> io::Result<()> {
         let should_keep = |name: &str, needed: &BTreeSet<Digest>| {
             needed.iter().any(|id| id.hex() == name)
-                && !is_damaged_by_crash(&self.layers.join(name))
+                && !is_damaged_by_crash(&self.layers_dir.join(name))
         };
-        let entries = self.entries()?;
-        let needed_before = needed()?;
-        for name in entries {
+        let directory_names = self.directory_names()?;
+        let needed_before = list_needed()?;
+        for name in directory_names {
             let id = name.strip_suffix(PART_SUFFIX).unwrap_or(&name);
-            let path = self.layers.join(&name);
+            let path = self.layers_dir.join(&name);
             if should_keep(&name, &needed_before) {
                 continue;
             }
             let lock_path = self.lock_file(id);
             // Check again under the lock, because a new image may have started to use the layer meanwhile.
             if let Some(_guard) = Lock::try_take(&lock_path, LockKind::Exclusive)?
-                && !should_keep(&name, &needed()?)
+                && !should_keep(&name, &list_needed()?)
             {
                 // Rename the layer first, so that it disappears for all readers at once, even if the removal is slow.
-                let part = self.layers.join(format!("{id}{PART_SUFFIX}"));
+                let part = self.layers_dir.join(format!("{id}{PART_SUFFIX}"));
                 if path != part {
                     remove_all(&part)?;
                     fs::rename(&path, &part)?;
@@ -213,17 +215,17 @@ impl Layers {
         Ok(())
     }
 
-    fn entries(&self) -> io::Result<Vec<String>> {
-        let entries = fs::read_dir(&self.layers)?;
+    fn directory_names(&self) -> io::Result<Vec<String>> {
+        let entries = fs::read_dir(&self.layers_dir)?;
         let names = entries
             .map(|entry| entry.map(|entry| entry.file_name().to_string_lossy().into_owned()));
         names.collect()
     }
 }
 
-/// Keeps other pulls from downloading the same blob from the same registry. A download does not hold the layer's own
-/// lock. Otherwise a hostile registry could offer a popular layer and stall, which would block pulls of that layer from
-/// other registries.
+/// Keeps other pulls from downloading the same blob from the same registry. This lock is separate from the layer's own
+/// lock. If a download held the layer's lock, a hostile registry could offer a popular layer and then stall. That would
+/// block pulls of this layer from other registries.
 pub(crate) struct DownloadLock {
     name: String,
     file: PathBuf,
@@ -231,7 +233,7 @@ pub(crate) struct DownloadLock {
 }
 
 impl DownloadLock {
-    /// The name to pass to [`Layers::begin`].
+    /// The name to pass to [`Layers::create_partial_layer`].
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -248,7 +250,7 @@ impl Drop for DownloadLock {
 pub(crate) struct PartialLayer(PathBuf);
 
 impl PartialLayer {
-    pub fn content(&self) -> PathBuf {
+    pub fn content_dir(&self) -> PathBuf {
         self.0.join(CONTENT_DIR)
     }
 }
@@ -271,7 +273,7 @@ fn is_damaged_by_crash(layer: &Path) -> bool {
 
 fn write_metadata(path: &Path, summary: &LayerSummary) -> io::Result<()> {
     let mut text = summary.bytes.to_string().into_bytes();
-    for directory in &summary.undescribed {
+    for directory in &summary.implicit_dirs {
         text.push(0);
         text.extend(directory.as_os_str().as_bytes());
     }
@@ -292,7 +294,7 @@ fn read_metadata(path: &Path) -> io::Result<LayerSummary> {
     };
     Ok(LayerSummary {
         bytes: bytes.ok_or_else(malformed)?,
-        undescribed: parts
+        implicit_dirs: parts
             .map(|path| PathBuf::from(OsString::from_vec(path.to_vec())))
             .collect(),
     })

@@ -1,18 +1,18 @@
 //! Pulls, imports, lists and removes container images, without a container engine such as Docker.
 //!
-//! A pull works in one pass. As bytes arrive, they are decompressed and written, and both their compressed and their
-//! uncompressed form are hashed. No compressed copy is kept. The result is one directory per layer, ready for
-//! overlayfs. All images and all nodes of a machine share these directories.
+//! A pull works in one pass. As the bytes of a layer arrive, they are decompressed and written to the disk. They are
+//! hashed both before and after decompression. No compressed copy is kept. The result is one directory per layer, ready
+//! for overlayfs. All images and all nodes of a machine share these directories.
 //!
-//! | modules, lowest first | purpose |
+//! | modules, from low level to high level | purpose |
 //! |---|---|
 //! | `digest`, `name`, `platform`, `specification`, `manifest` | the types of the image specification; no I/O |
 //! | `layer` | unpacks a tar stream into a directory |
 //! | `registry`, `credentials` | the registry's protocol |
 //! | `lock`, `layers`, `correction`, `catalog` | the files on the disk, and their locks |
 //! | `store`, `pull`, `import`, `garbage` | the API of this crate |
-//! | `blobs` | the files of images that were pushed to this node |
-//! | `folder` | packs and unpacks a volume's folder |
+//! | `blobs` | the files of images that users pushed to this node's own registry |
+//! | `folder` | packs the directory of a pod's volume into an archive, and unpacks it |
 //!
 //! By design, this crate does not build images, push images or check signatures.
 
@@ -67,8 +67,8 @@ pub enum ImageError {
     /// The registry has no such image.
     #[error("{0}")]
     NotFound(String),
-    /// The registry needs credentials, or refuses the given ones. Docker Hub also causes this error for images that do not
-    /// exist.
+    /// The registry needs credentials, or refuses the given credentials. Docker Hub also answers like this if the image
+    /// does not exist.
     #[error("{0}")]
     Unauthorized(String),
     /// The image is only available for other platforms.
@@ -83,7 +83,7 @@ pub enum ImageError {
     /// The downloaded data is malformed, hostile, or does not have the requested digest.
     #[error("{0}")]
     Corrupt(String),
-    /// The store cannot be written for another reason.
+    /// Writing to the image store failed, for a reason other than a full disk.
     #[error("{0}")]
     Store(String),
 }

@@ -55,7 +55,8 @@ impl Lock {
                 Err(Errno::INTR) => continue,
                 other => other?,
             }
-            // The previous holder may have removed the file. A lock on a removed file protects nothing.
+            // The previous holder may have removed the file, and a lock on a removed file protects nothing. So try
+            // again unless `path` still names the locked file.
             if std::fs::metadata(path).is_ok_and(|current_file| {
                 file.metadata()
                     .is_ok_and(|locked_file| locked_file.ino() == current_file.ino())

@@ -1,4 +1,6 @@
-//! Parses and validates manifests, indexes and configurations. Does no I/O.
+//! Parses and validates the JSON documents of a container image: manifests, indexes and configurations. Does no I/O.
+//!
+//! In all functions, `name` is the image's name, and is used only in error messages.
 
 use serde::Deserialize;
 
@@ -7,13 +9,14 @@ use crate::digest::{Digest, Hasher};
 use crate::platform::Platform;
 use crate::specification::{Configuration, Index, Manifest, TargetPlatform};
 
-/// The maximum number of layers in an image. overlayfs can stack this many even if the store adds correction layers
-/// (see `correction.rs`). `containers/tests/host.rs` tests this limit.
+/// The maximum number of layers in an image. The store may add layers of its own that repair directories (see
+/// `correction.rs`), and overlayfs must still be able to stack all layers. `containers/tests/host.rs` tests this limit.
 const LAYERS_MAX: usize = 250;
 
-/// An image as a registry or an archive describes it.
+/// An image as a registry or an imported tar archive describes it.
 pub(crate) struct ImageDescription {
-    /// The digest that the image's names resolve to. It is the digest of an index or of the image's own manifest.
+    /// The digest that the image's names resolve to. For a multi-platform image, this is the digest of the index.
+    /// Otherwise it equals `manifest`.
     pub digest: Digest,
     /// The digest of the image's own manifest.
     pub manifest: Digest,
@@ -25,13 +28,14 @@ pub(crate) struct ImageDescription {
     pub layers: Vec<Digest>,
 }
 
+/// What an image's name resolves to: an index with one manifest per platform, or a single manifest.
 pub(crate) enum Document {
     Index(Index),
     Manifest(Manifest),
 }
 
 /// Parses an index or a manifest. An index is recognized by its `manifests` field, because the media type is optional.
-/// In this module, `name` is the image's name, and is used only in error messages.
+/// Only schema version 2 is accepted.
 pub(crate) fn parse(name: &str, text: &[u8]) -> Result<Document, ImageError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]

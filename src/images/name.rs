@@ -16,14 +16,14 @@ const PATH_BYTES_MAX: usize = 255;
 /// The longest tag that the grammar allows, in bytes.
 const TAG_BYTES_MAX: usize = 128;
 
-/// An image's full name. The store uses its string form as the key.
+/// An image's full name. The image store looks up images by the string form of this name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reference {
     /// Host, with its port if it has one: `docker.io`, `localhost:5000`.
     pub registry: String,
     /// The path within the registry, such as `library/busybox`.
     pub repository: String,
-    /// Which version of the repository.
+    /// The tag or the digest.
     pub version: Version,
 }
 
@@ -39,16 +39,16 @@ pub enum Version {
 /// Why a text is not a valid image name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// An upper-case letter in the path.
+    /// The path contains an upper-case letter.
     #[error("invalid reference format: repository name must be lowercase")]
     Uppercase,
-    /// A scheme before the registry.
+    /// The name begins with a URL scheme, such as `https://`.
     #[error("invalid reference format: an image's name has no https:// or the like before it")]
     Scheme,
     /// The text is an image's id (64 hexadecimal digits), not a name.
     #[error("invalid repository name: 64 hexadecimal digits are an id, not a name")]
     Id,
-    /// Anything else.
+    /// The name has any other syntax error.
     #[error("invalid reference format: expected [registry[:port]/]name[:tag][@digest]")]
     Format,
 }
@@ -68,7 +68,7 @@ impl FromStr for Reference {
             None => (text, None),
         };
         let (registry, rest) = match rest.split_once('/') {
-            Some((first, rest)) if is_registry(first) => (first, rest),
+            Some((first_part, rest)) if is_registry(first_part) => (first_part, rest),
             _ => (DOCKER_HUB, rest),
         };
         let (path, tag) = match rest.split_once(':') {
@@ -80,7 +80,7 @@ impl FromStr for Reference {
         }
         let is_valid = is_host_and_port(registry)
             && path.len() <= PATH_BYTES_MAX
-            && path.split('/').all(is_component)
+            && path.split('/').all(is_path_component)
             && tag.is_none_or(is_tag);
         let digest = digest.map(str::parse).transpose();
         let (true, Ok(digest)) = (is_valid, digest) else {
@@ -134,10 +134,10 @@ impl fmt::Display for Reference {
 }
 
 /// Whether the text before the first `/` is a registry and not a part of the path.
-fn is_registry(first: &str) -> bool {
-    first == "localhost"
-        || first.contains(['.', ':'])
-        || first.bytes().any(|b| b.is_ascii_uppercase())
+fn is_registry(first_part: &str) -> bool {
+    first_part == "localhost"
+        || first_part.contains(['.', ':'])
+        || first_part.bytes().any(|b| b.is_ascii_uppercase())
 }
 
 fn is_host_and_port(text: &str) -> bool {
@@ -148,8 +148,8 @@ fn is_host_and_port(text: &str) -> bool {
                 .is_some_and(|port| port.parse::<u16>().is_ok())
     };
     if let Some(rest) = text.strip_prefix('[') {
-        let address = rest.split_once(']');
-        return address.is_some_and(|(address, port)| {
+        let address_and_port = rest.split_once(']');
+        return address_and_port.is_some_and(|(address, port)| {
             address.parse::<std::net::Ipv6Addr>().is_ok() && is_port_suffix(port)
         });
     }
@@ -166,7 +166,7 @@ fn is_host_and_port(text: &str) -> bool {
 
 /// Whether `text` is a valid path component: lower-case letters and digits, which may be separated by `.`, `_`, `__` or
 /// any number of `-`.
-fn is_component(text: &str) -> bool {
+fn is_path_component(text: &str) -> bool {
     let is_alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else {

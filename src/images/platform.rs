@@ -7,7 +7,7 @@ use std::fmt;
 use crate::ImageError;
 use crate::specification::{Descriptor, Index, TargetPlatform};
 
-/// What a node can run: `linux/amd64`, `linux/arm/v7`.
+/// The kind of image that a node can run, such as `linux/amd64` or `linux/arm/v7`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Platform {
     /// The processor, named as in the image specification and in Go: `amd64`, `arm64`, `arm`, `riscv64`.
@@ -60,7 +60,7 @@ impl Platform {
         }
     }
 
-    /// The best image of an index for this platform. If several fit equally well, the first one.
+    /// The best image of an index for this platform. If several images fit equally well, the first one is chosen.
     fn choose<'a>(&self, descriptors: &'a [Descriptor]) -> Option<&'a Descriptor> {
         let mut best: Option<(u8, &Descriptor)> = None;
         for image in descriptors {
@@ -85,14 +85,15 @@ impl Platform {
         index: &'a Index,
     ) -> Result<&'a Descriptor, ImageError> {
         self.choose(&index.manifests).ok_or_else(|| {
-            let offered = platform_names(&index.manifests);
+            let available_platforms = platform_names(&index.manifests);
             ImageError::NoPlatform(format!(
-                "{name} has no image for {self}, only for {offered}"
+                "{name} has no image for {self}, only for {available_platforms}"
             ))
         })
     }
 
-    /// Whether an image with this architecture in its configuration can run here. Some tools leave the field empty.
+    /// Whether an image can run on this platform, judging by the OS and the architecture in its configuration. An empty
+    /// value is accepted, because some tools leave these fields empty.
     pub(crate) fn can_run(&self, image: &TargetPlatform) -> bool {
         matches!(image.os.as_str(), "" | "linux")
             && (image.architecture.is_empty() || image.architecture == self.architecture)
@@ -171,18 +172,18 @@ mod tests {
     }
 
     /// The position in `platforms` of the image that a machine with this processor chooses.
-    fn chosen(
+    fn chosen_position(
         architecture: &str,
         variant: Option<u8>,
         platforms: &[(&str, &str, &str)],
     ) -> Option<usize> {
-        let local = Platform {
+        let machine_platform = Platform {
             architecture: architecture.to_owned(),
             variant,
         };
         let index = index(platforms);
-        let chosen = local.choose(&index)?;
-        index.iter().position(|image| image == chosen)
+        let chosen_image = machine_platform.choose(&index)?;
+        index.iter().position(|image| image == chosen_image)
     }
 
     #[test]
@@ -193,42 +194,42 @@ mod tests {
             ("linux", "arm64", "v8"),
             ("linux", "amd64", ""),
         ];
-        assert_eq!(chosen("arm", Some(7), &mixed_index), Some(1));
-        assert_eq!(chosen("arm", Some(6), &mixed_index), Some(0));
-        assert_eq!(chosen("arm64", Some(8), &mixed_index), Some(2));
-        assert_eq!(chosen("amd64", Some(3), &mixed_index), Some(3));
+        assert_eq!(chosen_position("arm", Some(7), &mixed_index), Some(1));
+        assert_eq!(chosen_position("arm", Some(6), &mixed_index), Some(0));
+        assert_eq!(chosen_position("arm64", Some(8), &mixed_index), Some(2));
+        assert_eq!(chosen_position("amd64", Some(3), &mixed_index), Some(3));
         let amd64_levels = [
             ("linux", "amd64", ""),
             ("linux", "amd64", "v3"),
             ("linux", "amd64", "v2"),
         ];
-        assert_eq!(chosen("amd64", Some(3), &amd64_levels), Some(1));
-        assert_eq!(chosen("amd64", Some(1), &amd64_levels), Some(0));
+        assert_eq!(chosen_position("amd64", Some(3), &amd64_levels), Some(1));
+        assert_eq!(chosen_position("amd64", Some(1), &amd64_levels), Some(0));
     }
 
     #[test]
     fn image_for_another_platform_is_not_chosen() {
-        let others = [
+        let other_platforms = [
             ("windows", "amd64", ""),
             ("unknown", "unknown", ""),
             ("linux", "386", ""),
             ("linux", "arm", ""),
         ];
-        assert_eq!(chosen("amd64", Some(3), &others), None);
+        assert_eq!(chosen_position("amd64", Some(3), &other_platforms), None);
         assert_eq!(
-            platform_names(&index(&others)),
+            platform_names(&index(&other_platforms)),
             "windows/amd64, linux/386, linux/arm"
         );
     }
 
     #[test]
     fn an_image_for_this_machines_architecture_is_chosen() {
-        let local = Platform::of_this_machine();
+        let machine_platform = Platform::of_this_machine();
         assert!(
-            local
-                .choose(&index(&[("linux", &local.architecture, "")]))
+            machine_platform
+                .choose(&index(&[("linux", &machine_platform.architecture, "")]))
                 .is_some(),
-            "{local}"
+            "{machine_platform}"
         );
     }
 }

@@ -22,9 +22,10 @@ use crate::store::{Image, ImageStore};
 
 /// The maximum number of layers of one image that are downloaded and unpacked at the same time.
 const CONCURRENT_LAYERS_MAX: usize = 3;
-/// How deep indexes may be nested: an index may name further indexes.
+/// The maximum nesting depth of indexes. An index lists an image's manifests by platform, and may also list further
+/// indexes.
 const INDEX_DEPTH_MAX: usize = 3;
-/// The interval for polling a layer that another pull or node is writing.
+/// How often a pull checks whether another pull has finished writing a layer.
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The progress of a pull.
@@ -132,12 +133,12 @@ impl ImageStore {
             Version::Tag(tag) => (tag.clone(), None),
             Version::Digest(digest) => (digest.to_string(), Some(digest.clone())),
         };
-        let mut first_digest = None;
+        let mut top_level_digest = None;
         for _ in 0..=INDEX_DEPTH_MAX {
             let text = registry.manifest(&version).await?;
             let manifest_digest = expected_digest.take().unwrap_or_else(|| Digest::of(&text));
             manifest::verify_digest(&name, &text, &manifest_digest)?;
-            let first_digest = first_digest.get_or_insert_with(|| manifest_digest.clone());
+            let top_level_digest = top_level_digest.get_or_insert_with(|| manifest_digest.clone());
             match manifest::parse(&name, &text)? {
                 Document::Index(index) => {
                     let image_digest = self
@@ -161,7 +162,7 @@ impl ImageStore {
                         );
                         return Err(ImageError::Corrupt(reason));
                     }
-                    let digest = first_digest.clone();
+                    let digest = top_level_digest.clone();
                     return Ok((
                         ImageDescription {
                             digest,
@@ -188,12 +189,12 @@ impl ImageStore {
         image: &ImageDescription,
         manifest: &Manifest,
     ) -> Result<(), ImageError> {
-        let missing = image
+        let missing_layers = image
             .layers
             .iter()
             .zip(&manifest.layers)
             .filter(|(id, _)| !self.layers.has(id));
-        let needed = missing.fold(0, |sum: u64, (_, layer)| sum.saturating_add(layer.size));
+        let needed = missing_layers.fold(0, |sum: u64, (_, layer)| sum.saturating_add(layer.size));
         let free = FreeSpace::of(&self.directory)?.free_bytes();
         if needed > free {
             let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
@@ -205,8 +206,8 @@ impl ImageStore {
         Ok(())
     }
 
-    /// Downloads a layer unless the store has it. Adds a lock to `locks` that protects the layer from removal. `id` is
-    /// the digest of the uncompressed layer, and `layer` describes the compressed blob.
+    /// Downloads a layer unless the store has it. Adds the layer's lock to `locks`; while the lock is held, the layer
+    /// cannot be removed. `id` is the digest of the uncompressed layer, and `layer` describes the compressed blob.
     async fn ensure_layer(
         &self,
         registry: &Registry,
@@ -223,7 +224,8 @@ impl ImageStore {
             {
                 LayerLock::Present(lock) => lock,
                 LayerLock::Missing(lock) => {
-                    // Take the download lock while holding the layer's lock, so that no other download can finish first.
+                    // The download lock keeps other pulls from fetching this blob from the same registry. Take it
+                    // before releasing the layer's lock, so that no other download can finish in between.
                     let download_lock = self
                         .layers
                         .try_lock_download(&registry.url(), &layer.digest);
@@ -236,12 +238,12 @@ impl ImageStore {
                     };
                     progress.send_modify(|progress| progress.total += layer.size);
                     let lock = self
-                        .download(registry, id, layer, progress, download_lock)
+                        .download_layer(registry, id, layer, progress, download_lock)
                         .await?;
                     if !lock.downgrade().map_err(|error| self.store_error(error))?
                         || !self.layers.has(id)
                     {
-                        continue; // another process removed the layer meanwhile
+                        continue; // another process locked or removed the layer during the downgrade
                     }
                     lock
                 }
@@ -259,7 +261,7 @@ impl ImageStore {
     }
 
     /// Downloads, unpacks and verifies a layer, and adds it to the store. Returns the layer's lock.
-    async fn download(
+    async fn download_layer(
         &self,
         registry: &Registry,
         id: &Digest,
@@ -268,14 +270,14 @@ impl ImageStore {
         download_lock: DownloadLock,
     ) -> Result<Lock, ImageError> {
         let digest = layer.digest.clone();
-        let (download, mut reader) = pipe(&digest, layer.size);
+        let (blob_download, mut reader) = pipe(&digest, layer.size);
         let (store, id) = (self.clone(), id.clone());
         let unpack = move || {
             let partial_layer = store
                 .layers
-                .begin(download_lock.name())
+                .create_partial_layer(download_lock.name())
                 .map_err(|error| store.store_error(error))?;
-            let (diff_id, summary) = layer::unpack(&mut reader, &partial_layer.content())?;
+            let (diff_id, summary) = layer::unpack(&mut reader, &partial_layer.content_dir())?;
             let downloaded_digest = reader.digest();
             if downloaded_digest != digest || diff_id != id {
                 let reason = format!(
@@ -301,7 +303,7 @@ impl ImageStore {
         let unpacking = run_blocking(unpack);
         let on_received = |bytes| progress.send_modify(|progress| progress.received += bytes);
         let (download_result, unpack_result) =
-            tokio::join!(registry.download(download, on_received), unpacking);
+            tokio::join!(registry.download(blob_download, on_received), unpacking);
         download_result.and(unpack_result)
     }
 }

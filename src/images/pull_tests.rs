@@ -1,5 +1,5 @@
-//! Tests of pulls, from Debian's `docker-registry` and from fake registries. The fake registries break connections,
-//! stall, send wrong data or ask for passwords.
+//! Tests that pull images from a real registry (Debian's `docker-registry`) and from fake registries. The fake
+//! registries break connections, stall, send wrong data or ask for passwords.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -95,13 +95,14 @@ fn random_text(length: usize) -> String {
 async fn an_image_from_a_real_registry_is_complete_and_found_by_every_name() {
     let registry = DockerRegistry::start();
     let content = random_text(200_000);
-    let below = Tar::default()
+    let lower_layer = Tar::default()
         .directory("tmp/")
         .file("tmp/a", "a")
         .file("b", "b")
         .file("c", "c");
-    let above = Tar::default().file(".wh.b", "").file("c", &content);
-    let packed = PackedImage::new(&[below, above]);
+    // An entry named `.wh.b` is a whiteout: it deletes `b` of the lower layer.
+    let upper_layer = Tar::default().file(".wh.b", "").file("c", &content);
+    let packed = PackedImage::new(&[lower_layer, upper_layer]);
     registry.push("team/app", "1", &packed);
     let store = TestStore::new();
     let name = format!("{}/team/app:1", registry.address);
@@ -134,8 +135,8 @@ async fn an_image_from_a_real_registry_is_complete_and_found_by_every_name() {
         );
     }
     assert_eq!(store.inner.list().unwrap(), [image]);
-    let again = store.pull(&by_digest).await.unwrap();
-    assert_eq!(again.names, [name.clone(), by_digest]);
+    let same_image = store.pull(&by_digest).await.unwrap();
+    assert_eq!(same_image.names, [name.clone(), by_digest]);
     let error = store
         .pull(&format!("{}/team/app:2", registry.address))
         .await
@@ -150,6 +151,7 @@ async fn an_image_from_a_real_registry_is_complete_and_found_by_every_name() {
 async fn a_download_resumes_after_a_broken_or_stalled_connection() {
     for (behaviour, supports_ranges) in [("breaks", true), ("breaks", false), ("stalls", true)] {
         let packed = PackedImage::new(&[Tar::default().file("a", &random_text(100_000))]);
+        // The image's id is the digest of its configuration. Every other blob is a layer.
         let (id, layer_length) = (
             packed.id.clone(),
             packed.blobs.values().map(Vec::len).max().unwrap(),
@@ -244,7 +246,7 @@ async fn a_corrupt_blob_is_refused_and_leaves_no_files() {
         ("a longer layer", |packed, layer| {
             packed.blobs.get_mut(layer).unwrap().extend([0; 1000]);
         }),
-        ("no archive", |packed, layer| {
+        ("not a tar archive", |packed, layer| {
             let length = packed.blobs[layer].len();
             packed.blobs.insert(layer.clone(), vec![b'x'; length]);
         }),
@@ -277,6 +279,7 @@ async fn a_corrupt_blob_is_refused_and_leaves_no_files() {
 async fn a_pull_that_does_not_fit_on_the_disk_fails_and_leaves_no_files() {
     let disk = TempMount::new("tmpfs", "size=256k");
     let store = ImageStore::open(disk.0.path(), Options::default()).unwrap();
+    // Pulls an image with one file. Returns the result, and whether any bytes of the layer were received.
     let pull = async |content: &str| {
         let packed = PackedImage::new(&[Tar::default().file("a", content)]);
         let server = Server::start(move |request| packed.answer(&request.path));
@@ -286,8 +289,8 @@ async fn a_pull_that_does_not_fit_on_the_disk_fails_and_leaves_no_files() {
         let received = progress.borrow().received;
         (result, received > 0)
     };
-    // The first content is refused before the download. The second compresses well, so its download starts, and the
-    // disk fills up during unpacking.
+    // The random text is too large even when compressed, so it is refused before the download. The repeated letter
+    // compresses well, so its download starts, and the disk fills up during unpacking.
     for (content, reason, should_have_received) in [
         (random_text(400_000), "MiB free", false),
         ("a".repeat(400_000), "no room for the image", true),
@@ -325,8 +328,8 @@ fn registry_with_auth() -> Server {
             return Answer::new(200, token.to_string().as_bytes());
         }
         // Treat the first token as expired by the time the client asks for blobs.
-        let expired = request.path.contains("/blobs/") && authorization == Some("Bearer good0");
-        if !expired && authorization.is_some_and(|text| text.starts_with("Bearer good")) {
+        let is_expired = request.path.contains("/blobs/") && authorization == Some("Bearer good0");
+        if !is_expired && authorization.is_some_and(|text| text.starts_with("Bearer good")) {
             return packed.answer(&request.path);
         }
         let challenge = format!("Bearer realm=\"http://{host}/token\",service=\"test\"");
@@ -336,7 +339,7 @@ fn registry_with_auth() -> Server {
 
 #[tokio::test]
 async fn a_token_is_fetched_with_valid_credentials() {
-    let secret = |server: &Server, login: serde_json::Value| {
+    let credentials_for = |server: &Server, login: serde_json::Value| {
         let auths = BTreeMap::from([(server.address.clone(), login)]);
         Credentials::from_secret(json!({"auths": auths}).to_string().as_bytes()).unwrap()
     };
@@ -346,13 +349,17 @@ async fn a_token_is_fetched_with_valid_credentials() {
     ] {
         let server = registry_with_auth();
         let image = TestStore::new()
-            .pull_with_credentials(&format!("{}/a", server.address), &secret(&server, login))
+            .pull_with_credentials(
+                &format!("{}/a", server.address),
+                &credentials_for(&server, login),
+            )
             .await;
         assert_eq!(image.unwrap().layers.len(), 1);
     }
     let server = registry_with_auth();
     let name = format!("{}/a", server.address);
-    let wrong_credentials = secret(&server, json!({"username": "me", "password": "wrong"}));
+    let wrong_credentials =
+        credentials_for(&server, json!({"username": "me", "password": "wrong"}));
     for credentials in [wrong_credentials, Credentials::default()] {
         let error = TestStore::new()
             .pull_with_credentials(&name, &credentials)
@@ -366,10 +373,10 @@ async fn a_token_is_fetched_with_valid_credentials() {
 }
 
 #[tokio::test]
-async fn a_host_behind_a_redirect_does_not_get_the_password() {
-    let other = registry_with_auth();
-    let target = format!("http://{}/v2/a/manifests/latest", other.address);
-    let registry = Server::start(move |_| Answer::new(307, b"").header("location", &target));
+async fn the_target_of_a_redirect_does_not_get_the_password() {
+    let redirect_target = registry_with_auth();
+    let url = format!("http://{}/v2/a/manifests/latest", redirect_target.address);
+    let registry = Server::start(move |_| Answer::new(307, b"").header("location", &url));
     let secret = json!({"auths": {&registry.address: {"auth": "bWU6c2VjcmV0"}}});
     let login = Credentials::from_secret(secret.to_string().as_bytes()).unwrap();
     let name = format!("{}/a", registry.address);
@@ -377,7 +384,7 @@ async fn a_host_behind_a_redirect_does_not_get_the_password() {
         .pull_with_credentials(&name, &login)
         .await
         .unwrap_err();
-    let requests = other.requests();
+    let requests = redirect_target.requests();
     assert!(!requests.is_empty());
     assert!(
         requests
@@ -421,7 +428,7 @@ async fn mirrors_are_asked_first_and_in_order() {
 }
 
 #[tokio::test]
-async fn an_image_for_another_architecture_is_refused_and_the_error_names_it() {
+async fn an_image_for_another_architecture_is_refused_and_the_error_names_the_architecture() {
     let packed = PackedImage::for_platform(&[Tar::default().file("a", "a")], "m68k");
     let server = Server::start(move |request| packed.answer(&request.path));
     let error = TestStore::new()
@@ -441,8 +448,8 @@ async fn concurrent_pulls_download_a_layer_only_once() {
     let server = Server::start(move |request| packed.answer(&request.path));
     let store = TestStore::new();
     let name = format!("{}/a", server.address);
-    let (one, other) = tokio::join!(store.pull(&name), store.pull(&name));
-    assert_eq!(one.unwrap(), other.unwrap());
+    let (first, second) = tokio::join!(store.pull(&name), store.pull(&name));
+    assert_eq!(first.unwrap(), second.unwrap());
     let is_layer =
         |request: &Request| request.path.contains("/blobs/") && !request.path.contains(id.as_str());
     assert_eq!(server.requests().into_iter().filter(is_layer).count(), 1);
@@ -511,8 +518,9 @@ async fn unchanged_image_is_not_pulled_again() {
     );
 }
 
-/// A layer may have files in a directory without having an entry for the directory itself. The directory must then
-/// keep its mode from the lower layers, and a link to a directory must stay a link.
+/// A layer may have files in a directory without having an entry for the directory itself. The directory must then keep
+/// its mode from the lower layers, and a link to a directory must stay a link. `Tar::directory` gives a directory the
+/// mode 0o1777.
 #[tokio::test]
 async fn a_layer_does_not_change_directories_that_it_does_not_describe() {
     let base_layer = Tar::default()
@@ -521,7 +529,7 @@ async fn a_layer_does_not_change_directories_that_it_does_not_describe() {
         .file("usr/lib/libc", "c")
         .symlink("lib", "usr/lib");
     let repeated_layer = || Tar::default().file("twice", "2");
-    let without_parents = Tar::default()
+    let layer_without_parents = Tar::default()
         .file("tmp/a", "a")
         .file("lib/module/b", "b")
         .directory("lib/described/")
@@ -530,7 +538,7 @@ async fn a_layer_does_not_change_directories_that_it_does_not_describe() {
     let packed = PackedImage::new(&[
         base_layer,
         repeated_layer(),
-        without_parents,
+        layer_without_parents,
         repeated_layer(),
         top_layer,
     ]);

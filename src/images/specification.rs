@@ -1,7 +1,7 @@
-//! The JSON documents of an image (<https://github.com/opencontainers/image-spec>), with only the fields that the store
-//! needs. Docker's older format has the same fields.
+//! The JSON documents of an image (<https://github.com/opencontainers/image-spec>), with only the fields that the image
+//! store needs. Docker's older format has the same fields.
 //!
-//! The `oci-spec` crate has all of these types, but depends on twenty crates for its builders.
+//! The `oci-spec` crate has all of these types. It is not used because its builders depend on twenty other crates.
 //!
 //! Some tools omit required fields or write `null` for them. Such fields are read as empty.
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::digest::Digest;
 
-/// Names a blob or manifest.
+/// A reference to a blob or a manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(crate) struct Descriptor {
     pub digest: Digest,
@@ -48,7 +48,8 @@ pub(crate) struct Index {
     pub manifests: Vec<Descriptor>,
 }
 
-/// The document that a manifest's `config` field refers to. Its own `config` field holds the defaults for containers.
+/// An image's configuration: its platform, its layers, and the defaults for its containers. [`Manifest::config`] refers
+/// to this document.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Configuration {
     #[serde(flatten)]
@@ -98,14 +99,14 @@ pub struct ImageConfig {
 
 /// Reads `null` as the type's default value.
 fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
-    from: D,
+    deserializer: D,
 ) -> Result<T, D::Error> {
-    Option::deserialize(from).map(Option::unwrap_or_default)
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// Reads a set, which Go writes as a map with empty values.
-fn map_keys<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeSet<String>, D::Error> {
-    let map: BTreeMap<String, serde_json::Value> = or_default(from)?;
+fn map_keys<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeSet<String>, D::Error> {
+    let map: BTreeMap<String, serde_json::Value> = or_default(deserializer)?;
     Ok(map.into_keys().collect())
 }
 

@@ -17,7 +17,7 @@ use crate::platform::Platform;
 use crate::registry::Timeouts;
 use crate::specification::{Configuration, ImageConfig};
 
-/// The digest of an image's configuration. It stays the same wherever the image comes from.
+/// The digest of an image's configuration. An image has the same id no matter where it was pulled or imported from.
 pub type ImageId = Digest;
 
 /// How images are found and chosen.
@@ -50,11 +50,12 @@ pub struct Image {
     /// The digest that the registry has for the image. It is the digest of a multi-platform index or of the image's own
     /// manifest.
     pub digest: Digest,
-    /// The image's full names, e.g. `docker.io/library/busybox:1.36`. Empty if all its names have moved to newer images.
+    /// The image's full names, e.g. `docker.io/library/busybox:1.36`. Empty if all its former names now refer to newer
+    /// images.
     pub names: Vec<String>,
     /// Directories for overlayfs, the lowest first. They are shared: mount them, never write to them.
     pub layers: Vec<PathBuf>,
-    /// Entry point, environment, user and more.
+    /// The defaults for containers: entry point, environment, user and more.
     pub config: ImageConfig,
     /// The unpacked size, including layers that other images also use.
     pub bytes: u64,
@@ -94,12 +95,13 @@ pub struct ImageStore {
     pub(crate) directory: PathBuf,
     pub(crate) options: Arc<Options>,
     pub(crate) layers: Layers,
+    /// Reads and writes the catalog, which lists the stored images and their names.
     pub(crate) catalog_files: CatalogFiles,
 }
 
 impl ImageStore {
-    /// Opens or creates a store. Only root may access the store. Its file system must support the extended attributes that
-    /// overlayfs uses.
+    /// Opens or creates a store. Only root may access the store. The directory's file system must support the extended
+    /// attributes that overlayfs uses.
     pub fn open(directory: &Path, options: Options) -> Result<Self, StoreError> {
         let open = || {
             let layers = Layers::open(directory)?;
@@ -115,7 +117,8 @@ impl ImageStore {
         })
     }
 
-    /// Returns the image with this name, digest or id, if all its layers are present. Marks the image as used now.
+    /// Returns the image with this name, digest or id, if all its layers are present. Records the current time as the
+    /// image's last use.
     pub fn find(&self, name: &str) -> Result<Option<Image>, StoreError> {
         let found = self.find_in_catalog(name).or_else(none_if_not_found);
         found.map_err(|error| self.store_error(error))
@@ -198,14 +201,15 @@ impl ImageStore {
             layers: stored
                 .layers
                 .iter()
-                .map(|layer| self.layers.content(layer))
+                .map(|layer| self.layers.content_dir(layer))
                 .collect(),
             config: config.config,
             bytes: stored.bytes,
         })
     }
 
-    /// Records an image and its names. Its layers must be present and locked. Blocks on disk I/O.
+    /// Adds an image and its names to the catalog. The image's layers must be present, and `locks` must hold their
+    /// locks. Blocks on disk I/O.
     pub(crate) fn record_image(
         &self,
         names: &[String],
@@ -221,7 +225,7 @@ impl ImageStore {
                 .map(|id| self.layers.metadata(id).map(|metadata| metadata.bytes));
             let bytes = bytes.sum::<io::Result<u64>>()?;
             if origin == Origin::Archive {
-                self.layers.sync()?; // an imported image cannot be pulled again after a crash
+                self.layers.sync()?; // if a crash damaged an imported image, no registry could supply it again
             }
             self.catalog_files.change(|catalog| {
                 self.catalog_files
@@ -236,7 +240,8 @@ impl ImageStore {
                     if existing.origin == Origin::Archive {
                         stored.origin = existing.origin; // an imported image must stay exempt from garbage collection
                     }
-                    // If an imported archive has no manifest, the id stands in for the manifest's digest.
+                    // An image that was imported without a manifest has its id in place of the manifest's digest. Keep
+                    // the digest that the catalog already has.
                     if stored.manifest == image.id {
                         stored.manifest = existing.manifest.clone();
                     }
@@ -255,24 +260,27 @@ impl ImageStore {
         record_image().map_err(|error| self.store_error(error).into())
     }
 
-    /// Returns the layers to mount for an image: the image's own layers, and any correction layers. A correction layer
-    /// repairs the directories for which a layer's archive has no entry (see `correction.rs`).
+    /// Returns the layers to mount for an image: the image's own layers, and any correction layers. A layer's tar
+    /// archive may lack the entries of some directories. Unpacking creates these directories anyway, and they hide the
+    /// owner, mode or link in the layers below. A correction layer repairs that (see `correction.rs`).
     fn layers_to_mount(&self, layers: &[Digest], locks: &mut Vec<Lock>) -> io::Result<Vec<Digest>> {
         let mut stack: Vec<Digest> = Vec::new();
         for (index, id) in layers.iter().enumerate() {
             if layers[index + 1..].contains(id) {
                 continue; // overlayfs refuses duplicate layers, and the upper copy hides the lower one anyway
             }
-            let below: Vec<PathBuf> = stack.iter().map(|id| self.layers.content(id)).collect();
+            let lower_layers: Vec<PathBuf> =
+                stack.iter().map(|id| self.layers.content_dir(id)).collect();
             stack.push(id.clone());
-            let undescribed = self.layers.metadata(id)?.undescribed;
+            let implicit_dirs = self.layers.metadata(id)?.implicit_dirs;
             if let Some(correction) =
-                Correction::find(&below, self.layers.content(id), &undescribed)?
+                Correction::find(&lower_layers, self.layers.content_dir(id), &implicit_dirs)?
             {
                 let digests: Vec<&str> = stack.iter().map(Digest::as_str).collect();
-                let id = Digest::of(format!("correction of {}", digests.join(" ")).as_bytes());
-                locks.push(self.ensure_correction(&id, &correction)?);
-                stack.push(id);
+                let correction_id =
+                    Digest::of(format!("correction of {}", digests.join(" ")).as_bytes());
+                locks.push(self.ensure_correction(&correction_id, &correction)?);
+                stack.push(correction_id);
             }
         }
         Ok(stack)
@@ -286,8 +294,8 @@ impl ImageStore {
                 LayerLock::Missing(lock) => lock,
                 LayerLock::Busy => continue,
             };
-            let partial_layer = self.layers.begin(id.hex())?;
-            correction.write(&partial_layer.content())?;
+            let partial_layer = self.layers.create_partial_layer(id.hex())?;
+            correction.write(&partial_layer.content_dir())?;
             self.layers
                 .commit(partial_layer, id, &LayerSummary::default())?;
             if lock.downgrade()? && self.layers.has(id) {

@@ -1,7 +1,8 @@
-//! Benchmarks this proxy and Debian's nginx alternately, each pinned to one processor, in front of the same backend.
+//! Compares the speed of this crate's proxy with Debian's nginx. The two proxies are measured in turns, and forward to
+//! the same backend.
 //!
-//! `cargo bench -p kagero-ingress` needs the packages `nginx-light` and `wrk`, and two idle processors. Processor 0 runs
-//! the proxy. Processor 1 runs the backend (an nginx that returns a short text) and the load generator `wrk`.
+//! `cargo bench -p kagero-ingress` needs the packages `nginx-light` and `wrk`, and two idle processors. Processor 0
+//! runs the proxies. Processor 1 runs the backend (an nginx that returns a short text) and the load generator `wrk`.
 
 #![expect(
     clippy::disallowed_methods,
@@ -27,6 +28,7 @@ use tempfile::TempDir;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// How often each proxy is measured.
 const ROUNDS: usize = 5;
 const ROUND_SECONDS: u32 = 4;
 const CONNECTIONS: u32 = 64;
@@ -199,13 +201,13 @@ fn run_load(address: &str) -> Result<(f64, f64)> {
     if text.contains("Non-2xx") || text.contains("Socket errors") {
         return Err(format!("requests failed:\n{text}").into());
     }
-    let field = |name: &str| -> Result<&str> {
+    let value_after = |name: &str| -> Result<&str> {
         let line = text.lines().find_map(|line| line.trim().strip_prefix(name));
         Ok(line
             .ok_or_else(|| format!("the output of wrk has no {name}:\n{text}"))?
             .trim())
     };
-    let p99_latency = field("99%")?;
+    let p99_latency = value_after("99%")?;
     let (number, ms_per_unit) = match p99_latency.strip_suffix("us") {
         Some(number) => (number, 0.001),
         None => match p99_latency.strip_suffix("ms") {
@@ -214,7 +216,7 @@ fn run_load(address: &str) -> Result<(f64, f64)> {
         },
     };
     Ok((
-        field("Requests/sec:")?.parse()?,
+        value_after("Requests/sec:")?.parse()?,
         number.parse::<f64>()? * ms_per_unit,
     ))
 }

@@ -32,8 +32,8 @@ pub(crate) fn text_body(text: impl Into<Bytes>) -> ResponseBody {
     text.map_err(|never| match never {}).boxed_unsync()
 }
 
-/// Records when the request's body was last read, and whether it exceeded the size limit. The task that waits for the
-/// backend's response computes its timeout from this record.
+/// Records when the request's body was last read, and whether it exceeded the size limit. The timeout for the backend's
+/// response counts from the last read.
 #[derive(Debug)]
 pub(crate) struct UploadProgress {
     started_at: Instant,
@@ -61,11 +61,11 @@ impl UploadProgress {
     }
 }
 
-/// The client's request body. If an endpoint fails, the body can be sent to another endpoint, as long as nothing has
-/// been read from the body.
+/// The client's request body. If one endpoint of the backend fails before any part of the body was read, the body can
+/// still be sent to another endpoint.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientBody {
-    /// The body. `None` once an [`Upload`] has started to read the body, or if the request has no body.
+    /// `None` if the request has no body, or if an [`Upload`] has taken the body.
     unread_body: Arc<Mutex<Option<Incoming>>>,
     is_empty: bool,
     bytes_max: Option<u64>,

@@ -34,7 +34,7 @@ pub enum CertificateError {
 }
 
 /// Reads a chain of certificates and its private key, both in PEM.
-pub fn parse(chain: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, CertificateError> {
+pub fn parse_certificate(chain: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, CertificateError> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
     let chain = chain.map_err(CertificateError::Chain)?;
     if chain.is_empty() {
@@ -90,7 +90,7 @@ impl fmt::Debug for Certificates {
     }
 }
 
-/// A certificate resolver that reads the current [`State`] at each handshake.
+/// Selects the certificate for each TLS handshake from the proxy's current [`State`].
 #[derive(Debug)]
 pub(crate) struct CertificateResolver(pub(crate) watch::Receiver<Arc<State>>);
 
@@ -127,24 +127,30 @@ mod tests {
 
     #[test]
     fn a_key_of_another_certificate_is_refused() {
-        let generate = || {
+        let generate_chain_and_key = || {
             let generated = rcgen::generate_simple_self_signed(vec!["a".to_owned()]).unwrap();
             (
                 pem("CERTIFICATE", generated.cert.der()),
                 pem("PRIVATE KEY", &generated.signing_key.serialize_der()),
             )
         };
-        let ((chain, key), (_, other_key)) = (generate(), generate());
-        assert!(parse(&chain, &key).is_ok());
+        let ((chain, key), (_, other_key)) = (generate_chain_and_key(), generate_chain_and_key());
+        assert!(parse_certificate(&chain, &key).is_ok());
         assert!(matches!(
-            parse(&chain, &other_key),
+            parse_certificate(&chain, &other_key),
             Err(CertificateError::KeyMismatch(_))
         ));
-        assert!(matches!(parse(b"", &key), Err(CertificateError::Empty)));
-        assert!(matches!(parse(&chain, b"x"), Err(CertificateError::Key(_))));
+        assert!(matches!(
+            parse_certificate(b"", &key),
+            Err(CertificateError::Empty)
+        ));
+        assert!(matches!(
+            parse_certificate(&chain, b"x"),
+            Err(CertificateError::Key(_))
+        ));
     }
 
-    /// Encodes `der` as PEM. rcgen can do this only with an additional dependency.
+    /// Encodes `der` as PEM. This is written by hand, because rcgen's PEM support needs an additional dependency.
     fn pem(kind: &str, der: &[u8]) -> Vec<u8> {
         const BASE64_DIGITS: &[u8; 64] =
             b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";

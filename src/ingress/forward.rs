@@ -20,7 +20,7 @@ use tokio::time::{sleep_until, timeout};
 
 use crate::State;
 use crate::bodies::{ClientBody, Download, ResponseBody, text_body};
-use crate::path::{has_parent_segment, lenient_form, normalize};
+use crate::path::{as_java_or_windows_path, has_parent_segment, normalize};
 use crate::spawner::Spawner;
 use crate::table::{AddressRanges, Protocol, Route};
 use crate::upstream::{Upstream, has_only_host_characters};
@@ -28,8 +28,8 @@ use external_auth::AuthHeaders;
 
 /// The maximum number of endpoints tried for one request. If three fail, a fourth would most likely fail too.
 const ENDPOINTS_TRIED_MAX: usize = 3;
-/// The maximum length of a path in bytes; nginx has the same limit. Matching a longer path against a rule's regular
-/// expression would take too long. Skipping the rule would let the path bypass it, so such a path is refused.
+/// The maximum length of a path in bytes; nginx has the same limit. A longer path is refused, because matching it
+/// against a rule's regular expression would take too long, and skipping that rule would be unsafe.
 const PATH_BYTES_MAX: usize = 8 << 10;
 /// Where an ACME server looks for the answer to its challenge (RFC 8555, 8.3).
 const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
@@ -80,10 +80,12 @@ pub(crate) struct Client {
     pub(crate) port: u16,
 }
 
-/// The state that all requests of one thread share.
+/// Forwards requests to backends. All requests of one thread share one `Forwarder`.
 #[derive(Debug)]
 pub(crate) struct Forwarder {
+    /// The current routing table, certificates and ACME challenges.
     pub(crate) state: watch::Receiver<Arc<State>>,
+    /// The HTTP client that sends requests to endpoints.
     pub(crate) upstream: Upstream,
     pub(crate) spawner: Spawner,
     /// The proxy's HTTPS port, for redirects.
@@ -131,7 +133,7 @@ impl Forwarder {
         let Some(route_match) = state.table.find(&host_name, &path) else {
             return text_response(StatusCode::NOT_FOUND, "no Ingress leads here");
         };
-        // Refuse `..` in the client's path: `/admin/../a` was matched as `/a`, but a backend may read it differently.
+        // Refuse `..` in the client's path: the proxy routes `/admin/../a` as `/a`, but a backend may not resolve `..`.
         // Refuse `..` in the rewritten path too: a rewrite to `/static/$1` may turn `/app../a` into `/static/../a`.
         if has_parent_segment(request.uri().path())
             || route_match.path.as_deref().is_some_and(has_parent_segment)
@@ -139,10 +141,11 @@ impl Forwarder {
             return text_response(StatusCode::BAD_REQUEST, "the path must not contain `..`");
         }
         let (route, new_path) = (route_match.route, route_match.path);
-        // Some backends treat `;` and `\` specially. The path as they read it must not lead to another route.
-        let lenient_match =
-            lenient_form(&path).and_then(|path| state.table.find(&host_name, &path));
-        if lenient_match.is_some_and(|other| !Arc::ptr_eq(other.route, route)) {
+        // Java and Windows backends treat `;` and `\` specially. Refuse the path if their reading matches another
+        // route.
+        let alternative_match =
+            as_java_or_windows_path(&path).and_then(|path| state.table.find(&host_name, &path));
+        if alternative_match.is_some_and(|other| !Arc::ptr_eq(other.route, route)) {
             return text_response(
                 StatusCode::BAD_REQUEST,
                 "the path is ambiguous because of its `;` or `\\`",
@@ -168,13 +171,13 @@ impl Forwarder {
                 .await;
         };
         let auth_check = self.ask_auth_server(auth, &state, &request, &host, client);
-        let headers = match auth_check.await {
+        let auth_headers = match auth_check.await {
             Ok(headers) => headers,
             Err(rejection) => return *rejection,
         };
-        let forwarding = self.forward(route, request, &host, new_path, client, Some(&headers));
+        let forwarding = self.forward(route, request, &host, new_path, client, Some(&auth_headers));
         let mut response = forwarding.await;
-        headers.apply_to_response(response.headers_mut());
+        auth_headers.apply_to_response(response.headers_mut());
         response
     }
 
@@ -247,11 +250,11 @@ impl Forwarder {
             .filter(|protocol| is_http1 && !is_grpc(route.protocol) && !is_http2_upgrade(protocol));
         let client_upgrade = upgrade.as_ref().map(|_| hyper::upgrade::on(&mut request));
         let (mut parts, body) = request.into_parts();
-        // One of the extensions is a guard of the connection's `ReadGate`. Dropping the guard lifts the read limit that
-        // applied during authentication.
+        // While a request waits for authentication, a guard in its extensions limits how much is read from the
+        // connection (see `ReadGate`). Drop the guard to lift this limit.
         parts.extensions.clear();
         rewrite_headers_for_backend(&mut parts.headers, host, upgrade, client);
-        // Add the authentication headers last. Otherwise a client could list them in `Connection` to have them removed.
+        // Add the authentication headers last. Otherwise they would be removed if a client listed them in `Connection`.
         if let Some(auth) = auth {
             auth.apply_to_request(&mut parts.headers);
         }
@@ -561,8 +564,9 @@ pub(crate) fn rewrite_headers_for_backend(
     }
 }
 
-/// The index of the endpoint to try after `failed_attempts` failures. Attempts are spread over the list, because adjacent
-/// endpoints are often on the same machine, which may be down.
+/// The index of the endpoint to try after `failed_attempts` failures. `offset` selects the first endpoint to try.
+/// Further attempts are spread over all `count` endpoints, because adjacent endpoints are often on the same machine,
+/// which may be down.
 fn endpoint_index(offset: usize, failed_attempts: usize, count: usize) -> usize {
     let distance = failed_attempts.max(failed_attempts * count / ENDPOINTS_TRIED_MAX);
     (offset % count + distance) % count
@@ -576,9 +580,9 @@ mod tests {
     fn some_attempt_always_reaches_the_second_half_of_the_endpoints() {
         for count in 2..40 {
             for offset in (0..count).chain([usize::MAX]) {
-                let failures = 0..ENDPOINTS_TRIED_MAX;
+                let attempts = 0..ENDPOINTS_TRIED_MAX;
                 let mut tried_indexes =
-                    failures.map(|failed_attempts| endpoint_index(offset, failed_attempts, count));
+                    attempts.map(|failed_attempts| endpoint_index(offset, failed_attempts, count));
                 assert!(
                     tried_indexes.any(|index| index >= count / 2),
                     "{offset} of {count}"

@@ -5,13 +5,14 @@
 //! | `path`, `table` | finds the backend for a host and path; no I/O |
 //! | `certificates` | selects the TLS certificate for a client |
 //! | `passwords` | HTTP basic authentication |
-//! | `bodies`, `stalls`, `read_gate` | limits for clients and backends that are slow or send too much |
+//! | `bodies`, `write_timeout`, `read_gate` | limits for clients and backends that are slow or send too much |
 //! | `spawner` | starts tasks so that a panic ends only one connection |
 //! | `upstream`, `forward` | forwards one request, after external authentication if the route requires it |
-//! | `server` | listeners and connections |
+//! | `server` | listens on the ports, and serves the connections |
 //!
-//! This crate does not depend on Kubernetes. `actors/ingress` builds the proxy's [`State`] from Ingresses; it could also
-//! be built from HTTPRoutes. Caching, compression, rewriting of responses and HTTP/3 are not supported.
+//! This crate does not depend on Kubernetes. `actors/ingress` builds the proxy's [`State`] from Ingress objects. The
+//! same `State` could also describe HTTPRoutes. Caching, compression, rewriting of responses and HTTP/3 are not
+//! supported.
 
 mod bodies;
 mod certificates;
@@ -30,7 +31,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-pub use certificates::{CertificateError, Certificates, parse, self_signed};
+pub use certificates::{CertificateError, Certificates, parse_certificate, self_signed};
 pub use passwords::Users;
 pub use server::{Listeners, Observer, Proxy, Settings, bind};
 pub use spawner::{CatchPanics, ConnectionTask};
@@ -42,7 +43,7 @@ pub use upstream::{
 /// The proxy's routing rules and certificates. An update always replaces the whole `State`.
 #[derive(Debug)]
 pub struct State {
-    /// Where requests go.
+    /// The routing table, which maps hosts and paths to backends.
     pub table: Table,
     /// The certificates for HTTPS.
     pub certificates: Certificates,

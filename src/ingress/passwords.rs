@@ -13,16 +13,16 @@ use ring::hmac;
 use tokio::sync::Semaphore;
 
 /// Limits the number of concurrent password checks. By design, a bcrypt check may take 100 ms of processor time.
-static CHECK_PERMITS: Semaphore = Semaphore::const_new(2);
+static GLOBAL_CHECK_PERMITS: Semaphore = Semaphore::const_new(2);
 /// The highest accepted bcrypt cost. A check at this cost takes about a second. Without a limit, a Secret could contain
-/// hashes that take a year to check. Two such checks would hold both [`CHECK_PERMITS`], and block all other checks.
+/// hashes that take a year to check. Two such checks would hold both [`GLOBAL_CHECK_PERMITS`], and block all other checks.
 const BCRYPT_COST_MAX: u32 = 14;
-/// The maximum length of a password in bytes. The limit is needed because the MD5 scheme hashes the password 2,000 times.
-/// `htpasswd` allows 255 bytes.
+/// The maximum length of a password in bytes. The limit is needed because MD5-crypt hashes the password about 2,000
+/// times. `htpasswd` allows 255 bytes.
 const PASSWORD_BYTES_MAX: usize = 1 << 10;
 /// The maximum number of cached correct passwords. The cache avoids a slow check for every request. A full cache is cleared.
 const CACHE_ENTRIES_MAX: usize = 1_000;
-/// The base-64 alphabet of the MD5 scheme.
+/// The base-64 alphabet of MD5-crypt.
 const CRYPT_ALPHABET: &[u8; 64] =
     b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
@@ -30,23 +30,23 @@ const CRYPT_ALPHABET: &[u8; 64] =
 pub struct Users {
     /// The value of the `WWW-Authenticate` header, which names the realm.
     challenge: HeaderValue,
-    /// Password hashes by user name. All Ingresses that name the same Secret share them.
+    /// Password hashes by user name. All Ingresses that name the same Secret share this map.
     hashes: Arc<BTreeMap<String, Hash>>,
-    /// The key that selects the decoy hash for an unknown name (see `decoy`). The key is derived from the password hashes,
-    /// so it is secret, and the same on all nodes.
+    /// The password of an unknown name is checked against a real user's hash, the "decoy". This key selects that hash.
+    /// The key is derived from the password hashes, so it is secret, and the same on all nodes.
     decoy_key: hmac::Key,
     /// The digests of the `name:password` pairs that were already found to be correct.
     verified_cache: Mutex<BTreeSet<[u8; 32]>>,
-    /// Allows one check at a time for this Ingress. An attacker who guesses passwords then delays only the users of
-    /// this Ingress.
-    check_permit: Arc<Semaphore>,
+    /// Allows one password check at a time for this route. An attacker who guesses passwords then delays only the users
+    /// of this route.
+    route_check_permit: Arc<Semaphore>,
 }
 
 #[derive(Clone, Debug)]
 enum Hash {
-    /// MD5-crypt. `magic` is the prefix of the hash: `$apr1$` (the default of `htpasswd`) or `$1$`.
+    /// MD5-crypt. `prefix` is `$apr1$` (the default of `htpasswd`) or `$1$`.
     Md5 {
-        magic: &'static str,
+        prefix: &'static str,
         encoded_hash: String,
     },
     Bcrypt(String),
@@ -99,7 +99,7 @@ impl Users {
             hashes: Arc::new(hashes.collect::<Result<_, String>>()?),
             decoy_key: hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()),
             verified_cache: Mutex::default(),
-            check_permit: Arc::new(Semaphore::new(1)),
+            route_check_permit: Arc::new(Semaphore::new(1)),
         })
     }
 
@@ -110,7 +110,7 @@ impl Users {
             hashes: self.hashes.clone(),
             decoy_key: self.decoy_key.clone(),
             verified_cache: Mutex::default(),
-            check_permit: Arc::new(Semaphore::new(1)),
+            route_check_permit: Arc::new(Semaphore::new(1)),
         })
     }
 
@@ -121,8 +121,9 @@ impl Users {
 
     /// Returns a decoy: the hash of a real user, which is checked if `name` is unknown.
     ///
-    /// Some hashes take longer to check than others, and the response time must not reveal that `name` is unknown.
-    /// Therefore a name always gets the same decoy, and all hashes are chosen equally often.
+    /// Some hashes take longer to check than others, and the response time must not reveal that `name` is unknown. So
+    /// an unknown name must behave like a random real user: it always gets the same decoy, and each hash is equally
+    /// likely to be that decoy.
     fn decoy(&self, name: &str) -> Option<&Hash> {
         let tag = hmac::sign(&self.decoy_key, name.as_bytes());
         let number = u32::from_be_bytes(*tag.as_ref().first_chunk()?) as usize;
@@ -151,14 +152,14 @@ impl Users {
         if verified_cache().contains(&cache_key) {
             return true;
         }
-        let Ok(route_permit) = self.check_permit.clone().acquire_owned().await else {
+        let Ok(route_permit) = self.route_check_permit.clone().acquire_owned().await else {
             return false;
         };
         // Another request may have verified the same password while this one waited for the permit.
         if verified_cache().contains(&cache_key) {
             return true;
         }
-        let Ok(global_permit) = CHECK_PERMITS.acquire().await else {
+        let Ok(global_permit) = GLOBAL_CHECK_PERMITS.acquire().await else {
             return false;
         };
         let hash = hash.clone();
@@ -167,7 +168,7 @@ impl Users {
             reason = "simulations never run this code, and the check must not block the thread's other connections"
         )]
         let check = tokio::task::spawn_blocking(move || {
-            // The check continues if the client disconnects, so it must own the semaphore permits.
+            // This closure keeps running if the client disconnects, so it must own both permits.
             let is_correct = std::hint::black_box(hash.verify(&password)) && user_exists;
             drop(global_permit);
             (is_correct, route_permit)
@@ -202,18 +203,18 @@ impl Hash {
         if let Some(hash) = text.strip_prefix("{SHA}") {
             return STANDARD.decode(hash).ok().map(Self::Sha1);
         }
-        for magic in ["$apr1$", "$1$"] {
-            let rest = text.strip_prefix(magic);
+        for prefix in ["$apr1$", "$1$"] {
+            let rest = text.strip_prefix(prefix);
             if rest.is_some_and(|rest| rest.split('$').count() == 2) {
                 let encoded_hash = text.to_owned();
                 return Some(Self::Md5 {
-                    magic,
+                    prefix,
                     encoded_hash,
                 });
             }
         }
-        let mut magics = ["$2a$", "$2b$", "$2y$"].iter();
-        let rest = magics.find_map(|magic| text.strip_prefix(magic))?;
+        let mut bcrypt_prefixes = ["$2a$", "$2b$", "$2y$"].iter();
+        let rest = bcrypt_prefixes.find_map(|prefix| text.strip_prefix(prefix))?;
         let cost: u32 = rest.split('$').next()?.parse().ok()?;
         (cost <= BCRYPT_COST_MAX).then(|| Self::Bcrypt(text.to_owned()))
     }
@@ -225,18 +226,18 @@ impl Hash {
                 digest(&SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes()).as_ref() == hash
             }
             Self::Md5 {
-                magic,
+                prefix,
                 encoded_hash,
             } => {
-                let salt = encoded_hash[magic.len()..].split('$').next();
-                md5_crypt(magic, salt.unwrap_or_default(), password) == *encoded_hash
+                let salt = encoded_hash[prefix.len()..].split('$').next();
+                md5_crypt(prefix, salt.unwrap_or_default(), password) == *encoded_hash
             }
         }
     }
 }
 
-/// FreeBSD's MD5-crypt, by Poul-Henning Kamp. Apache uses it with a different `magic` (`apr_md5_encode`).
-fn md5_crypt(magic: &str, salt: &str, password: &str) -> String {
+/// FreeBSD's MD5-crypt, by Poul-Henning Kamp. Apache uses it with a different `prefix` (`apr_md5_encode`).
+fn md5_crypt(prefix: &str, salt: &str, password: &str) -> String {
     let (salt, password) = (salt.as_bytes(), password.as_bytes());
     let md5_of = |parts: &[&[u8]]| {
         let hash = parts.iter().fold(Md5::new(), Md5::chain_update);
@@ -244,7 +245,7 @@ fn md5_crypt(magic: &str, salt: &str, password: &str) -> String {
     };
     let mut hash = md5_of(&[password, salt, password]);
     let mut initial_md5 = Md5::new_with_prefix(password);
-    initial_md5.update(magic);
+    initial_md5.update(prefix);
     initial_md5.update(salt);
     let mut bytes_left = password.len();
     while bytes_left > 0 {
@@ -269,7 +270,7 @@ fn md5_crypt(magic: &str, salt: &str, password: &str) -> String {
         let middle: &[u8] = if round % 7 == 0 { &[] } else { password };
         hash = md5_of(&[begin, salt, middle, end]);
     }
-    let mut text = format!("{magic}{}$", String::from_utf8_lossy(salt));
+    let mut text = format!("{prefix}{}$", String::from_utf8_lossy(salt));
     let mut push_digits = |mut bits: u32, digit_count: usize| {
         for _ in 0..digit_count {
             text.push(char::from(CRYPT_ALPHABET[bits as usize & 63]));
@@ -328,9 +329,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unknown_name_waits_for_a_check_like_a_known_one() {
+    async fn an_unknown_name_must_also_wait_for_the_permit_to_check_a_password() {
         let users = Users::parse("r", &format!("me:{}", HASHES_OF_SECRET[3])).unwrap();
-        let _permit = users.check_permit.acquire().await.unwrap();
+        let _permit = users.route_check_permit.acquire().await.unwrap();
         let (header, short_timeout) = (
             basic_auth_header("you:guess"),
             std::time::Duration::from_millis(10),
@@ -342,18 +343,19 @@ mod tests {
     #[test]
     fn decoy_hashes_are_evenly_spread_and_the_same_on_each_node() {
         let file = format!("a:{}\nb:{}", HASHES_OF_SECRET[2], HASHES_OF_SECRET[3]);
-        let slow_names = || -> Vec<u32> {
+        let names_with_bcrypt_decoy = || -> Vec<u32> {
             let users = Users::parse("r", &file).unwrap();
-            let is_slow = |n: &u32| matches!(users.decoy(&n.to_string()), Some(Hash::Bcrypt(_)));
-            (0..1_000).filter(is_slow).collect()
+            let has_bcrypt_decoy =
+                |n: &u32| matches!(users.decoy(&n.to_string()), Some(Hash::Bcrypt(_)));
+            (0..1_000).filter(has_bcrypt_decoy).collect()
         };
-        let names_on_first_node = slow_names();
+        let names_on_first_node = names_with_bcrypt_decoy();
         assert!(
             (400..600).contains(&names_on_first_node.len()),
             "{}",
             names_on_first_node.len()
         );
-        assert_eq!(names_on_first_node, slow_names());
+        assert_eq!(names_on_first_node, names_with_bcrypt_decoy());
         assert!(Users::parse("r", "").unwrap().decoy("a").is_none());
     }
 
@@ -382,12 +384,12 @@ mod tests {
         let slow_hash = HASHES_OF_SECRET[3].replace("$04$", "$08$");
         let users = Users::parse("r", &format!("me:{slow_hash}")).unwrap();
         let header = basic_auth_header("me:guess");
-        // Other tests may hold the global permits, in which case no check starts.
+        // Other tests may hold the global permits, and then no check starts. So try repeatedly.
         let mut is_permit_held = false;
         for _ in 0..1_000 {
             let short_timeout = std::time::Duration::from_millis(1);
             let _ = tokio::time::timeout(short_timeout, users.accepts(Some(&header))).await;
-            is_permit_held = users.check_permit.available_permits() == 0;
+            is_permit_held = users.route_check_permit.available_permits() == 0;
             if is_permit_held {
                 break;
             }
@@ -398,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn another_realm_shares_the_hashes() {
+    fn with_realm_shares_the_hashes_instead_of_copying_them() {
         let users = Users::parse("a", "").unwrap();
         let other = users.with_realm("b").unwrap();
         assert!(Arc::ptr_eq(&users.hashes, &other.hashes));

@@ -1,4 +1,5 @@
-//! Normalizes paths the way backends read them, so that a different spelling of a path cannot bypass a rule.
+//! Normalizes URL paths in the same way as the backends behind the proxy do. A different spelling of a path then cannot
+//! bypass an Ingress rule.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -8,8 +9,8 @@ const UNESCAPED_CHARACTERS: &[u8] = b"-._~!$&'()*+,;=:@/";
 
 /// Decodes percent-escapes, removes empty segments, and resolves `.` and `..`.
 ///
-/// Returns `None` if the path goes above the root, has a broken escape, or has a segment such as `..;` that only some
-/// backends read as `..`.
+/// Returns `None` if a `..` leads above the root, or if an escape is broken. Also returns `None` for a segment such as
+/// `..;`, which only some backends read as `..`.
 pub(crate) fn normalize(path: &str) -> Option<Cow<'_, str>> {
     if !path.contains('%') && !path.contains("//") && !path.contains("/.") && !path.contains("\\.")
     {
@@ -37,7 +38,7 @@ pub(crate) fn normalize(path: &str) -> Option<Cow<'_, str>> {
 
 /// Converts a normalized path to the form that Java and Windows backends see: `;` parameters are dropped and `\` becomes
 /// `/`. Returns `None` if the path contains neither `;` nor `\`.
-pub(crate) fn lenient_form(path: &str) -> Option<String> {
+pub(crate) fn as_java_or_windows_path(path: &str) -> Option<String> {
     path.contains([';', '\\']).then(|| {
         let segments = path
             .split(['/', '\\'])
@@ -63,8 +64,9 @@ fn is_parent_segment(segment: &str) -> bool {
 
 /// Whether a path contains `..` in any spelling. Some backends resolve `..` differently than [`normalize`] does.
 pub(crate) fn has_parent_segment(path: &str) -> bool {
-    let may_have_parent = path.contains("..") || path.contains('%');
-    may_have_parent && decode(path).is_some_and(|decoded| decoded.split('/').any(is_parent_segment))
+    let may_have_parent_segment = path.contains("..") || path.contains('%');
+    may_have_parent_segment
+        && decode(path).is_some_and(|decoded| decoded.split('/').any(is_parent_segment))
 }
 
 /// Decodes percent-escapes. Returns `None` for a broken escape or `%00`.
@@ -76,8 +78,8 @@ fn decode(path: &str) -> Option<String> {
             bytes.push(byte);
             continue;
         }
-        let mut digit = || char::from(rest.next()?).to_digit(16);
-        let value = digit()? * 16 + digit()?;
+        let mut next_hex_digit = || char::from(rest.next()?).to_digit(16);
+        let value = next_hex_digit()? * 16 + next_hex_digit()?;
         bytes.push(u8::try_from(value).ok().filter(|byte| *byte != 0)?);
     }
     Some(String::from_utf8_lossy(&bytes).into_owned())
@@ -102,11 +104,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_backends_read_semicolons_and_backslashes_differently() {
+    fn java_or_windows_path_has_no_semicolon_parameters_and_no_backslashes() {
         for path in ["/admin;x/y", "/.;/admin/y", "/admin\\y", "/;/admin/y;a=b"] {
-            assert_eq!(lenient_form(path).as_deref(), Some("/admin/y"), "{path}");
+            assert_eq!(
+                as_java_or_windows_path(path).as_deref(),
+                Some("/admin/y"),
+                "{path}"
+            );
         }
-        assert_eq!(lenient_form("/admin/y"), None);
+        assert_eq!(as_java_or_windows_path("/admin/y"), None);
     }
 
     #[test]

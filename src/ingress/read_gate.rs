@@ -2,11 +2,11 @@
 //!
 //! In the crate `h2`, each unread DATA frame keeps its whole read buffer in memory. An attacker can send tiny DATA
 //! frames between large frames that `h2` ignores. The tiny frames then hold far more memory than the flow-control
-//! window allows. But the buffers cannot be larger than the total that was read from the connection, so limiting the
-//! reads also limits the memory.
+//! window allows. However, the buffers cannot hold more bytes than were read from the connection. So a limit on reading
+//! also limits the memory.
 //!
-//! Copying the body out of the buffers would not help. hyper opens the flow-control window when the body is read, so the
-//! client would just send more.
+//! It would not help to read the body early and copy it, in order to free these buffers. hyper opens the flow-control
+//! window when the body is read, so the client would just send more.
 
 use std::io;
 use std::pin::Pin;
@@ -17,8 +17,8 @@ use hyper::body::Body;
 use hyper::{Request, Version};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// How many more bytes may be read after a request has begun to wait. The limit is larger than the connection's
-/// flow-control window, so that other requests can still arrive.
+/// How many more bytes may be read after a request has begun to wait for authentication. The limit is larger than the
+/// connection's flow-control window, so that other requests can still arrive.
 const WAITING_BYTES_MAX: u64 = 192 << 10;
 /// How many bytes may be read in one poll of the connection. Without this limit, `h2` would read all available data
 /// before it returns a new request.
@@ -30,8 +30,9 @@ pub(crate) struct ReadGate(Arc<Mutex<GateState>>);
 
 #[derive(Debug, Default)]
 struct GateState {
-    /// HTTP/1 connections have no limit, for two reasons. hyper reads an HTTP/1 body only on demand. And after an
-    /// upgrade `start_poll` is no longer called, so the limit per poll would block the connection forever.
+    /// Whether the connection uses HTTP/1. If so, no limit applies. None is needed, because hyper reads an HTTP/1 body
+    /// only on demand. A limit would even be harmful: after a protocol upgrade, `start_poll` is no longer called, so
+    /// [`POLL_BYTES_MAX`] would block the connection forever.
     is_http1: bool,
     bytes_read: u64,
     /// The value of `bytes_read` when the current poll of the connection began.
@@ -55,7 +56,7 @@ impl ReadGate {
         GatedStream { stream, gate }
     }
 
-    /// Must be called before each poll of the connection.
+    /// Restarts the count for [`POLL_BYTES_MAX`]. Must be called before each poll of the connection.
     pub(crate) fn start_poll(&self) {
         let mut state = self.state();
         state.bytes_at_poll_start = state.bytes_read;
@@ -72,11 +73,11 @@ impl ReadGate {
         let (gate, bytes_at_arrival) = (self.clone(), state.bytes_read);
         state.bytes_at_arrivals.push(bytes_at_arrival);
         drop(state);
-        let waiting = Arc::new(WaitingRequest {
+        let guard = Arc::new(WaitingRequest {
             gate,
             bytes_at_arrival,
         });
-        request.extensions_mut().insert(waiting);
+        request.extensions_mut().insert(guard);
     }
 
     fn state(&self) -> MutexGuard<'_, GateState> {
@@ -170,7 +171,7 @@ mod tests {
     fn reading_is_limited_per_poll_and_while_a_request_waits() {
         let gate = ReadGate::default();
         let mut stream = gate.wrap(tokio::io::repeat(0));
-        // Reads until the gate blocks, at most 100 times. Returns the number of bytes.
+        // Reads until the gate blocks, but makes at most 100 reads. Returns the number of bytes read.
         let mut poll_connection = || {
             gate.start_poll();
             let (mut cx, mut bytes) = (Context::from_waker(Waker::noop()), [0; 4_096]);

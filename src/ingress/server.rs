@@ -1,10 +1,11 @@
-//! [`Proxy`]: listens, and serves each connection with HTTP/1.1 or HTTP/2, in threads of its own.
+//! [`Proxy`]: accepts the connections of Ingress clients, and serves them with HTTP/1.1 or HTTP/2. It runs on its own
+//! threads.
 //!
 //! A node's actors share one thread, which also sends Raft's heartbeats. User traffic must not delay the heartbeats, so the
 //! proxy does not run on that thread.
 #![expect(
     clippy::disallowed_types,
-    reason = "its sockets are real; simulated nodes have no Ingress"
+    reason = "the proxy uses real sockets; simulated nodes have no Ingress"
 )]
 
 use std::collections::BTreeMap;
@@ -50,11 +51,11 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of concurrent requests on one HTTP/2 connection. nginx has the same default.
 const STREAMS_MAX: u32 = 128;
-/// The HTTP/2 flow-control window of a connection in bytes. It limits how much of the request bodies can wait unread.
-/// HTTP/2 has no other way to slow a client down. hyper's default of one megabyte is too large.
+/// The HTTP/2 flow-control window of a connection in bytes. It limits how many bytes of request bodies a client can
+/// send before the proxy reads them. hyper's default of one megabyte is too large.
 const WINDOW_BYTES: u32 = 128 << 10;
 /// The send buffer of one HTTP/2 response, in bytes. hyper's default is 400 KB. With that default and 128 requests per
-/// connection, a hundred connections that read nothing would use 5 GB.
+/// connection, a hundred clients that never read their responses would use 5 GB.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
 /// Interval of pings to HTTP/2 clients, and the time limit for their answers.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
@@ -83,8 +84,8 @@ pub trait Observer: fmt::Debug + Send + Sync {
 pub struct Settings {
     /// The number of threads that serve connections.
     pub threads: usize,
-    /// The maximum number of connections of all clients together. Each connection uses up to two file descriptors. One
-    /// connection may carry many requests, so concurrent requests are counted separately, with the same maximum.
+    /// The maximum number of connections of all clients together. Each connection uses up to two file descriptors. The
+    /// same number also limits the concurrent requests, because one connection may carry many requests.
     pub connections_max: usize,
     /// Keeps a panic in one connection from stopping the process.
     pub catch_panics: CatchPanics,
@@ -99,7 +100,7 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-/// A proxy that works until it is dropped.
+/// A running proxy. Dropping this value stops it.
 #[derive(Debug)]
 pub struct Proxy {
     state: watch::Sender<Arc<State>>,
@@ -119,8 +120,8 @@ impl Proxy {
             .with_cert_resolver(Arc::new(CertificateResolver(state_receiver.clone())));
         tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let tls = TlsAcceptor::from(Arc::new(tls));
-        let connections = Arc::new(ClientLimiter::new(settings.connections_max));
-        let requests = Arc::new(ClientLimiter::new(settings.connections_max));
+        let connection_limiter = Arc::new(ClientLimiter::new(settings.connections_max));
+        let request_limiter = Arc::new(ClientLimiter::new(settings.connections_max));
         let tls_port = listeners.https.local_addr()?.port();
         for number in 0..settings.threads.max(1) {
             let spawner = Spawner(settings.catch_panics);
@@ -132,8 +133,8 @@ impl Proxy {
                     tls_port,
                     request_counter: AtomicUsize::new(number),
                 }),
-                connections: connections.clone(),
-                requests: requests.clone(),
+                connection_limiter: connection_limiter.clone(),
+                request_limiter: request_limiter.clone(),
                 observer: settings.observer.clone(),
                 tls: None,
             };
@@ -167,7 +168,7 @@ impl Proxy {
         })
     }
 
-    /// Replaces the state for all future requests.
+    /// Replaces the routing rules and certificates for all future requests.
     pub fn set(&self, state: State) {
         self.state.send_replace(Arc::new(state));
     }
@@ -177,9 +178,9 @@ impl Proxy {
 #[derive(Clone)]
 struct PortServer {
     forwarder: Arc<Forwarder>,
-    connections: Arc<ClientLimiter>,
+    connection_limiter: Arc<ClientLimiter>,
     /// Limits the number of requests in flight.
-    requests: Arc<ClientLimiter>,
+    request_limiter: Arc<ClientLimiter>,
     observer: Arc<dyn Observer>,
     tls: Option<TlsAcceptor>,
 }
@@ -200,7 +201,10 @@ impl PortServer {
                     continue;
                 }
             };
-            let Some(permit) = self.connections.try_acquire(peer.ip().to_canonical()) else {
+            let Some(permit) = self
+                .connection_limiter
+                .try_acquire(peer.ip().to_canonical())
+            else {
                 continue;
             };
             let port_server = self.clone();
@@ -236,13 +240,14 @@ impl PortServer {
         let builder = http_builder(self.forwarder.spawner);
         let gate = ReadGate::default();
         let stream = gate.wrap(stream);
+        // Each request sets this flag, and holds a clone of the `Arc` while it is in flight (see `wait_until_idle`).
         let was_used = Arc::new(AtomicBool::new(false));
         let service = service_fn(|mut request: Request<Incoming>| {
             gate.on_request(&mut request);
             was_used.store(true, Ordering::Relaxed);
             let in_flight_marker = was_used.clone();
             let (forwarder, observer) = (self.forwarder.clone(), self.observer.clone());
-            let permit = self.requests.try_acquire(client.address);
+            let permit = self.request_limiter.try_acquire(client.address);
             async move {
                 // On HTTP/2, refuse the request by resetting its stream. An error response would stay in memory until
                 // the client reads it, and each connection could hold 128 such responses.
@@ -318,7 +323,7 @@ fn http_builder(spawner: Spawner) -> auto::Builder<Spawner> {
 /// How long an idle connection stays open after the graceful shutdown has begun.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
-/// Returns when a connection has had no request for a whole `interval`. Each request sets `was_used`, and holds a clone
+/// Waits until a connection has had no request for a whole `interval`. Each request sets `was_used`, and holds a clone
 /// of that `Arc` until the request is answered.
 ///
 /// hyper's own timeout is not enough: it does not apply to HTTP/2, and it starts only when the first bytes arrive.
@@ -332,7 +337,7 @@ async fn wait_until_idle(was_used: &Arc<AtomicBool>, interval: Duration) {
     }
 }
 
-/// Limits connections or requests, both in total and per client, so that one client cannot use up the total.
+/// Limits connections or requests, both in total and per client, so that one client cannot lock out the others.
 #[derive(Debug)]
 struct ClientLimiter {
     total_max: usize,
@@ -346,7 +351,7 @@ struct Usage {
     by_client: BTreeMap<IpAddr, usize>,
 }
 
-/// Counts as one connection or request of a client until the permit is dropped.
+/// The permission for one connection or request of a client. It counts against the limits until it is dropped.
 #[derive(Debug)]
 struct Permit {
     limiter: Arc<ClientLimiter>,
@@ -402,21 +407,28 @@ mod tests {
 
     #[test]
     fn one_client_cannot_use_all_connections() {
-        let connections = Arc::new(ClientLimiter::new(8));
+        let connection_limiter = Arc::new(ClientLimiter::new(8));
         let (greedy_client, other_client) =
             ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
         let permits: Vec<_> = (0..9)
-            .filter_map(|_| connections.try_acquire(greedy_client))
+            .filter_map(|_| connection_limiter.try_acquire(greedy_client))
             .collect();
         assert_eq!(permits.len(), 2);
-        assert!(connections.try_acquire(other_client).is_some());
+        assert!(connection_limiter.try_acquire(other_client).is_some());
         drop(permits);
-        assert!(connections.try_acquire(greedy_client).is_some());
-        assert!(connections.usage.lock().unwrap().by_client.is_empty());
+        assert!(connection_limiter.try_acquire(greedy_client).is_some());
+        assert!(
+            connection_limiter
+                .usage
+                .lock()
+                .unwrap()
+                .by_client
+                .is_empty()
+        );
     }
 
     #[tokio::test]
-    async fn a_connection_is_idle_only_without_requests() {
+    async fn a_connection_is_not_idle_while_a_request_is_in_flight() {
         let (was_used, interval) = (Arc::new(AtomicBool::new(false)), Duration::from_millis(1));
         let in_flight_marker = was_used.clone();
         let wait_result = timeout(20 * interval, wait_until_idle(&was_used, interval)).await;

@@ -1,7 +1,7 @@
-//! [`Table`]: finds the backend of a host and path.
+//! [`Table`]: the proxy's routing table. It finds the backend for a request's host and path.
 //!
 //! An exact host takes precedence over `*.host`, which takes precedence over rules for any host. Within a host, the
-//! longest path wins. For equal lengths an exact path wins, and then the earlier rule.
+//! longest path wins. If the lengths are equal, an exact path wins. If there is still a tie, the earlier rule wins.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,9 +15,10 @@ use regex_lite::{Regex, RegexBuilder};
 use crate::passwords::Users;
 use crate::path::encode;
 
-/// The size classes of compiled patterns (regular expressions), in bytes. A pattern's size is taken to be the smallest
-/// class within which the pattern compiles. Typical patterns like `/app(/|$)(.*)` take a few hundred bytes.
-const PATTERN_SIZE_CLASSES: [usize; 7] = [
+/// The size limits, in bytes, that are tried in turn to compile a pattern (a regular expression). regex-lite does not
+/// report a pattern's size, so the smallest sufficient limit counts as the size. Typical patterns like `/app(/|$)(.*)`
+/// take a few hundred bytes.
+const PATTERN_SIZE_LIMITS: [usize; 7] = [
     1 << 10,
     2 << 10,
     4 << 10,
@@ -40,7 +41,7 @@ pub struct Rule {
     pub host: String,
     /// The paths that the rule matches.
     pub path: PathMatch,
-    /// A new path for the backend, in which `$1` stands for the first group of [`PathMatch::Pattern`].
+    /// A new path for the backend, in which `$1` stands for the first capture group of [`PathMatch::Pattern`].
     pub rewrite: Option<String>,
     /// The route for matching requests.
     pub route: Arc<Route>,
@@ -89,7 +90,7 @@ pub struct Route {
     pub denied_from: Option<AddressRanges>,
     /// If set, clients need one of these names and passwords.
     pub users: Option<Arc<Users>>,
-    /// If set, this server decides whether a request may pass.
+    /// If set, this authentication server decides whether a request may pass.
     pub external_auth: Option<Arc<ExternalAuth>>,
     /// If set, all requests are refused with this reason.
     pub closed_reason: Option<String>,
@@ -105,8 +106,8 @@ pub struct ExternalAuth {
     pub(crate) is_service: bool,
     /// The path and query of the authentication request.
     pub(crate) path: String,
-    /// The route to use if no Ingress has a rule for the host. `None` if the host comes from the client's request,
-    /// because a client must never choose a server outside the cluster.
+    /// The route to use if no Ingress has a rule for the host. `None` if `host` contains a variable like `$host`, whose
+    /// value the client chooses. A client must never be able to select a server outside the cluster.
     pub(crate) server: Option<Arc<Route>>,
     /// The page to which browsers without permission are redirected.
     pub(crate) sign_in: Option<String>,
@@ -240,11 +241,11 @@ impl Table {
                 route: rule.route,
             });
         }
-        for entries in hosts.values_mut() {
+        for compiled_rules in hosts.values_mut() {
             // The sort is stable, so among equal rules the earlier rule wins.
-            entries.sort_by_key(|entry| {
-                let is_exact = matches!(entry.path, PathMatch::Exact(_));
-                Reverse((entry.path.text().len(), is_exact))
+            compiled_rules.sort_by_key(|rule| {
+                let is_exact = matches!(rule.path, PathMatch::Exact(_));
+                Reverse((rule.path.text().len(), is_exact))
             });
         }
         (Self { hosts }, errors)
@@ -254,11 +255,11 @@ impl Table {
     /// and have no port.
     pub(crate) fn find(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
         let any_host = || self.find_in_rules_of("", path);
-        self.find_with_host_rule(host, path).or_else(any_host)
+        self.find_in_rules_with_host(host, path).or_else(any_host)
     }
 
-    /// Like [`find`](Self::find), but ignores rules that have no host.
-    pub(crate) fn find_with_host_rule(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
+    /// Like [`find`](Self::find), but ignores the rules for any host.
+    pub(crate) fn find_in_rules_with_host(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
         let wildcard = || {
             let (_, rest) = host.split_once('.')?;
             self.find_in_rules_of(&format!("*.{rest}"), path)
@@ -268,12 +269,12 @@ impl Table {
 
     /// Searches the rules whose `host` field is exactly `host`.
     fn find_in_rules_of(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
-        let mut entries = self.hosts.get(host)?.iter();
-        entries.find_map(|entry| entry.match_path(path))
+        let mut compiled_rules = self.hosts.get(host)?.iter();
+        compiled_rules.find_map(|rule| rule.match_path(path))
     }
 }
 
-/// Compiles a pattern. Also returns the pattern's size class in bytes.
+/// Compiles a pattern. Also returns its size: the smallest of [`PATTERN_SIZE_LIMITS`] that it fits into.
 fn compile(pattern: &str) -> Result<(Regex, usize), regex_lite::Error> {
     let mut builder = RegexBuilder::new(&format!("^(?:{pattern})"));
     builder.case_insensitive(true);
@@ -281,8 +282,8 @@ fn compile(pattern: &str) -> Result<(Regex, usize), regex_lite::Error> {
         let regex = builder.size_limit(size).build();
         regex.map(|regex| (regex, size))
     };
-    let mut compiled = compile_within(PATTERN_SIZE_CLASSES[0]);
-    for size in &PATTERN_SIZE_CLASSES[1..] {
+    let mut compiled = compile_within(PATTERN_SIZE_LIMITS[0]);
+    for size in &PATTERN_SIZE_LIMITS[1..] {
         compiled = compiled.or_else(|_| compile_within(*size));
     }
     compiled
@@ -290,8 +291,9 @@ fn compile(pattern: &str) -> Result<(Regex, usize), regex_lite::Error> {
 
 impl CompiledRule {
     fn match_path(&self, path: &str) -> Option<RouteMatch<'_>> {
-        // Each `?` returns if the path does not match. Only a pattern has capture groups.
-        let groups = match (&self.path, &self.pattern) {
+        // If the path does not match, a `?` returns `None` from this function. Otherwise `captures` is `Some` for a
+        // pattern, and `None` for the other kinds of rule.
+        let captures = match (&self.path, &self.pattern) {
             (_, Some(pattern)) => Some(pattern.captures(path)?),
             (PathMatch::Exact(text), _) => (path == text).then_some(None)?,
             (PathMatch::Prefix(text) | PathMatch::Pattern(text), _) => {
@@ -299,10 +301,10 @@ impl CompiledRule {
                 (rest.is_empty() || rest.starts_with('/')).then_some(None)?
             }
         };
-        let rewritten = self.rewrite.as_ref().map(|target| {
+        let rewritten_path = self.rewrite.as_ref().map(|target| {
             let mut new_path = String::new();
-            match groups {
-                Some(groups) => groups.expand(&brace_group_numbers(target), &mut new_path),
+            match captures {
+                Some(captures) => captures.expand(&brace_group_numbers(target), &mut new_path),
                 None => new_path.push_str(target),
             }
             if !new_path.starts_with('/') {
@@ -312,7 +314,7 @@ impl CompiledRule {
         });
         Some(RouteMatch {
             route: &self.route,
-            path: rewritten,
+            path: rewritten_path,
         })
     }
 }
@@ -376,7 +378,7 @@ mod tests {
 
     /// The examples of Kubernetes' documentation.
     #[test]
-    fn paths_match_by_their_type() {
+    fn exact_and_prefix_paths_match_as_in_kubernetes() {
         let cases = [
             (prefix("/"), "/any", true),
             (exact("/foo"), "/foo", true),

@@ -45,7 +45,7 @@ impl Observer for StatusRecorder {
 
 /// A proxy with one route for each path.
 struct TestProxy {
-    proxy: Proxy,
+    inner: Proxy,
     codes: Arc<StatusRecorder>,
     http: SocketAddr,
     https: SocketAddr,
@@ -76,9 +76,9 @@ fn start_proxy(routes: Vec<(&str, Route)>) -> TestProxy {
         catch_panics: |task| task,
         observer: codes.clone(),
     };
-    let proxy = Proxy::start(&Listeners { http, https }, state(routes), settings).unwrap();
+    let inner = Proxy::start(&Listeners { http, https }, state(routes), settings).unwrap();
     TestProxy {
-        proxy,
+        inner,
         codes,
         http: http_address,
         https: https_address,
@@ -137,8 +137,8 @@ async fn get(to: SocketAddr, path: &str) -> String {
 
 #[tokio::test]
 async fn a_request_reaches_its_backend_with_forwarding_headers() {
-    let server = start_proxy(vec![("/a", route(&[start_echo_backend().await]))]);
-    let response = get(server.http, "/a/b?c=d").await;
+    let proxy = start_proxy(vec![("/a", route(&[start_echo_backend().await]))]);
+    let response = get(proxy.http, "/a/b?c=d").await;
     for part in [
         "HTTP/1.1 200",
         "GET /a/b?c=d\n",
@@ -153,15 +153,18 @@ async fn a_request_reaches_its_backend_with_forwarding_headers() {
         !response.contains("x-hop") && !response.contains("8.8.8.8"),
         "{response}"
     );
-    assert!(get(server.http, "/b").await.starts_with("HTTP/1.1 404"));
-    let traversal = get(server.http, "/admin/..%2fa/b?c").await;
+    assert!(get(proxy.http, "/b").await.starts_with("HTTP/1.1 404"));
+    let traversal = get(proxy.http, "/admin/..%2fa/b?c").await;
     assert!(traversal.starts_with("HTTP/1.1 400"), "{traversal}");
-    let proof = get(server.http, "/.well-known/acme-challenge/token").await;
-    assert!(proof.ends_with("proof"), "{proof}");
-    server
-        .proxy
+    let challenge_response = get(proxy.http, "/.well-known/acme-challenge/token").await;
+    assert!(
+        challenge_response.ends_with("proof"),
+        "{challenge_response}"
+    );
+    proxy
+        .inner
         .set(state(vec![("/b", route(&[start_echo_backend().await]))]));
-    assert!(get(server.http, "/b").await.starts_with("HTTP/1.1 200"));
+    assert!(get(proxy.http, "/b").await.starts_with("HTTP/1.1 200"));
 }
 
 #[tokio::test]
@@ -171,23 +174,23 @@ async fn a_request_is_retried_on_another_endpoint_if_the_connection_is_refused()
         closed_address().await,
         start_echo_backend().await,
     ];
-    let server = start_proxy(vec![
+    let proxy = start_proxy(vec![
         ("/", route(&endpoints)),
         ("/none", route(&endpoints[..2])),
     ]);
     for _ in 0..3 {
         let request =
             "POST / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 3\r\n\r\nabc";
-        let response = send_raw(server.http, request).await;
+        let response = send_raw(proxy.http, request).await;
         assert!(response.contains("bytes: 3"), "{response}");
     }
-    assert!(get(server.http, "/none").await.starts_with("HTTP/1.1 502"));
+    assert!(get(proxy.http, "/none").await.starts_with("HTTP/1.1 502"));
 }
 
 #[tokio::test]
 async fn an_http_1_0_backend_does_not_close_the_client_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = start_proxy(vec![("/", route(&[listener.local_addr().unwrap()]))]);
+    let proxy = start_proxy(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let bytes_read = stream.read(&mut [0; 1_000]).await.unwrap();
@@ -200,7 +203,7 @@ async fn an_http_1_0_backend_does_not_close_the_client_connection() {
     });
     let request_head = "GET / HTTP/1.1\r\nHost: a\r\n";
     let two_requests = format!("{request_head}\r\n{request_head}Connection: close\r\n\r\n");
-    let responses = send_raw(server.http, &two_requests).await;
+    let responses = send_raw(proxy.http, &two_requests).await;
     assert_eq!(responses.matches("HTTP/1.1 200").count(), 2, "{responses}");
 }
 
@@ -208,12 +211,13 @@ async fn an_http_1_0_backend_does_not_close_the_client_connection() {
 async fn conditions_of_a_route_are_enforced() {
     let plain_route = route(&[start_echo_backend().await]);
     let silent_backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    // Returns a copy of `plain_route` with one change.
     let modified = |change: fn(&mut Route)| {
         let mut route = plain_route.clone();
         change(&mut route);
         route
     };
-    let server = start_proxy(vec![
+    let proxy = start_proxy(vec![
         ("/tls", modified(|route| route.needs_tls = true)),
         (
             "/closed",
@@ -228,7 +232,7 @@ async fn conditions_of_a_route_are_enforced() {
             modified(|route| route.denied_from = AddressRanges::parse("127.0.0.1")),
         ),
         (
-            "/self",
+            "/loopback",
             modified(|route| route.endpoints = ["localhost:80".to_owned()].into()),
         ),
         (
@@ -250,7 +254,7 @@ async fn conditions_of_a_route_are_enforced() {
         ("/closed", 503),
         ("/inside", 403),
         ("/outside", 403),
-        ("/self", 502),
+        ("/loopback", 502),
         ("/users", 401),
         ("/x/../inside", 400),
         ("/./inside", 403),
@@ -259,19 +263,19 @@ async fn conditions_of_a_route_are_enforced() {
         ("/small", 200),
         ("/silent", 504),
     ] {
-        let response = get(server.http, path).await;
+        let response = get(proxy.http, path).await;
         assert!(
             response.starts_with(&format!("HTTP/1.1 {code}")),
             "{path}: {response}"
         );
     }
-    let codes = server.codes.0.lock().unwrap().clone();
+    let codes = proxy.codes.0.lock().unwrap().clone();
     assert_eq!(codes[..6], [308, 503, 403, 403, 502, 401]);
     let location_header = format!(
         "location: https://A.example.com:{}/tls?a\r\n",
-        server.https.port()
+        proxy.https.port()
     );
-    assert!(get(server.http, "/tls?a").await.contains(&location_header));
+    assert!(get(proxy.http, "/tls?a").await.contains(&location_header));
 }
 
 #[tokio::test]
@@ -280,21 +284,21 @@ async fn a_body_that_is_too_long_is_refused_even_without_content_length() {
         body_bytes_max: Some(2),
         ..route(&[start_echo_backend().await])
     };
-    let server = start_proxy(vec![("/small", small_body_route)]);
+    let proxy = start_proxy(vec![("/small", small_body_route)]);
     let head = "POST /small HTTP/1.1\r\nHost: a\r\nConnection: close\r\n";
     for body in [
         "Content-Length: 3\r\n\r\nabc",
         "Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n",
     ] {
-        let response = send_raw(server.http, &format!("{head}{body}")).await;
+        let response = send_raw(proxy.http, &format!("{head}{body}")).await;
         assert!(response.starts_with("HTTP/1.1 413"), "{response}");
     }
 }
 
 #[tokio::test]
-async fn a_web_socket_passes_both_ways() {
+async fn a_web_socket_carries_data_in_both_directions() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = start_proxy(vec![("/", route(&[listener.local_addr().unwrap()]))]);
+    let proxy = start_proxy(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut head = Vec::new();
@@ -309,7 +313,7 @@ async fn a_web_socket_passes_both_ways() {
         let (mut from, mut to) = stream.split();
         tokio::io::copy(&mut from, &mut to).await.unwrap();
     });
-    let mut client = TcpStream::connect(server.http).await.unwrap();
+    let mut client = TcpStream::connect(proxy.http).await.unwrap();
     let upgrade = "GET / HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n";
     client.write_all(upgrade.as_bytes()).await.unwrap();
     let mut head = Vec::new();
@@ -331,7 +335,7 @@ async fn an_http2_request_over_tls_reaches_a_grpc_backend() {
         protocol: Protocol::Grpc,
         ..route(&[start_echo_backend().await])
     };
-    let server = start_proxy(vec![("/", grpc)]);
+    let proxy = start_proxy(vec![("/", grpc)]);
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = ClientConfig::builder_with_provider(provider.clone());
     let tls = tls.with_safe_default_protocol_versions().unwrap();
@@ -341,7 +345,7 @@ async fn an_http2_request_over_tls_reaches_a_grpc_backend() {
         .with_no_client_auth();
     verifying_tls.alpn_protocols = vec![b"h2".to_vec()];
     let name = ServerName::try_from("a.example.com").unwrap();
-    let stream = TcpStream::connect(server.https).await.unwrap();
+    let stream = TcpStream::connect(proxy.https).await.unwrap();
     let handshake_result = TlsConnector::from(Arc::new(verifying_tls))
         .connect(name.clone(), stream)
         .await;
@@ -356,7 +360,7 @@ async fn an_http2_request_over_tls_reaches_a_grpc_backend() {
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
     tls.alpn_protocols = vec![b"h2".to_vec()];
-    let stream = TcpStream::connect(server.https).await.unwrap();
+    let stream = TcpStream::connect(proxy.https).await.unwrap();
     let stream = TlsConnector::from(Arc::new(tls))
         .connect(name, stream)
         .await
@@ -382,9 +386,9 @@ async fn an_http2_request_over_tls_reaches_a_grpc_backend() {
     );
 }
 
-/// Starts an authentication server, and returns the route to it. The server responds with the status code that it finds
-/// in the request's cookie.
-async fn auth_server() -> Route {
+/// Starts an authentication server, and returns the route to it. The test chooses the server's answer: the server uses
+/// the request's cookie as the status code.
+async fn start_auth_server() -> Route {
     async fn respond(request: Request<Incoming>) -> Result<Response<String>, hyper::Error> {
         let headers = request.headers();
         let get = |name: &str| headers.get(name).map_or("", |v| v.to_str().unwrap());
@@ -398,7 +402,7 @@ async fn auth_server() -> Route {
         Ok(reply.body(request.uri().to_string()).unwrap())
     }
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = route(&[listener.local_addr().unwrap()]);
+    let auth_route = route(&[listener.local_addr().unwrap()]);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let builder = auto::Builder::new(TokioExecutor::new());
@@ -406,12 +410,12 @@ async fn auth_server() -> Route {
             let _ = builder.serve_connection(stream, service_fn(respond)).await;
         }
     });
-    server
+    auth_route
 }
 
 #[tokio::test]
 async fn an_authentication_server_decides_which_requests_pass() {
-    let auth_server = auth_server().await;
+    let auth_server = start_auth_server().await;
     let plain_route = route(&[start_echo_backend().await]);
     let with_auth = |url: &str, sign_in| {
         let auth = ExternalAuth::new(url, sign_in, "x-user", |_, _| Some(auth_server.clone()));
@@ -420,7 +424,7 @@ async fn an_authentication_server_decides_which_requests_pass() {
             ..plain_route.clone()
         }
     };
-    let server = start_proxy(vec![
+    let proxy = start_proxy(vec![
         (
             "/app",
             with_auth("http://$host/auth/check", Some("http://$host/in")),
@@ -434,7 +438,7 @@ async fn an_authentication_server_decides_which_requests_pass() {
         let head = "Host: a\r\nX-User: root\r\nX_User: root\r\nForwarded: for=root\r\nX_Real_IP: root\r\n\
                     X_Original_URL: /open\r\nConnection: close, x-user\r\nContent-Length: 3";
         let request = format!("POST {path}?a HTTP/1.1\r\n{head}\r\nCookie: {cookie}\r\n\r\nabc");
-        send_raw(server.http, &request).await
+        send_raw(proxy.http, &request).await
     };
     for path in ["/app", "/fixed/app"] {
         let response = post(path, "200").await;
@@ -469,7 +473,7 @@ async fn an_authentication_server_decides_which_requests_pass() {
 }
 
 #[tokio::test]
-async fn a_connection_is_not_read_without_limit_while_a_request_waits_for_authentication() {
+async fn reading_from_a_connection_is_limited_while_a_request_waits_for_authentication() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut silent_route = route(&[listener.local_addr().unwrap()]);
     silent_route.read_timeout = Duration::from_secs(60);
@@ -479,19 +483,19 @@ async fn a_connection_is_not_read_without_limit_while_a_request_waits_for_authen
         external_auth: Some(Arc::new(auth.unwrap())),
         ..silent_route.clone()
     };
-    let server = start_proxy(vec![("/", auth_route)]);
+    let proxy = start_proxy(vec![("/", auth_route)]);
     let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
         let [.., high, low] = payload.len().to_be_bytes();
         [&[0, high, low, kind, flags, 0, 0, 0, stream][..], payload].concat()
     };
     // Send the HTTP/2 preface, a SETTINGS frame, a HEADERS frame for `POST http://a/`, and one byte of DATA.
-    // Then send 64 MB in frames of an unknown type.
+    // Then send 64 MB in frames of an unknown type. The proxy must stop reading, so the write must time out.
     let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
     bytes.extend(frame(4, 0, 0, b""));
     bytes.extend(frame(1, 4, 1, b"\x83\x86\x84\x01\x01a"));
     bytes.extend(frame(0, 0, 1, b"a"));
     bytes.extend(frame(0x20, 0, 0, &[0; 16_000]).repeat(4_000));
-    let mut stream = TcpStream::connect(server.http).await.unwrap();
+    let mut stream = TcpStream::connect(proxy.http).await.unwrap();
     let write_result = tokio::time::timeout(Duration::from_secs(2), stream.write_all(&bytes)).await;
     assert!(write_result.is_err(), "{write_result:?}");
 }
@@ -499,12 +503,12 @@ async fn a_connection_is_not_read_without_limit_while_a_request_waits_for_authen
 #[tokio::test]
 async fn streams_above_the_limit_per_client_are_reset() {
     let silent_backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = start_proxy(vec![("/", route(&[silent_backend.local_addr().unwrap()]))]);
-    let stream = TokioIo::new(TcpStream::connect(server.http).await.unwrap());
+    let proxy = start_proxy(vec![("/", route(&[silent_backend.local_addr().unwrap()]))]);
+    let stream = TokioIo::new(TcpStream::connect(proxy.http).await.unwrap());
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
     let (mut sender, connection) = handshake.await.unwrap();
     tokio::spawn(connection);
-    // Send 26 requests. One client may have only 25 at once, a quarter of the total limit of 100.
+    // Send 26 requests. One client may have only 25 requests at once, which is a quarter of `connections_max` (100).
     let mut pending_responses = tokio::task::JoinSet::new();
     for _ in 0..26 {
         let request = Request::get("http://a/").body(Empty::<Bytes>::new());
@@ -522,7 +526,7 @@ async fn streams_above_the_limit_per_client_are_reset() {
 
 #[tokio::test]
 async fn neither_a_malformed_host_nor_an_upgrade_bypasses_the_rules() {
-    let server = start_proxy(vec![("/", route(&[start_echo_backend().await]))]);
+    let proxy = start_proxy(vec![("/", route(&[start_echo_backend().await]))]);
     for (host, code) in [
         ("u@a", 400),
         ("a:x", 400),
@@ -531,7 +535,7 @@ async fn neither_a_malformed_host_nor_an_upgrade_bypasses_the_rules() {
         ("[::1]:80", 200),
     ] {
         let head = format!("Host: {host}\r\nUpgrade: h2c\r\nConnection: close");
-        let response = send_raw(server.http, &format!("GET / HTTP/1.1\r\n{head}\r\n\r\n")).await;
+        let response = send_raw(proxy.http, &format!("GET / HTTP/1.1\r\n{head}\r\n\r\n")).await;
         assert!(
             response.starts_with(&format!("HTTP/1.1 {code}")),
             "{response}"
@@ -543,14 +547,15 @@ async fn neither_a_malformed_host_nor_an_upgrade_bypasses_the_rules() {
 #[tokio::test]
 async fn the_read_buffer_for_backends_is_small() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = start_proxy(vec![("/", route(&[listener.local_addr().unwrap()]))]);
+    let proxy = start_proxy(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
-        // A response head must fit into the read buffer. So a 502 for this head shows that the buffer is below 300 KiB.
+        // A response head must fit into the proxy's read buffer. This head has 300 KiB, so a 502 shows that the buffer
+        // is smaller.
         let head = format!("HTTP/1.1 204 \r\nA: {}\r\n\r\n", "a".repeat(300 << 10));
         while let Ok((mut stream, _)) = listener.accept().await {
             assert!(stream.read(&mut [0; 1_000]).await.unwrap() > 0);
             let _ = stream.write_all(head.as_bytes()).await;
         }
     });
-    assert!(get(server.http, "/").await.starts_with("HTTP/1.1 502"));
+    assert!(get(proxy.http, "/").await.starts_with("HTTP/1.1 502"));
 }

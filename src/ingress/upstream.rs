@@ -1,4 +1,4 @@
-//! Connections to backends, kept open between requests.
+//! [`Upstream`]: the proxy's HTTP client for the endpoints of backends. It keeps connections open between requests.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -34,8 +34,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many unused connections are kept for each endpoint.
 const IDLE_PER_ENDPOINT_MAX: usize = 64;
-/// The size of the read buffer for a backend, in bytes. It also limits the size of a response head. With hyper's default
-/// of 400 KB, each download that the client does not read would use 1.3 MB.
+/// The size of the read buffer for a backend, in bytes. It also limits the size of a response head. With hyper's
+/// default of 400 KB, the proxy would hold 1.3 MB for each response that its client does not read.
 const READ_BUFFER_BYTES: usize = 64 << 10;
 /// The HTTP/2 flow-control window for one response from a backend, in bytes.
 const STREAM_WINDOW_BYTES: u32 = 128 << 10;
@@ -50,9 +50,9 @@ pub(crate) struct Upstream {
     http2: Client<HttpsConnector<HttpConnector<ExternalResolver>>, Upload>,
 }
 
-/// Resolves names of servers outside the cluster with the operating system's resolver. Drops the addresses that
-/// [`is_remote_address`] refuses. Otherwise an Ingress could expose services that are meant for local programs, such as
-/// the cloud's metadata service.
+/// Resolves names of servers outside the cluster with the operating system's resolver. Keeps only the addresses for
+/// which [`is_remote_address`] is true. Otherwise an Ingress could expose services that are meant for local programs,
+/// such as the cloud's metadata service.
 #[derive(Clone, Debug)]
 struct ExternalResolver(GaiResolver);
 
@@ -93,8 +93,8 @@ pub fn is_remote_address(address: IpAddr) -> bool {
         // Azure has a second metadata service at a public address.
         IpAddr::V4(address) => address.is_link_local() || address.octets() == [168, 63, 129, 16],
         IpAddr::V6(address) => {
-            // The IPv6 metadata services of AWS and Google. Their IPv4 addresses are link-local, and so are covered
-            // above.
+            // These are the IPv6 addresses of the metadata services of AWS and Google. The IPv4 case above already
+            // covers their IPv4 addresses, which are link-local.
             let is_metadata_service = matches!(
                 address.segments(),
                 [0xfd00, 0xec2, .., 0x254] | [0xfd20, 0xce, .., 0x254]
@@ -185,7 +185,7 @@ fn unverified_tls_config(
     }
 }
 
-/// Accepts every certificate. Programs in pods generate their own certificates, so the proxy could not verify them.
+/// Accepts every certificate. Programs in pods usually have self-signed certificates, which the proxy cannot verify.
 #[derive(Debug)]
 pub(crate) struct AcceptAnyCertificate(pub(crate) Arc<CryptoProvider>);
 

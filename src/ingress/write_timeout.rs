@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// A stream with a write timeout. Reads have no timeout. The stream holds a guard of type `T`, such as a permit, as long
-/// as the connection is open, even after a protocol upgrade.
+/// A stream with a write timeout. Reads have no timeout. The stream also owns a guard of type `T`, such as a permit of
+/// the connection limit. So the guard lives as long as the connection, even after an upgrade to WebSocket.
 #[derive(Debug)]
 pub(crate) struct WriteTimeoutStream<S, T> {
     stream: S,

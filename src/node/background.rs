@@ -1,6 +1,6 @@
-//! Starts the background actors. The actors on the leader save the state to the archive, apply manifests, and warn when
-//! the state reaches its size quota. The actors on every node manage volume folders and the pod network, sign
-//! certificates, and watch for the cloud's notice that the machine will be terminated.
+//! Starts the background actors. The actors on the leader save the cluster's state to the archive (an object store),
+//! apply manifests, and warn when the state reaches its size quota. The actors on every node manage volume folders and
+//! the pod network, sign certificates, and watch for the cloud's notice that the machine will be terminated.
 //!
 //! Part of `node.rs`.
 
@@ -11,7 +11,7 @@ use super::{NodeActors, Options};
 use crate::actors::account_secrets::AccountSecrets;
 use crate::actors::api::store_service::StoreService;
 use crate::actors::archive::Archive;
-use crate::actors::archive::node_lists::NodeLists;
+use crate::actors::archive::node_lists::NodeListWriter;
 use crate::actors::archive::ownership::ArchiveOwner;
 use crate::actors::archive::snapshots::{self, SaveNow, SnapshotMetrics, Snapshots};
 use crate::actors::certificates::CertificateSigner;
@@ -32,7 +32,7 @@ use crate::actors::replica::Replica;
 use crate::actors::services::{self, ServiceProxy};
 use crate::actors::worker::folders::{self, FolderProvisioner};
 use crate::actors::worker::moves::has_unsaved_volume;
-use crate::actors::worker::routes::keep_routes;
+use crate::actors::worker::routes::keep_routes_updated;
 use crate::actors::worker::session::LeaderSession;
 use crate::actors::worker::termination_watcher::{Collaborators, TerminationWatcher};
 use crate::control::machines::Ledger;
@@ -41,7 +41,7 @@ use crate::env::signer::Signer;
 use crate::raft::{ClusterId, PeerId};
 use crate::store::View;
 
-/// This node's handle to the archive; `None` if there is no archive.
+/// Builds this node's handle to the archive. Returns `None` if no object store is configured.
 pub(super) fn archive_owner(
     env: &Env,
     options: &Options,
@@ -96,17 +96,17 @@ pub(super) fn machine_keeper(
     (submit, submit_to_leader): (&Recipient<Submit>, Recipient<Submit>),
     (metrics, cluster_view): (MachineMetrics, watch::Receiver<Option<ClusterView>>),
 ) -> MachineKeeper {
-    let for_has_leader = cluster_view.clone();
-    // A node that is not a member does not see elections. It assumes that there is a leader, and lets the members
-    // manage the machines.
+    let view_for_has_leader = cluster_view.clone();
+    // A node that is not a Raft member does not see elections. Such a node assumes that there is a leader, and lets the
+    // members manage the machines.
     let has_leader = move || {
-        let cluster_view = for_has_leader.borrow();
+        let cluster_view = view_for_has_leader.borrow();
         let cluster_view = cluster_view.as_ref();
         cluster_view.is_none_or(|cluster_view| cluster_view.soft_state.leader.is_some())
     };
-    let for_cost = cluster_view.clone();
+    let view_for_cost = cluster_view.clone();
     let cost_this_month = move |now| {
-        let cluster_view = for_cost.borrow();
+        let cluster_view = view_for_cost.borrow();
         cluster_view.as_ref().map_or(0.0, |cluster_view| {
             Ledger::cost_this_month(&cluster_view.view, now)
         })
@@ -134,7 +134,8 @@ pub(super) fn machine_keeper(
     })
 }
 
-/// Starts the actors that save snapshots and node lists. Also returns the recipient that saves a snapshot on request.
+/// Starts the actors that save snapshots and the list of the cluster's nodes to the archive. Also returns the recipient
+/// that saves a snapshot on request.
 pub(super) fn start_snapshots(
     env: &Env,
     options: &Options,
@@ -142,7 +143,7 @@ pub(super) fn start_snapshots(
     archive_owner: ArchiveOwner,
     (metrics, status_sender): (SnapshotMetrics, watch::Sender<Option<SnapshotStatus>>),
 ) -> (Recipient<SaveNow>, Vec<LeaderListener>) {
-    let node_lists = NodeLists::new(archive_owner.clone(), metrics.clone()).start();
+    let node_lists = NodeListWriter::new(archive_owner.clone(), metrics.clone()).start();
     let snapshots = Snapshots::new(snapshots::Dependencies {
         archive_owner,
         submit: submit.clone(),
@@ -175,8 +176,8 @@ pub(super) fn start_folders(env: &Env, node: &str, store_service: &Addr<StoreSer
     .start();
 }
 
-/// Starts the tasks that sign users' certificates, and that write ServiceAccount tokens into Secrets. They work only
-/// while this node is the leader.
+/// Starts the tasks that sign users' certificates, and that write ServiceAccount tokens into Secrets. The tasks do
+/// their work only while this node is the leader.
 pub(super) fn start_signers(
     env: &Env,
     cluster_view: watch::Receiver<Option<ClusterView>>,
@@ -230,19 +231,20 @@ pub(super) fn watch_termination(
         let soft_state = cluster_view
             .as_ref()
             .map(|cluster_view| &cluster_view.soft_state);
-        // A node that is not a member has no Raft configuration.
+        // A node that is not a Raft member has no Raft configuration.
         soft_state.is_some_and(|state| state.configuration.voters.contains(&state.id))
     };
     let collaborators = Collaborators {
         leader_session: leader_session.clone().recipient(),
-        drained: leader_session.clone().recipient(),
+        drain_status: leader_session.clone().recipient(),
         membership: membership.clone().recipient(),
-        is_needed: Box::new(move || is_voter() || has_unsaved_volumes()),
+        is_node_needed: Box::new(move || is_voter() || has_unsaved_volumes()),
     };
     TerminationWatcher::new(env.cloud.clone(), collaborators).start();
 }
 
-/// Starts copying a small part of the cluster's state from the members, while this node holds no Raft replica itself.
+/// Starts copying a small part of the cluster's state from the Raft members. The copying runs while this node is not a
+/// member itself.
 pub(super) fn start_follower(
     env: &Env,
     joiner: &Addr<Joiner>,
@@ -259,16 +261,16 @@ pub(super) fn start_follower(
     follower.start()
 }
 
-/// Starts the tasks that configure Services, NetworkPolicies and the routes to other nodes for this node's pods.
+/// Starts the tasks that set up the network of this node's pods: Services, NetworkPolicies, and routes to other nodes.
 pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, node: &str, id: PeerId) {
-    let replica = || {
+    let new_replica = || {
         let replica =
             Replica::new(actors.cluster_view.clone()).with_fallback(actors.partial_view.clone());
         replica.after_registration(node, id)
     };
     let services = ServiceProxy::new(services::Dependencies {
         node: node.to_owned(),
-        replica: replica(),
+        replica: new_replica(),
         data_plane: env.data_plane.clone(),
         network: env.network.clone(),
         agent: actors.agent.clone().recipient(),
@@ -277,9 +279,14 @@ pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, node: &str, id: 
         entropy: env.entropy.clone(),
     });
     tokio::task::spawn_local(services.run());
-    let routes = keep_routes(replica(), node.to_owned(), env.data_plane.clone());
+    let routes = keep_routes_updated(new_replica(), node.to_owned(), env.data_plane.clone());
     tokio::task::spawn_local(routes);
-    let workers = env.workers.separate_pool();
-    let policies = PolicyEnforcer::new(node.to_owned(), replica(), env.data_plane.clone(), workers);
+    let threads = env.workers.separate_pool();
+    let policies = PolicyEnforcer::new(
+        node.to_owned(),
+        new_replica(),
+        env.data_plane.clone(),
+        threads,
+    );
     tokio::task::spawn_local(policies.run());
 }

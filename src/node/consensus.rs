@@ -20,7 +20,7 @@ use crate::actors::leader::controllers::ControllerHost;
 use crate::actors::leader::dispatcher::Dispatcher;
 use crate::actors::leader::informer::{CacheReader, Informer};
 use crate::actors::leader::machines::MachineKeeper;
-use crate::actors::leader::outside_metrics::{MetricServers, MetricsReader};
+use crate::actors::leader::outside_metrics::{MetricsClient, MetricsReader};
 use crate::actors::leader::scheduler::Scheduler;
 use crate::actors::membership::voters::Membership;
 use crate::actors::metrics::{ClusterMetrics, MachineMetrics, RaftMetrics};
@@ -36,8 +36,8 @@ use crate::env::Env;
 use crate::env::signer::Signer;
 use crate::raft::PeerId;
 
-/// How often to check whether the cluster's secret has changed. This delay is harmless: pods keep trusting the
-/// certificate authority of the old secret for much longer.
+/// How often to check whether the cluster's secret has changed. The API's certificate authority is derived from that
+/// secret. Noticing a change late is harmless, because pods keep trusting the old authority for much longer.
 const SECRET_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The Raft peer and the actors that work with it.
@@ -48,7 +48,9 @@ pub(super) struct Consensus {
     pub(super) membership: Addr<Membership>,
     pub(super) raft_metrics: RaftMetrics,
     pub(super) cluster_view: watch::Receiver<Option<ClusterView>>,
+    /// This node's handle to the archive, the object store that holds the snapshots.
     pub(super) archive_owner: Option<ArchiveOwner>,
+    /// Saves a snapshot on request. `None` if there is no archive.
     pub(super) save_now: Option<Recipient<SaveNow>>,
 }
 
@@ -58,7 +60,7 @@ pub(super) struct OutboundActors {
     pub(super) admission: Admission,
 }
 
-/// The metrics that the Raft peer and the actors that work with it report.
+/// The metrics of the Raft peer and of the actors that work with it.
 struct Metrics {
     snapshots: SnapshotMetrics,
     raft: RaftMetrics,
@@ -78,7 +80,7 @@ impl Consensus {
     ) -> Result<Self, StartError> {
         let voters = options.voters;
         let metrics = Metrics::new(registry)?;
-        let (sender, cluster_view) = watch::channel(None);
+        let (view_sender, cluster_view) = watch::channel(None);
         let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
         let mut actors = None;
         let peer = RaftPeer::create(|ctx| {
@@ -87,7 +89,7 @@ impl Consensus {
                 background::archive_owner(env, options, (id, contact), &rpc_client, &peer);
             let addrs = (peer.clone(), rpc_client.clone());
             let (store_service, status_sender) =
-                start_store_service(env, options, id, addrs, sender, &metrics.cluster);
+                start_store_service(env, options, id, addrs, view_sender, &metrics.cluster);
             let outbound = OutboundActors::start(env, &store_service);
             let submit = LeaderOnly::new(store_service.clone()).start().recipient();
             let (rpc, writer, cloud) = (rpc_client.clone(), submit.clone(), env.cloud.clone());
@@ -240,8 +242,8 @@ fn start_informer(
     let contact_listener = membership.clone().recipient();
     let usage = metrics.usage();
     let dispatcher = Dispatcher::new(env, submit.clone(), peer, contact_listener, metrics).start();
-    let servers = MetricServers {
-        servers: outbound.admission.webhooks().clone(),
+    let metrics_client = MetricsClient {
+        webhook_client: outbound.admission.webhooks().clone(),
         signer: Signer::new(env.network.clone()),
         clock: clock.clone(),
         entropy: entropy.clone(),
@@ -253,10 +255,10 @@ fn start_informer(
             .as_ref()
             .map(|cluster_view| cluster_view.view.clone())
     };
-    let (metrics_reader, outside_metrics) = MetricsReader::new(servers, newest_view);
+    let (metrics_reader, outside_metrics) = MetricsReader::new(metrics_client, newest_view);
     let metrics_reader = metrics_reader.with_workers(workers.clone()).start();
-    // Controllers write through the dispatcher, because the dispatcher knows whether a node may still be running a
-    // unique pod (a pod that must never run twice).
+    // The dispatcher sends pods to the nodes. Controllers write through the dispatcher, because it knows whether a node
+    // may still be running a pod that must never run on two machines at once.
     let dispatcher_submit = dispatcher.clone().recipient();
     let admission = outbound
         .admission
@@ -275,7 +277,8 @@ fn start_informer(
     let controllers = controllers.with_workers(dedicated_workers.clone()).start();
     let scheduler = Scheduler::new(submit, clock, entropy);
     let scheduler = scheduler.with_workers(dedicated_workers).start();
-    // The dispatcher comes first, so that it learns of each pod before a controller can try to delete that pod.
+    // The dispatcher is first in this list, so that it learns of each pod before a controller can try to delete that
+    // pod.
     let readers = vec![
         CacheReader::of(&dispatcher),
         CacheReader::of(&controllers),

@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 
-use kagero_pod_network::Ranges;
+use kagero_pod_network::{IpFamily, Ranges};
 
 use super::{Options, StartError};
 use crate::actors::protocol::wire::Contact;
@@ -13,7 +13,7 @@ use crate::env::Env;
 use crate::env::gateway_listener::GatewayListener;
 use crate::env::network::Listener;
 
-/// Builds the information that the agent needs about its node.
+/// Builds the information that the agent (Kagero's kubelet) needs about its node.
 pub(super) fn node_info(env: &Env, options: &Options, contact: &Contact) -> NodeInfo {
     let host = contact
         .address
@@ -22,7 +22,7 @@ pub(super) fn node_info(env: &Env, options: &Options, contact: &Contact) -> Node
     let address = host.trim_start_matches('[').trim_end_matches(']').parse();
     NodeInfo {
         name: options.name.clone(),
-        // Only IP addresses are passed on to pods. If the peer address is a host name, it is left out here.
+        // Only IP addresses are passed on to pods. If `contact.address` has a host name, that name is left out.
         addresses: address
             .into_iter()
             .chain(options.node_ips.iter().copied())
@@ -36,7 +36,7 @@ pub(super) fn node_info(env: &Env, options: &Options, contact: &Contact) -> Node
 }
 
 /// Returns a function for `map_err` that turns an I/O error into [`StartError::Listen`].
-pub(super) fn cannot_listen(
+pub(super) fn listen_error_mapper(
     flag: &'static str,
     address: &str,
 ) -> impl FnOnce(std::io::Error) -> StartError {
@@ -47,6 +47,7 @@ pub(super) fn cannot_listen(
     }
 }
 
+/// The address at which `listener` listens. `flag` is the command-line flag that an error message names.
 pub(super) fn bound_address(
     listener: &dyn Listener,
     flag: &'static str,
@@ -93,15 +94,15 @@ pub(super) fn build_contact(options: &Options, peer: SocketAddr, api: SocketAddr
 /// Makes the API also listen at the pods' gateway address, if pods could not reach the API otherwise. That is the case
 /// if the API listens on loopback, or if its IP family differs from that of the Service `kubernetes`.
 ///
-/// Does nothing if there is no gateway, or if the API does not authenticate its clients. Returns the listener to use, and
-/// whether pods can reach the API at the gateway.
+/// Does nothing if there is no gateway, or if the cluster has no secret, so that the API does not authenticate its
+/// clients. Returns the listener to use, and whether pods can reach the API at the gateway.
 pub(super) fn listen_for_pods(
     env: &Env,
     api: Box<dyn Listener>,
     contact: &Contact,
 ) -> Result<(Box<dyn Listener>, bool), StartError> {
     let (address, gateway) = (bound_address(api.as_ref(), "--api")?, env.runtime.gateway());
-    // A runtime without a gateway has dropped the sender of this channel.
+    // `gateway` is a watch channel. A runtime that never has a gateway drops the sender, so `has_changed` fails.
     let never_has_gateway = gateway.has_changed().is_err();
     let pod_ranges = contact
         .pod_cidr
@@ -120,12 +121,12 @@ pub(super) fn listen_for_pods(
     }
     // The API may already listen at the gateway: `::` covers both families, and `0.0.0.0` covers all IPv4 addresses.
     let has_ipv4_gateway =
-        pod_ranges.is_some_and(|pod_ranges| pod_ranges.first().first().is_ipv4());
+        pod_ranges.is_some_and(|pod_ranges| pod_ranges.first().family() == IpFamily::V4);
     if address.ip().is_unspecified() && (address.is_ipv6() || has_ipv4_gateway) {
         return Ok((api, true));
     }
     let listener = GatewayListener::new(api, env.network.clone(), gateway);
-    let listener = listener.map_err(cannot_listen("--api", &address.to_string()))?;
+    let listener = listener.map_err(listen_error_mapper("--api", &address.to_string()))?;
     Ok((Box::new(listener), true))
 }
 

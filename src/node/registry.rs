@@ -10,7 +10,7 @@ use actix::Actor;
 use kagero_images::Blobs;
 use tokio::task::spawn_local;
 
-use super::contact::cannot_listen;
+use super::contact::listen_error_mapper;
 use super::{NodeActors, Options, StartError};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::registry::Registry;
@@ -53,15 +53,15 @@ pub(super) async fn start(
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     });
-    // `localhost` resolves to both addresses. If the registry left one of them free, any local user could serve forged
-    // images there.
-    // A machine without IPv6 has no `::1`, so there only a port that is already taken is an error.
+    // `localhost` resolves to both `127.0.0.1` and `::1`. If the registry left one of them free, any local user could
+    // serve forged images at that address. A machine without IPv6 has no `::1`. So errors for `::1` are ignored, unless
+    // the port is already taken.
     for (host, may_be_absent) in [("127.0.0.1", false), ("[::1]", true)] {
         let address = format!("{host}:{port}");
         match env.network.listen_for_clients(&address).await {
             Ok(listener) => drop(spawn_local(serve_registry(listener, Rc::clone(&registry)))),
             Err(error) if may_be_absent && error.kind() != io::ErrorKind::AddrInUse => {}
-            Err(error) => return Err(cannot_listen("--registry-port", &address)(error)),
+            Err(error) => return Err(listen_error_mapper("--registry-port", &address)(error)),
         }
     }
     spawn_local(Rc::clone(&registry).run_replication());

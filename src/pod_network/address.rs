@@ -230,7 +230,8 @@ pub struct Ranges {
     second: Option<Range>,
 }
 
-/// Pods get only the first 4,096 addresses of a node's IPv6 range, because all free addresses are kept in a list.
+/// Pods get only the first 2^12 = 4,096 addresses of a node's IPv6 range, because all free addresses are kept in a
+/// list.
 const IPV6_POD_BITS: u8 = 12;
 
 impl Ranges {
@@ -260,8 +261,8 @@ impl Ranges {
         self.all().map(move |range| range.at(offset))
     }
 
-    /// The part of the first range from which pods get addresses. It is cut to the size of the smaller range, so that each
-    /// offset exists in both ranges.
+    /// The part of the first range from which pods get addresses. This part is no larger than the smaller of the two
+    /// ranges, so that each offset exists in both ranges.
     pub(crate) fn pod_range(self) -> Range {
         let usable_bits = |range: Range| match range.family() {
             IpFamily::V4 => range.host_bits(),
@@ -315,8 +316,8 @@ pub const fn node_prefix_limits(family: IpFamily) -> (u8, u8) {
 }
 
 impl FreeAddresses {
-    /// Lists all addresses of `range` except `used`. Allocation continues after the highest used address, because that
-    /// address was probably allocated last.
+    /// Lists the addresses of `range` that pods may get, except those in `used`. Allocation continues after the highest
+    /// used address, because that address was probably allocated last.
     pub fn new(range: Range, used: &[IpAddr]) -> Self {
         let mut free: VecDeque<_> = (GATEWAY_OFFSET + 1..range.last_offset())
             .map(|offset| range.at(offset))
@@ -441,10 +442,11 @@ mod tests {
         let mut free = FreeAddresses::new(range("10.0.0.0/29"), &[]);
         assert!(free.take_specific(IpAddr::from([10, 0, 0, 4])));
         assert!(!free.take_specific(IpAddr::from([10, 0, 0, 4])));
-        for reserved in [0, 1, 7, 8] {
+        // These are the lowest address, the gateway, the highest address, and an address outside the range.
+        for last_octet in [0, 1, 7, 8] {
             assert!(
-                !free.take_specific(IpAddr::from([10, 0, 0, reserved])),
-                "{reserved}"
+                !free.take_specific(IpAddr::from([10, 0, 0, last_octet])),
+                "{last_octet}"
             );
         }
     }

@@ -1,8 +1,8 @@
 //! Lists and deletes entries of the kernel's connection tracking (linux/netfilter/nfnetlink_conntrack.h).
 //!
 //! A TCP client notices that its server is gone, but a UDP client does not. As long as a UDP client keeps sending, the
-//! kernel forwards its packets to the old server, even if the rules have changed. In kubernetes#139628 this lasted 13 hours.
-//! So the UDP flows to a removed server must be deleted.
+//! kernel forwards its packets to the old server, even if the rules have changed. In kubernetes#139628 this lasted 13
+//! hours. So the UDP flows (tracked connections) to a removed server must be deleted.
 
 use std::net::IpAddr;
 
@@ -61,12 +61,14 @@ impl Conntrack {
     /// Deletes the UDP flows that were translated (DNAT) to `address`. Flows that start at `address` are kept.
     pub fn delete_udp_flows_to(&mut self, address: IpAddr) -> Result<(), NetlinkError> {
         let flows = self.udp_flows(IpFamily::of(address))?;
-        // Filter here and not in the kernel, because many kernel versions invert the comparison of IPv6 addresses.
-        let to_address = flows
+        // Filter here and not in the kernel, because a bug in many kernel versions inverts the filter for IPv6
+        // addresses.
+        let flows_to_address = flows
             .iter()
             .filter(|flow| flow.translated_destination.0 == address);
         self.delete(
-            to_address.filter(|flow| flow.original_destination != flow.translated_destination),
+            flows_to_address
+                .filter(|flow| flow.original_destination != flow.translated_destination),
         )
     }
 
@@ -75,12 +77,12 @@ impl Conntrack {
         const PROTOCOL_NUMBER: u16 = 1;
         const ORIGINAL_FLAGS: u16 = 1;
         const REPLY_FLAGS: u16 = 2;
-        const BY_PROTOCOL: u32 = 1 << 3;
+        const FILTER_BY_PROTOCOL: u32 = 1 << 3;
         let protocol = Attributes::new().bytes(PROTOCOL_NUMBER, &[UDP]);
         let tuple = Attributes::new().nested(TUPLE_PROTOCOL, &protocol);
         let filter = Attributes::new()
             .number(ORIGINAL_FLAGS, 0)
-            .number(REPLY_FLAGS, BY_PROTOCOL);
+            .number(REPLY_FLAGS, FILTER_BY_PROTOCOL);
         let attributes = Attributes::new()
             .nested(REPLY, &tuple)
             .nested(FILTER, &filter);
@@ -124,12 +126,12 @@ fn message(family: IpFamily, kind: u16, flags: u16, attributes: &Attributes) -> 
 fn read_flow(family: IpFamily, attributes: ReceivedAttributes) -> Option<Flow> {
     const SOURCE: u16 = 1;
     const DESTINATION: u16 = 2;
-    // The kinds of the source and destination attributes are 1 and 2 for IPv4 addresses, 3 and 4 for IPv6 addresses,
-    // and 2 and 3 for ports.
-    let kind_offset = if family == IpFamily::V6 { 2 } else { 0 };
+    // The kind of an attribute is `SOURCE` or `DESTINATION` plus an offset. The offset is 0 for an IPv4 address, 2 for
+    // an IPv6 address, and 1 for a port.
+    let address_offset = if family == IpFamily::V6 { 2 } else { 0 };
     let endpoint = |direction: u16, side: u16| {
         let tuple = attributes.inner(direction);
-        let address = read_address(tuple.inner(TUPLE_ADDRESSES).get(kind_offset + side)?)?;
+        let address = read_address(tuple.inner(TUPLE_ADDRESSES).get(address_offset + side)?)?;
         let port = <[u8; 2]>::try_from(tuple.inner(TUPLE_PROTOCOL).get(side + 1)?).ok()?;
         Some((address, u16::from_be_bytes(port)))
     };

@@ -33,7 +33,7 @@ pub enum OpenError {
         "--pod-cidr has an IPv6 range, but IPv6 is switched off on this machine: see net.ipv6.conf.default.disable_ipv6, the same for lo, and the kernel's option ipv6.disable"
     )]
     NoIpv6,
-    /// The MTU of the machine's network is too small for IPv6 in the overlay.
+    /// The MTU of the machine's network is too small to carry IPv6 through the overlay (the tunnel between machines).
     #[error(
         "--pod-cidr has an IPv6 range, which needs an MTU of {needed} between machines, but the default route has only {found}"
     )]
@@ -82,12 +82,12 @@ pub enum AttachError {
     /// The address is another pod's, or is outside the node's range.
     #[error("address {address} is not free in {range}")]
     NotFree {
-        /// The fixed address that was asked for.
+        /// The address that the caller asked for.
         address: IpAddr,
         /// The node's range.
         range: Range,
     },
-    /// The range is full.
+    /// All addresses of the node's range are in use.
     #[error("all addresses of {0} are in use: this node has room for no more pods")]
     Full(Range),
     /// The kernel returned an error.
@@ -104,10 +104,10 @@ pub enum PublishError {
     /// Another pod or a program on the host is using the port.
     #[error("{0} is in use on the host")]
     PortInUse(Binding),
-    /// The host does not have that address.
+    /// The host does not have the requested address (`hostIP`).
     #[error("{0}: the host has no such address")]
     NoSuchAddress(Binding),
-    /// The pod has no address in the family of the host's address.
+    /// The pod has no address in the IP family of the requested host address.
     #[error("{0}: pods have no addresses of this family, see --pod-cidr")]
     OtherFamily(Binding),
     /// The host's address is `::1`, from which Linux cannot forward connections.
@@ -140,7 +140,7 @@ fn hint(reason: Errno) -> &'static str {
     }
 }
 
-/// Turns a failed result into a [`KernelError`] that names the failed step, like `anyhow`'s `context`.
+/// Turns an error into a [`KernelError`] that names the failed step. It works like `anyhow::Context`.
 pub trait Step<T> {
     /// Adds the name of the step that failed.
     fn step(self, step: &'static str) -> Result<T, KernelError>;

@@ -1,4 +1,4 @@
-//! A node's nftables table, one for each IP family of its pods. It masquerades pod traffic and forwards host ports.
+//! A node's nftables tables, one for each IP family of its pods. They masquerade pod traffic and forward host ports.
 //!
 //! ```nft
 //! table ip kagero-NODE {
@@ -32,8 +32,8 @@
 //!   chain input        { ip6 daddr ::1 meta l4proto . th dport @ports reject }  # so that clients of localhost try 127.0.0.1
 //! ```
 //!
-//! Other tables must accept the pods' packets as well. Docker and ufw set policy DROP on iptables' chain `FORWARD`, so
-//! two accept rules are inserted at the start of that chain.
+//! The tables of other programs must also accept the pods' packets. Docker and ufw set the policy DROP on iptables'
+//! chain `FORWARD`, so this module inserts two accept rules at the start of that chain.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -45,8 +45,8 @@ use crate::host_port::{Binding, Protocol};
 use crate::netlink::NetlinkError;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, Verdict, both_addresses, compare_range, destination_is_local,
-    differs, dnat, equal, is_new, lookup, lookup_absent, map, masquerade, meta, payload, port_key,
-    reject, source_is_forged, verdict,
+    differs, dnat, equal, is_new_connection, lookup, lookup_absent, map, masquerade, meta, payload,
+    port_key, reject, source_is_forged, verdict,
 };
 use crate::netlink::nftables::{
     Element, Field, Hook, HookPoint, Nftables, Transaction, Value, ValueType,
@@ -55,11 +55,11 @@ use crate::netlink::nftables::{
 const PORTS: &str = "ports";
 const ADDRESS_PORTS: &str = "address_ports";
 const HAIRPIN_SET: &str = "itself";
-const METADATA_SET: &str = "cloud";
+const METADATA_CLIENTS: &str = "cloud";
 /// The table that contains iptables' chain `FORWARD`.
 const IPTABLES_TABLE: &str = "filter";
 const FORWARD: &str = "FORWARD";
-const COMMENT: &str = "kagero pods";
+const RULE_COMMENT: &str = "kagero pods";
 const DNS_PORT: u16 = 53;
 
 /// A host port, together with the pod address and pod port to which it is forwarded.
@@ -80,7 +80,7 @@ impl Forwarding {
     }
 }
 
-/// One node's tables. Methods identify a pod by its address in the first range, and update the table of each IP family.
+/// One node's tables. Methods identify a pod by its address in the first of `ranges`, and update all the tables.
 #[derive(Debug)]
 pub struct Firewall {
     nftables: Nftables,
@@ -111,7 +111,9 @@ impl Firewall {
     /// The pods to which an earlier process gave access to the cloud's metadata service.
     pub fn metadata_clients(&mut self) -> Result<Vec<IpAddr>, Errno> {
         let family = self.ranges.first().family();
-        let all = self.nftables.elements(family, &self.table, METADATA_SET)?;
+        let all = self
+            .nftables
+            .elements(family, &self.table, METADATA_CLIENTS)?;
         Ok(all
             .iter()
             .filter_map(|(key, _)| read_address(key))
@@ -133,7 +135,7 @@ impl Firewall {
                     &elements(range.family(), &pods, hairpin_element),
                 )
                 .add_elements(
-                    METADATA_SET,
+                    METADATA_CLIENTS,
                     &elements(range.family(), &metadata_clients, address_element),
                 )
         })
@@ -171,14 +173,14 @@ impl Firewall {
         self.change(|table, range| {
             let pod = elements(range.family(), &pod, address_element);
             if is_allowed {
-                table.add_elements(METADATA_SET, &pod)
+                table.add_elements(METADATA_CLIENTS, &pod)
             } else {
-                table.delete_elements(METADATA_SET, &pod)
+                table.delete_elements(METADATA_CLIENTS, &pod)
             }
         })
     }
 
-    /// Removes the elements of pods and of their host ports.
+    /// Removes pods and their host ports from the tables' sets and maps.
     pub fn remove_pods(
         &mut self,
         pods: &[IpAddr],
@@ -247,16 +249,14 @@ impl Firewall {
         };
         let mut was_missing = false;
         for family in self.ranges.families() {
-            let Some(handles) = self
-                .accept_rule_handles(family)?
-                .filter(|handles| handles.len() < 2)
-            // there must be one rule for each direction
-            else {
+            // Two rules are needed, one for each direction.
+            let handles = self.accept_rule_handles(family)?;
+            let Some(handles) = handles.filter(|handles| handles.len() < 2) else {
                 continue;
             };
             let changes = delete_accept_rules(family, &handles)
-                .insert_rule(FORWARD, &accept(Meta::InputDevice), COMMENT)
-                .insert_rule(FORWARD, &accept(Meta::OutputDevice), COMMENT);
+                .insert_rule(FORWARD, &accept(Meta::InputDevice), RULE_COMMENT)
+                .insert_rule(FORWARD, &accept(Meta::OutputDevice), RULE_COMMENT);
             self.nftables.commit(changes)?;
             was_missing = true;
         }
@@ -284,7 +284,7 @@ impl Firewall {
             return Ok(None);
         }
         self.nftables
-            .rules_with_comment(family, IPTABLES_TABLE, FORWARD, COMMENT)
+            .rules_with_comment(family, IPTABLES_TABLE, FORWARD, RULE_COMMENT)
             .map(Some)
     }
 }
@@ -300,7 +300,8 @@ const R0: Register = Register(0);
 /// If this chain exists, the table counts as loaded.
 const INPUT_CHAIN: &str = "input";
 
-/// Recreates a node's table with empty sets. The priorities are nftables' `raw`, `dstnat`, `filter` and `srcnat`.
+/// Recreates a node's table with empty sets. nftables calls the hook priorities `raw` (-300), `dstnat` (-100), `filter`
+/// (0) and `srcnat` (100).
 fn base_table(table: Transaction, range: Range) -> Transaction {
     use Field::{Address, Port, Protocol};
     let (family, gateway) = (range.family(), gateway(range));
@@ -323,7 +324,7 @@ fn base_table(table: Transaction, range: Range) -> Transaction {
         .add_set(PORTS, &[Protocol, Port], pod_port)
         .add_set(ADDRESS_PORTS, &[Address, Protocol, Port], pod_port)
         .add_set(HAIRPIN_SET, &[Address, Address], ValueType::None)
-        .add_set(METADATA_SET, &[Address], ValueType::None)
+        .add_set(METADATA_CLIENTS, &[Address], ValueType::None)
         .add_chain("host_ports", None)
         .add_rule("host_ports", &translate(ADDRESS_PORTS, Some(family)))
         .add_rule("host_ports", &translate(PORTS, None))
@@ -384,12 +385,13 @@ fn masquerade_rules(range: Range) -> Vec<Vec<Expression>> {
         .collect()
 }
 
-/// The rule for new connections to the host's loopback addresses.
+/// Blocks certain new connections to the host's loopback addresses.
 ///
-/// IPv4: the kernel setting `route_localnet` is needed for `localhost:PORT` on the host. But it also lets a pod send
-/// packets to the host's 127.0.0.1, where programs may listen that trust every client (CVE-2020-8558).
+/// IPv4: drops connections from pods. `localhost:PORT` on the host needs the kernel setting `route_localnet`, but that
+/// setting also lets pods reach host programs that listen on 127.0.0.1 and trust every client (CVE-2020-8558).
 ///
-/// IPv6: a host port cannot be forwarded from `::1`. Without a reject, clients would hang on the socket that reserves the port.
+/// IPv6: rejects connections to a host port at `::1`, because Linux cannot forward them to a pod. Otherwise clients
+/// would connect to the socket that reserves the port, and hang.
 fn guard_loopback(family: IpFamily) -> Vec<Expression> {
     let to_loopback = compare_range(Part::Destination(family), equal, family.loopback(), R0);
     let (selector, action) = match family {
@@ -405,10 +407,11 @@ fn guard_loopback(family: IpFamily) -> Vec<Expression> {
             reject(family),
         ),
     };
-    [&selector[..], &to_loopback, &is_new(R0), &[action]].concat()
+    let if_new = is_new_connection(R0);
+    [&selector[..], &to_loopback, &if_new, &[action]].concat()
 }
 
-/// Drops pods' packets with the forged source 127.0.0.1, which `route_localnet` admits and host programs may trust.
+/// Drops pods' packets with the forged source 127.0.0.1. `route_localnet` lets them in, and programs may trust them.
 fn drop_from_loopback() -> Vec<Expression> {
     let family = IpFamily::V4;
     let from_our_device = [
@@ -416,12 +419,8 @@ fn drop_from_loopback() -> Vec<Expression> {
         equal(R0, DEVICE_PREFIX.as_bytes()),
     ];
     let from_loopback = compare_range(Part::Source(family), equal, family.loopback(), R0);
-    [
-        &from_our_device[..],
-        &from_loopback,
-        &[verdict(&Verdict::Drop)],
-    ]
-    .concat()
+    let drop = [verdict(&Verdict::Drop)];
+    [&from_our_device[..], &from_loopback, &drop].concat()
 }
 
 /// Drops a pod's packet unless the route to its source address leads to that pod. This also drops link-local sources.
@@ -447,8 +446,9 @@ const METADATA_SERVICES: [IpAddr; 4] = [
 ];
 
 /// Blocks pods from a metadata service. The service gives any client the machine's identity (which can start and stop
-/// machines) and its user data (which may contain the cluster's secret). All ports but DNS are blocked, because Azure's
-/// service also uses port 32526. Replies from pods pass, because Azure's load balancer sends probes from this address.
+/// machines) and its user data (which may contain the cluster's secret). Blocking port 80 is not enough, because
+/// Azure's service also uses port 32526. So only the DNS port stays open. Pods may still reply to the service's
+/// address, because Azure's load balancer sends its probes from there.
 fn drop_to_metadata(service: IpAddr) -> Vec<Expression> {
     let family = IpFamily::of(service);
     let to_service = [
@@ -459,13 +459,14 @@ fn drop_to_metadata(service: IpAddr) -> Vec<Expression> {
         payload(Part::DestinationPort, R0),
         differs(R0, &DNS_PORT.to_be_bytes()),
         payload(Part::Source(family), R0),
-        lookup_absent(METADATA_SET, R0),
+        lookup_absent(METADATA_CLIENTS, R0),
     ];
-    [&to_service[..], &is_new(R0), &[verdict(&Verdict::Drop)]].concat()
+    let drop = [verdict(&Verdict::Drop)];
+    [&to_service[..], &is_new_connection(R0), &drop].concat()
 }
 
-/// Drops new connections to the pods' gateway from other devices. Linux accepts packets for that address on every device,
-/// so other machines on the same network could otherwise use the pods' DNS server.
+/// Drops new connections to the pods' gateway from devices that are not Kagero's. Linux accepts packets for that
+/// address on every device, so other machines on the same network could otherwise use the pods' DNS server.
 fn drop_from_outside(gateway: IpAddr) -> Vec<Expression> {
     const LOOPBACK_DEVICE: &[u8; 16] = b"lo\0\0\0\0\0\0\0\0\0\0\0\0\0\0"; // a device's name has 16 bytes
     let from_other_device = [
@@ -476,12 +477,8 @@ fn drop_from_outside(gateway: IpAddr) -> Vec<Expression> {
         meta(Meta::InputDevice, R0),
         differs(R0, LOOPBACK_DEVICE),
     ];
-    [
-        &from_other_device[..],
-        &is_new(R0),
-        &[verdict(&Verdict::Drop)],
-    ]
-    .concat()
+    let drop = [verdict(&Verdict::Drop)];
+    [&from_other_device[..], &is_new_connection(R0), &drop].concat()
 }
 
 /// Drops DNS queries that arrive through a tunnel. Pods always use the DNS server of their own machine, so such a query
@@ -527,7 +524,7 @@ pub fn port_field(port: u16) -> [u8; 4] {
     [high, low, 0, 0]
 }
 
-/// The key that [`port_key`] reads from packets to this port.
+/// Encodes a host port as a map key, in the same layout as the key that [`port_key`] loads from a packet.
 pub fn binding_key(binding: Binding) -> Vec<u8> {
     let address = binding.address.map(octets).unwrap_or_default();
     let protocol = [binding.protocol.number(), 0, 0, 0];
@@ -535,7 +532,7 @@ pub fn binding_key(binding: Binding) -> Vec<u8> {
 }
 
 /// Encodes the address and port to which a connection is forwarded, as the value of a map element.
-pub fn destination(address: IpAddr, port: u16) -> Value {
+pub fn destination_value(address: IpAddr, port: u16) -> Value {
     Value::Fields([&octets(address)[..], &port_field(port)].concat())
 }
 
@@ -570,7 +567,7 @@ fn elements_by_map(
             .map(|forwarding| {
                 (
                     binding_key(forwarding.binding),
-                    destination(forwarding.address, forwarding.port),
+                    destination_value(forwarding.address, forwarding.port),
                 )
             })
             .collect()

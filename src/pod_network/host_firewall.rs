@@ -1,6 +1,7 @@
 //! [`HostFirewall`]: finds out whether the machine's own firewall (ufw, firewalld, or any other) drops packets that pods need.
 //!
-//! Kagero does not read that firewall's rules. It counts the same packets twice: before all filters, and after them.
+//! Kagero does not read that firewall's rules. It counts the same packets twice: before the firewall's filters, and
+//! after them. If only the first count grows, the firewall drops the packets.
 //!
 //! ```nft
 //! table ip kagero_counters {
@@ -46,13 +47,13 @@ enum Traffic {
     Dns,
     /// From other nodes to this UDP port.
     Tunnel(u16),
-    /// From a NodePort to a pod of another machine, on a route without a tunnel.
+    /// From a node port to a pod of another machine, on a route without a tunnel.
     Forwarded,
 }
 
 impl Traffic {
     /// The name of the chain that counts these packets at one of the [`POSITIONS`].
-    fn chain(self, position: &str) -> String {
+    fn chain_name(self, position: &str) -> String {
         match self {
             Self::Dns => format!("{position}_names"),
             Self::Tunnel(port) => format!("{position}_port_{port}"),
@@ -123,7 +124,7 @@ struct TrafficCounters {
     traffic: Traffic,
     /// The values of the counters `[before, after]` when a packet last passed the firewall.
     counts_at_last_pass: [u64; 2],
-    is_dropped: bool,
+    is_being_dropped: bool,
 }
 
 /// Detects whether the machine's firewall drops pods' packets. It only counts packets and does not affect them.
@@ -145,14 +146,14 @@ impl HostFirewall {
                 family,
                 traffic,
                 counts_at_last_pass: [0; 2],
-                is_dropped: false,
+                is_being_dropped: false,
             })
         };
         let mut firewall = Self {
             nftables: Nftables::open().step("open nftables")?,
             pod_ranges,
             nodes: BTreeSet::new(),
-            counters: kernel::families()
+            counters: kernel::supported_families()
                 .into_iter()
                 .flat_map(counters_for)
                 .collect(),
@@ -161,8 +162,8 @@ impl HostFirewall {
         Ok(firewall)
     }
 
-    /// Returns a message that names the dropped traffic and the fix, or `None` if nothing is dropped. Traffic counts as
-    /// dropped from when packets go missing until a packet passes again. `nodes` are the addresses of the other
+    /// Returns a message that names the dropped traffic and the fix, or `None` if nothing is dropped. Once packets go
+    /// missing, the traffic counts as dropped until a packet passes again. `nodes` are the addresses of the other
     /// machines. Call this method every two seconds.
     pub fn problem(&mut self, nodes: &BTreeSet<IpAddr>) -> Result<Option<String>, KernelError> {
         let is_loaded = self.read_counters()?;
@@ -170,33 +171,35 @@ impl HostFirewall {
             self.nodes.clone_from(nodes);
             self.load()?;
         }
-        let dropped = self.counters.iter().filter(|entry| entry.is_dropped);
+        let dropped = self.counters.iter().filter(|entry| entry.is_being_dropped);
         let problems: BTreeSet<_> = dropped
             .map(|entry| entry.traffic.problem(self.pod_ranges))
             .collect();
         Ok((!problems.is_empty()).then(|| Vec::from_iter(problems).join("; ")))
     }
 
-    /// Reads the counters and updates `is_dropped`. Returns false if another program has removed the counters.
+    /// Reads the counters and updates `is_being_dropped`. Returns false if another program has removed the counters.
     fn read_counters(&mut self) -> Result<bool, KernelError> {
         for entry in &mut self.counters {
-            // Take three readings: in front of the firewall, behind it, and in front of it again. A packet may pass
-            // between the first two readings. The third reading includes that packet, so it is not later taken for a
-            // missing packet.
+            // Read the counter before the firewall, then the counter after it, then the first counter again. A packet
+            // may pass between the first two readings. The third reading includes that packet, so that a later call
+            // does not count the packet as missing.
             let [chain_before, chain_after] =
-                POSITIONS.map(|(position, _)| entry.traffic.chain(position));
+                POSITIONS.map(|(position, _)| entry.traffic.chain_name(position));
             let mut counts = Vec::new();
             for chain in [&chain_before, &chain_after, &chain_before] {
                 let counted = self.nftables.counted_packets(entry.family, TABLE, chain);
                 counts.extend(counted.step("read nftables")?);
             }
-            let [arrived, passed, arrived_by_now] = counts[..] else {
+            let [arrived, passed, arrived_at_end] = counts[..] else {
                 return Ok(false);
             };
-            if passed != entry.counts_at_last_pass[1] {
-                (entry.counts_at_last_pass, entry.is_dropped) = ([arrived_by_now, passed], false);
-            } else if arrived >= entry.counts_at_last_pass[0] + MISSING_PACKETS_MIN {
-                entry.is_dropped = true;
+            let [previously_arrived, previously_passed] = entry.counts_at_last_pass;
+            if passed != previously_passed {
+                (entry.counts_at_last_pass, entry.is_being_dropped) =
+                    ([arrived_at_end, passed], false);
+            } else if arrived >= previously_arrived + MISSING_PACKETS_MIN {
+                entry.is_being_dropped = true;
             }
         }
         Ok(true)
@@ -218,13 +221,16 @@ impl HostFirewall {
                         point,
                         priority,
                     };
-                    let chain = entry.traffic.chain(position);
+                    let chain = entry.traffic.chain_name(position);
                     table = table.add_chain(&chain, Some(hook)).add_rule(&chain, &rule);
                 }
             }
             table
         };
-        let tables: Vec<_> = kernel::families().into_iter().map(table).collect();
+        let tables: Vec<_> = kernel::supported_families()
+            .into_iter()
+            .map(table)
+            .collect();
         self.nftables.commit_all(tables).step("write nftables")?;
         for entry in &mut self.counters {
             entry.counts_at_last_pass = [0; 2];

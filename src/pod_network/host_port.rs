@@ -81,8 +81,9 @@ pub struct HostPort {
 pub struct ReservedPort(OwnedFd);
 
 impl Drop for ReservedPort {
-    /// Shuts the socket down. Closing the socket is not enough, because a child process that is just starting holds a copy
-    /// of the socket until `exec`. A shutdown frees only TCP ports. For UDP, [`reserve_port`] retries instead.
+    /// Shuts the socket down. Closing the socket is not enough, because a newly forked child process holds a copy of
+    /// the socket until it calls `exec`. A shutdown frees only TCP ports. A UDP port may stay in use for a moment, so
+    /// [`reserve_port`] retries.
     fn drop(&mut self) {
         let _ = rustix::net::shutdown(&self.0, Shutdown::Read);
     }
@@ -92,8 +93,8 @@ impl Drop for ReservedPort {
 const UDP_BIND_ATTEMPTS: usize = 10;
 const UDP_RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// Reserves a port of one IP family in the calling thread's namespace. Without the reservation, a host program could listen
-/// on the port and never receive anything, because nftables forwards the packets to the pod.
+/// Reserves a port of one IP family in the calling thread's network namespace. Without the reservation, a host program
+/// could listen on the port and never receive anything, because nftables forwards the packets to the pod.
 ///
 /// Returns `None` if the kernel does not support the protocol. Then no other program can use the port either.
 #[expect(
@@ -112,7 +113,7 @@ pub fn reserve_port(binding: Binding, family: IpFamily) -> Result<Option<Reserve
     try_reserve_port(binding, family)
 }
 
-/// Whether a program of the calling thread's namespace listens at this port in this family.
+/// Whether a program in the calling thread's network namespace listens at this port in this IP family.
 pub fn is_port_taken(binding: Binding, family: IpFamily) -> bool {
     let is_of_family = binding.address.is_none_or(|address| family.has(address));
     is_of_family && matches!(try_reserve_port(binding, family), Err(Errno::ADDRINUSE))

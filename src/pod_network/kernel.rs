@@ -1,4 +1,4 @@
-//! Changes the kernel settings (`sysctl`) without which pods cannot connect to anything, and logs each change.
+//! Changes the kernel settings (`sysctl`) that pods need for their connections, and logs each change.
 
 use std::path::Path;
 use std::{fs, io};
@@ -16,7 +16,8 @@ const CONNTRACK_MAX_FILE: &str = "/proc/sys/net/netfilter/nf_conntrack_max";
 /// use up. Each tracked connection takes about 300 bytes.
 const CONNECTIONS: u64 = 131_072;
 
-/// Enables IP forwarding in the families of these ranges, and raises the limit of tracked connections.
+/// Enables IP forwarding for each IP family (IPv4, IPv6) in `ranges`, the address ranges of the pods. Also raises the
+/// limit of tracked connections.
 pub fn prepare(ranges: Ranges) -> Result<(), OpenError> {
     for family in ranges.families() {
         match family {
@@ -26,7 +27,8 @@ pub fn prepare(ranges: Ranges) -> Result<(), OpenError> {
             IpFamily::V6 => enable_ipv6_forwarding()?,
         }
     }
-    // The file is missing until the kernel tracks a connection, and read-only in a container. In both cases the old limit stays.
+    // `CONNTRACK_MAX_FILE` is missing until the kernel tracks a connection, and is read-only in a container. In both
+    // cases the old limit stays.
     let limit = fs::read_to_string(CONNTRACK_MAX_FILE)
         .ok()
         .and_then(|text| text.trim().parse::<u64>().ok());
@@ -42,7 +44,7 @@ pub fn prepare(ranges: Ranges) -> Result<(), OpenError> {
 }
 
 /// The IP families that this kernel supports, whether the machine uses them or not.
-pub fn families() -> Vec<IpFamily> {
+pub fn supported_families() -> Vec<IpFamily> {
     let ipv6 = Path::new(IPV6_CONF_DIR).exists().then_some(IpFamily::V6);
     std::iter::once(IpFamily::V4).chain(ipv6).collect()
 }
@@ -62,7 +64,8 @@ pub fn restrict_pod_ipv6(device: &str, has_ipv6: bool) -> Result<(), KernelError
             .map_err(errno)
             .step("set up IPv6 on the pod's device");
     }
-    // The file is absent in a kernel without IPv6, and read-only in a container. IPv4 works in both cases.
+    // The file `disable_ipv6` is absent in a kernel without IPv6, and is read-only in a container. IPv4 works in both
+    // cases.
     if let Err(error) = set("disable_ipv6", "1")
         && error.kind() != io::ErrorKind::NotFound
     {

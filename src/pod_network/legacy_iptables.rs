@@ -1,14 +1,15 @@
-//! Changes the rules of `iptables-legacy` (iptables before 2018). Netlink cannot change these rules, so this module runs
-//! the program `iptables-legacy`, but only on machines that already use that program.
+//! Changes the rules of `iptables-legacy` (iptables before 2018). Netlink cannot change these rules, so this module
+//! runs the program `iptables-legacy`, but only on machines that already use it.
 //!
-//! Older systems such as Ubuntu 20.04 use `iptables-legacy`, and Docker sets policy DROP on the chain `FORWARD` there.
+//! Older systems such as Ubuntu 20.04 use `iptables-legacy`, and on these systems Docker sets the policy DROP on the
+//! legacy chain `FORWARD`. Pods then need rules that accept their packets.
 
 use std::fs;
 use std::process::Command;
 
 use crate::address::IpFamily;
 
-/// How long to wait for the lock of iptables, which other programs hold only for a moment.
+/// How long to wait for the iptables lock. Other programs hold that lock only for a moment.
 const LOCK_WAIT_SECONDS: &str = "5";
 /// The options that match packets from (`-i`) and to (`-o`) Kagero's devices.
 const DIRECTIONS: [&str; 2] = ["-i", "-o"];
@@ -17,8 +18,8 @@ const CHECK: &str = "-C";
 const INSERT: &str = "-I";
 const DELETE: &str = "-D";
 
-/// Adds rules that accept packets from and to our devices. On failure, logs the command that the operator can run
-/// instead.
+/// Adds rules that accept packets from and to Kagero's network devices. On failure, logs the command that the operator
+/// can run instead.
 pub fn add_accept_rules(family: IpFamily) {
     if !has_filter_table(family) {
         return;

@@ -1,9 +1,10 @@
-//! A pod's network on its node: a veth into the pod's namespace, an address, routes, outbound NAT, and host ports.
+//! A pod's network on its node: a veth pair into the pod's network namespace, an address, routes, outbound NAT, and
+//! host ports.
 //!
 //! This crate configures the kernel by netlink. It has no daemon and does not need the programs `ip`, `iptables`, `nft`
 //! and `conntrack`. It runs `iptables-legacy` only on machines that already use that program.
 //!
-//! | modules, lowest first | purpose |
+//! | modules, lowest layer first | purpose |
 //! |---|---|
 //! | `address`, `slots`, `device_names` | address ranges and allocation, endpoint selection, names of devices; no I/O |
 //! | `netlink` | attributes, requests, nftables' transactions |

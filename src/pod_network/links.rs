@@ -41,12 +41,12 @@ mod link {
     pub const GROUP: u16 = 27;
     pub const PROTOCOLS: u16 = 26;
     pub const NAMESPACE: u16 = 28;
-    /// Within a VXLAN device's data.
+    /// The next four attributes are nested in the [`INFO_DATA`] of a VXLAN device.
     pub const VXLAN_LEARNING: u16 = 7;
     pub const VXLAN_PORT: u16 = 15;
     pub const VXLAN_METADATA: u16 = 25;
     pub const VXLAN_GPE: u16 = 27;
-    /// Within a veth's data: the other end.
+    /// Within the [`INFO_DATA`] of a veth: the other end.
     pub const VETH_PEER: u16 = 1;
     /// Within the IPv4 part of [`PROTOCOLS`]: the settings known as `net.ipv4.conf.DEVICE.…`.
     pub const SETTINGS: u16 = 1;
@@ -75,9 +75,9 @@ mod attribute {
     pub const TUNNEL_FLAGS: u16 = 6;
 }
 
-/// `net.ipv4.conf.DEVICE.rp_filter` (`IPV4_DEVCONF_…` of linux/ip.h).
+/// The id of the setting `net.ipv4.conf.DEVICE.rp_filter` (`IPV4_DEVCONF_…` of linux/ip.h).
 pub const RP_FILTER: u16 = 8;
-/// `net.ipv4.conf.DEVICE.route_localnet`.
+/// The id of the setting `net.ipv4.conf.DEVICE.route_localnet`.
 pub const ROUTE_LOCALNET: u16 = 26;
 
 /// An arbitrary, otherwise unused device group. Devices are moved into it so that they can be deleted together.
@@ -107,9 +107,9 @@ pub struct Link {
 /// Both ends of a veth to create.
 #[derive(Clone, Copy, Debug)]
 pub struct Veth<'a> {
-    /// The end in this namespace.
+    /// The name of the end that stays in this namespace.
     pub name: &'a str,
-    /// The Ethernet address of this end. It is set explicitly, because systemd-udevd would later replace a random address.
+    /// The Ethernet address of this end. If the kernel chose a random address, systemd-udevd would later replace it.
     pub address: LinkAddress,
     /// The other end's name.
     pub peer_name: &'a str,
@@ -379,7 +379,7 @@ impl Links {
         )
     }
 
-    /// Adds a route that answers "unreachable" for addresses of this range without a route of their own.
+    /// Adds a route that answers "unreachable" for each address of `range` that has no more specific route.
     pub fn add_unreachable_route(&mut self, range: Range) -> Result<(), NetlinkError> {
         let request_flags = flags::CREATE | flags::REPLACE | flags::ACK;
         self.0
@@ -466,9 +466,10 @@ fn route_message(kind: u16, flags: u16, route: &Route) -> Message {
     Message::new(kind, flags, &body, &attributes)
 }
 
+/// Adds the tunnel's attributes to the attributes of a route.
 fn with_tunnel(route: Attributes, local: Option<IpAddr>, remote: IpAddr) -> Attributes {
-    const IN_IPV4: u16 = 2;
-    const IN_IPV6: u16 = 4;
+    const ENCAP_IPV4: u16 = 2;
+    const ENCAP_IPV6: u16 = 4;
     const CHECKSUM: u16 = 1;
     let mut tunnel = Attributes::new()
         .bytes(attribute::TUNNEL_ID, &VXLAN_ID.to_be_bytes())
@@ -480,7 +481,11 @@ fn with_tunnel(route: Attributes, local: Option<IpAddr>, remote: IpAddr) -> Attr
         // IPv6 requires a UDP checksum. The other machine would drop packets that have none.
         tunnel = tunnel.bytes(attribute::TUNNEL_FLAGS, &CHECKSUM.to_be_bytes());
     }
-    let kind = if remote.is_ipv6() { IN_IPV6 } else { IN_IPV4 };
+    let kind = if remote.is_ipv6() {
+        ENCAP_IPV6
+    } else {
+        ENCAP_IPV4
+    };
     route
         .bytes(attribute::TUNNEL_KIND, &kind.to_ne_bytes())
         .nested(attribute::TUNNEL, &tunnel)
@@ -494,7 +499,8 @@ fn unreachable_message(kind: u16, flags: u16, range: Range) -> Message {
     Message::new(kind, flags, &body, &attributes)
 }
 
-/// The VXLAN network identifier. All clusters use the same identifier, because packets are filtered by the sender's address.
+/// The VXLAN network identifier. All clusters can use the same identifier, because each machine accepts VXLAN packets
+/// only from the nodes of its cluster.
 const VXLAN_ID: u64 = 7;
 
 fn ignore_errno(result: Result<(), NetlinkError>, ignored: Errno) -> Result<(), NetlinkError> {
@@ -507,11 +513,11 @@ fn ignore_errno(result: Result<(), NetlinkError>, ignored: Errno) -> Result<(), 
 const LINK_BODY_BYTES: usize = 16;
 
 /// Builds a `struct ifinfomsg`: the device's index (or 0 for none), its new flags, and the mask of flags to change.
-fn link_body(device: u32, flags: u32, changed: u32) -> [u8; LINK_BODY_BYTES] {
+fn link_body(device: u32, flags: u32, flag_mask: u32) -> [u8; LINK_BODY_BYTES] {
     let mut body = [0; LINK_BODY_BYTES];
     body[4..8].copy_from_slice(&device.to_ne_bytes());
     body[8..12].copy_from_slice(&flags.to_ne_bytes());
-    body[12..].copy_from_slice(&changed.to_ne_bytes());
+    body[12..].copy_from_slice(&flag_mask.to_ne_bytes());
     body
 }
 
@@ -535,16 +541,16 @@ fn read_route(family: IpFamily, response: &[u8]) -> Option<Route> {
     const CACHED: u32 = 0x200;
     let (body, attributes) = body_and_attributes(response, ROUTE_BODY_BYTES); // see `route_body`
     let flags = u32::from_ne_bytes(body.get(8..)?.try_into().ok()?);
-    // Check the family, because a kernel that does not support it returns the routes of all other families.
+    // Check the family, because a kernel without the requested family returns the routes of all other families.
     let is_main_unicast = body[0] == family.number()
         && body[4] == TABLE_MAIN
         && body[7] == UNICAST
         && flags & CACHED == 0;
     let address = |bytes: Option<&[u8]>| read_address(bytes?);
-    let first = address(attributes.get(attribute::DESTINATION)).unwrap_or(family.unspecified());
+    let start = address(attributes.get(attribute::DESTINATION)).unwrap_or(family.unspecified());
     let tunnel = attributes.inner(attribute::TUNNEL);
     is_main_unicast.then_some(Route {
-        destination: Range::new(first, body[1])?,
+        destination: Range::new(start, body[1])?, // `body[1]` is the prefix length
         device: attributes.number(attribute::DEVICE)?,
         gateway: address(attributes.get(attribute::GATEWAY)),
         source: address(attributes.get(attribute::SOURCE)),

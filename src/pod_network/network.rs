@@ -32,7 +32,7 @@ use crate::{host_firewall, kernel, legacy_iptables, node_routes, overlay, polici
 ///
 /// A pod has an address in each of the node's ranges. Functions that take or return one address use the first range.
 ///
-/// Invariants: every address is free or belongs to exactly one pod; a socket reserves every host port of a living pod.
+/// Invariants: every address is free or belongs to exactly one pod; a socket reserves every forwarded host port.
 #[derive(Debug)]
 pub struct PodNetwork {
     wiring: Wiring,
@@ -62,7 +62,8 @@ impl PodNetwork {
     /// Prepares the machine for the pods of a node, and finds the pods that an earlier process attached.
     ///
     /// `ranges` are the node's `podCIDRs`; the second address of each becomes the pods' gateway. `node` distinguishes
-    /// nodes on one machine. `underlay` is the IP family between machines, which determines the tunnel's overhead.
+    /// nodes on one machine. `underlay` is the IP family of the network between machines; it determines the size of the
+    /// tunnel's headers.
     pub fn open(ranges: Ranges, node: &str, underlay: IpFamily) -> Result<Self, OpenError> {
         if !is_valid_name(node, NODE_NAME_BYTES_MAX) {
             return Err(OpenError::Name(node.to_owned()));
@@ -143,7 +144,7 @@ impl PodNetwork {
         gateway(self.ranges().first())
     }
 
-    /// Given the first address of a pod or of the gateway, returns its address in each range, in order.
+    /// Given the address of a pod or of the gateway in the first range, returns its addresses in all ranges, in order.
     pub fn addresses(&self, first: IpAddr) -> Vec<IpAddr> {
         self.ranges().addresses(first).collect()
     }
@@ -153,22 +154,23 @@ impl PodNetwork {
         self.wiring.mtu
     }
 
-    /// The first address of each attached pod by id, including pods that an earlier process attached. The caller must
-    /// [detach](Self::detach) those that no longer run.
+    /// Maps the id of each attached pod to its address. This includes pods that an earlier process attached. The caller
+    /// must [detach](Self::detach) the pods that no longer run.
     pub fn pods(&self) -> BTreeMap<String, IpAddr> {
         self.state().pods.clone()
     }
 
-    /// Connects a pod: afterwards its network namespace has loopback, `eth0` with its addresses, and routes. Returns the
-    /// first address.
+    /// Connects a pod: afterwards its network namespace has loopback, `eth0` with its addresses, and routes. Returns
+    /// the pod's address in the first range.
     ///
-    /// `namespace` is a file such as `/proc/PID/ns/net`, or a mount of such a file. `fixed` requests a specific free address.
-    /// Attaching a pod again is allowed. The pod then keeps its address, even if its namespace is new.
+    /// `namespace` is a file such as `/proc/PID/ns/net`, or a mount of such a file. `requested` is a free address that
+    /// the pod must get. Attaching a pod again is allowed. The pod then keeps its address, even if its namespace is
+    /// new.
     pub fn attach(
         &self,
         namespace: &Path,
         pod: &str,
-        fixed: Option<IpAddr>,
+        requested: Option<IpAddr>,
     ) -> Result<IpAddr, AttachError> {
         if !is_valid_name(pod, POD_ID_BYTES_MAX) {
             return Err(AttachError::Id(pod.to_owned()));
@@ -189,7 +191,7 @@ impl PodNetwork {
         let mut state = self.state();
         state.load_if_missing()?;
         let current = state.pods.get(pod).copied();
-        if let Some(address) = current.filter(|old| fixed.is_none_or(|fixed| fixed == *old)) {
+        if let Some(address) = current.filter(|old| requested.is_none_or(|new| new == *old)) {
             self.wiring
                 .connect(&mut state.links, &netns, &mut pod_links, pod, address)?;
             return Ok(address);
@@ -197,7 +199,7 @@ impl PodNetwork {
         if current.is_some() {
             state.remove_pods(&BTreeSet::from([pod.to_owned()]))?;
         }
-        let address = self.connect_new_pod(&mut state, &netns, &mut pod_links, pod, fixed)?;
+        let address = self.connect_new_pod(&mut state, &netns, &mut pod_links, pod, requested)?;
         state.pods.insert(pod.to_owned(), address);
         Ok(address)
     }
@@ -209,12 +211,12 @@ impl PodNetwork {
         netns: &Namespace,
         pod_links: &mut Links,
         pod: &str,
-        fixed: Option<IpAddr>,
+        requested: Option<IpAddr>,
     ) -> Result<IpAddr, AttachError> {
         let range = self.ranges().pod_range();
-        let mut occupied = Vec::new();
+        let mut used_elsewhere = Vec::new();
         let address = loop {
-            let address = match fixed {
+            let address = match requested {
                 Some(address) if state.free_addresses.take_specific(address) => address,
                 Some(address) => {
                     break Err(AttachError::NotFree { address, range });
@@ -232,12 +234,12 @@ impl PodNetwork {
             if device.is_none() {
                 break Ok(address);
             }
-            occupied.push(address);
-            if fixed.is_some() {
+            used_elsewhere.push(address);
+            if requested.is_some() {
                 break Err(AttachError::NotFree { address, range });
             }
         };
-        for address in occupied {
+        for address in used_elsewhere {
             state.free_addresses.release(address);
         }
         let address = address?;
@@ -299,7 +301,7 @@ impl PodNetwork {
             .copied()
             .collect();
 
-        // If only the pod's side of a port changes, the host port is already reserved.
+        // If a host port is only forwarded to a different pod port, the host port is already reserved.
         let is_reserved =
             |new: &Forwarding| removed.iter().any(|old| old.host_key() == new.host_key());
         let mut reservations = BTreeMap::new();
@@ -321,8 +323,8 @@ impl PodNetwork {
             let successor = reservations
                 .iter_mut()
                 .find(|(new, _)| new.host_key() == key);
-            if let Some((_, slot)) = successor {
-                *slot = socket;
+            if let Some((_, successor_socket)) = successor {
+                *successor_socket = socket;
             }
         }
         state.forwardings.append(&mut reservations);
@@ -382,12 +384,12 @@ impl PodNetwork {
             return Ok(was_gateway_lost);
         }
         let was_table_lost = state.load_if_missing()?;
-        let was_accept_lost = state
+        let were_rules_lost = state
             .firewall
             .add_accept_rules()
             .step("accept pods in iptables' chain FORWARD")?;
         state.generation = state.firewall.generation().step("read nftables")?;
-        Ok(was_gateway_lost || was_table_lost || was_accept_lost)
+        Ok(was_gateway_lost || was_table_lost || were_rules_lost)
     }
 
     /// Removes this node's whole network from the machine. Use it when the node will not run again.
@@ -417,12 +419,12 @@ impl PodNetwork {
         if is_shared {
             return Ok(());
         }
-        // The kernel removes the route to Services by itself: for IPv4 together with the address, for IPv6 with the device.
+        // The kernel removes the route to Services along with the gateway's address (IPv4) or the device (IPv6).
         for device in [VXLAN_DEVICE, WIREGUARD_DEVICE, services::DEVICE] {
             let removed = state.links.remove(device);
             removed.step("remove a device that all nodes share")?;
         }
-        for family in kernel::families() {
+        for family in kernel::supported_families() {
             for table in [
                 services::TABLE,
                 overlay::TABLE,
@@ -550,7 +552,7 @@ impl State {
     }
 }
 
-/// Pairs each host port with the pod's address of the same IP family. A host port without an address is paired with all
+/// Pairs each host port with the pod's address of the same IP family. A host port without `hostIP` is paired with all
 /// of the pod's addresses. `0.0.0.0` and `::` stand for all host addresses of one family.
 fn to_forwardings(
     ports: &[HostPort],
@@ -558,11 +560,11 @@ fn to_forwardings(
 ) -> Result<BTreeSet<Forwarding>, PublishError> {
     let mut all = BTreeSet::new();
     for &HostPort { host, pod_port } in ports {
-        let in_family = |own: &&IpAddr| {
+        let in_family = |pod_ip: &&IpAddr| {
             host.address
-                .is_none_or(|host| IpFamily::of(host).has(**own))
+                .is_none_or(|host| IpFamily::of(host).has(**pod_ip))
         };
-        if !pod.iter().any(|own| in_family(&own)) {
+        if !pod.iter().any(|pod_ip| in_family(&pod_ip)) {
             return Err(PublishError::OtherFamily(host));
         }
         if host.address == Some(Ipv6Addr::LOCALHOST.into()) {

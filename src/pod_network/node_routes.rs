@@ -1,9 +1,10 @@
 //! [`NodeRoutes`]: the routes to the pods of other machines. A route goes through the overlay (VXLAN), through
-//! WireGuard, or through no tunnel at all (a "plain" route, for `--pod-network direct`).
+//! WireGuard, or through no tunnel at all (a "plain" route, for `--pod-network direct`). A *peer* is another machine
+//! together with its pod range.
 //!
 //! ```nft
 //! table ip kagero_routes {
-//!   set encrypted_24 { type ipv4_addr }   # the first address of each /24 behind WireGuard; a set for each length of prefix
+//!   set encrypted_24 { type ipv4_addr }   # the first address of each /24 behind WireGuard; each prefix length has its own set
 //!   set direct_24    { type ipv4_addr }   # the same for plain routes
 //!   chain arriving   { type filter hook prerouting;  ip saddr & /24 @encrypted_24 iifname != "kg1" drop }
 //!   chain leaving    { type filter hook postrouting; ip daddr & /24 @encrypted_24 oifname != "kg1" drop }
@@ -32,11 +33,12 @@ use crate::netlink::expression::{
 };
 use crate::netlink::nftables::{Field, Hook, HookPoint, Nftables, Transaction, ValueType};
 use crate::overlay::Overlay;
-use crate::wireguard::{self, KeyedPeers, PublicKey, WireGuard, WireGuardKey};
+use crate::wireguard::{self, PeersByKey, PublicKey, WireGuard, WireGuardKey};
 
 /// All nodes on a machine share this table.
 pub const TABLE: &str = "kagero_routes";
-/// The chain that keeps source addresses on plain routes. It is written last, so it shows that the table is loaded.
+/// The chain that keeps source addresses on plain routes. It is written last. If this chain exists, the table counts as
+/// loaded.
 const LAST_CHAIN: &str = "keep";
 const R0: Register = Register(0);
 
@@ -61,10 +63,10 @@ pub struct RouteOptions {
     pub overlay_port: u16,
     /// WireGuard's UDP port, the same on all machines.
     pub wireguard_port: u16,
-    /// `None` if this machine has no WireGuard.
+    /// This machine's WireGuard key; `None` if the machine has no WireGuard.
     pub key: Option<WireGuardKey>,
-    /// Set if packets for pods must never leave this machine unencrypted. Holds the pod ranges of the whole cluster. Packets
-    /// for addresses in these ranges that belong to no peer are then dropped.
+    /// The pod ranges of the whole cluster, if packets for pods must never leave this machine unencrypted; otherwise
+    /// `None`. A packet for these ranges is dropped if no peer has its destination address.
     pub always_encrypted: Option<Ranges>,
     /// The IPv6 address that other machines use for this machine. Set only if a local device has that address.
     pub own_ipv6: Option<Ipv6Addr>,
@@ -89,8 +91,8 @@ pub struct NodeRoutes {
 }
 
 impl NodeRoutes {
-    /// Opens netlink, and changes nothing yet. `gateways` and `mtu` are those of the machine's
-    /// [`PodNetwork`](crate::PodNetwork).
+    /// Opens netlink, and changes nothing yet. `gateways` are this node's own addresses in its pod ranges, and `mtu` is
+    /// the pods' MTU. Both come from [`PodNetwork`](crate::PodNetwork).
     pub fn open(gateways: &[IpAddr], mtu: u32, options: RouteOptions) -> Result<Self, KernelError> {
         Ok(Self {
             links: Links::open().step("open netlink")?,
@@ -165,7 +167,7 @@ impl NodeRoutes {
         self.overlay.as_mut().map_or(Ok(()), Overlay::repair)
     }
 
-    /// Whether any rules are needed. The overlay alone needs none, because it has its own table.
+    /// Whether [`TABLE`] is needed. Overlay routes do not need it, because the overlay has its own table.
     fn needs_table(&self) -> bool {
         let has_non_overlay_peers = self
             .peers
@@ -209,7 +211,7 @@ impl NodeRoutes {
     }
 
     fn sync_wireguard(&mut self) -> Result<(), KernelError> {
-        let mut peers = KeyedPeers::new();
+        let mut peers = PeersByKey::new();
         for (range, (address, transport)) in &self.peers {
             if let Transport::WireGuard(Some(key)) = transport {
                 peers
@@ -247,7 +249,7 @@ impl NodeRoutes {
         let wanted = self.wanted_routes(&existing);
         let wireguard_device = self.wireguard.as_ref().map(|wireguard| wireguard.device);
         let is_ours = |route: &&Route| {
-            is_plain(route, &self.gateways) || Some(route.device) == wireguard_device
+            is_plain_route(route, &self.gateways) || Some(route.device) == wireguard_device
         };
         let our_routes: BTreeMap<_, _> = existing
             .iter()
@@ -337,7 +339,7 @@ impl NodeRoutes {
         if !self.needs_table() {
             return table.delete_table();
         }
-        let mut table = with_chains(table.recreate_table(), wireguard::mtu(self.mtu));
+        let mut table = add_chains(table.recreate_table(), wireguard::mtu(self.mtu));
         if let Some(pods) = self.options.always_encrypted.and_then(|all| all.of(family)) {
             table = table.add_rule("leaving", &drop_unencrypted_to_pods(pods));
         }
@@ -361,9 +363,9 @@ impl NodeRoutes {
             table = table.add_elements(&name, &elements(family, &first_addresses, address_element));
             let matches_set = |part| is_in_set(part, ranges[0].mask(), &name);
             table = if is_direct {
-                let first = family.address_from_bits(to_bits(gateway) & to_bits(ranges[0].mask()));
+                let start = family.address_from_bits(to_bits(gateway) & to_bits(ranges[0].mask()));
                 let own_range =
-                    Range::new(first, prefix).expect("the mask has cleared the other bits");
+                    Range::new(start, prefix).expect("the mask has cleared the host bits");
                 let from_pod = compare_range(source, equal, own_range, R0);
                 table.add_rule(
                     LAST_CHAIN,
@@ -400,7 +402,7 @@ impl NodeRoutes {
 
 /// Adds the chains, and a rule that lowers TCP's segment size (MSS) to fit WireGuard's MTU. The rule is needed because the
 /// pods' MTU is larger, and outside clients may never receive the kernel's ICMP "packet too big" message.
-fn with_chains(table: Transaction, mtu: u32) -> Transaction {
+fn add_chains(table: Transaction, mtu: u32) -> Transaction {
     let hook = |kind, point, priority| {
         Some(Hook {
             kind,
@@ -414,17 +416,17 @@ fn with_chains(table: Transaction, mtu: u32) -> Transaction {
         meta(Meta::Protocol, R0),
         equal(R0, &[Protocol::Tcp.number()]),
     ];
-    let limit = clamp_mss(table.family(), mtu, R0);
-    // The priority 99 comes just before the chains that masquerade, which have 100.
+    let lower_mss = clamp_mss(table.family(), mtu, R0);
+    // `LAST_CHAIN` has the priority 99, so it runs just before the chains that masquerade (priority 100).
     table
         .add_chain("arriving", hook("filter", HookPoint::PreRouting, -300))
         .add_chain("leaving", hook("filter", HookPoint::PostRouting, 0))
         .add_chain("forward", hook("filter", HookPoint::Forward, -150))
-        .add_rule("forward", &[&tcp_to_tunnel[..], &limit].concat())
+        .add_rule("forward", &[&tcp_to_tunnel[..], &lower_mss].concat())
         .add_chain(LAST_CHAIN, hook("nat", HookPoint::PostRouting, 99))
 }
 
-/// Drops packets unless `device`, their input or output device, is WireGuard's.
+/// Drops packets that do not use the WireGuard device. `device` says whether the input or the output device is checked.
 fn drop_unless_wireguard(device: Meta) -> [Expression; 3] {
     [
         meta(device, R0),
@@ -448,15 +450,17 @@ fn drop_unencrypted_to_pods(pods: Range) -> Vec<Expression> {
 /// Removes the plain routes of the node with this gateway.
 pub fn remove_plain_routes(links: &mut Links, gateway: IpAddr) -> Result<(), KernelError> {
     let routes = links.routes(IpFamily::of(gateway)).step("list routes")?;
-    let mut plain = routes.iter().filter(|route| is_plain(route, &[gateway]));
+    let mut plain = routes
+        .iter()
+        .filter(|route| is_plain_route(route, &[gateway]));
     plain
         .try_for_each(|route| links.remove_route(route))
         .step("remove the route to a node")
 }
 
-/// Whether a route is a plain route to another machine's pods. Only such routes have both a next hop and the pods' gateway
-/// as their source address.
-fn is_plain(route: &Route, gateways: &[IpAddr]) -> bool {
+/// Whether a route is a plain route to another machine's pods. Only a plain route has a next hop (`route.gateway`) and
+/// also uses one of this node's pod `gateways` as its source address.
+fn is_plain_route(route: &Route, gateways: &[IpAddr]) -> bool {
     route.gateway.is_some()
         && route
             .source

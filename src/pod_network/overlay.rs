@@ -1,8 +1,8 @@
 //! The VXLAN overlay: wraps packets for pods on other machines in UDP packets between the nodes' own addresses.
 //!
-//! Clouds drop packets whose source is not an address of the sending machine, so plain routes do not work there. The
-//! overlay needs only one open UDP port, one device, and one route for each other node. It does not encrypt, and source
-//! addresses can be forged on the open internet, so use `wireguard` between public addresses.
+//! Clouds drop packets whose source is not an address of the sending machine, so routes without a tunnel do not work in
+//! a cloud. The overlay needs only one open UDP port, one device, and one route for each other node. It does not
+//! encrypt, and source addresses can be forged on the open internet, so use `wireguard` between public addresses.
 //!
 //! The pods' IP family may differ from the nodes' family. For example, IPv6 pods can run on nodes that have only IPv4.
 
@@ -17,8 +17,8 @@ use crate::host_port::Protocol;
 use crate::kernel;
 use crate::links::{Link, Links, ROUTE_LOCALNET, Route};
 use crate::netlink::expression::{
-    Expression, Meta, Part, Register, Verdict, differs, equal, is_new, lookup, lookup_absent, meta,
-    payload, verdict,
+    Expression, Meta, Part, Register, Verdict, differs, equal, is_new_connection, lookup,
+    lookup_absent, meta, payload, verdict,
 };
 use crate::netlink::nftables::{Field, Hook, HookPoint, Nftables, Transaction, ValueType};
 use crate::wiring::device_index;
@@ -44,8 +44,9 @@ pub struct Overlay {
 impl Overlay {
     /// Creates the device, or reuses the device and routes that an earlier process left. All nodes use the same UDP port.
     ///
-    /// `gateways` and `mtu` are those of the machine's [`PodNetwork`](crate::PodNetwork). Until the first
-    /// [`set_peers`](Self::set_peers), the overlay accepts packets only from the earlier process's peers.
+    /// `gateways` are this node's own addresses in its pod ranges, and `mtu` is the pods' MTU. Both come from
+    /// [`PodNetwork`](crate::PodNetwork). Until the first [`set_peers`](Self::set_peers), the overlay accepts packets
+    /// only from the earlier process's peers.
     ///
     /// `own_ipv6` is the IPv6 address by which the other nodes know this machine. A machine often has several IPv6
     /// addresses, and the other nodes would drop packets from an address that they do not know.
@@ -102,7 +103,7 @@ impl Overlay {
         if previous == wanted {
             return Ok(());
         }
-        self.load_rules()?; // first block former nodes and admit new ones
+        self.load_rules()?; // before the routes change, block removed nodes and admit new nodes
         for range in previous.keys().filter(|range| !wanted.contains_key(range)) {
             self.links
                 .remove_route(&Route::direct(*range, self.device))
@@ -137,10 +138,11 @@ impl Overlay {
         self.links.add_route(&route).step("add the route to a node")
     }
 
-    /// Restores the rules if another program has flushed them. Also restores the routes if the gateway's address was
-    /// removed. When that address is removed, the kernel deletes the IPv4 routes and clears the IPv6 routes' source.
+    /// Restores the rules if another program has flushed them. Also restores the routes if a gateway address (this
+    /// node's own address in its pod range) was removed. In that case, the kernel deletes the IPv4 routes and clears
+    /// the IPv6 routes' source.
     pub fn repair(&mut self) -> Result<(), KernelError> {
-        for family in kernel::families() {
+        for family in kernel::supported_families() {
             let is_loaded = self.nftables.has_chain(family, TABLE, "forward");
             if !is_loaded.step("read nftables")? {
                 self.load_rules()?;
@@ -166,14 +168,14 @@ impl Overlay {
             .step("remove the overlay's device")?;
         let delete_table = |family| Transaction::new(family, TABLE).delete_table();
         self.nftables
-            .commit_all(kernel::families().into_iter().map(delete_table))
+            .commit_all(kernel::supported_families().into_iter().map(delete_table))
             .step("write nftables")
     }
 
     /// Writes a table for each IP family that the kernel supports. The device listens in all these families, even if
     /// the cluster uses only one.
     fn load_rules(&mut self) -> Result<(), KernelError> {
-        let tables: Vec<_> = kernel::families()
+        let tables: Vec<_> = kernel::supported_families()
             .into_iter()
             .map(|family| self.table(family))
             .collect();
@@ -181,8 +183,8 @@ impl Overlay {
     }
 
     /// Builds the table that lets only nodes send to the overlay's port. The port has no authentication and leads
-    /// directly to the pods, so a pod that reached the port could impersonate any other pod. Pods need rules of their
-    /// own, because their packets leave the machine with the node's address.
+    /// directly to the pods, so a pod that reached the port could impersonate any other pod. Separate rules block this
+    /// machine's pods, because their packets are masqueraded and would look like the node's own packets to other nodes.
     fn table(&self, family: IpFamily) -> Transaction {
         const R0: Register = Register(0);
         let to_overlay = to_udp_port(self.port);
@@ -193,17 +195,17 @@ impl Overlay {
         let drop = [verdict(&Verdict::Drop)];
         let from_non_node = [payload(Part::Source(family), R0), lookup_absent(NODES, R0)];
         let to_node = [payload(Part::Destination(family), R0), lookup(NODES, R0)];
-        // A node may have addresses that the other nodes do not know. So pods may not send to this port of any outside
-        // address.
-        let to_other_device = [
+        // Another node may have addresses that are not in the set `NODES`. So pods must not send to the overlay's port
+        // at any address outside the pod network.
+        let leaves_pod_network = [
             meta(Meta::OutputDevice, R0),
             differs(R0, DEVICE_PREFIX.as_bytes()),
         ];
         let drop_to_outside = [
             &to_overlay[..],
             &from_pod,
-            &to_other_device,
-            &is_new(R0),
+            &leaves_pod_network,
+            &is_new_connection(R0),
             &drop,
         ]
         .concat();
@@ -231,8 +233,8 @@ impl Overlay {
         let Some(own_ipv6) = self.own_ipv6.filter(|_| family == IpFamily::V6) else {
             return table;
         };
-        // The other nodes' rules for their pods know only `own_ipv6`. So drop packets to this machine's other
-        // addresses.
+        // The other nodes have only `own_ipv6` in their set `NODES`. So drop overlay packets that are sent to any other
+        // IPv6 address of this machine.
         let to_other_address = [
             payload(Part::Destination(family), R0),
             differs(R0, &own_ipv6.octets()),

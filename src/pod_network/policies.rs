@@ -17,8 +17,9 @@
 //! ```
 //!
 //! Connections are filtered after Service addresses are translated, so rules see pod addresses. A new pod has no
-//! connectivity until its rules are loaded, so the pod is never unprotected. If no policy exists, there is no table.
-//! Traffic between a node and its own pods, including DNS, does not pass the forward hook and is always allowed.
+//! connectivity until its rules are loaded, so the pod is never unprotected. If no NetworkPolicy exists, the table is
+//! not created. Traffic between a node and its own pods, including DNS, does not pass the forward hook and is always
+//! allowed.
 //!
 //! IPv6 has the same table in the family `ip6`. Link-local addresses need no rule: no two pods share a link.
 
@@ -32,8 +33,8 @@ use crate::error::{KernelError, Step};
 use crate::firewall::{address_element, elements, hairpin_element};
 use crate::host_port::Protocol;
 use crate::netlink::expression::{
-    Expression, Meta, Part, Register, Verdict, at_least, at_most, both_addresses, equal, is_new,
-    lookup, lookup_absent, meta, payload, verdict, verdict_map,
+    Expression, Meta, Part, Register, Verdict, at_least, at_most, both_addresses, equal,
+    is_new_connection, lookup, lookup_absent, meta, payload, verdict, verdict_map,
 };
 use crate::netlink::nftables::{
     Element, Field, Hook, HookPoint, Nftables, Transaction, Value, ValueType,
@@ -101,7 +102,7 @@ pub struct PortRange {
 pub struct Policies {
     family: IpFamily,
     nftables: Nftables,
-    /// The rules that this process has written; `None` if it has written no table.
+    /// Each pod's policy, as this process last wrote it; `None` if this process has written no table.
     pods: Option<BTreeMap<IpAddr, PodPolicy>>,
     /// The nftables generation at the last check. The kernel increases this number at every change of any rule.
     generation: u32,
@@ -227,8 +228,8 @@ fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
         (&ingress_chains, Part::Source(family)),
     ] {
         for (rules, chain) in &chains.names {
-            for allowed in *rules {
-                if let Peers::Pods(pods) = &allowed.peers
+            for allow_rule in *rules {
+                if let Peers::Pods(pods) = &allow_rule.peers
                     && !sets.names.contains_key(&**pods)
                 {
                     let set = sets.name(pods);
@@ -238,8 +239,8 @@ fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
                 }
             }
             table = table.add_chain(chain, None);
-            for allowed in *rules {
-                for rule in rules_of(allowed, family, peer_address, &sets.names) {
+            for allow_rule in *rules {
+                for rule in nftables_rules_for(allow_rule, family, peer_address, &sets.names) {
                     table = table.add_rule(chain, &rule);
                 }
             }
@@ -274,7 +275,7 @@ fn add_forward_chains(table: Transaction) -> Transaction {
     let accept = [lookup(HAIRPIN_SET, R0), verdict(&Verdict::Accept)];
     let to_itself = [both_addresses(family, R0), accept].concat();
     let jump_if_new = [
-        &is_new(R0)[..],
+        &is_new_connection(R0)[..],
         &[verdict(&Verdict::Jump("new".to_owned()))],
     ]
     .concat();
@@ -307,10 +308,10 @@ fn add_forward_chains(table: Transaction) -> Transaction {
         .add_rule(LAST_CHAIN, &jump_if_new)
 }
 
-/// The nftables rules for `allowed`: one for each pair of an address range and a port range. `peer_address` says
+/// The nftables rules for `allow_rule`: one for each pair of an address range and a port range. `peer_address` says
 /// whether the peer is the packet's source or its destination.
-fn rules_of(
-    allowed: &AllowRule,
+fn nftables_rules_for(
+    allow_rule: &AllowRule,
     family: IpFamily,
     peer_address: Part,
     sets: &BTreeMap<&BTreeSet<IpAddr>, String>,
@@ -322,11 +323,12 @@ fn rules_of(
             at_most(R0, &octets(family.address_from_bits(last))),
         ]
     };
-    let peers: Vec<Vec<Expression>> = match &allowed.peers {
+    let peers: Vec<Vec<Expression>> = match &allow_rule.peers {
         Peers::All => vec![Vec::new()],
         Peers::Pods(pods) => vec![vec![payload(peer_address, R0), lookup(&sets[&**pods], R0)]],
         Peers::Block { range, .. } if range.family() != family => Vec::new(),
-        // One rule cannot list all exceptions: if a rule has over 128 expressions, the kernel refuses the whole table.
+        // Write one rule for each remaining part of the range. A single rule with all exceptions could have over 128
+        // expressions, and the kernel would then refuse the whole table.
         Peers::Block { range, except } => subtract_ranges(*range, except)
             .into_iter()
             .map(match_addresses)
@@ -341,8 +343,8 @@ fn rules_of(
             at_most(R0, &ports.last.to_be_bytes()),
         ]
     };
-    let mut ports: Vec<Vec<Expression>> = allowed.ports.iter().map(match_ports).collect();
-    if allowed.ports.is_empty() {
+    let mut ports: Vec<Vec<Expression>> = allow_rule.ports.iter().map(match_ports).collect();
+    if allow_rule.ports.is_empty() {
         ports.push(Vec::new()); // no expressions, so every port matches
     }
     let allow = [verdict(&Verdict::Return)];
@@ -363,17 +365,17 @@ fn subtract_ranges(range: Range, except: &BTreeSet<Range>) -> Vec<(u128, u128)> 
     };
     let holes = except.iter().filter(|part| part.family() == range.family());
     let holes: BTreeSet<(u128, u128)> = holes.map(bounds).collect();
-    let (mut next, last) = bounds(&range);
+    let (mut part_start, last) = bounds(&range);
     let mut parts = Vec::new();
     for (begin, end) in holes {
-        if begin > next {
-            parts.push((next, last.min(begin - 1)));
+        if begin > part_start {
+            parts.push((part_start, last.min(begin - 1)));
         }
         if end >= last {
             return parts;
         }
-        next = next.max(end + 1);
+        part_start = part_start.max(end + 1);
     }
-    parts.push((next, last));
+    parts.push((part_start, last));
     parts
 }

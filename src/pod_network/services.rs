@@ -14,9 +14,10 @@
 //! ```
 //!
 //! A *slot* is a numbered entry in the map `endpoints`. For each connection, a chain picks one of the Service's slots.
-//! There is one chain for each *number* of slots, not one for each Service. So adding an endpoint changes only one or
-//! two map elements, even with 10,000 Services. At that size, kube-proxy can take minutes (kubernetes#139513). A Service
-//! without endpoints has no elements, and the chain `refuse` refuses its connections at once.
+//! Services do not have chains of their own: all Services with three slots share the chain `pick-3`, and so on. So
+//! adding an endpoint changes only one or two map elements, even with 10,000 Services. At that size, kube-proxy can
+//! take minutes (kubernetes#139513). A Service without endpoints has no elements, and the chain `refuse` refuses its
+//! connections at once.
 //!
 //! IPv6 has the same table in the family `ip6`.
 
@@ -30,7 +31,7 @@ use self::chains::{AddressKind, LAST_CHAIN, base_table, chain_name};
 use crate::address::{IpFamily, Range};
 use crate::conntrack::{Conntrack, Flow};
 use crate::error::{KernelError, OpenError, Step};
-use crate::firewall::{binding_key, destination};
+use crate::firewall::{binding_key, destination_value};
 use crate::host_port::{Binding, Protocol};
 use crate::kernel::errno;
 use crate::links::{LOOPBACK_INDEX, Links, Route, Veth};
@@ -47,16 +48,17 @@ const SERVICES: &str = "services";
 const ENDPOINTS: &str = "endpoints";
 const NODE_PORTS: &str = "node_ports";
 const NODE_ENDPOINTS: &str = "node_endpoints";
-/// The device for the route to IPv6 Services. Loopback cannot be used, because an IPv6 route to loopback rejects all
-/// packets. The device is a veth, which every machine with pods supports. No packet passes through the device, because
-/// the rules translate or refuse each packet earlier.
+/// The network device that the route to IPv6 Services uses. Loopback cannot be used, because an IPv6 route to loopback
+/// rejects all packets. The device is a veth, which every machine with pods supports. No packet passes through the
+/// device, because the rules translate or refuse each packet earlier.
 pub const DEVICE: &str = "kgs0";
 const DEVICE_PEER: &str = "kgs1";
 
 /// The endpoints that answer at a Service's address and port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Backends {
-    /// The pods to choose from; with a traffic policy `Local`, only this node's. If empty, connections are refused.
+    /// The pods to choose from. With the traffic policy `Local`, these are only this node's pods. If the set is empty,
+    /// connections are refused.
     pub endpoints: BTreeSet<Endpoint>,
     /// True for `sessionAffinity: ClientIP`. A client keeps its endpoint as long as the endpoint exists, without a timeout.
     pub sticky: bool,
@@ -92,8 +94,9 @@ impl Services {
     /// Adds the route to Services in the calling thread's network namespace. `range` is the range of ClusterIPs
     /// (`--service-cidr`).
     ///
-    /// An earlier process's rules stay until the first [`replace`](Self::replace). Programs on the host connect to Services
-    /// from `gateway`, the node's address in its pod range, because pods on all nodes can reply to that address.
+    /// An earlier process's rules stay until the first [`replace`](Self::replace). `gateway` is the node's address in
+    /// its pod range. Programs on the host use it as their source address for Services, because pods on all nodes can
+    /// reply to that address.
     pub fn open(range: Range, gateway: IpAddr) -> Result<Self, OpenError> {
         let mut links = Links::open().step("open netlink")?;
         check_no_overlap(&mut links, range)?;
@@ -276,28 +279,28 @@ impl Services {
             .step("list UDP flows")?;
         let is_stale = |flow: &&Flow| {
             let (address, port) = flow.original_destination;
-            let at_address = Binding {
+            let service_port = Binding {
                 address: Some(address),
                 protocol: Protocol::Udp,
                 port,
             };
             let node_port = Binding {
                 address: None,
-                ..at_address
+                ..service_port
             };
             let binding =
-                if self.range.contains(address) || self.port_states.contains_key(&at_address) {
-                    at_address
+                if self.range.contains(address) || self.port_states.contains_key(&service_port) {
+                    service_port
                 } else {
                     node_port
                 };
-            let is_served = self
+            let is_current_endpoint = self
                 .port_states
                 .get(&binding)
                 .is_some_and(|state| state.slots.contains(&flow.translated_destination));
             flow.original_destination != flow.translated_destination
                 && is_changed(&binding)
-                && !is_served
+                && !is_current_endpoint
         };
         let stale: Vec<_> = flows.iter().filter(is_stale).collect();
         self.conntrack
@@ -317,7 +320,7 @@ fn ensure_ipv6_device(links: &mut Links) -> Result<u32, KernelError> {
         let namespace = namespace.step("find the network namespace")?;
         let veth = Veth {
             name: DEVICE,
-            address: [0x0a, 0x58, 0, 0, 0, 2], // arbitrary, like the next address and the MTU
+            address: [0x0a, 0x58, 0, 0, 0, 2], // both addresses and the MTU are arbitrary
             peer_name: DEVICE_PEER,
             peer_address: [0x0a, 0x58, 0, 0, 0, 3],
             peer_namespace: namespace.file().as_fd(),
@@ -427,7 +430,7 @@ fn elements(
             .enumerate()
             .map(|(slot, (address, port))| {
                 let key = [&key[..], &(slot as u32).to_ne_bytes()].concat();
-                (endpoint_map, (key, destination(*address, *port)))
+                (endpoint_map, (key, destination_value(*address, *port)))
             }),
     );
     elements
@@ -445,8 +448,8 @@ mod tests {
         port: 80,
     };
 
-    /// Returns the numbers of elements `(deleted, added)` when the endpoints change. Endpoints are given by their last
-    /// octet.
+    /// Counts the map elements `(deleted, added)` when the endpoints change from `previous` to `wanted`. Each number in
+    /// these ranges is the last octet of an endpoint's address.
     fn count_changes(previous: std::ops::Range<u8>, wanted: std::ops::Range<u8>) -> (usize, usize) {
         let backends = |endpoints: std::ops::Range<u8>| Backends {
             endpoints: endpoints
@@ -472,9 +475,10 @@ mod tests {
         assert_eq!(
             count_changes(1..3, 1..4),
             (1, 2),
-            "the chain changes, and one endpoint is added"
+            "the element that selects the chain is replaced, and one slot is added"
         );
-        assert_eq!(count_changes(1..3, 1..1), (3, 0));
+        let no_endpoints = 1..1;
+        assert_eq!(count_changes(1..3, no_endpoints), (3, 0));
         assert_eq!(
             count_changes(1..101, 2..101),
             (6, 6),

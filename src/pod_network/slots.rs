@@ -23,7 +23,7 @@ pub const STICKY_SLOTS_MIN: usize = 64;
 const SLOTS_PER_ENDPOINT: usize = 4;
 
 /// The number of slots for this number of endpoints.
-pub fn slots_for(endpoints: usize, sticky: bool) -> usize {
+pub fn slot_count_for(endpoints: usize, sticky: bool) -> usize {
     let rounded_slots = (endpoints * SLOTS_PER_ENDPOINT)
         .next_power_of_two()
         .min(SLOTS_MAX);
@@ -35,11 +35,11 @@ pub fn slots_for(endpoints: usize, sticky: bool) -> usize {
     }
 }
 
-/// Fills slots evenly: the slot counts of any two endpoints differ by at most one. Changes as few slots of `previous`
-/// as possible.
+/// Fills slots evenly: the slot counts of any two endpoints differ by at most one. `previous` holds the slots before
+/// the change, and as few of them as possible get a new endpoint.
 pub fn fill_evenly(previous: &[Endpoint], endpoints: &BTreeSet<Endpoint>) -> Vec<Endpoint> {
     let endpoints: Vec<_> = endpoints.iter().take(SLOTS_MAX).copied().collect();
-    let slot_count = slots_for(endpoints.len(), false);
+    let slot_count = slot_count_for(endpoints.len(), false);
     if slot_count == 0 {
         return Vec::new();
     }
@@ -48,15 +48,15 @@ pub fn fill_evenly(previous: &[Endpoint], endpoints: &BTreeSet<Endpoint>) -> Vec
     let mut kept_counts = vec![0; endpoints.len()];
     let keep_previous_endpoint = |slot: usize| {
         let index = endpoints.binary_search(previous.get(slot)?).ok()?;
-        let has_room = if kept_counts[index] < min_slots {
+        let keeps_slot = if kept_counts[index] < min_slots {
             true
         } else {
             let is_extra = kept_counts[index] == min_slots && extra_slots > 0;
             extra_slots -= usize::from(is_extra);
             is_extra
         };
-        kept_counts[index] += usize::from(has_room);
-        has_room.then(|| endpoints[index])
+        kept_counts[index] += usize::from(keeps_slot);
+        keeps_slot.then(|| endpoints[index])
     };
     let mut slots: Vec<_> = (0..slot_count).map(keep_previous_endpoint).collect();
     // The empty slots go first to endpoints with fewer than `min_slots`, then to endpoints without an extra slot.
@@ -87,7 +87,7 @@ pub fn fill_sticky(endpoints: &BTreeSet<Endpoint>) -> Vec<Endpoint> {
             .copied()
             .max_by_key(|endpoint| weight(slot, *endpoint))
     };
-    (0..slots_for(endpoints.len(), true))
+    (0..slot_count_for(endpoints.len(), true))
         .filter_map(heaviest_endpoint)
         .collect()
 }
@@ -119,11 +119,13 @@ mod tests {
     }
 
     /// The number of slots of each endpoint.
-    fn counts(slots: &[Endpoint]) -> BTreeMap<Endpoint, usize> {
-        slots.iter().fold(BTreeMap::new(), |mut counts, slot| {
-            *counts.entry(*slot).or_default() += 1;
-            counts
-        })
+    fn slots_by_endpoint(slots: &[Endpoint]) -> BTreeMap<Endpoint, usize> {
+        slots
+            .iter()
+            .fold(BTreeMap::new(), |mut slots_by_endpoint, slot| {
+                *slots_by_endpoint.entry(*slot).or_default() += 1;
+                slots_by_endpoint
+            })
     }
 
     #[test]
@@ -144,15 +146,21 @@ mod tests {
         ] {
             let wanted = endpoints(wanted);
             slots = fill_evenly(&slots, &wanted);
-            assert_eq!(slots.len(), slots_for(wanted.len(), false));
-            let counts = counts(&slots);
-            assert_eq!(counts.keys().copied().collect::<BTreeSet<_>>(), wanted);
-            let (min_slots, max_slots) = (counts.values().min(), counts.values().max());
+            assert_eq!(slots.len(), slot_count_for(wanted.len(), false));
+            let slots_by_endpoint = slots_by_endpoint(&slots);
+            assert_eq!(
+                slots_by_endpoint.keys().copied().collect::<BTreeSet<_>>(),
+                wanted
+            );
+            let (min_slots, max_slots) = (
+                slots_by_endpoint.values().min(),
+                slots_by_endpoint.values().max(),
+            );
             assert!(
                 max_slots
                     .zip(min_slots)
                     .is_none_or(|(max_slots, min_slots)| max_slots - min_slots <= 1),
-                "{counts:?}"
+                "{slots_by_endpoint:?}"
             );
         }
     }
@@ -166,7 +174,8 @@ mod tests {
             .zip(&after)
             .filter(|(before, after)| before != after)
             .count();
-        let removed_endpoint_slots = counts(&before)[&(IpAddr::from([10, 42, 1, 1]), 80)];
+        let removed_endpoint_slots =
+            slots_by_endpoint(&before)[&(IpAddr::from([10, 42, 1, 1]), 80)];
         assert_eq!(changed, removed_endpoint_slots);
     }
 
@@ -181,20 +190,23 @@ mod tests {
             );
         }
         assert!(
-            counts(&before)
+            slots_by_endpoint(&before)
                 .values()
                 .all(|count| (8..=24).contains(count)),
             "{:?}",
-            counts(&before)
+            slots_by_endpoint(&before)
         );
     }
 
     #[test]
     fn there_may_be_more_endpoints_than_slots() {
-        let many: BTreeSet<_> = (0..3000)
+        let many_endpoints: BTreeSet<_> = (0..3000)
             .map(|port| (IpAddr::from([127, 0, 0, 1]), port))
             .collect();
-        assert_eq!(counts(&fill_evenly(&[], &many)).len(), SLOTS_MAX);
-        assert_eq!(fill_sticky(&many).len(), SLOTS_MAX);
+        assert_eq!(
+            slots_by_endpoint(&fill_evenly(&[], &many_endpoints)).len(),
+            SLOTS_MAX
+        );
+        assert_eq!(fill_sticky(&many_endpoints).len(), SLOTS_MAX);
     }
 }

@@ -1,7 +1,7 @@
 //! The encrypted tunnel to pods on other machines: the kernel's WireGuard, set up by generic netlink (linux/wireguard.h).
 //!
-//! A machine has one device and one key pair. The private key exists only in the kernel and in the memory of the
-//! machine's nodes, so a machine gets a new key when it reboots.
+//! A machine has one device and one key pair. The private key exists only in the kernel and in the memory of the Kagero
+//! processes on the machine, so a machine gets a new key when it reboots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -17,13 +17,13 @@ use crate::links::{Links, ROUTE_LOCALNET};
 use crate::netlink::{Attributes, Message, NetlinkFamily, Socket, body_and_attributes, flags};
 use crate::wiring::device_index;
 
-/// WireGuard needs up to this many more header bytes than the overlay: its largest headers have 80 bytes (over IPv6),
-/// and the overlay's smallest have 36 (over IPv4).
+/// The pods' MTU leaves room for the headers of the overlay (the unencrypted tunnel), which need at least 36 bytes.
+/// WireGuard's headers need up to 80 bytes. This constant is the difference.
 const EXTRA_HEADER_BYTES: u32 = 44;
 /// The kernel switches IPv6 off on a device with a smaller MTU.
 const MTU_MIN: u32 = 1280;
 /// The length of `struct genlmsghdr`.
-const HEADER_BYTES: usize = 4;
+const GENERIC_HEADER_BYTES: usize = 4;
 
 /// Commands and attributes of a device (`WG_CMD_…`, `WGDEVICE_A_…`).
 mod device {
@@ -52,7 +52,7 @@ mod peer {
 /// A machine's public key (Curve25519).
 pub type PublicKey = [u8; 32];
 /// The other machines, keyed by public key. Each value is the machine's address and its pod ranges.
-pub type KeyedPeers = BTreeMap<PublicKey, (IpAddr, Vec<Range>)>;
+pub type PeersByKey = BTreeMap<PublicKey, (IpAddr, Vec<Range>)>;
 
 /// This machine's keys.
 #[derive(Clone)]
@@ -77,7 +77,7 @@ impl WireGuardKey {
         namespace.lock()?;
         match Links::open()?.create_wireguard(WIREGUARD_DEVICE) {
             Err(error) if error.errno == Errno::OPNOTSUPP => return Ok(None),
-            created => created.map_err(|error| error.errno)?,
+            creation_result => creation_result.map_err(|error| error.errno)?,
         }
         let mut settings = DeviceSettings::open()?;
         if let Some(key) = settings.key()? {
@@ -112,7 +112,8 @@ pub struct WireGuard {
     settings: DeviceSettings,
     /// The device's index.
     pub device: u32,
-    /// The peers that the kernel has. The value is `None` if an earlier process added the peer.
+    /// The peers that the kernel has, each with its address and pod ranges. These are unknown (`None`) if an earlier
+    /// process added the peer.
     peers: BTreeMap<PublicKey, Option<(IpAddr, Vec<Range>)>>,
     port: u16,
 }
@@ -125,8 +126,8 @@ impl WireGuard {
         pods_mtu: u32,
         port: u16,
     ) -> Result<Self, KernelError> {
-        let created = links.create_wireguard(WIREGUARD_DEVICE);
-        created.step("create the WireGuard device")?;
+        let creation_result = links.create_wireguard(WIREGUARD_DEVICE);
+        creation_result.step("create the WireGuard device")?;
         let mut settings = DeviceSettings::open().step("open WireGuard's netlink")?;
         let result = settings.set(|device| {
             let with_key = device.bytes(device::PRIVATE_KEY, &key.private);
@@ -138,8 +139,8 @@ impl WireGuard {
             .set_mtu(device, mtu(pods_mtu))
             .step("set WireGuard's MTU")?;
         // `route_localnet` lets a connection to `localhost:NODEPORT` reach pods on other machines.
-        let brought_up = links.bring_up(device, Some("kagero"), &[(ROUTE_LOCALNET, 1)]);
-        brought_up.step("listen at WireGuard's UDP port")?;
+        let bring_up_result = links.bring_up(device, Some("kagero"), &[(ROUTE_LOCALNET, 1)]);
+        bring_up_result.step("listen at WireGuard's UDP port")?;
         let previous_peers = settings.peers().step("list WireGuard's peers")?;
         Ok(Self {
             settings,
@@ -149,8 +150,8 @@ impl WireGuard {
         })
     }
 
-    /// Replaces all peers. Only differences are written.
-    pub fn set_peers(&mut self, wanted: KeyedPeers) -> Result<(), KernelError> {
+    /// Replaces all peers with `wanted`. Only the differences are sent to the kernel.
+    pub fn set_peers(&mut self, wanted: PeersByKey) -> Result<(), KernelError> {
         let removed = self.peers.keys().filter(|key| !wanted.contains_key(*key));
         let removed = removed.map(|key| peer_attributes(key, peer::REMOVE));
         let changed = wanted.iter().filter(|(key, peer_state)| {
@@ -235,7 +236,7 @@ impl DeviceSettings {
             &name,
         ))?;
         let family_id = responses.first().and_then(|response| {
-            let id = body_and_attributes(response, HEADER_BYTES)
+            let id = body_and_attributes(response, GENERIC_HEADER_BYTES)
                 .1
                 .get(FAMILY_ID)?;
             Some(u16::from_ne_bytes(id.try_into().ok()?))
@@ -270,7 +271,7 @@ impl DeviceSettings {
 
     fn key(&mut self) -> Result<Option<WireGuardKey>, Errno> {
         Ok(self.get()?.first().and_then(|response| {
-            let attributes = body_and_attributes(response, HEADER_BYTES).1;
+            let attributes = body_and_attributes(response, GENERIC_HEADER_BYTES).1;
             Some(WireGuardKey {
                 private: attributes.get(device::PRIVATE_KEY)?.try_into().ok()?,
                 public: attributes.get(device::PUBLIC_KEY)?.try_into().ok()?,
@@ -280,10 +281,10 @@ impl DeviceSettings {
 
     fn peers(&mut self) -> Result<BTreeSet<PublicKey>, Errno> {
         let responses = self.get()?;
-        let lists = responses
+        let attribute_lists = responses
             .iter()
-            .map(|response| body_and_attributes(response, HEADER_BYTES).1);
-        let peers = lists.flat_map(|attributes| attributes.inner(device::PEERS).iter());
+            .map(|response| body_and_attributes(response, GENERIC_HEADER_BYTES).1);
+        let peers = attribute_lists.flat_map(|attributes| attributes.inner(device::PEERS).iter());
         let keys =
             peers.filter_map(|(_, peer)| body_and_attributes(peer, 0).1.get(peer::PUBLIC_KEY));
         Ok(keys.filter_map(|key| key.try_into().ok()).collect())
@@ -291,6 +292,6 @@ impl DeviceSettings {
 }
 
 /// Builds a `struct genlmsghdr` with the protocol version 1.
-const fn generic_header(command: u8) -> [u8; HEADER_BYTES] {
+const fn generic_header(command: u8) -> [u8; GENERIC_HEADER_BYTES] {
     [command, 1, 0, 0]
 }

@@ -1,4 +1,5 @@
-//! Connects one pod to the host with a veth, and sets addresses and routes at both ends.
+//! Connects one pod to the host with a veth (a pair of virtual Ethernet devices), and sets addresses and routes at both
+//! ends.
 //!
 //! There is no bridge. The host has a route to each pod address, so a connection between two pods of a node passes the
 //! same rules as any other connection. The host's end of the veth identifies the pod: the device's name contains the
@@ -74,8 +75,8 @@ impl Wiring {
             host.create_veth(&veth).step("create the pod's device")?;
         }
         let has_ipv6 = self.ranges.of(IpFamily::V6).is_some();
-        let restricted = self.host.run_inside(|| restrict_pod_ipv6(&name, has_ipv6));
-        restricted
+        let restrict_result = self.host.run_inside(|| restrict_pod_ipv6(&name, has_ipv6));
+        restrict_result
             .map_err(errno)
             .step("enter the host's network namespace")??;
         self.set_up_host_end(host, &name, pod, address)?;
@@ -162,8 +163,8 @@ impl Wiring {
         for (gateway, address) in self.gateways_and_addresses(first_address) {
             pod.add_address(device, address)
                 .step("give the pod its address")?;
-            // The gateway's address is on the host's loopback device, so the host may ignore neighbour queries for it.
-            // The host always ignores them in IPv6, and ignores them in IPv4 if `arp_ignore` is set.
+            // Add a static neighbour entry. The gateway's address is on the host's loopback device, so the host does
+            // not answer neighbour queries for that address in IPv6, nor in IPv4 if `arp_ignore` is set.
             pod.add_neighbour(device, gateway, GATEWAY_LINK_ADDRESS)
                 .step("tell the pod its gateway")?;
             pod.add_route(&Route::direct(Range::single(gateway), device))
@@ -178,8 +179,8 @@ impl Wiring {
     }
 }
 
-/// Fails if a range for a cluster's pods or Services overlaps a route of this machine. Changes nothing, and needs no
-/// privileges.
+/// Checks an address range for pods or Services. Fails if the range overlaps a route of this machine. Changes nothing,
+/// and needs no privileges.
 pub fn check_range(range: Range) -> Result<(), OpenError> {
     check_no_overlap(&mut Links::open().step("open netlink")?, range)
 }
@@ -187,7 +188,8 @@ pub fn check_range(range: Range) -> Result<(), OpenError> {
 /// Fails if the range overlaps a route that Kagero did not create.
 pub fn check_no_overlap(links: &mut Links, range: Range) -> Result<(), OpenError> {
     for (route, device) in routes_with_devices(links, range.family())? {
-        // Earlier processes may have left routes to Services, to an IPv6 gateway, and to other machines' pods.
+        // Routes that earlier Kagero processes left do not count. They lead to Services, to an IPv6 gateway, or to
+        // other machines' pods.
         let is_from_gateway = route.source.is_some_and(|source| range.contains(source));
         let is_route_to_other_node = route.gateway.is_some() && is_from_gateway;
         let route = route.destination;
@@ -208,7 +210,8 @@ pub fn check_no_overlap(links: &mut Links, range: Range) -> Result<(), OpenError
     Ok(())
 }
 
-/// The pods' MTU in bytes: the MTU of the default route minus the overlay's headers.
+/// The pods' MTU in bytes: the MTU of the default route minus the headers of the overlay (the VXLAN tunnel between
+/// nodes).
 pub fn pod_mtu(links: &mut Links, ranges: Ranges, underlay: IpFamily) -> Result<u32, OpenError> {
     // The IP header, plus 8 bytes each for the UDP and VXLAN headers.
     let header_bytes = match underlay {
@@ -218,10 +221,10 @@ pub fn pod_mtu(links: &mut Links, ranges: Ranges, underlay: IpFamily) -> Result<
     let mut underlay_mtu = UNDERLAY_MTU_MAX;
     for family in ranges.families().chain([underlay]) {
         let routes = routes_with_devices(links, family)?;
-        let defaults = routes
+        let default_routes = routes
             .iter()
             .filter(|(route, _)| is_default_route(route.destination));
-        underlay_mtu = defaults
+        underlay_mtu = default_routes
             .map(|(_, device)| device.mtu)
             .fold(underlay_mtu, u32::min);
     }
@@ -256,7 +259,7 @@ fn is_default_route(destination: Range) -> bool {
 
 /// Returns the address of each of this node's pods, keyed by pod id. Also removes two kinds of devices:
 ///
-/// - Devices without an alias. A process was killed while it attached their pods.
+/// - Devices without an alias. Such a device remains if a process is killed while it attaches a pod.
 /// - Devices from an earlier range of this node. Their addresses may now belong to another node's pods.
 pub fn find_pods(
     links: &mut Links,

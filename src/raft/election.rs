@@ -1,6 +1,7 @@
 //! Elections: pre-votes, votes, and the leader's check that a quorum still answers it.
 //!
-//! `quorum.rs` decides what a majority is. "Dissertation" refers to Ongaro's *Consensus: Bridging Theory and Practice*.
+//! A peer is *reported gone* when the caller reports that the connection to the peer broke. `quorum.rs` decides what a
+//! majority is. "Dissertation" refers to Ongaro's *Consensus: Bridging Theory and Practice*.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,9 +24,9 @@ impl Raft {
         newest.is_voter(self.id()) || committed.is_voter(self.id())
     }
 
-    /// True if this peer is the leader. Also true if its leader sent a message within the last election timeout and
-    /// was not reported gone. A peer with a live leader refuses votes and pre-votes, so that no candidate can depose a
-    /// working leader.
+    /// True if this peer is the leader. Also true if its leader was not reported gone and sent a message within the
+    /// last election timeout (plus the pause that an idle leader announces). A peer with a live leader refuses votes
+    /// and pre-votes, so that no candidate can depose a working leader.
     pub(super) fn has_live_leader(&self) -> bool {
         self.leader.is_some()
             && (matches!(self.role, RoleState::Leader(_))
@@ -43,8 +44,8 @@ impl Raft {
 
     /// Forgets the leader because its process was reported gone, and starts a pre-vote within a heartbeat.
     ///
-    /// Delayed messages from the leader may still arrive, so for one heartbeat they do not make it the leader again. If
-    /// the report was wrong, a later message restores the leader, and other peers have not been affected.
+    /// Delayed messages from the leader may still arrive, so for one heartbeat this peer does not accept the sender as
+    /// its leader. If the report was wrong, a later message restores the leader, and no harm is done.
     pub(super) fn drop_leader(&mut self) {
         self.leader = None;
         self.ignore_leader_until = self.now + self.config.heartbeat;
@@ -52,8 +53,9 @@ impl Raft {
         self.election_deadline = self.election_deadline.min(self.now + delay);
     }
 
-    /// Starts a pre-vote, which is repeated after one to two heartbeats. Such a quick repeat is harmless. It helps
-    /// because the other peers refuse only until they too notice that the leader is gone.
+    /// Starts a pre-vote, which is repeated after one to two heartbeats. The other peers refuse until they too notice
+    /// that the leader is gone, so an early retry often succeeds. A retry is harmless, because a pre-vote changes no
+    /// term.
     pub(super) fn start_pre_vote(&mut self) {
         self.counters.pre_votes += 1;
         self.leader = None;

@@ -1,13 +1,14 @@
 //! Slower heartbeats while the cluster is idle. Heartbeats would otherwise take most of an idle node's processor time.
 //!
 //! A leader is idle if it has had no request for `Config::idle_after`, and every member answers and has the leader's
-//! whole log. The leader then adds [`Message::Idle`] to each heartbeat, and sends the next heartbeat only after
+//! whole log. The leader then sends [`Message::Idle`] after each heartbeat, and sends the next heartbeat only after
 //! `Config::idle_heartbeat`. The extra time between two heartbeats is the *pause*. Idle peers also free their logs,
 //! because no member lags.
 //!
 //! The leader and the followers extend their timeouts by the pause, so an idle cluster tolerates the same delays as a
-//! busy cluster. The cost is that a follower notices a silent failure up to one pause later, and a leader up to two
-//! pauses later. A closed connection is still noticed at once. Only timers change, so safety is not affected.
+//! busy cluster. The cost is that a silent failure is noticed later: up to one pause later by a follower, and up to two
+//! pauses later by a leader. A closed connection is still noticed at once. Only timers change, so safety is not
+//! affected.
 //!
 //! CockroachDB ("quiescence") and TiKV ("hibernate regions") stop heartbeats completely while they are idle.
 
@@ -19,16 +20,16 @@ use super::types::{Input, PeerId};
 
 impl Raft {
     /// Sets whether this peer may become idle as a leader (default: yes). The caller forbids idling while a member runs
-    /// a version that cannot decode [`Message::Idle`].
+    /// a Kagero version that cannot decode [`Message::Idle`].
     ///
-    /// The caller cannot change `Config::idle_heartbeat` instead. That value must be the same on all peers and must not
-    /// change, because followers also compute the length of their leader's pause from it.
+    /// This switch is separate from `Config::idle_heartbeat`, which must be constant and equal on all peers: followers
+    /// compute their leader's pause from that value.
     pub fn allow_idle(&mut self, is_allowed: bool) {
         self.may_idle = is_allowed;
     }
 
     /// Ends a leader's idle time, unless the input is a tick or the reply to a heartbeat.
-    pub(super) fn note_activity(&mut self, input: &Input) {
+    pub(super) fn end_idling_if_active(&mut self, input: &Input) {
         let is_routine = match input {
             Input::Tick => true,
             Input::Message(envelope) => matches!(envelope.message, Message::Appended { .. }),
@@ -87,7 +88,9 @@ impl Raft {
         let pause = match &self.role {
             // The next heartbeat is a leader's only deadline.
             RoleState::Leader(_) => self.config.idle_pause(),
-            _ if self.leader.is_some() && self.forwarded_reads.waiting() == 0 => self.leader_pause,
+            _ if self.leader.is_some() && self.forwarded_reads.unanswered_count() == 0 => {
+                self.leader_pause
+            }
             _ => Duration::ZERO,
         };
         self.config.heartbeat + pause

@@ -1,4 +1,4 @@
-//! The part of a snapshot that a follower has received so far. The rules are in `snapshot.rs`.
+//! The part of a snapshot that a follower has received so far. The code that receives it is in `snapshot.rs`.
 
 use bytes::BytesMut;
 

@@ -11,7 +11,8 @@ use super::pending_reads::{ReadRound, WaitingReads};
 use super::progress::{Progress, State};
 use super::types::{ClusterId, Configuration, Envelope, Index, PeerId, Ready, Snapshot, Term};
 
-/// The sender's identity and term, and the output of the current step.
+/// Collects the output of one call of `Raft::step`. Also holds this peer's identity and term, which every message
+/// carries.
 #[derive(Clone, Debug)]
 pub struct Outbox {
     /// This peer.
@@ -61,8 +62,9 @@ pub struct Leadership {
     pub transfer: Option<LeadershipTransfer>,
     /// The newest snapshot, while a member needs it.
     pub snapshot: Option<Arc<Snapshot>>,
-    /// Set while the leader waits for the caller of `Raft::step` to provide a snapshot. Holds the commit index at the
-    /// first request, and the time of the last request.
+    /// Set while the leader waits for the caller of `Raft::step` to provide a snapshot. The leader may repeat its
+    /// request. The index is the commit index at the first request, and the `Duration` is the time of the latest
+    /// request.
     pub snapshot_request: Option<(Index, Duration)>,
 }
 
@@ -73,7 +75,8 @@ pub struct LeadershipTransfer {
     pub target: PeerId,
     /// The time at which the leader gives up the transfer.
     pub until: Duration,
-    /// Whether `TimeoutNow` was sent to the target since the last heartbeat.
+    /// Whether `Message::TimeoutNow`, the request to start an election, was sent to the target since the last
+    /// heartbeat.
     pub is_timeout_now_sent: bool,
 }
 
@@ -105,7 +108,8 @@ impl Leadership {
         snapshot.map_or(0, |snapshot| snapshot.data.len())
     }
 
-    /// Number of reads and batches of reads that wait for the current read round or for the next round.
+    /// The number of reads that wait for the current read round or for the next round. A follower's batch of reads
+    /// counts as one.
     pub fn reads_waiting(&self) -> usize {
         self.reads.len()
             + self
@@ -125,8 +129,8 @@ impl Leadership {
             .is_quorum(|peer| peer == id || self.progress.get(&peer).is_some_and(&has_agreed))
     }
 
-    /// The lowest index that a responsive member has reached, or will reach with its snapshot. The log must keep all
-    /// entries after this index.
+    /// The log must keep all entries after the returned index. It is the lowest index that a member has reached, or
+    /// will reach with its snapshot. Members that are silent for `silence_timeout` do not count.
     pub fn lowest_needed_index(&self, silence_timeout: Duration, now: Duration) -> Index {
         let requested_index = self.snapshot_request.map(|(index, _)| index);
         self.progress

@@ -122,7 +122,7 @@ impl Log {
             .map_or(self.base, |(index, _)| *index)
     }
 
-    /// The configuration that applied at an index, which must not be before the base.
+    /// The configuration that was in effect at `index`. `index` must not be lower than `base`.
     pub fn configuration_at(&self, index: Index) -> &Configuration {
         self.configurations
             .iter()
@@ -143,9 +143,9 @@ impl Log {
         (last_term, last) >= (self.last_term(), self.last())
     }
 
-    /// Another log has `term` at `index`. Returns the highest index at which this log may match that log: the last
-    /// index, up to `index`, whose term in this log is at most `term`. Leader and follower both use this hint to skip
-    /// whole terms while they search for the index where their logs match.
+    /// Returns the highest index at which this log may match another log whose entry at `index` has `term`. The result
+    /// is the last entry, up to `index`, whose term in this log is at most `term`. Leader and follower both use this
+    /// hint to skip whole terms while they search for the index where their logs match.
     pub(super) fn find_match_hint(&self, index: Index, term: Term) -> Index {
         let candidate_count = self.entries.partition_point(|entry| entry.term <= term) as Index;
         if candidate_count == 0 && self.base_term > term {
@@ -166,8 +166,9 @@ impl Log {
         index
     }
 
-    /// Appends entries from a leader. The entry at `prev`, just before them, is known to match. Existing entries are
-    /// replaced only if they conflict with the new entries. Returns the last index that now matches.
+    /// Appends a leader's entries after the index `prev`. The caller has checked that the entry at `prev` matches the
+    /// leader's. Existing entries are replaced only if they conflict with the new entries. Returns the last index that
+    /// now matches.
     pub(super) fn splice(&mut self, prev: Index, entries: Vec<Entry>) -> Index {
         let matched = prev + entries.len() as Index;
         let mut new_entries = entries.into_iter().peekable();
@@ -212,8 +213,9 @@ impl Log {
         self.applied = self.commit;
     }
 
-    /// Returns the entries from index `from` on that fit into `bytes_max`, and their size in bytes. The first entry is
-    /// returned even if it does not fit. The returned entries share their payload bytes with the log.
+    /// Returns as many entries as fit into `bytes_max`, starting at the index `from`. Also returns their size in bytes.
+    /// The first entry is returned even if it does not fit. The returned entries share their payload bytes with the
+    /// log.
     pub(super) fn batch(&self, from: Index, bytes_max: usize) -> (Vec<Entry>, usize) {
         let start = self
             .position(from)
@@ -326,7 +328,8 @@ mod tests {
         }
     }
 
-    /// A log of commands with the given terms, after index 1 of term 1.
+    /// A log with one command for each of the given terms. The base has index 1 and term 1, so the first command has
+    /// index 2.
     fn log(terms: &[Term]) -> Log {
         let mut log = Log::new(1, 1, voters(&[1]));
         let entries = terms.iter().zip(2..).map(|(term, at)| command(at, *term));
@@ -357,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_applies_until_its_entry_is_replaced() {
+    fn a_configuration_is_in_effect_until_its_entry_is_replaced() {
         let mut log = log(&[1]);
         log.push(2, Payload::Configuration(voters(&[1, 2])));
         log.push(2, Payload::Empty);
@@ -421,7 +424,7 @@ mod tests {
         assert_eq!(
             log.find_match_hint(6, 0),
             0,
-            "the base does not match either"
+            "even the base has a term above 0"
         );
     }
 

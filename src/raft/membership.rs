@@ -1,8 +1,10 @@
-//! Membership changes: learners one at a time, voters by joint consensus (dissertation 4.3).
+//! Membership changes. Learners are added or removed with a single log entry. Voters are changed by joint consensus
+//! (Ongaro's dissertation, 4.3).
 //!
-//! A configuration applies as soon as it is in the log. In a *joint* configuration the old and the new voters decide
-//! together. When a joint configuration is committed, the leader appends a configuration with only the new voters. The
-//! leader does this even if an earlier leader began the change. `membership_plan.rs` proposes what to change.
+//! A configuration takes effect as soon as it is in the log. In a *joint* configuration the old and the new voters
+//! decide together. When a joint configuration is committed, the leader appends a configuration with only the new
+//! voters. The leader does this even if an earlier leader began the change. `membership_plan.rs` proposes what to
+//! change.
 
 use std::collections::BTreeSet;
 
@@ -17,17 +19,16 @@ impl Raft {
     /// Starts the membership change, or returns the reason why the change is rejected.
     pub(super) fn reconfigure(&mut self, change: Change) -> Result<(Index, Term), Rejected> {
         let RoleState::Leader(leadership) = &self.role else {
-            return Err(self.not_leader());
+            return Err(self.not_leader_error());
         };
         if leadership.transfer.is_some() {
             return Err(Rejected::Transferring);
         }
         let configuration = self.log.configuration();
-        // A configuration is settled when its entry is committed.
-        let is_settled = self.log.configuration_index() <= self.log.commit();
-        // A leader must first commit an entry of its own term. This rule fixes a known bug in changes of a single
-        // server (raft-dev mailing list, 2015). Here the rule applies to all changes.
-        if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first_index {
+        let is_committed = self.log.configuration_index() <= self.log.commit();
+        // A leader must first commit an entry of its own term. Without this rule, single-server membership changes have
+        // a known bug (raft-dev mailing list, 2015). This code applies the rule to all changes.
+        if configuration.is_joint() || !is_committed || self.log.commit() < leadership.first_index {
             return Err(Rejected::ChangeInFlight);
         }
         let next = configuration
@@ -54,8 +55,8 @@ impl Raft {
         }
     }
 
-    /// Acts on a committed configuration. Drops the progress of the members that the configuration removes. These
-    /// members were already told about the commit (`replication.rs`), so they do not start elections.
+    /// Once the newest configuration is committed and is not joint, stops replicating to the members that it removes.
+    /// `replication.rs` has already told these members about the commit, so they do not start elections.
     ///
     /// If this leader is no longer a voter, it asks the voter with the longest log to start an election, and steps down.
     pub(super) fn step_down_if_removed(&mut self) {
@@ -67,7 +68,7 @@ impl Raft {
         if self.log.configuration_index() > self.log.commit() || configuration.is_joint() {
             return;
         }
-        // `contacts` has an entry for each member, and `progress` has none for the leader.
+        // Check whether `progress` still lists removed members. `contacts` lists all members, and the 1 is the leader.
         if leadership.progress.len() + 1 > configuration.contacts.len() {
             leadership
                 .progress

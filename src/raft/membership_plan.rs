@@ -1,8 +1,8 @@
 //! Plans the next membership change that the leader should propose ([`plan_membership`]).
 //!
-//! The plan is a pure function of the data that the leader's actor has. The plan never concludes that a silent peer is
-//! permanently dead. Only the actor does, by setting `proven_dead`: for example when a new process has replaced the
-//! peer on its machine, or when the cloud has deleted the machine.
+//! The plan is a pure function of the data that its caller, the leader's actor, provides. The plan never concludes that
+//! a silent peer is permanently dead. Only the actor does, by setting `proven_dead`: for example when a new process has
+//! replaced the peer on its machine, or when the cloud has deleted the machine.
 //!
 //! A *standby* is a learner that may become a voter. A *termination notice* is a warning that a machine will stop soon.
 //!
@@ -11,15 +11,15 @@
 //! current set, a set of odd size, the larger set. Living voters are chosen first; dead voters only fill up the set. So
 //! a dead voter is replaced as soon as a learner has caught up. If no learner has caught up:
 //!
-//! - 3 voters with one dead stay 3 voters, because 2 voters would not survive another loss either.
-//! - 5 voters with two dead become 3 voters, which survive another loss.
+//! - If one of 3 voters is dead, the set stays as it is, because 2 voters would not survive another loss either.
+//! - If two of 5 voters are dead, the set shrinks to the 3 living voters, which can survive another loss.
 //!
 //! A cluster with one voter grows to 3 voters at once, without a step at 2. When living voters are replaced, the voters
-//! that stay must be a quorum of the new set. So two of three voters are replaced one after the other.
+//! that stay must be a quorum of the new set. So if two of three voters must be replaced, the plan uses two changes.
 //!
 //! **Silence.** Peers often die together. If one peer has just stopped answering, a peer that answered a moment ago may
-//! be dead too. So a living voter is removed only if all peers involved have answered recently, and none of their
-//! processes was reported gone since.
+//! be dead too. So a living voter is removed only if all peers involved have answered recently, and none of them was
+//! *reported gone* (its connection broke) since.
 //!
 //! There is one exception. When a voter has a termination notice, there is no time to wait until another, silent voter
 //! counts as dead. The silent voter is then replaced after only a second of silence, while the voter with the notice
@@ -66,8 +66,8 @@ pub struct MembershipLimits {
     /// a half heartbeats: answers arrive once per heartbeat, and the extra half allows for jitter.
     pub swap_silent_max: Duration,
     /// While some voter has a termination notice, any voter that is silent for longer than this time counts as dead
-    /// (default 1 s, twenty heartbeats). This time is much longer than `swap_silent_max`, so a peer that counts as
-    /// recently heard cannot have died together with the silent voter.
+    /// (default 1 s, twenty heartbeats). This time is much longer than `swap_silent_max`. So a peer that has answered
+    /// within `swap_silent_max` cannot have died together with the silent voter.
     pub notice_silent_max: Duration,
     /// A process that is silent for longer is not added (default 5 s; the leader contacts every node every 2 s).
     pub candidate_silent_max: Duration,
@@ -86,7 +86,7 @@ impl Default for MembershipLimits {
 }
 
 /// The change to propose now, if any. In order of priority: change the voters, remove dead learners, add a learner,
-/// remove a surplus standby. Returns `None` unless `status` is a leader's and no joint change is in progress.
+/// remove a surplus standby. Returns `None` if this peer is not the leader, or if a joint change is in progress.
 pub fn plan_membership(
     status: &Status,
     candidates: &BTreeMap<PeerId, MemberCandidate>,
@@ -117,12 +117,12 @@ struct Plan<'a> {
 
 impl Plan<'_> {
     fn change_voters(&self) -> Option<Change> {
-        let safe_voters = |should_heed_notices| {
+        let safe_voters = |considers_notices| {
             let voters =
-                self.limit_to_safe_step(self.best_voters(should_heed_notices), should_heed_notices);
-            self.is_safe(&voters, should_heed_notices).then_some(voters)
+                self.limit_to_safe_step(self.best_voters(considers_notices), considers_notices);
+            self.is_safe(&voters, considers_notices).then_some(voters)
         };
-        // If the change that heeds termination notices is not safe, try again without them.
+        // First take termination notices into account. If that change is not safe, try again and ignore the notices.
         let voters = safe_voters(true).or_else(|| safe_voters(false))?;
         let differs = voters != self.status.configuration.voters;
         (differs && !voters.is_empty()).then_some(Change::SetVoters(voters))
@@ -133,14 +133,14 @@ impl Plan<'_> {
     fn limit_to_safe_step(
         &self,
         mut voters: BTreeSet<PeerId>,
-        should_heed_notices: bool,
+        considers_notices: bool,
     ) -> BTreeSet<PeerId> {
         let current_voters = &self.status.configuration.voters;
         let ranked = self.ranked_members(true);
         let is_removed = |peer: &&PeerId| {
             current_voters.contains(peer)
                 && !voters.contains(peer)
-                && self.counts_as_alive(**peer, should_heed_notices)
+                && self.counts_as_alive(**peer, considers_notices)
         };
         let is_added = |peer: &&PeerId| voters.contains(peer) && !current_voters.contains(peer);
         let removed = ranked.iter().filter(is_removed);
@@ -160,14 +160,14 @@ impl Plan<'_> {
     ///
     /// - Every peer in `voters` that counts as alive has answered very recently.
     /// - The current voters that have answered very recently are a quorum of both the current and the new set.
-    fn is_safe(&self, voters: &BTreeSet<PeerId>, should_heed_notices: bool) -> bool {
+    fn is_safe(&self, voters: &BTreeSet<PeerId>, considers_notices: bool) -> bool {
         let current_voters = &self.status.configuration.voters;
         let removes_only_dead = current_voters
             .difference(voters)
             .all(|peer| !self.is_alive(*peer));
         let is_heard = |peer: &PeerId| self.is_recently_heard(*peer);
         let is_state_known =
-            |peer: &PeerId| is_heard(peer) || !self.counts_as_alive(*peer, should_heed_notices);
+            |peer: &PeerId| is_heard(peer) || !self.counts_as_alive(*peer, considers_notices);
         let has_heard_quorum = |voter_set: &BTreeSet<PeerId>| {
             let heard_voters = voter_set
                 .intersection(current_voters)
@@ -182,12 +182,12 @@ impl Plan<'_> {
 
     fn remove_dead_learners(&self) -> Option<Change> {
         let learners = &self.status.configuration.learners;
-        let dead: BTreeSet<PeerId> = learners
+        let dead_learners: BTreeSet<PeerId> = learners
             .iter()
             .copied()
             .filter(|peer| !self.is_alive(*peer))
             .collect();
-        (!dead.is_empty()).then_some(Change::RemoveLearners(dead))
+        (!dead_learners.is_empty()).then_some(Change::RemoveLearners(dead_learners))
     }
 
     /// Adds a learner if there are fewer healthy members than `desired_member_count`.
@@ -214,15 +214,16 @@ impl Plan<'_> {
         let learners = self.status.configuration.learners.iter().copied();
         let learners = learners.filter(|peer| self.may_vote(*peer));
         let members_in_zone = |peer: &PeerId| self.healthy_count_in(self.zone(*peer));
-        let spare = learners.max_by_key(members_in_zone)?;
+        let surplus_standby = learners.max_by_key(members_in_zone)?;
         let has_surplus = self.healthy_members().count() > self.desired_member_count();
-        let frees_slot_for_other_zone = || {
+        let makes_room_for_other_zone = || {
             let next = self.next_learner().filter(|_| self.has_enough_standbys());
             next.is_some_and(|(_, next)| {
-                members_in_zone(&spare) > self.healthy_count_in(&next.zone) + 1
+                members_in_zone(&surplus_standby) > self.healthy_count_in(&next.zone) + 1
             })
         };
-        (has_surplus || frees_slot_for_other_zone()).then(|| Change::RemoveLearners([spare].into()))
+        (has_surplus || makes_room_for_other_zone())
+            .then(|| Change::RemoveLearners([surplus_standby].into()))
     }
 
     /// The next process to become a learner: from the zone with the fewest healthy members, then by name.
@@ -241,8 +242,8 @@ impl Plan<'_> {
         Some((*peer, candidate))
     }
 
-    /// Healthy members that vote or may vote. This excludes initial members that may not vote: they are learners, but
-    /// not standbys.
+    /// Healthy members that vote or may vote. A cluster may start with learners that may not vote. They are not
+    /// standbys, so they are excluded.
     fn healthy_members(&self) -> impl Iterator<Item = PeerId> {
         let voters = &self.status.configuration.voters;
         let members = self.status.configuration.members();
@@ -269,12 +270,12 @@ impl Plan<'_> {
     }
 
     /// The set of voters that the rule at the top of this file prefers. Termination notices are ignored unless
-    /// `should_heed_notices` is true.
-    fn best_voters(&self, should_heed_notices: bool) -> BTreeSet<PeerId> {
-        let ranked = self.ranked_members(should_heed_notices);
+    /// `considers_notices` is true.
+    fn best_voters(&self, considers_notices: bool) -> BTreeSet<PeerId> {
+        let ranked = self.ranked_members(considers_notices);
         let living_count = ranked
             .iter()
-            .filter(|peer| self.counts_as_alive(**peer, should_heed_notices))
+            .filter(|peer| self.counts_as_alive(**peer, considers_notices))
             .count();
         let current_size = self.status.configuration.voters.len();
         let best_size = (1..=self.wanted_voters.min(ranked.len())).max_by_key(|size| {
@@ -296,20 +297,24 @@ impl Plan<'_> {
     /// 3. The zone with the fewest chosen members, so that the loss of a zone costs as few voters as possible.
     /// 4. The leader, then the other current voters.
     /// 5. The node's name.
-    fn ranked_members(&self, should_heed_notices: bool) -> Vec<PeerId> {
+    fn ranked_members(&self, considers_notices: bool) -> Vec<PeerId> {
         let configuration = &self.status.configuration;
-        let ready = configuration
+        let ready_learners = configuration
             .learners
             .iter()
             .filter(|peer| self.is_ready_to_vote(**peer));
-        let mut pool: BTreeSet<PeerId> =
-            configuration.voters.iter().chain(ready).copied().collect();
+        let mut unranked_members: BTreeSet<PeerId> = configuration
+            .voters
+            .iter()
+            .chain(ready_learners)
+            .copied()
+            .collect();
         let mut chosen_by_zone: BTreeMap<&str, usize> = BTreeMap::new();
         let mut ranked = Vec::new();
-        while let Some(next) = pool.iter().copied().min_by_key(|peer| {
+        while let Some(next) = unranked_members.iter().copied().min_by_key(|peer| {
             (
-                !self.counts_as_alive(*peer, should_heed_notices),
-                should_heed_notices && self.has_notice(*peer),
+                !self.counts_as_alive(*peer, considers_notices),
+                considers_notices && self.has_notice(*peer),
                 chosen_by_zone.get(self.zone(*peer)).copied(),
                 *peer != self.status.id,
                 !configuration.voters.contains(peer),
@@ -317,7 +322,7 @@ impl Plan<'_> {
                 *peer,
             )
         }) {
-            pool.remove(&next);
+            unranked_members.remove(&next);
             *chosen_by_zone.entry(self.zone(next)).or_default() += 1;
             ranked.push(next);
         }
@@ -361,10 +366,10 @@ impl Plan<'_> {
         peer == self.status.id || (!proven_dead && silent < self.limits.member_silent_max)
     }
 
-    /// Like `is_alive`, but stricter if `should_heed_notices` is true and some voter has a termination notice. The
+    /// Like `is_alive`, but stricter if `considers_notices` is true and some voter has a termination notice. The
     /// shorter limit `notice_silent_max` then applies too.
-    fn counts_as_alive(&self, peer: PeerId, should_heed_notices: bool) -> bool {
-        let is_urgent = should_heed_notices && self.any_voter_has_notice();
+    fn counts_as_alive(&self, peer: PeerId, considers_notices: bool) -> bool {
+        let is_urgent = considers_notices && self.any_voter_has_notice();
         let has_timed_out = is_urgent && self.silent_for(peer) >= self.limits.notice_silent_max;
         self.is_alive(peer) && !has_timed_out
     }

@@ -1,4 +1,4 @@
-//! Messages between Raft peers. Each variant names the file with its rules.
+//! Messages between Raft peers. The comment of each request names the file that handles it.
 //!
 //! There is no message for proposals: a follower forwards whole requests to the leader, not log entries.
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::types::{Configuration, Entry, Index, Term};
 
-/// A message without its addressing. The sender's term is in the [`super::Envelope`].
+/// The content of a message. The sender, the receiver and the sender's term are in the [`super::Envelope`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     /// Asks whether the receiver would vote for the sender in the next term. This message changes no term and no vote
@@ -48,8 +48,8 @@ pub enum Message {
         prev_term: Term,
         /// The leader's commit index.
         commit: Index,
-        /// The number of the leader's newest read round. The reply repeats it, which confirms the leader for reads
-        /// (`read.rs`).
+        /// The number of the leader's newest *read round*. The reply repeats the number. Once a quorum has repeated it,
+        /// the leader knows that it still leads and may serve reads (`read.rs`).
         round: u64,
         /// The entries, consecutive from `prev + 1`.
         entries: Vec<Entry>,
@@ -62,7 +62,7 @@ pub enum Message {
         round: u64,
     },
     /// Tells the follower that the entries it acknowledged in this term are committed up to `index`. The follower does
-    /// not reply, because its reply to the next heartbeat gives the leader the same information (`replication.rs`).
+    /// not reply to this message (`replication.rs`).
     Committed {
         /// The last committed index. It is never higher than the index that the follower acknowledged.
         index: Index,
@@ -89,7 +89,8 @@ pub enum Message {
     },
     /// Tells the receiver to start an election now, because the leader transfers its leadership (`transfer.rs`).
     TimeoutNow,
-    /// A follower asks for the read index for one batch of reads (`read.rs`).
+    /// A follower asks for the *read index* of a batch of reads: the index that the follower must apply before it
+    /// serves these reads (`read.rs`).
     Read {
         /// The follower's number for the batch.
         batch: u64,

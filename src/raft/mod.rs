@@ -3,8 +3,8 @@
 //! This code (the *core*) does no I/O: it uses no async, sockets, clocks or disk, and payloads are opaque bytes.
 //!
 //! A peer is one *incarnation* of a process, i.e. one run from start to exit. A peer's id is chosen at random when the
-//! process starts, and is never reused. So a peer never restarts. When a process restarts, its old peer stops and a new
-//! peer joins (src/README.md, "Why it is safe without a disk").
+//! process starts, and is never reused. So a restarted process joins as a new peer, and its old peer never returns
+//! (src/README.md, "Why it is safe without a disk").
 //!
 //! - `node.rs`: the peer [`Raft`] and its step function. The rules are `impl Raft` blocks in `election.rs`,
 //!   `replication.rs`, `read.rs`, `snapshot.rs`, `membership.rs`, `transfer.rs` and `idle.rs`.
@@ -12,8 +12,8 @@
 //!   `quorum.rs` counts votes.
 //! - `membership_plan.rs`: which membership change to propose next. The core does not call this code; the leader's
 //!   actor does.
-//! - `recovery.rs`: whether a cluster that lost its majority may start a new epoch, with new peers.
-//! - `show.rs` and getters such as [`Raft::log`]: for the simulation's checkers and traces (`sim/src/core`).
+//! - `recovery.rs`: whether a cluster that lost its majority may start a new epoch (a new generation of the cluster).
+//! - `show.rs` and getters such as [`Raft::log`] serve the simulation's checkers and traces (`sim/src/core`).
 //!
 //! The core does not forward a follower's proposals to the leader; the core's caller does that. There are no lease
 //! reads, because leases depend on accurate clocks.

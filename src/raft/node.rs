@@ -1,4 +1,4 @@
-//! [`Raft`], one peer: its state, the step function, and what all roles share.
+//! The type [`Raft`], which is one peer: its state, its step function, and the code that all roles share.
 //!
 //! The rules are `impl Raft` blocks in other files: `election.rs`, `replication.rs`, `read.rs`, `snapshot.rs`,
 //! `membership.rs`, `transfer.rs` and `idle.rs`.
@@ -20,7 +20,7 @@ use super::types::{
     PeerId, Ready, Rejected, Role, Start, Status, Term, Usage,
 };
 
-/// A leader keeps extra log entries for members that answer but lag. The limit is this factor times
+/// A leader keeps extra log entries for members that answer but lag. The log may then grow to this factor times
 /// `Config::log_bytes_kept`, plus the size of the snapshot being sent. If a member lags further, sending it a new
 /// snapshot is cheaper.
 const LAGGING_LOG_BYTES_FACTOR: usize = 4;
@@ -58,10 +58,10 @@ pub struct Raft {
     /// The extra time until the next heartbeat, as announced by an idle leader in its last message (`idle.rs`). Zero if
     /// the leader announced no pause.
     pub(super) leader_pause: Duration,
-    /// See [`Raft::allow_idle`].
+    /// Whether this peer, as a leader, may slow its heartbeats while the cluster is idle. See [`Raft::allow_idle`].
     pub(super) may_idle: bool,
-    /// Set when the leader's process is reported gone. Until this time, delayed messages from that leader do not make
-    /// it this peer's leader again.
+    /// Set when the leader's process is reported gone ([`Input::Unreachable`]). Until this time, this peer does not
+    /// accept that leader again, even if delayed messages from it arrive.
     pub(super) ignore_leader_until: Duration,
     pub(super) election_deadline: Duration,
     pub(super) log: Log,
@@ -69,7 +69,7 @@ pub struct Raft {
     pub(super) incoming_snapshot: Option<IncomingSnapshot>,
     pub(super) counters: Counters,
     pub(super) now: Duration,
-    /// Time of the last tick. Ticks must come even while messages keep arriving, because some work is done only at ticks.
+    /// Time of the last tick. Messages do not postpone the next tick, because some work is done only at ticks.
     last_tick_at: Duration,
     entropy: StdRng,
 }
@@ -129,12 +129,13 @@ impl Raft {
         raft
     }
 
-    /// Handles one input and returns what the caller must do. If `now` goes back, the latest time seen is used.
+    /// Handles one input and returns what the caller must do. If `now` is earlier than in a previous call, the previous
+    /// time is used.
     pub fn step(&mut self, input: Input, now: Duration) -> Ready {
         self.now = self.now.max(now);
         let previous_leader = self.leader;
         let before = (self.role(), self.leader, self.out.term);
-        self.note_activity(&input);
+        self.end_idling_if_active(&input);
         match input {
             Input::Tick => self.on_tick(),
             Input::Message(envelope) => self.on_envelope(envelope),
@@ -203,7 +204,7 @@ impl Raft {
     /// The resources in use, for comparison with the limits in [`Config`].
     pub fn usage(&self) -> Usage {
         let mut usage = Usage {
-            reads_waiting: self.forwarded_reads.waiting(),
+            reads_waiting: self.forwarded_reads.unanswered_count(),
             ..Usage::default()
         };
         if let RoleState::Leader(leadership) = &self.role {
@@ -255,7 +256,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn not_leader(&self) -> Rejected {
+    pub(super) fn not_leader_error(&self) -> Rejected {
         Rejected::NotLeader {
             leader: self.leader,
         }
@@ -438,10 +439,10 @@ impl Raft {
             self.step_down_if_removed();
         }
         self.log.drain_committed(&mut self.out.ready.committed);
-        self.compact_and_count();
+        self.compact_log_and_count_compactions();
     }
 
-    fn compact_and_count(&mut self) {
+    fn compact_log_and_count_compactions(&mut self) {
         let before = self.log.base();
         self.compact_log();
         self.counters.compactions += u64::from(self.log.base() > before);
@@ -451,7 +452,7 @@ impl Raft {
         let (entries, bytes) = (self.config.log_entries_kept, self.config.log_bytes_kept);
         let applied = self.log.commit();
         if self.is_idle() {
-            // Every member has all entries.
+            // In an idle cluster every member has all entries, so the log need not keep any applied entry.
             return self.log.compact(0, 0, applied);
         }
         let RoleState::Leader(leadership) = &self.role else {
@@ -459,7 +460,7 @@ impl Raft {
         };
         let floor = leadership.lowest_needed_index(self.config.election_timeout, self.now);
         self.log.compact(entries, bytes, floor);
-        // Entries for lagging members are kept only up to a larger limit.
+        // The call above kept the entries that lagging members need. Remove these too if they exceed a larger limit.
         let bytes = bytes.saturating_mul(LAGGING_LOG_BYTES_FACTOR) + leadership.snapshot_bytes();
         self.log.compact(usize::MAX, bytes, applied);
     }

@@ -1,5 +1,6 @@
 //! The reads that wait for a read index, on the leader and on a follower. The *read index* is the log index that a peer
-//! must have applied before it may serve the read. The rules are in `read.rs`.
+//! must have applied before it may serve the read. A read is identified by its [`Tag`], an id that the caller chose.
+//! The logic is in `read.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,8 +12,8 @@ use super::types::{Index, PeerId, Tag};
 pub struct WaitingReads {
     /// Reads that were requested on the leader itself.
     pub own: Vec<Tag>,
-    /// The number of each follower's newest batch of reads. A follower has only one batch in progress and may repeat
-    /// its request. So a newer batch replaces an older one, and a repeated request is answered once.
+    /// The sequence number of each follower's newest batch of reads. A follower has only one batch in progress and may
+    /// repeat its request. So a newer batch replaces an older one, and a repeated request is answered once.
     pub batches: BTreeMap<PeerId, u64>,
 }
 
@@ -30,7 +31,7 @@ pub struct ReadRound {
 /// A follower's reads that wait for the leader.
 #[derive(Clone, Debug, Default)]
 pub struct ForwardedReads {
-    /// The number of the newest batch.
+    /// The sequence number of the newest batch.
     pub batch: u64,
     /// The reads that will be sent in the next batch.
     pub waiting: Vec<Tag>,
@@ -50,8 +51,8 @@ pub struct SentBatch {
 }
 
 impl ForwardedReads {
-    /// Number of reads that wait, whether or not the leader has been asked.
-    pub fn waiting(&self) -> usize {
+    /// The number of unanswered reads, both sent and not yet sent.
+    pub fn unanswered_count(&self) -> usize {
         self.waiting.len()
             + self
                 .sent_batch
@@ -61,7 +62,7 @@ impl ForwardedReads {
 }
 
 impl WaitingReads {
-    /// Number of the leader's own reads plus number of the followers' batches.
+    /// Counts the leader's own reads and the followers' batches.
     pub(super) fn len(&self) -> usize {
         self.own.len() + self.batches.len()
     }

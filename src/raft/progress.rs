@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::types::{Config, Index, PeerProgress, Snapshot};
 
-/// A member counts as caught up when all its catch-up rounds (see [`CatchUp`]) have been quick for this long.
+/// A member counts as caught up when it has kept pace with the leader's log for this long. See [`CatchUp`].
 const CAUGHT_UP_DELAY: Duration = Duration::from_secs(1);
 
 /// How entries are sent to a member.
@@ -39,9 +39,10 @@ pub struct SnapshotTransfer {
     /// Chunks sent.
     pub sent: u64,
     /// The number of chunks in the member's latest reply. It is less than `acked` if that reply was delayed, or if the
-    /// member has discarded its chunks. If `acked` does not grow for an election timeout, the transfer resumes here.
+    /// member has discarded its chunks. If `acked` does not grow for an election timeout, the transfer resumes after
+    /// this many chunks.
     pub reported: u64,
-    /// When `acked` last grew, or when the chunks after it were last assumed lost.
+    /// When `acked` last grew, or when the leader last assumed that the unacknowledged chunks were lost.
     pub progressed_at: Duration,
 }
 
@@ -66,7 +67,7 @@ pub struct Progress {
     pub heard_at: Duration,
     /// The end of the last idle pause that the leader announced (`idle.rs`). No message is expected before this time.
     pub paused_until: Duration,
-    /// When the member's process was last reported gone.
+    /// When the member's process was last reported gone, because its connection broke.
     gone_at: Option<Duration>,
     /// How entries are sent.
     pub state: State,
@@ -83,7 +84,7 @@ struct CatchUp {
     /// The index that the member must reach to end the current round.
     target: Index,
     started_at: Duration,
-    /// Since when all rounds have been quick.
+    /// The start of the current series of quick rounds, if there is one.
     quick_since: Option<Duration>,
 }
 
@@ -178,8 +179,8 @@ impl Progress {
         has_advanced
     }
 
-    /// Records that the member refused an append after `prev`. The logs may match up to `match_hint`. Returns false if
-    /// the answer is outdated.
+    /// Records that the member refused an append whose entries follow the index `prev`. The logs may match up to
+    /// `match_hint`. Returns false if the answer is outdated.
     pub fn on_refused(&mut self, prev: Index, match_hint: Index) -> bool {
         match self.state {
             State::Probe { .. } if prev + 1 == self.next => {
@@ -222,8 +223,8 @@ impl Progress {
         self.reset_state(State::Snapshot(SnapshotTransfer::new(now)));
     }
 
-    /// True if the member's catch-up rounds have taken less than `round_timeout` for at least 1 s, including the current
-    /// round.
+    /// True if, for at least [`CAUGHT_UP_DELAY`], each catch-up round has taken less than `round_timeout`. The current
+    /// round counts too.
     pub fn caught_up(&self, round_timeout: Duration, now: Duration) -> bool {
         self.catch_up_round_time(now) < round_timeout
             && self
@@ -365,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_counts_as_gone_until_it_is_heard_a_heartbeat_after_the_report() {
+    fn a_member_counts_as_gone_until_a_message_arrives_at_least_one_heartbeat_later() {
         const HEARTBEAT: Duration = Duration::from_millis(50);
         let mut progress = Progress::new(10, at(0));
         assert!(!progress.is_gone(HEARTBEAT));

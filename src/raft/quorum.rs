@@ -1,7 +1,7 @@
-//! Majorities in simple and joint configurations.
+//! Decides whether a set of voters is a quorum.
 //!
-//! While a configuration is joint, every decision needs a majority of both the old and the new voters (dissertation
-//! 4.3).
+//! While the voters are being changed, the configuration is *joint*: every decision needs a majority of both the old
+//! voters (`outgoing`) and the new voters (`voters`). See Ongaro's dissertation, 4.3.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -154,6 +154,7 @@ mod tests {
             tally(&[(1, true), (2, false), (3, false)]),
             VoteResult::Lost
         );
+        // Peer 9 is not a voter, so its vote does not count.
         assert_eq!(tally(&[(1, true), (9, true)]), VoteResult::Pending);
     }
 }

@@ -1,8 +1,9 @@
-//! Linearizable reads without log entries: ReadIndex (dissertation 6.4), in batches.
+//! Linearizable reads that write no log entries. This is the ReadIndex method (Ongaro's dissertation, 6.4), with
+//! batching.
 //!
 //! The leader confirms its leadership in numbered *read rounds*. Every append carries the number of the current round,
-//! and every answer repeats that number. When a quorum has repeated the number, no other peer was the leader when the
-//! round began. So reads are safe at the commit index of that moment.
+//! and every answer repeats that number. Once a quorum has repeated the number, the leader knows that it was still the
+//! leader when the round began. So reads are safe at the commit index of that moment, which is the *read index*.
 //!
 //! Only one round is in progress at a time. A round serves all reads that arrived before it began. Similarly, a follower
 //! sends only one batch of reads to its leader at a time. There are no lease reads, because leases depend on clocks.
@@ -17,8 +18,8 @@ use super::types::{Index, PeerId, Rejected, Tag};
 const READS_WAITING_MAX: usize = 65_536;
 
 impl Raft {
-    /// Queues a read. A leader queues it for the next round, and a follower for its next batch to the leader. Refuses
-    /// the read if the queue is full or no leader is known.
+    /// Queues the read that has the id `tag`. A leader queues it for the next round, and a follower for its next batch
+    /// to the leader. Refuses the read if the queue is full or no leader is known.
     pub(super) fn on_read(&mut self, tag: Tag) {
         let waiting_count = match &mut self.role {
             RoleState::Leader(leadership) if leadership.reads.own.len() < READS_WAITING_MAX => {
@@ -31,7 +32,7 @@ impl Raft {
             return self.out.ready.reads.push((tag, Err(Rejected::Overloaded)));
         }
         if self.leader.is_none() {
-            let refusal = self.not_leader();
+            let refusal = self.not_leader_error();
             return self.out.ready.reads.push((tag, Err(refusal)));
         }
         self.forwarded_reads.waiting.push(tag);
@@ -51,7 +52,8 @@ impl Raft {
         }
     }
 
-    /// Answers the reads of the batch that was sent to the leader. `index` is `None` if that peer is not the leader.
+    /// Answers the reads of the batch that was sent to the leader. `index` is `None` if the peer that replied is no
+    /// longer the leader.
     pub(super) fn on_read_reply(&mut self, batch: u64, index: Option<Index>) {
         if batch != self.forwarded_reads.batch {
             return;
@@ -59,7 +61,7 @@ impl Raft {
         let Some(sent_batch) = self.forwarded_reads.sent_batch.take() else {
             return;
         };
-        let answer = index.ok_or_else(|| self.not_leader());
+        let answer = index.ok_or_else(|| self.not_leader_error());
         let reads = sent_batch.tags.into_iter().map(|tag| (tag, answer.clone()));
         self.out.ready.reads.extend(reads);
         self.forward_reads();
@@ -84,7 +86,7 @@ impl Raft {
 
     /// Fails all forwarded reads, because the leader has changed or does not answer.
     pub(super) fn fail_forwarded_reads(&mut self) {
-        let refusal = self.not_leader();
+        let refusal = self.not_leader_error();
         let sent_batch = self.forwarded_reads.sent_batch.take();
         let waiting = std::mem::take(&mut self.forwarded_reads.waiting);
         let tags = sent_batch

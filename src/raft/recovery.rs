@@ -8,19 +8,20 @@
 //! later epoch p. The *winner* is the survivor with the most complete log.
 //!
 //! Every survivor of g *promises* (p, winner): it agrees that only this winner may start p. From then on the survivor
-//! takes no part in g: it does not vote, append or answer. It also never promises p or an earlier epoch again. When all
-//! survivors have promised, the winner starts p. The winner is the only voter, and its whole log is the initial state.
+//! takes no part in g: it does not vote, append or answer. It also makes no further promise for p or for an earlier
+//! epoch. When all survivors have promised, the winner starts p. The winner is the only voter, and its whole log is the
+//! initial state.
 //!
-//! The survivors are the members that are not proven dead. There can be one more survivor: a peer that the newest
-//! configuration removed, such as the leader that committed that configuration. The removed peer counts as a survivor
-//! if at least one member survives, and the removed peer's log is more complete than every surviving member's log.
+//! The survivors are the members that are not proven dead. There can be one more survivor: a peer that is no longer in
+//! the newest configuration, such as a leader that committed its own removal. The removed peer counts as a survivor if
+//! at least one member survives, and the removed peer's log is more complete than every surviving member's log.
 //!
 //! **Why an epoch has only one winner.** Assume that two peers, W and V, both start p. Before W started p, every
 //! member in W's plan that was not proven dead had promised (p, W), including W itself. There are two cases:
 //! - V is a member of the newest configuration in W's plan. V was not dead, because V started p. So V had promised
 //!   (p, W) as well as (p, V). But a peer promises an epoch to one winner only. (For a newer configuration that W's
 //!   plan does not know, see "Why epoch g is over".)
-//! - That configuration removed V. Then V's plan had a surviving member, which promised (p, V). That member cannot
+//! - That configuration removed V. Then V's plan included a surviving member, and this member promised (p, V). That member cannot
 //!   also have promised (p, W), even if the member was W itself.
 //!
 //! A delayed earlier attempt does no harm either. A plan's epoch is higher than all epochs that the plan's survivors
@@ -30,9 +31,9 @@
 //!
 //! **Why epoch g is over.** To commit an entry in g, a leader needs a quorum of some configuration. If the winner's log
 //! has that configuration, all members of the configuration have promised or are dead, so there is no quorum. Otherwise
-//! the configuration is newer than the winner's log. Then peers that are now proven dead created it, and the cluster
-//! continued without these survivors. There is only one protection against that case: the coordinator asks every node
-//! that it can reach, and gives up if any node has a leader of this cluster.
+//! the configuration is newer than the winner's log. This means that peers who are now proven dead created the
+//! configuration, and that the cluster continued without the survivors. There is only one protection against that case:
+//! the coordinator asks every node that it can reach, and gives up if any node has a leader of this cluster.
 //!
 //! These guarantees depend on correct evidence. If an operator declares living peers dead, the cluster may split into
 //! two halves that both continue. Once the halves reach each other again, no node follows the lower epoch.
@@ -165,10 +166,10 @@ pub struct RecoveryPlan {
     pub winner: PeerId,
     /// Where the winner's log ends.
     pub position: Position,
-    /// A term that no survivor has exceeded; the terms of the new epoch come after it.
+    /// The highest term that any peer reported. The terms of the new epoch are higher.
     pub term: Term,
     /// Every member of the newest configuration. If that configuration removed the winner, the winner is listed too.
-    /// A removed peer can win when no surviving member has that peer's last entries.
+    /// A removed peer can win if its log is more complete than the log of every surviving member.
     pub members: BTreeMap<PeerId, MemberReport>,
 }
 
@@ -273,7 +274,7 @@ pub enum RecoveryRefused {
 ///
 /// - `own_id` is the peer that coordinates the recovery.
 /// - `reports` has the reports, keyed by the queried address.
-/// - `processes` has the process of every member that the reports name.
+/// - `processes` identifies the process of every member that appears in the reports.
 /// - `gone_in_cloud` has the members that the cloud reports as gone.
 /// - `declared_dead` has the names that the operator declared dead.
 pub fn plan_recovery(
@@ -332,8 +333,8 @@ impl Planner<'_> {
     fn plan(&self) -> Result<RecoveryPlan, RecoveryRefused> {
         // Find the most complete log. It has every committed entry that any reported log has, because elections compare
         // logs in the same way. So this log's configuration is the newest committed configuration, or a later one.
-        let reported = self.summaries.iter();
-        let most_complete = reported.max_by_key(|(_, summary)| summary.position);
+        let all_summaries = self.summaries.iter();
+        let most_complete = all_summaries.max_by_key(|(_, summary)| summary.position);
         let (report, best_summary) = most_complete.ok_or(RecoveryRefused::NoReplica)?;
         let configuration = &best_summary.configuration;
         if best_summary.position.index == 0 {
@@ -346,8 +347,8 @@ impl Planner<'_> {
             MemberState::Survives(summary) => Some(summary.position),
             MemberState::Dead(_) => None,
         });
-        // Add the peer with the most complete log if it was removed, but only if some member survives. That member
-        // promises to one winner only. Without such a member, two removed peers could both start an epoch.
+        // If the most complete log belongs to a removed peer, add that peer, but only if some member survives. The
+        // member promises the epoch to one winner only, which keeps two removed peers from both starting it.
         let best_member_position = member_positions.max();
         if best_member_position.is_some_and(|position| position < best_summary.position) {
             let is_voter = false;
@@ -514,7 +515,8 @@ impl Raft {
         (self.log.last_term(), self.log.last())
     }
 
-    /// The entries that are not known to be committed. A winner applies them too, because its whole log wins.
+    /// The entries that are not known to be committed. The winner of a recovery applies them too, because its whole log
+    /// becomes the new epoch's initial state.
     pub fn uncommitted(&self) -> Vec<Entry> {
         let tail = self.log.commit() + 1..=self.log.last();
         tail.filter_map(|index| self.log.get(index).cloned())

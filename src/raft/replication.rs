@@ -1,11 +1,15 @@
 //! Log replication: propose, send, append, acknowledge, commit.
 //!
-//! An append without entries is both a heartbeat and a consistency check. The append names the entry just before the
-//! next entry to send. A follower that missed entries refuses the append, and the leader sends the entries again.
+//! An append without entries is both a heartbeat and a consistency check. Every append carries the index and term of
+//! the preceding entry (`prev`, `prev_term`). A follower that missed entries refuses the append, and the leader sends
+//! the entries again.
 //!
 //! Appends are pipelined, except while the leader is still searching for the index where a follower's log matches
 //! (`progress.rs`). Followers learn the commit index from the next append. If there is nothing to append, the leader
 //! sends a `Committed` message, which needs no answer.
+//!
+//! Each append also carries `round`, the number of the newest *read round*. In a read round, the leader confirms with a
+//! quorum that it still leads (`read.rs`).
 
 use std::time::Duration;
 
@@ -19,11 +23,11 @@ use super::progress::{Progress, State};
 use super::types::{Config, Entry, Index, Payload, PeerId, Rejected, Term};
 
 impl Raft {
-    /// Appends the payloads as one batch with consecutive indexes, and returns the first index and the term. Otherwise
-    /// returns the reason why the payloads are rejected.
+    /// Appends the payloads as one batch with consecutive indexes, and returns the first index and the term. If the
+    /// payloads are rejected, returns the reason.
     pub(super) fn propose(&mut self, payloads: Vec<Bytes>) -> Result<(Index, Term), Rejected> {
         let RoleState::Leader(leadership) = &self.role else {
-            return Err(self.not_leader());
+            return Err(self.not_leader_error());
         };
         if leadership.transfer.is_some() {
             return Err(Rejected::Transferring);
@@ -63,7 +67,7 @@ impl Raft {
             RoleState::Leader(leadership) if leadership.heartbeat_at <= self.now => {
                 leadership.heartbeat_at = next_heartbeat_at;
                 if let Some(transfer) = &mut leadership.transfer {
-                    // Repeat `TimeoutNow`, which may have been lost.
+                    // The target of the leadership transfer may have missed `TimeoutNow`, so send it again.
                     transfer.is_timeout_now_sent = false;
                 }
             }
@@ -189,12 +193,12 @@ impl Raft {
             return false;
         };
         let replicated_index = leadership.quorum_index(&self.log, self.out.id);
-        let is_advancing =
+        let can_commit =
             replicated_index > self.log.commit() && replicated_index >= leadership.first_index;
-        if is_advancing {
+        if can_commit {
             self.log.commit_to(replicated_index);
         }
-        is_advancing
+        can_commit
     }
 }
 
@@ -264,7 +268,7 @@ impl MemberSender<'_> {
     }
 
     /// Assumes that an unanswered probe was lost, so that the probe is sent again. A member that has been silent for an
-    /// election timeout gets no new probe, because it may never read the entries.
+    /// election timeout gets no new probe, because the probe's entries would probably be sent in vain.
     fn retry_unanswered_probe(&mut self) {
         let is_responsive = self.progress.silent_for(self.now) < self.config.election_timeout;
         if let State::Probe { sent } = &mut self.progress.state {

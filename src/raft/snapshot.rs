@@ -16,12 +16,12 @@ use super::node::{Raft, RoleState};
 use super::progress::{SnapshotTransfer, State};
 use super::types::{Config, Index, PeerId, Snapshot};
 
-/// If a member is silent for this long, its transfer releases the snapshot's memory.
+/// If a member is silent for this long, the transfer to it is reset, so that the snapshot's memory can be freed.
 const TRANSFER_SILENT_MAX: Duration = Duration::from_secs(10);
 /// After this time an unanswered [`super::Ready::snapshot_wanted`] is repeated.
 const SNAPSHOT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum memory reserved in advance for an incoming snapshot. A larger snapshot grows as it arrives, so a corrupt
-/// length does no harm.
+/// The maximum memory reserved in advance for an incoming snapshot. With this limit, a corrupt length cannot cause a
+/// huge allocation. The buffer of a larger snapshot grows as the chunks arrive.
 const INCOMING_RESERVE_BYTES_MAX: u64 = 64 << 20;
 
 impl Raft {
@@ -100,7 +100,7 @@ impl Raft {
             && transfer
                 .snapshot
                 .as_ref()
-                .is_some_and(|sent| sent.index == index)
+                .is_some_and(|snapshot| snapshot.index == index)
         {
             transfer.on_received(offset / chunk_bytes, now);
         }
@@ -135,12 +135,13 @@ impl Raft {
             .take_if(|incoming| incoming.index <= commit);
     }
 
-    /// Adds the chunk if it is the next one; returns how many bytes of the snapshot have been received.
+    /// Adds the chunk to the incoming snapshot, if it is the next chunk. Returns the number of bytes received so far.
     fn receive_chunk(&mut self, from: PeerId, chunk: Chunk) -> u64 {
         let is_newer = self
             .incoming_snapshot
             .as_ref()
             .is_none_or(|current| current.index < chunk.index);
+        // Only the first chunk of a snapshot has the configuration.
         if is_newer && let Some(configuration) = chunk.configuration {
             let capacity = chunk.total.min(INCOMING_RESERVE_BYTES_MAX) as usize;
             self.incoming_snapshot = Some(IncomingSnapshot {
@@ -205,7 +206,7 @@ impl SnapshotTransfer {
         }
     }
 
-    /// True if the log no longer has the entries after the snapshot.
+    /// True if the log no longer has the entries after the snapshot. `base` is the index before the log's first entry.
     fn is_outdated(&self, base: Index) -> bool {
         self.snapshot
             .as_ref()
@@ -320,7 +321,7 @@ mod tests {
         snapshot_wanted
     }
 
-    /// Encoding a large state may take so long that the core repeats its request for a snapshot.
+    /// Encoding a large state may take so long that the leader repeats its request for a snapshot.
     #[test]
     fn a_late_answer_to_the_first_of_two_snapshot_requests_is_used() {
         let mut raft = leader();

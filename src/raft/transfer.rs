@@ -10,8 +10,8 @@ use super::node::{Raft, RoleState};
 use super::types::PeerId;
 
 impl Raft {
-    /// Starts a transfer. Ignored unless this peer leads and the target is another voter of the newest configuration.
-    /// The caller sees the result in [`super::Status`].
+    /// Starts a transfer. Does nothing unless this peer leads and the target is another voter of the newest
+    /// configuration. The caller sees the result in [`super::Status`].
     pub(super) fn on_transfer(&mut self, target: PeerId) {
         let until = self.now + self.config.election_timeout;
         let is_eligible = self.log.configuration().voters.contains(&target) && target != self.id();
@@ -26,7 +26,8 @@ impl Raft {
         }
     }
 
-    /// Sends `TimeoutNow` to the target once the target has the whole log. Repeats the message at every heartbeat.
+    /// Sends `TimeoutNow` (the request to start an election) as soon as the target has the whole log. The message is
+    /// repeated at every heartbeat.
     pub(super) fn advance_transfer(&mut self) {
         let last = self.log.last();
         let RoleState::Leader(leadership) = &mut self.role else {
@@ -53,7 +54,8 @@ impl Raft {
         }
     }
 
-    /// Starts an election at once, if the request is from this peer's leader or this peer knows no leader.
+    /// Handles `TimeoutNow`: starts an election at once. The sender must be this peer's leader, unless this peer knows
+    /// no leader.
     pub(super) fn on_timeout_now(&mut self, from: PeerId) {
         let is_sender_accepted = self.leader == Some(from) || self.leader.is_none();
         if is_sender_accepted && self.may_campaign() && !matches!(self.role, RoleState::Leader(_)) {

@@ -29,7 +29,7 @@ impl fmt::Debug for PeerId {
     }
 }
 
-/// A cluster and its epoch. Each recovery from the loss of a majority ends an epoch and starts a new epoch. If a
+/// A cluster and its epoch (its generation). Each recovery from the loss of a majority starts a new epoch. If a
 /// message has a different `ClusterId` than the receiving peer, the peer drops the message and counts the drop.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
 pub struct ClusterId {
@@ -64,7 +64,7 @@ pub struct Configuration {
 /// Content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload {
-    /// The first entry of a new leader's term. Once it is committed, so are all entries before it.
+    /// The first entry of a new leader's term. When this entry is committed, all earlier entries are committed too.
     Empty,
     /// A command for the state machine.
     Command(Bytes),
@@ -101,13 +101,13 @@ pub struct Snapshot {
 pub struct Config {
     /// Time between two heartbeats of a leader (default 50 ms).
     pub heartbeat: Duration,
-    /// Time between two heartbeats of an idle leader (default 500 ms). If it is not longer than `heartbeat`, a leader
-    /// never becomes idle. All peers must have the same value.
+    /// Time between two heartbeats of an idle leader (default 500 ms). A leader can become idle only if this time is
+    /// longer than `heartbeat`. All peers must have the same value.
     pub idle_heartbeat: Duration,
     /// A leader becomes idle after this time without requests (default 1 s).
     pub idle_after: Duration,
-    /// If a follower hears nothing from its leader for one to two times this duration, it tries to become the leader
-    /// (default 500 ms; at least 5 heartbeats).
+    /// If a follower hears nothing from its leader for a random time between this duration and twice this duration, it
+    /// tries to become the leader (default 500 ms; at least 5 heartbeats).
     pub election_timeout: Duration,
     /// Maximum bytes of entries in one append message (default 256 KiB).
     pub append_bytes_max: usize,
@@ -163,11 +163,11 @@ pub enum Start {
     /// as if it had restored a snapshot at this index and term. Indexes and terms continue from the last epoch, so
     /// clients never see them decrease.
     Recovered {
-        /// The last index of the winner's log.
+        /// The last index of the most complete log among the surviving peers.
         index: Index,
         /// A term that no survivor has exceeded; the first election is for the next term.
         term: Term,
-        /// The winner is the only voter; the other survivors are learners.
+        /// The survivor with the most complete log is the only voter; the other survivors are learners.
         configuration: Configuration,
     },
     /// Joins an existing cluster with an empty log. The peer waits for a leader's messages, and stands for election
@@ -181,7 +181,7 @@ pub const BOOTSTRAP_INDEX: Index = 1;
 /// Term of [`BOOTSTRAP_INDEX`]; the first election is for the next term.
 pub const BOOTSTRAP_TERM: Term = 1;
 
-/// An id that the caller gives to a request; the answer carries it too.
+/// An id that the caller gives to a request. The answer carries the same id.
 pub type Tag = u64;
 
 /// A membership change. Only one may be in flight, and only after the leader has committed an entry of its own term.
@@ -212,8 +212,8 @@ pub enum Input {
     Transfer(PeerId),
     /// The transport saw that the peer's process is gone: a connection was refused or reset. This is a stronger sign
     /// than silence. If the peer was the leader, a follower forgets that leader and asks for pre-votes within a
-    /// heartbeat. If the leader is alive after all, its next message makes the follower accept it again. This input may
-    /// be repeated.
+    /// heartbeat. If the leader is alive after all, the follower accepts it again when its next message arrives. This
+    /// input may be repeated.
     Unreachable(PeerId),
     /// The state machine's snapshot, as requested by `Ready::snapshot_wanted`.
     Snapshot {
@@ -263,18 +263,19 @@ pub enum Role {
     Leader,
 }
 
-/// A member's replication progress, as the leader sees it: for the membership plan, `kagero status` and metrics.
+/// A member's replication progress, as the leader sees it. It is used for membership decisions, `kagero status` and
+/// metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerProgress {
     /// The highest index known to match the leader's log.
     pub matched: Index,
-    /// Time since the leader last received a message from it.
+    /// Time since the leader last received a message from the member.
     pub silent: Duration,
     /// Whether the member's process was reported gone and has been silent since. Messages that arrive within one
     /// heartbeat after the report do not count.
     pub gone: bool,
-    /// Whether the member has kept up with the leader's log for at least 1 s. To keep up means to reach the leader's
-    /// last index within an election timeout each time (dissertation 4.2.1).
+    /// Whether the member has kept up with the leader's log for at least 1 s. A member keeps up if it always reaches
+    /// the leader's last index within an election timeout (dissertation 4.2.1).
     pub caught_up: bool,
     /// While a snapshot is being sent: the bytes sent so far, and the snapshot's total size.
     pub snapshot: Option<(u64, u64)>,
@@ -335,7 +336,7 @@ pub struct Counters {
     pub quorums_lost: u64,
     /// Appends that followers refused.
     pub appends_refused: u64,
-    /// Quorum rounds for linearizable reads.
+    /// Times this leader asked a quorum to confirm its leadership, for linearizable reads.
     pub read_rounds: u64,
     /// Snapshots that followers received completely.
     pub snapshots_sent: u64,
@@ -343,7 +344,7 @@ pub struct Counters {
     pub snapshots_installed: u64,
     /// Snapshots installed on this peer because it lagged so far that the leader had compacted the missing entries.
     pub laggards_restored: u64,
-    /// Steps that compacted the log.
+    /// Times the log was compacted.
     pub compactions: u64,
 }
 
@@ -362,11 +363,11 @@ pub struct Envelope {
     pub message: super::Message,
 }
 
-/// What the caller must do after a step, in this order: restore, apply `committed`, answer, send.
+/// What the caller must do after a step, in this order: restore the snapshot, apply `committed`, answer the requests,
+/// and send the messages.
 ///
 /// The caller writes nothing to disk before it sends the messages, because memory is the only storage. The caller must
-/// send only the answers listed here. Passing [`Input::Propose`] to the core does not mean that the proposal has
-/// succeeded.
+/// not answer a request before `proposed` or `reads` has the result.
 #[derive(Clone, Debug, Default)]
 pub struct Ready {
     /// Replace the state machine's state with this snapshot, before anything else.

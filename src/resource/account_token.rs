@@ -31,7 +31,7 @@ pub const ACCOUNT_NAME_ANNOTATION: &str = "kubernetes.io/service-account.name";
 /// The default lifetime of a token, in seconds.
 pub const LIFETIME_SECONDS_DEFAULT: i64 = 3_600;
 /// The `expirationSeconds` of the token volume that is mounted into every pod. As in Kubernetes, the unusual number
-/// distinguishes this token from tokens that a user has asked for.
+/// marks this volume's token, which gets a longer lifetime than other tokens.
 pub const MOUNTED_TOKEN_SECONDS: i64 = 3_607;
 const DAY_SECONDS: i64 = 24 * 3_600;
 /// How much the clocks of two nodes may differ.
@@ -74,7 +74,7 @@ struct ObjectRef {
     uid: String,
 }
 
-/// An object of which only the name and the UID are decoded. The rest may be large.
+/// The name and the UID of a stored object. The rest of the object may be large, so it is not decoded.
 #[derive(Deserialize)]
 struct ObjectIdentity {
     metadata: ObjectRef,
@@ -85,8 +85,8 @@ struct ObjectIdentity {
 pub struct TokenParams {
     /// The audiences of the token; by default [`ISSUER`].
     pub audiences: Vec<String>,
-    /// The lifetime of the token, in seconds.
-    pub seconds: i64,
+    /// The lifetime of the token.
+    pub lifetime_seconds: i64,
     /// The kind, name and UID of the object to which the token is bound. The UID may be empty.
     pub bound: Option<(String, String, String)>,
 }
@@ -111,7 +111,7 @@ fn object_ref(object: &Value) -> ObjectRef {
 }
 
 impl Claims {
-    /// The claims of a requested token.
+    /// Builds the claims of a requested token.
     ///
     /// # Errors
     /// 404 if there is no such account or bound object, 400 if the request is invalid.
@@ -129,10 +129,10 @@ impl Claims {
         let service_account = read_object(view, "serviceaccounts", namespace, account);
         let service_account =
             service_account.ok_or_else(|| not_found("serviceaccounts", account))?;
-        if !(LIFETIME_SECONDS_MIN..=LIFETIME_SECONDS_MAX).contains(&params.seconds) {
+        if !(LIFETIME_SECONDS_MIN..=LIFETIME_SECONDS_MAX).contains(&params.lifetime_seconds) {
             return Err(Status::bad_request(format!(
                 "spec.expirationSeconds: Invalid value: {}: must be from {LIFETIME_SECONDS_MIN} (10 minutes) to {LIFETIME_SECONDS_MAX}",
-                params.seconds
+                params.lifetime_seconds
             )));
         }
         let mut bound = BoundObjects {
@@ -178,7 +178,7 @@ impl Claims {
         Ok(Self::from_parts(
             bound,
             params.audiences,
-            params.seconds,
+            params.lifetime_seconds,
             now,
             entropy,
         ))
@@ -214,14 +214,14 @@ impl Claims {
     }
 
     /// Returns the `requested` audiences for which the token is valid. An empty `requested` means the API's audience.
-    pub fn audiences(&self, requested: &[String]) -> Vec<String> {
+    pub fn valid_audiences(&self, requested: &[String]) -> Vec<String> {
         common_audiences(&self.aud, requested)
     }
 
     /// Checks that the token is still valid, and returns the user that the token identifies.
     ///
     /// # Errors
-    /// Why the token is not valid any more, as a sentence without a full stop.
+    /// Returns the reason why the token is invalid.
     pub fn user(
         &self,
         view: &View,
@@ -271,7 +271,7 @@ impl Claims {
     /// keeps it. Otherwise the holder of the token could add a finalizer to keep the token valid.
     ///
     /// # Errors
-    /// A sentence without a full stop that names the object that is gone.
+    /// Returns a message that names the object that is gone.
     pub fn check_bound_objects(
         &self,
         view: &View,
@@ -454,7 +454,7 @@ mod tests {
         let mut world = world();
         let (now, mut entropy) = (world.now, StdRng::seed_from_u64(1));
         let params = TokenParams {
-            seconds: LIFETIME_SECONDS_MIN,
+            lifetime_seconds: LIFETIME_SECONDS_MIN,
             bound: Some(("Pod".into(), "p".into(), String::new())),
             ..TokenParams::default()
         };
@@ -511,7 +511,7 @@ mod tests {
         let status_code = |account: &str, seconds: i64, bound: Option<[&str; 3]>| {
             let bound = bound.map(|[kind, name, uid]| (kind.into(), name.into(), uid.into()));
             let params = TokenParams {
-                seconds,
+                lifetime_seconds: seconds,
                 bound,
                 ..TokenParams::default()
             };
@@ -552,9 +552,9 @@ mod tests {
             [("3607 ", 365 * DAY_SECONDS), ("1000 vault", 1_000)]
         );
         let (_, vault) = &claims[1];
-        assert_eq!(vault.audiences(&["vault".to_owned()]), ["vault"]);
+        assert_eq!(vault.valid_audiences(&["vault".to_owned()]), ["vault"]);
         assert!(
-            vault.audiences(&[]).is_empty(),
+            vault.valid_audiences(&[]).is_empty(),
             "the vault token should not be valid for the API"
         );
         for (_, claims) in &claims {

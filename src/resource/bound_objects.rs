@@ -1,8 +1,9 @@
-//! [`BoundMetadataCache`]: reads and caches the UID and the deletion time of the objects that tokens are bound to.
+//! [`BoundMetadataCache`]: reads and caches the UID and the deletion time of the objects that ServiceAccount tokens are
+//! bound to: ServiceAccounts, pods and Secrets.
 //!
-//! Each request with a token needs these two fields, and so does each open watch every few seconds. A client may make
-//! its ServiceAccount very large. To avoid parsing a large object again and again, its fields are cached until the
-//! object changes.
+//! These two fields are checked for each request with a token, and every few seconds for each open watch. A client may
+//! make its ServiceAccount very large. To avoid parsing a large object again and again, the two fields are cached until
+//! the object changes.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,12 +32,12 @@ struct Object {
     metadata: Metadata,
 }
 
-/// The fields of large objects, by store key, each with the revision of its object.
+/// Maps the store key of a large object to the object's revision and [`Metadata`].
 #[derive(Debug, Default)]
 pub struct BoundMetadataCache(RefCell<BTreeMap<String, (Revision, Metadata)>>);
 
 impl BoundMetadataCache {
-    /// The fields of the object with this store key; `None` if it does not exist.
+    /// The [`Metadata`] of the object with this store key; `None` if it does not exist.
     pub(super) fn get(&self, view: &View, key: &str) -> Option<Metadata> {
         let record = view.get(key)?;
         let mut entries = self.0.borrow_mut();

@@ -56,7 +56,7 @@ use crate::store::{Event, Record, Revision, View};
 
 /// The label of an EndpointSlice that names its Service.
 pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
-pub use custom::{CustomDefinition, CustomObject, untyped_kinds};
+pub use custom::{CustomDefinition, CustomObject, kinds_without_own_table};
 use entry::Entry;
 pub use entry::PodSummary;
 pub use filling::{AppliedChanges, Filling};
@@ -68,23 +68,24 @@ use usage::ClusterUsage;
 
 /// A kind of object that the cache holds.
 pub trait Cached: Decode + k8s_openapi::Resource + Send + Sync + 'static {
-    /// The prefix of its keys in the store, `<plural>[.<group>]`, for example `deployments.apps`.
-    const PREFIX: &'static str;
+    /// The first part of this kind's store keys, which identifies the kind: `<plural>[.<group>]`, for example
+    /// `deployments.apps`.
+    const KIND_PREFIX: &'static str;
     /// The object's metadata.
     fn meta(&self) -> &ObjectMeta;
     /// Mutable access to the object's metadata, used to set the resourceVersion.
     fn meta_mut(&mut self) -> &mut ObjectMeta;
-    /// The table of this kind in a cache.
+    /// The cache's table (map of objects) for this kind.
     fn table(cache: &Cache) -> &Table<Self>;
     /// Mutable access to the table of this kind in a cache.
     fn table_mut(cache: &mut Cache) -> &mut Table<Self>;
 }
 
-/// One change of one object, from which controllers compute the keys to reconcile.
+/// One change of one object. Controllers use it to decide which objects to reconcile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// The store prefix of the object's kind, e.g. `pods`.
-    pub prefix: String,
+    pub kind_prefix: String,
     /// The object's key.
     pub key: ObjectKey,
     /// The object's UID. It is also set if the object was deleted.
@@ -115,8 +116,9 @@ pub struct Owner {
 }
 
 macro_rules! tables {
-    ($($field:ident: $kind:ty = $prefix:literal),+ $(,)?) => {
-        /// The tables of all kinds at one revision. Cheap to clone; a clone never changes.
+    ($($field:ident: $kind:ty = $kind_prefix:literal),+ $(,)?) => {
+        /// The objects at one revision, in one table per kind. Cloning is cheap, and later changes do not affect a
+        /// clone.
         ///
         /// Invariant: the cache equals a new cache filled from the store at the same revision. There is one exception:
         /// if the newest value of an object cannot be decoded, the cache keeps the object's last readable value.
@@ -135,7 +137,7 @@ macro_rules! tables {
         }
 
         $(impl Cached for $kind {
-            const PREFIX: &'static str = $prefix;
+            const KIND_PREFIX: &'static str = $kind_prefix;
             fn meta(&self) -> &ObjectMeta {
                 &self.metadata
             }
@@ -151,12 +153,12 @@ macro_rules! tables {
         })+
 
         /// Whether the objects with this prefix in the store have a table of their own.
-        fn has_table(prefix: &str) -> bool {
-            matches!(prefix, $($prefix)|+)
+        fn has_table(kind_prefix: &str) -> bool {
+            matches!(kind_prefix, $($kind_prefix)|+)
         }
 
         impl Cache {
-            /// The number of all objects.
+            /// The total number of objects.
             pub fn len(&self) -> usize {
                 0 $(+ self.$field.objects.len())+
             }
@@ -169,10 +171,10 @@ macro_rules! tables {
             /// Sets (`Some`) or removes (`None`) the object with this store key. Ignores kinds that are not cached.
             /// Returns the change, or the reason why the value could not be decoded.
             fn set(&mut self, key: &str, record: Option<&Record>) -> Result<Option<Change>, serde_json::Error> {
-                let Some((prefix, key)) = split_key(key) else { return Ok(None) };
-                match prefix {
-                    $($prefix => self.replace::<$kind>(key, record).map(Some),)+
-                    _ => match custom::table_key(prefix, &key) {
+                let Some((kind_prefix, key)) = split_key(key) else { return Ok(None) };
+                match kind_prefix {
+                    $($kind_prefix => self.replace::<$kind>(key, record).map(Some),)+
+                    _ => match custom::table_key(kind_prefix, &key) {
                         Some(key) => self.replace::<CustomObject>(key, record).map(Some),
                         None => Ok(None),
                     },
@@ -318,7 +320,7 @@ impl Cache {
         entries.map(|(key, entry)| (key, entry.object()))
     }
 
-    /// The pods of a namespace whose summary matches, ordered by name. Other pods are not decoded.
+    /// The pods of a namespace whose [`PodSummary`] satisfies `matches`, ordered by name. Other pods are not decoded.
     pub fn pods_matching<'a>(
         &'a self,
         namespace: &'a str,
@@ -356,8 +358,8 @@ impl Cache {
 
     /// The objects of a kind in `namespace` that have an owner with this UID, ordered by name.
     ///
-    /// Objects in other namespaces are left out, because a client could falsely name this owner in objects of the
-    /// client's own namespace.
+    /// Objects in other namespaces are left out, because a client in another namespace could create an object with a
+    /// false reference to this owner.
     pub fn owned_by<'a, T: Cached>(
         &'a self,
         namespace: &str,
@@ -452,7 +454,7 @@ impl Cache {
         let labels = |object: &Option<Arc<T>>| object.as_ref()?.meta().labels.clone();
         let labels_before = labels(&old).filter(|before| labels(&new).as_ref() != Some(before));
         Ok(Change {
-            prefix: T::PREFIX.to_owned(),
+            kind_prefix: T::KIND_PREFIX.to_owned(),
             key: ObjectKey::clone(&key),
             uid: uid.unwrap_or_default(),
             owners: owners.into_iter().collect(),
@@ -492,7 +494,8 @@ fn decode<T: Cached>(record: &Record) -> Result<T, serde_json::Error> {
     let mut object = T::decode(&record.value)?;
     let meta = object.meta_mut();
     meta.resource_version = Some(record.mod_revision.to_string());
-    // Only the write path needs the managed fields, and they may be larger than the rest of the object.
+    // Only the code that handles writes needs `managedFields`, and this field may be larger than the rest of the
+    // object.
     meta.managed_fields = None;
     Ok(object)
 }
@@ -516,7 +519,7 @@ fn owners<T: Cached>(object: Option<&T>) -> Vec<Owner> {
     references.iter().map(owner).collect()
 }
 
-/// Fields of some kinds that the cache indexes.
+/// Gives access to the parts of an object that the cache indexes. Most kinds have no such parts.
 trait Indexed {
     /// The object itself, if it is a pod.
     fn as_pod(&self) -> Option<&Pod> {

@@ -6,8 +6,8 @@
 //! runs, so a wrong type is a run-time error.
 //!
 //! Untrusted clients may send expressions, so the interpreter counts evaluation steps and stops at a limit. Kagero does
-//! not use the crate `cel`, because that crate has no such limit. For example, five nested `all` macros over ten items
-//! each keep that crate busy for a quarter of a second. A time limit would not help: a thread cannot be stopped, and
+//! not use the crate `cel`, because that crate has no such limit. For example, five nested `all` macros, each over ten
+//! items, take a quarter of a second in that crate. A time limit would not help: a thread cannot be stopped, and
 //! Kagero's simulation tests need deterministic results.
 
 mod authorizer;
@@ -59,8 +59,9 @@ pub enum CompileError {
 }
 
 impl Program {
-    /// Parses an expression. `patterns` holds compiled regular expressions, and also counts the memory of parsed CEL
-    /// expressions. So all expressions that are parsed with the same `patterns` share one memory limit.
+    /// Parses an expression. Its regular expressions are compiled and stored in `patterns`. The memory of the parsed
+    /// expression is also counted there, so all expressions that are parsed with the same `patterns` share one memory
+    /// limit.
     pub fn parse(text: &str, patterns: &mut Patterns) -> Result<Self, CompileError> {
         if text.len() > TEXT_BYTES_MAX {
             let message = format!("an expression may have at most {TEXT_BYTES_MAX} bytes");

@@ -38,7 +38,7 @@ pub struct Fields {
 #[error("{0}")]
 pub struct ScheduleError(String);
 
-/// The valid numbers of a field, and their names.
+/// The valid numbers of a cron field, and the names that may stand for them, such as `jan`.
 struct FieldRange {
     min: u32,
     max: u32,
@@ -53,14 +53,11 @@ const MONTHS: [&str; 12] = [
     "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
 ];
 const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
-/// The ranges of the five fields: minute, hour, day of the month, month, day of the week.
-const RANGES: [FieldRange; 5] = [
-    range(0, 59, &[]),
-    range(0, 23, &[]),
-    range(1, 31, &[]),
-    range(1, 12, &MONTHS),
-    range(0, 6, &WEEKDAYS),
-];
+const MINUTE_RANGE: FieldRange = range(0, 59, &[]);
+const HOUR_RANGE: FieldRange = range(0, 23, &[]);
+const DAY_RANGE: FieldRange = range(1, 31, &[]);
+const MONTH_RANGE: FieldRange = range(1, 12, &MONTHS);
+const WEEKDAY_RANGE: FieldRange = range(0, 6, &WEEKDAYS);
 
 /// The time zone with this IANA name; `None` if there is none.
 pub fn time_zone(name: &str) -> Option<TimeZone> {
@@ -91,15 +88,18 @@ impl Schedule {
             let message = format!("expected exactly 5 fields, found {found}: [{text}]");
             return Err(ScheduleError(message));
         };
-        let (days, any_day) = parse_field(days, &RANGES[2])?;
-        let (weekdays, any_weekday) = parse_field(weekdays, &RANGES[4])?;
+        let (days, is_any_day) = parse_field(days, &DAY_RANGE)?;
+        let (weekdays, is_any_weekday) = parse_field(weekdays, &WEEKDAY_RANGE)?;
+        let (minutes, _) = parse_field(minutes, &MINUTE_RANGE)?;
+        let (hours, _) = parse_field(hours, &HOUR_RANGE)?;
+        let (months, _) = parse_field(months, &MONTH_RANGE)?;
         Ok(Self::At(Fields {
-            minutes: parse_field(minutes, &RANGES[0])?.0,
-            hours: parse_field(hours, &RANGES[1])?.0,
+            minutes,
+            hours,
             days,
-            months: parse_field(months, &RANGES[3])?.0,
+            months,
             weekdays,
-            has_day_wildcard: any_day || any_weekday,
+            has_day_wildcard: is_any_day || is_any_weekday,
         }))
     }
 
@@ -157,7 +157,7 @@ fn floor_to_minute(time: Timestamp) -> Timestamp {
     Timestamp::from_second(second).unwrap_or(time)
 }
 
-/// The largest unit of a time that does not match the schedule.
+/// The largest unit in which a time differs from the schedule. A wrong month counts as a wrong day.
 enum Mismatch {
     Day,
     Hour,
@@ -190,14 +190,17 @@ fn parse_field(text: &str, range: &FieldRange) -> Result<(u64, bool), ScheduleEr
     for part in text.split(',') {
         let (numbers, step) = match part.split_once('/') {
             None => (part, None),
-            Some((numbers, step)) => (numbers, Some(number(step, &[])?)),
+            Some((numbers, step)) => (numbers, Some(parse_number(step, &[])?)),
         };
         let is_star = matches!(numbers, "*" | "?");
         let (first, last) = match numbers.split_once('-') {
             _ if is_star => (range.min, range.max),
-            Some((first, last)) => (number(first, range.names)?, number(last, range.names)?),
+            Some((first, last)) => (
+                parse_number(first, range.names)?,
+                parse_number(last, range.names)?,
+            ),
             None => {
-                let start = number(numbers, range.names)?;
+                let start = parse_number(numbers, range.names)?;
                 // `5/10` means every tenth number from 5 up to the field's maximum.
                 (start, if step.is_some() { range.max } else { start })
             }
@@ -234,14 +237,14 @@ fn parse_field(text: &str, range: &FieldRange) -> Result<(u64, bool), ScheduleEr
 }
 
 /// Parses a number, or one of the `names` of months or weekdays.
-fn number(text: &str, names: &[&str]) -> Result<u32, ScheduleError> {
+fn parse_number(text: &str, names: &[&str]) -> Result<u32, ScheduleError> {
     if let Some(at) = names
         .iter()
         .position(|name| name.eq_ignore_ascii_case(text))
     {
         // Months count from 1, weekdays from 0.
-        let first = u32::from(names.len() == MONTHS.len());
-        return Ok(at as u32 + first);
+        let is_month = names.len() == MONTHS.len();
+        return Ok(at as u32 + u32::from(is_month));
     }
     let is_all_digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let number = text.parse().ok().filter(|_| is_all_digits);
@@ -254,10 +257,11 @@ fn parse_every(text: &str) -> Result<Schedule, ScheduleError> {
     let mut rest = text;
     let mut seconds = 0_i64;
     while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(error)?;
-        let amount: i64 = rest[..digits].parse().map_err(|_| error())?;
-        let unit_len = rest[digits..].find(|c: char| c.is_ascii_digit());
-        let (unit, after_unit) = rest[digits..].split_at(unit_len.unwrap_or(rest.len() - digits));
+        let digit_count = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(error)?;
+        let amount: i64 = rest[..digit_count].parse().map_err(|_| error())?;
+        let unit_len = rest[digit_count..].find(|c: char| c.is_ascii_digit());
+        let (unit, after_unit) =
+            rest[digit_count..].split_at(unit_len.unwrap_or(rest.len() - digit_count));
         let unit_seconds = match unit {
             "h" => 3_600,
             "m" => 60,
@@ -346,8 +350,8 @@ mod tests {
         ] {
             assert_eq!(due_times(schedule, "UTC", new_year, 2), times, "{schedule}");
         }
-        let never = Schedule::parse("0 0 30 2 *").unwrap();
-        assert_eq!(never.next(timestamp(new_year), &TimeZone::UTC), None);
+        let february_30 = Schedule::parse("0 0 30 2 *").unwrap();
+        assert_eq!(february_30.next(timestamp(new_year), &TimeZone::UTC), None);
     }
 
     #[test]

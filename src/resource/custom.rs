@@ -1,11 +1,12 @@
 //! Custom resources: kinds that a CustomResourceDefinition (CRD) adds while the cluster runs.
 //!
-//! A CRD is stored like any other object. So all nodes start to serve a custom kind at the same store revision, and
-//! stop serving it when the CRD is deleted. There is no separate list of kinds to keep up to date. [`find`] looks up
-//! the CRD by its name, `<plural>.<group>`, and caches the parsed CRD for the next request.
+//! A CRD (called a *definition* in the code) is stored like any other object. So all nodes start to serve a custom kind
+//! at the same store revision, and stop serving it when the CRD is deleted. There is no separate list of kinds to keep
+//! up to date. [`find`] looks up the CRD by its name, `<plural>.<group>`, and caches the parsed CRD for the next
+//! request.
 //!
-//! Custom objects are JSON that a schema describes ([`structure`]). A conversion between versions either changes only
-//! `apiVersion`, or calls a webhook ([`conversion`]).
+//! A custom object is plain JSON, described by a schema ([`structure`]). A conversion between versions either changes
+//! only `apiVersion`, or calls a webhook ([`conversion`]).
 
 mod coerce;
 mod columns;
@@ -45,17 +46,17 @@ use structure::Schema;
 /// The start of the store keys of all CRDs.
 pub const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io/";
 
-/// The size limit of the cache of parsed CRDs. The size of a CRD is the size of its JSON plus the size of its parsed
-/// schemas. Most CRDs have about 20 KB of JSON; the largest known CRDs have 0.5 MB. CRDs that a request or a watch
-/// still uses do not count, because evicting them would free no memory.
+/// The size limit of the cache of parsed CRDs. The size includes their JSON and their parsed schemas. Most CRDs have
+/// about 20 KB of JSON; the largest known CRDs have 0.5 MB. CRDs that a request or a watch still uses do not count,
+/// because evicting them would free no memory.
 const CACHE_BYTES_MAX: usize = 32 << 20;
-/// The memory limit for all parsed schemas. When it is reached, clients' requests may not parse more schemas. The limit
-/// of the cache is not enough, because each watch keeps its schemas in memory. Two thousand typical CRDs take less than
-/// half of this limit.
+/// The memory limit for all parsed schemas. When it is reached, clients' requests may not parse more schemas.
+/// [`CACHE_BYTES_MAX`] alone is not enough, because it does not count the schemas that watches keep in memory. Two
+/// thousand typical CRDs take less than half of this limit.
 const SCHEMAS_BYTES_MAX: usize = 384 << 20;
 /// [`Resource::decode_work_bytes`] estimates how much defaults can enlarge an object, and divides the growth by this
-/// number. The estimate is the worst case, and real objects grow far less. Without the division, lists of real objects
-/// would be rendered in tiny batches.
+/// number. The estimate is the worst case, and real objects grow far less. A list response is built in batches of
+/// limited work. Without the division, these batches would be tiny.
 const GROWTH_DIVISOR: usize = 32;
 
 /// The most recently used CRDs in parsed form, by name. The cache cannot return stale data, because an entry is used
@@ -66,7 +67,7 @@ static CACHE: Mutex<DefinitionCache> = Mutex::new(DefinitionCache {
 });
 
 struct DefinitionCache {
-    /// The number of look-ups so far. It serves as the time at which a definition is used.
+    /// The number of look-ups so far. It serves as a clock for finding the least recently used definitions.
     lookup_count: u64,
     /// Each definition with the `lookup_count` value of its last use.
     definitions: BTreeMap<String, (u64, Arc<Definition>)>,
@@ -125,9 +126,9 @@ pub fn load_definition(name: &str, source: &Bytes) -> Option<Arc<Definition>> {
     }
     let definition = Arc::new(Definition::read(source).ok()?);
     let replaced = {
-        let mut locked = lock_cache();
-        let entry = (locked.lookup_count, definition.clone());
-        locked.definitions.insert(name.to_owned(), entry)
+        let mut cache = lock_cache();
+        let entry = (cache.lookup_count, definition.clone());
+        cache.definitions.insert(name.to_owned(), entry)
     };
     // Drop the old definition only now, after the lock was released.
     drop(replaced);
@@ -167,14 +168,14 @@ fn stored_definitions<'a>(
 ) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
     view.range(DEFINITIONS).filter_map(move |(key, record)| {
         let name = key.rsplit('/').next()?;
-        let (_, own_group) = name.split_once('.')?;
-        let is_in_group = group.is_none_or(|group| group == own_group);
+        let (_, definition_group) = name.split_once('.')?;
+        let is_in_group = group.is_none_or(|group| group == definition_group);
         is_in_group.then_some((name, &record.value))
     })
 }
 
-/// The number of bytes of JSON that [`all`] parses for this `group`. If the result is more than some tens of kilobytes,
-/// the caller should run [`all`] on another thread.
+/// Estimates the work of the function [`all`] for this `group`: the number of bytes of JSON that it parses. If the
+/// result is more than some tens of kilobytes, the caller should run [`all`] on another thread.
 pub fn work_bytes(view: &View, group: Option<&str>) -> usize {
     stored_definitions(view, group)
         .map(|(_, text)| text.len())
@@ -201,8 +202,8 @@ pub fn definitions_in_group<'a>(
 }
 
 /// The number of versions in all definitions except the one with this name.
-pub(super) fn count_other_versions(view: &View, own_name: &str) -> usize {
-    let others = stored_definitions(view, None).filter(|(name, _)| *name != own_name);
+pub(super) fn count_other_versions(view: &View, excluded_name: &str) -> usize {
+    let others = stored_definitions(view, None).filter(|(name, _)| *name != excluded_name);
     let counts =
         others.filter_map(|(name, text)| Some(load_definition(name, text)?.versions.len()));
     counts.sum()
@@ -284,7 +285,7 @@ impl Resource {
         }
     }
 
-    /// The cells of an object's table row.
+    /// The cells of an object's row in the table that `kubectl get` shows.
     pub fn cells(&self, object: &Value, now: jiff::Timestamp) -> Vec<Value> {
         cells(&self.version().columns, object, now)
     }
@@ -301,7 +302,7 @@ impl Resource {
     /// Converts a stored object to what clients of this version see. Adds defaults that the schema has gained since
     /// the object was stored, and removes fields that this version does not have.
     pub fn convert_for_client(&self, object: &mut Value) {
-        if self.has_converter() {
+        if self.has_conversion_webhook() {
             return self.apply_cached_conversion(object);
         }
         let storage_index = self.definition.storage_index();

@@ -1,5 +1,5 @@
 //! Kubernetes' defaults for Deployments, ReplicaSets, ReplicationControllers, DaemonSets, StatefulSets and Secrets. The
-//! defaults of other kinds are in `defaults/`. Each function that is named after a kind sets the defaults of that kind.
+//! defaults of other kinds are in `defaults/`.
 
 pub(crate) mod batch;
 pub(crate) mod pod;
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::schema::json::{ensure_object, items_mut, set_default};
 
-/// `apps/v1 Deployment`.
+/// Sets the defaults of a Deployment.
 pub(super) fn deployment(object: &mut Value) {
     let spec = ensure_object(object, "spec");
     set_default(spec, "replicas", 1);
@@ -26,18 +26,18 @@ pub(super) fn deployment(object: &mut Value) {
         set_default(rolling_update, "maxUnavailable", "25%");
         set_default(rolling_update, "maxSurge", "25%");
     }
-    template(spec);
+    set_template_defaults(spec);
 }
 
-/// `apps/v1 ReplicaSet`.
+/// Sets the defaults of a ReplicaSet.
 pub(super) fn replica_set(object: &mut Value) {
     let spec = ensure_object(object, "spec");
     set_default(spec, "replicas", 1);
-    template(spec);
+    set_template_defaults(spec);
 }
 
-/// `v1 ReplicationController`. If its selector or its own labels are empty, they default to the labels of the pod
-/// template.
+/// Sets the defaults of a ReplicationController. If its selector or its own labels are empty, they default to the
+/// labels of the pod template.
 pub(super) fn replication_controller(object: &mut Value) {
     replica_set(object);
     let labels = object["spec"]["template"]["metadata"]["labels"].clone();
@@ -53,7 +53,7 @@ pub(super) fn replication_controller(object: &mut Value) {
     }
 }
 
-/// `apps/v1 DaemonSet`.
+/// Sets the defaults of a DaemonSet.
 pub(super) fn daemon_set(object: &mut Value) {
     let spec = ensure_object(object, "spec");
     set_default(spec, "revisionHistoryLimit", 10);
@@ -64,10 +64,10 @@ pub(super) fn daemon_set(object: &mut Value) {
         set_default(rolling_update, "maxUnavailable", 1);
         set_default(rolling_update, "maxSurge", 0);
     }
-    template(spec);
+    set_template_defaults(spec);
 }
 
-/// `apps/v1 StatefulSet`.
+/// Sets the defaults of a StatefulSet.
 pub(super) fn stateful_set(object: &mut Value) {
     let spec = ensure_object(object, "spec");
     set_default(spec, "replicas", 1);
@@ -82,8 +82,9 @@ pub(super) fn stateful_set(object: &mut Value) {
     set_default(retention, "whenDeleted", "Retain");
     set_default(retention, "whenScaled", "Retain");
     for claim in items_mut(spec, "volumeClaimTemplates") {
-        // As in Kubernetes, a claim template is a complete object, with `apiVersion`, `kind` and `status`.
-        // Other values of the first two are replaced, because the controllers could not decode them.
+        // As in Kubernetes, a claim template is a complete object, with `apiVersion`, `kind` and `status`. `apiVersion`
+        // and `kind` are always overwritten, because the controllers cannot decode a template that has other values
+        // there.
         if let Some(fields) = claim.as_object_mut() {
             fields.insert("apiVersion".to_owned(), "v1".into());
             fields.insert("kind".to_owned(), "PersistentVolumeClaim".into());
@@ -91,17 +92,17 @@ pub(super) fn stateful_set(object: &mut Value) {
         set_default(ensure_object(claim, "spec"), "volumeMode", "Filesystem");
         set_default(ensure_object(claim, "status"), "phase", "Pending");
     }
-    template(spec);
+    set_template_defaults(spec);
 }
 
 /// Sets the defaults of the pod template in `spec["template"]`. `spec` is the spec of a workload, or a `PodTemplate`.
-pub(super) fn template(spec: &mut Value) {
+pub(super) fn set_template_defaults(spec: &mut Value) {
     let template = ensure_object(spec, "template");
     ensure_object(template, "metadata");
     pod::template_spec(ensure_object(template, "spec"));
 }
 
-/// `v1 Secret`. Sets the default type, and moves `stringData` into `data`.
+/// Sets the default type of a Secret, and moves `stringData` into `data`.
 pub(super) fn secret(object: &mut Value) {
     set_default(object, "type", "Opaque");
     let members = object.as_object_mut();

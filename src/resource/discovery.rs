@@ -2,7 +2,7 @@
 //! resources of all groups in one document; current kubectl versions use it. The *older* form has one document for each
 //! group and version; `kubectl drain`, `kubectl auth can-i` and most libraries still use it.
 //!
-//! The documents are built from the registry (the table of built-in kinds, see `kinds/registry.rs`) and from the
+//! The documents are built from the list of built-in kinds (see `kinds/registry.rs`) and from the
 //! CustomResourceDefinitions. A custom resource never shares an API group with a built-in kind. The documents do not
 //! contain the server's address, because clients already know the address.
 
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value, json};
 
 use super::custom::{Resource, version_sort_key};
-use super::kinds::registry::{Row, Subresource, served};
+use super::kinds::registry::{KindInfo, Subresource, served as built_in_kinds};
 pub use super::version::KUBERNETES_MINOR;
 
 /// Kagero's version in the form that Kubernetes' clients expect, with the Kubernetes version first.
@@ -24,11 +24,11 @@ pub fn git_version(version: &str) -> String {
 }
 
 /// The aggregated form (`APIGroupDiscoveryList`) of `/api` if `is_core` is true, and of `/apis` otherwise.
-pub fn aggregated(is_core: bool, custom: &[Resource]) -> Value {
-    let item = |(group, rows): &(&str, Vec<Row<'_>>)| {
-        let versions: Vec<Value> = versions(rows, group)
+pub fn aggregated(is_core: bool, custom_resources: &[Resource]) -> Value {
+    let item = |(group, kinds): &(&str, Vec<KindInfo<'_>>)| {
+        let versions: Vec<Value> = versions(kinds, group)
             .iter()
-            .map(|version| aggregated_version(rows, group, version))
+            .map(|version| aggregated_version(kinds, group, version))
             .collect();
         let metadata = if group.is_empty() {
             json!({})
@@ -37,13 +37,13 @@ pub fn aggregated(is_core: bool, custom: &[Resource]) -> Value {
         };
         json!({"metadata": metadata, "versions": versions})
     };
-    let groups = by_group(rows(custom));
+    let groups = by_group(all_kinds(custom_resources));
     let items = groups
         .iter()
         .filter(|(group, _)| group.is_empty() == is_core);
     let items = items
         .map(item)
-        .chain((!is_core).then(metrics_api::aggregated));
+        .chain((!is_core).then(metrics_api::aggregated_entry));
     json!({
         "kind": "APIGroupDiscoveryList",
         "apiVersion": "apidiscovery.k8s.io/v2",
@@ -52,14 +52,14 @@ pub fn aggregated(is_core: bool, custom: &[Resource]) -> Value {
     })
 }
 
-fn aggregated_version(rows: &[Row<'_>], group: &str, version: &str) -> Value {
-    let resources: Vec<Value> = rows_in(rows, group, version)
+fn aggregated_version(kinds: &[KindInfo<'_>], group: &str, version: &str) -> Value {
+    let resources: Vec<Value> = kinds_in(kinds, group, version)
         .map(aggregated_resource)
         .collect();
     json!({"version": version, "resources": resources, "freshness": "Current"})
 }
 
-fn aggregated_resource(kind: &Row<'_>) -> Value {
+fn aggregated_resource(kind: &KindInfo<'_>) -> Value {
     let subresource = |subresource: &Subresource| {
         let (group, version, subresource_kind) = group_version_kind(subresource, kind);
         json!({
@@ -86,32 +86,32 @@ fn aggregated_resource(kind: &Row<'_>) -> Value {
 pub fn api_versions() -> Value {
     json!({
         "kind": "APIVersions",
-        "versions": versions(&rows(&[]), ""),
+        "versions": versions(&all_kinds(&[]), ""),
         "serverAddressByClientCIDRs": [],
     })
 }
 
 /// `/apis` in the older form.
-pub fn api_group_list(custom: &[Resource]) -> Value {
-    let groups: Vec<Value> = by_group(rows(custom))
+pub fn api_group_list(custom_resources: &[Resource]) -> Value {
+    let groups: Vec<Value> = by_group(all_kinds(custom_resources))
         .into_iter()
         .filter(|(name, _)| !name.is_empty())
-        .map(|(name, rows)| group_entry(&rows, name))
-        .chain([metrics_api::group()])
+        .map(|(name, kinds)| group_entry(&kinds, name))
+        .chain([metrics_api::group_entry()])
         .collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
-/// `/apis/<group>`.
-pub fn api_group(name: &str, custom: &[Resource]) -> Option<Value> {
-    let rows = rows(custom);
+/// `/apis/<group>` in the older form; `None` if there is no such group.
+pub fn api_group(name: &str, custom_resources: &[Resource]) -> Option<Value> {
+    let kinds = all_kinds(custom_resources);
     let is_metrics = name == metrics_api::GROUP;
-    let is_served = !name.is_empty() && (is_metrics || rows.iter().any(|row| row.group == name));
+    let is_served = !name.is_empty() && (is_metrics || kinds.iter().any(|kind| kind.group == name));
     is_served.then(|| {
         let group = if is_metrics {
-            metrics_api::group()
+            metrics_api::group_entry()
         } else {
-            group_entry(&rows, name)
+            group_entry(&kinds, name)
         };
         let mut object = Map::new();
         object.insert("kind".into(), "APIGroup".into());
@@ -122,20 +122,24 @@ pub fn api_group(name: &str, custom: &[Resource]) -> Option<Value> {
 }
 
 /// A group's entry in the older form.
-fn group_entry(rows: &[Row<'_>], name: &str) -> Value {
+fn group_entry(kinds: &[KindInfo<'_>], name: &str) -> Value {
     let version =
         |version: &&str| json!({"groupVersion": format!("{name}/{version}"), "version": version});
-    let versions: Vec<Value> = versions(rows, name).iter().map(version).collect();
+    let versions: Vec<Value> = versions(kinds, name).iter().map(version).collect();
     json!({"name": name, "versions": versions, "preferredVersion": versions[0]})
 }
 
-/// `/api/v1`, `/apis/<group>/<version>`.
-pub fn api_resource_list(group: &str, version: &str, custom: &[Resource]) -> Option<Value> {
+/// `/api/v1` or `/apis/<group>/<version>` in the older form; `None` if there is no such group and version.
+pub fn api_resource_list(
+    group: &str,
+    version: &str,
+    custom_resources: &[Resource],
+) -> Option<Value> {
     if (group, version) == (metrics_api::GROUP, metrics_api::VERSION) {
-        return Some(metrics_api::resources());
+        return Some(metrics_api::resource_list());
     }
-    let rows = rows(custom);
-    let resources: Vec<Value> = rows_in(&rows, group, version)
+    let kinds = all_kinds(custom_resources);
+    let resources: Vec<Value> = kinds_in(&kinds, group, version)
         .flat_map(resource_entries)
         .collect();
     if resources.is_empty() {
@@ -156,7 +160,7 @@ pub fn api_resource_list(group: &str, version: &str, custom: &[Resource]) -> Opt
 
 /// The entries for a resource and its subresources. A subresource's entry has a group and a version only if they
 /// differ from the group and version of the resource.
-fn resource_entries<'a>(kind: &'a Row<'_>) -> impl Iterator<Item = Value> + use<'a> {
+fn resource_entries<'a>(kind: &'a KindInfo<'_>) -> impl Iterator<Item = Value> + use<'a> {
     let mut resource_entry = json!({
         "name": kind.plural,
         "singularName": kind.singular,
@@ -187,7 +191,7 @@ fn resource_entries<'a>(kind: &'a Row<'_>) -> impl Iterator<Item = Value> + use<
 /// resource, the values of the parent resource are used.
 fn group_version_kind<'a>(
     subresource: &'a Subresource,
-    kind: &Row<'a>,
+    kind: &KindInfo<'a>,
 ) -> (&'a str, &'a str, &'a str) {
     if subresource.kind.is_empty() {
         return (kind.group, kind.version, kind.kind);
@@ -196,10 +200,10 @@ fn group_version_kind<'a>(
 }
 
 /// Adds `shortNames` and `categories` to a resource's entry, unless they are empty.
-fn add_aliases(resource: &mut Value, kind: &Row<'_>) {
+fn add_aliases(resource: &mut Value, kind: &KindInfo<'_>) {
     let (short_names, categories) = match kind.rules.custom {
-        Some(custom) => {
-            let definition = custom.definition();
+        Some(resource) => {
+            let definition = resource.definition();
             (json!(definition.short_names), json!(definition.categories))
         }
         None => (json!(kind.short_names), json!(kind.categories)),
@@ -211,39 +215,39 @@ fn add_aliases(resource: &mut Value, kind: &Row<'_>) {
     }
 }
 
-/// The descriptions ([`Row`]s) of all resources: first the built-in resources, then the custom resources.
-fn rows(custom: &[Resource]) -> Vec<Row<'_>> {
-    let mut rows: Vec<Row<'_>> = served().copied().collect::<Vec<_>>();
-    rows.extend(custom.iter().map(Resource::row));
-    rows
+/// The descriptions of all resources: first the built-in resources, then the custom resources.
+fn all_kinds(custom_resources: &[Resource]) -> Vec<KindInfo<'_>> {
+    let mut kinds: Vec<KindInfo<'_>> = built_in_kinds().copied().collect::<Vec<_>>();
+    kinds.extend(custom_resources.iter().map(Resource::info));
+    kinds
 }
 
-fn rows_in<'a, 'b>(
-    rows: &'a [Row<'b>],
+fn kinds_in<'a, 'b>(
+    kinds: &'a [KindInfo<'b>],
     group: &str,
     version: &str,
-) -> impl Iterator<Item = &'a Row<'b>> {
-    let is_in_version = move |kind: &&Row<'_>| kind.group == group && kind.version == version;
-    rows.iter().filter(is_in_version)
+) -> impl Iterator<Item = &'a KindInfo<'b>> {
+    let is_in_version = move |kind: &&KindInfo<'_>| kind.group == group && kind.version == version;
+    kinds.iter().filter(is_in_version)
 }
 
-/// Groups the rows by API group, in order of first appearance. A map finds each row's group, because there may be
-/// thousands of groups: one for each CustomResourceDefinition.
-fn by_group(rows: Vec<Row<'_>>) -> Vec<(&str, Vec<Row<'_>>)> {
+/// Groups the kinds by API group, in order of first appearance. There may be thousands of groups (one for each
+/// CustomResourceDefinition), so a map is used instead of a linear search.
+fn by_group(kinds: Vec<KindInfo<'_>>) -> Vec<(&str, Vec<KindInfo<'_>>)> {
     let (mut group_indexes, mut groups) = (BTreeMap::new(), Vec::new());
-    for row in rows {
-        let index = *group_indexes.entry(row.group).or_insert(groups.len());
+    for kind in kinds {
+        let index = *group_indexes.entry(kind.group).or_insert(groups.len());
         if index == groups.len() {
-            groups.push((row.group, Vec::new()));
+            groups.push((kind.group, Vec::new()));
         }
-        groups[index].1.push(row);
+        groups[index].1.push(kind);
     }
     groups
 }
 
 /// A group's versions, the preferred one first.
-fn versions<'a>(rows: &[Row<'a>], group: &str) -> Vec<&'a str> {
-    let in_group = rows.iter().filter(|kind| kind.group == group);
+fn versions<'a>(kinds: &[KindInfo<'a>], group: &str) -> Vec<&'a str> {
+    let in_group = kinds.iter().filter(|kind| kind.group == group);
     let versions: BTreeSet<&str> = in_group.map(|kind| kind.version).collect();
     let mut versions = Vec::from_iter(versions);
     versions.sort_by_cached_key(|version| version_sort_key(version));
@@ -321,7 +325,7 @@ mod tests {
         for is_core in [true, false] {
             let list = aggregated(is_core, &[]);
             let items = list["items"].as_array().unwrap().iter();
-            // The metrics API is not in the registry.
+            // The metrics API is not in the list of built-in kinds.
             let items = items.filter(|item| item["metadata"]["name"] != metrics_api::GROUP);
             for version in items.flat_map(|item| item["versions"].as_array().unwrap()) {
                 for resource in version["resources"].as_array().unwrap() {
@@ -329,7 +333,7 @@ mod tests {
                 }
             }
         }
-        for kind in served() {
+        for kind in built_in_kinds() {
             let list = api_resource_list(kind.group, kind.version, &[]).unwrap();
             find_by(&list["resources"], "name", kind.plural);
             older_names.push(kind.plural.to_owned());

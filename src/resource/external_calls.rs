@@ -1,8 +1,8 @@
 //! The calls that a write makes to external servers: admission webhooks and conversion webhooks.
 //!
-//! Planning a write is a pure function, so the planner cannot call a server. Instead, the planner returns the HTTP
-//! requests that must be sent ([`Question`]s). `actors/api/webhooks.rs` sends the questions. Then the write is planned
-//! again with the responses ([`Answers`]).
+//! The *planner* computes how a write changes the store. It is a pure function, so it cannot call a server. Instead,
+//! the planner returns the HTTP requests that must be sent ([`Question`]s). `actors/api/webhooks.rs` sends the
+//! questions. Then the write is planned again with the responses ([`Answers`]).
 //!
 //! An answer is valid only for an identical question. If an object has changed meanwhile, the new plan has a different
 //! question, which must be sent too.
@@ -19,7 +19,7 @@ use super::schema::json::{hash, non_empty_str};
 /// The default port of a webhook's Service.
 const HTTPS_PORT: u16 = 443;
 
-/// A server's response as JSON, or the reason why there is none.
+/// A server's response as JSON, or the reason why the call failed.
 pub type Answer = Result<Value, String>;
 
 /// A POST request to a webhook.
@@ -138,8 +138,8 @@ impl Answers {
         self.by_question.get(&question_id).cloned()
     }
 
-    /// Returns the id of a question, and the UID that the answer must contain. `webhook_name` is part of the id, so the
-    /// same body gets different ids for different webhooks.
+    /// Returns the id of a question, and the `uid` that the request carries and the webhook's answer must repeat.
+    /// `webhook_name` is part of the id, so the same body gets different ids for different webhooks.
     pub(crate) fn question_id_and_uid(&self, webhook_name: &str, body: &Value) -> (u64, String) {
         let id = self.id(webhook_name, body);
         (id, uuid::Uuid::from_u64_pair(self.seed, id).to_string())
@@ -162,19 +162,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_matches_only_the_same_server_body_and_seed() {
+    fn an_answer_matches_only_if_webhook_and_body_and_seed_are_the_same() {
         let mut answers = Answers::new(Timestamp::UNIX_EPOCH, 7);
-        let (body, server) = (json!({"a": 1}), "hook");
-        let id = answers.id(server, &body);
+        let (body, webhook) = (json!({"a": 1}), "hook");
+        let id = answers.id(webhook, &body);
         answers.add(id, Ok(json!(true)));
-        assert!(answers.answer(answers.id(server, &body)).is_some());
+        assert!(answers.answer(answers.id(webhook, &body)).is_some());
         assert!(answers.answer(answers.id("other", &body)).is_none());
         assert!(
             answers
-                .answer(answers.id(server, &json!({"a": 2})))
+                .answer(answers.id(webhook, &json!({"a": 2})))
                 .is_none()
         );
-        assert_ne!(Answers::new(Timestamp::UNIX_EPOCH, 8).id(server, &body), id);
+        assert_ne!(
+            Answers::new(Timestamp::UNIX_EPOCH, 8).id(webhook, &body),
+            id
+        );
     }
 
     #[test]

@@ -2,8 +2,8 @@
 //! serves first. <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>
 //!
 //! [`Schemas`] assigns each request to a priority level and to a flow. A flow is a group of requests, for example all
-//! requests of one user. [`Seats`] decides whether a request is served now, waits, or is refused. This module only
-//! decides; `http/flow.rs` makes the requests wait.
+//! requests of one user. A seat is the permission to run one request; [`Seats`] decides whether a request is served
+//! now, waits, or is refused. This module only decides; `http/flow.rs` makes the requests wait.
 
 mod seats;
 #[cfg(test)]
@@ -84,7 +84,8 @@ struct ResourceRule {
 /// FlowSchemas or PriorityLevelConfigurations as JSON, by name.
 pub type Objects = BTreeMap<String, Value>;
 
-/// Reads `[FlowSchemas, PriorityLevelConfigurations]` from a view. `plan/kind_limits.rs` limits their number and size.
+/// Reads `[FlowSchemas, PriorityLevelConfigurations]` from a view of the store. Reading all of them is cheap, because
+/// `plan/kind_limits.rs` limits their number and size.
 pub fn stored_objects(view: &View) -> [Objects; 2] {
     ["flowschemas", "prioritylevelconfigurations"].map(|plural| {
         let prefix = format!("{plural}.{GROUP}/");
@@ -100,7 +101,7 @@ fn string_or_empty(value: &Value) -> String {
 }
 
 impl Schemas {
-    /// Collects the FlowSchemas, except those without rules or without an existing priority level.
+    /// Collects the FlowSchemas, but skips each one that has no rules or whose priority level does not exist.
     pub fn new(schemas: &Objects, levels: &Objects) -> Self {
         let parse_schema = |(name, object): (&String, &Value)| {
             let spec = &object["spec"];
@@ -123,7 +124,7 @@ impl Schemas {
 
     /// The first FlowSchema that matches a request. An administrator always gets the FlowSchema `exempt`.
     pub fn find(&self, user: &User, access: &Access<'_>) -> Option<&Arc<Schema>> {
-        if user.is_master() {
+        if user.is_superuser() {
             return self.0.iter().find(|schema| schema.name == EXEMPT);
         }
         let matches = |rule: &Rule| rule.matches(user, access);

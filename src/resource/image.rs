@@ -9,7 +9,7 @@ const PATH_BYTES_MAX: usize = 255;
 const TAG_BYTES_MAX: usize = 128;
 /// The number of hexadecimal digits in a SHA-256 hash.
 const SHA256_DIGITS: usize = 64;
-/// Known digest algorithms, with their number of hexadecimal digits.
+/// The known digest algorithms, each with its number of hexadecimal digits.
 const DIGEST_ALGORITHMS: [(&str, usize); 3] =
     [("sha256", SHA256_DIGITS), ("sha384", 96), ("sha512", 128)];
 
@@ -80,7 +80,7 @@ pub fn parse(text: &str) -> Result<Reference<'_>, ReferenceError> {
     is_valid.then_some(reference).ok_or(ReferenceError::Format)
 }
 
-/// Whether the part before the first `/` is a registry and not the start of the path.
+/// Whether `first`, the part before the first `/`, names a registry. Otherwise it is the start of the path.
 fn is_registry(first: &str) -> bool {
     first == "localhost"
         || first.contains(['.', ':'])
@@ -121,8 +121,9 @@ fn is_path_component(text: &str) -> bool {
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else {
         return false;
     };
-    let is_separator =
-        |run: &[u8]| matches!(run, b"" | b"." | b"_" | b"__") || run.iter().all(|b| *b == b'-');
+    let is_separator = |characters: &[u8]| {
+        matches!(characters, b"" | b"." | b"_" | b"__") || characters.iter().all(|b| *b == b'-')
+    };
     is_alphanumeric(*first)
         && is_alphanumeric(*last)
         && bytes.split(|b| is_alphanumeric(*b)).all(is_separator)

@@ -57,12 +57,12 @@ impl Indexes {
             return;
         }
         let next_interval = self.0.partition_point(|(first, _)| *first <= index);
-        let joins_left = next_interval > 0 && self.0[next_interval - 1].1 + 1 == index;
-        let joins_right = self
+        let touches_previous = next_interval > 0 && self.0[next_interval - 1].1 + 1 == index;
+        let touches_next = self
             .0
             .get(next_interval)
             .is_some_and(|next| index + 1 == next.0);
-        match (joins_left, joins_right) {
+        match (touches_previous, touches_next) {
             (true, true) => {
                 self.0[next_interval - 1].1 = self.0[next_interval].1;
                 self.0.remove(next_interval);
@@ -97,10 +97,10 @@ impl Indexes {
         let mut other_intervals = other.0.iter().copied().peekable();
         let mut count = 0;
         for (first, last) in &self.0 {
-            while let Some((start, end)) = other_intervals.peek().copied() {
-                let overlap = (last.min(&end) - first.max(&start) + 1).max(0);
+            while let Some((other_first, other_last)) = other_intervals.peek().copied() {
+                let overlap = (last.min(&other_last) - first.max(&other_first) + 1).max(0);
                 count += overlap as usize;
-                if end > *last {
+                if other_last > *last {
                     break;
                 }
                 other_intervals.next();
@@ -109,7 +109,7 @@ impl Indexes {
         count
     }
 
-    /// The indexes below `end`. This is needed after a Job's `spec.completions` was lowered.
+    /// The indexes below `end`. Used to drop the higher indexes when a Job's `spec.completions` is lowered.
     #[must_use]
     pub fn below(&self, end: i32) -> Self {
         let kept_intervals = self.0.iter().filter(|(first, _)| *first < end);
@@ -179,19 +179,19 @@ mod tests {
     #[test]
     fn indexes_behave_like_a_set_of_numbers() {
         let order = [5, 3, 4, 9, 0, 1, 8, 4, 12, 10];
-        let (mut indexes, mut model) = (Indexes::default(), BTreeSet::new());
+        let (mut indexes, mut expected_set) = (Indexes::default(), BTreeSet::new());
         for index in order {
             indexes.insert(index);
-            model.insert(index);
-            assert_eq!(indexes.len(), model.len());
+            expected_set.insert(index);
+            assert_eq!(indexes.len(), expected_set.len());
             for number in 0..15 {
                 assert_eq!(
                     indexes.contains(number),
-                    model.contains(&number),
+                    expected_set.contains(&number),
                     "{number}"
                 );
             }
-            let missing: Vec<i32> = (0..11).filter(|n| !model.contains(n)).collect();
+            let missing: Vec<i32> = (0..11).filter(|n| !expected_set.contains(n)).collect();
             assert_eq!(indexes.missing(11).collect::<Vec<_>>(), missing);
             let reparsed = Indexes::parse(&indexes.to_string()).unwrap();
             assert_eq!(
@@ -199,7 +199,7 @@ mod tests {
                 "the intervals must stay sorted and merged"
             );
             let others = Indexes::parse("1-4,9,11-20").unwrap();
-            let common = model.iter().filter(|n| others.contains(**n)).count();
+            let common = expected_set.iter().filter(|n| others.contains(**n)).count();
             assert_eq!(
                 (indexes.count_common(&others), others.count_common(&indexes)),
                 (common, common)

@@ -16,18 +16,18 @@
 //! | `labelSelector`, `fieldSelector`, a selector in an object | [`SELECTOR_REQUIREMENTS_MAX`], [`SELECTOR_VALUES_MAX`] | `selector.rs` |
 //! | `continue` | [`CONTINUE_BYTES_MAX`] | `http/continuation.rs` |
 //! | `Accept` | [`ACCEPT_BYTES_MAX`] | `http/accept.rs` |
-//! | a pod's affinity, anti-affinity and topology spread | [`NEIGHBOUR_REQUIREMENTS_MAX`] | `validate/affinity.rs` |
+//! | a pod's affinity, anti-affinity and topology spread | [`INTER_POD_REQUIREMENTS_MAX`] | `validate/affinity.rs` |
 //! | defaults that the schema of a custom resource adds | [`VALUES_MAX`], [`BODY_BYTES_MAX`] | `custom/coerce.rs` |
 //! | schemas and rules in CEL: text, nesting, memory, steps | defined where they are checked | `custom/pattern.rs`, `custom/values.rs`, `cel.rs`, `cel/parse.rs`, `custom/expressions.rs` |
 //! | paths, columns, versions and names of a CustomResourceDefinition | number and bytes, defined where they are checked | `custom/definition_rules.rs` |
 //! | parsed schemas of all definitions that requests and watches use | bytes, defined where they are checked; refused with 429 | `custom.rs` |
 //! | the texts in a table row of a custom resource | bytes, defined where they are checked; longer texts are cut | `custom/columns.rs` |
 //! | custom resources in an OpenAPI document | bytes, defined where they are checked; further resources are left out, and `info.description` says so | `discovery/openapi/parts.rs` |
-//! | all objects of a kind that other requests read: roles, quotas, policies, definitions, classes, APIServices | number and bytes, defined where they are checked | `plan/kind_limits.rs` |
+//! | all stored objects of a kind that is read while serving other requests: roles, quotas, policies, definitions, classes, APIServices | number and bytes, defined where they are checked | `plan/kind_limits.rs` |
 //! | each list and map of an object | [`ITEMS_MAX`], and for metadata [`OWNERS_MAX`], [`FINALIZERS_MAX`] | `validate.rs` |
 //!
-//! Other files check whether an object is valid for its kind, and limit what all requests together may use.
-//! `deploy/README.md` lists the limits for users, in "How large and how many may objects be?".
+//! Two things are checked elsewhere: whether an object is valid for its kind, and how much memory and time all requests
+//! together may use. `deploy/README.md` lists the limits for users, in "How large and how many may objects be?".
 
 use std::cell::Cell;
 use std::fmt;
@@ -45,16 +45,18 @@ pub const DEPTH_MAX: usize = 64;
 /// this limit, one copy takes at most 35 MB. A typical pod has a few hundred values.
 pub const VALUES_MAX: usize = 50_000;
 
-/// Maximum number of values in another server's answer that has many objects. The metrics of ten thousand pods fit.
+/// Maximum number of values in a list of objects that Kagero receives from a conversion webhook or a metrics server.
+/// This is enough for the metrics of ten thousand pods.
 pub const LIST_VALUES_MAX: usize = 4 * VALUES_MAX;
 
-/// Maximum nesting in such an answer. The extra levels are for the list around the objects, and for `managedFields`.
+/// Maximum nesting in a list from a conversion webhook or a metrics server. The extra levels are for the list around
+/// the objects, and for `managedFields`.
 pub const LIST_DEPTH_MAX: usize = DEPTH_MAX + 16;
 
-/// The number of parser events that the aliases of a YAML text may expand to, for each byte of the text. A scalar is
-/// one event; an object or a list is two.
+/// Limits how much content the aliases (`*name`) of a YAML text may repeat, per byte of the text. The unit is the event
+/// of the YAML parser: a scalar is one event, and an object or a list is two.
 pub const YAML_ALIAS_EVENTS_PER_BYTE: usize = 8;
-/// The number of events that aliases may always expand to, however short the text is.
+/// Even in a very short YAML text, the aliases may repeat this many parser events.
 pub const YAML_ALIAS_EVENTS_MIN: usize = 4_096;
 
 /// Longest field name or map key, in bytes. The longest keys in Kubernetes (of labels and annotations) have 317 bytes.
@@ -79,8 +81,9 @@ pub const PATCH_SHIFTED_ELEMENTS_MAX: usize = 10_000_000;
 /// takes about 0.1 s.
 pub const PATCH_WRITTEN_VALUES_MAX: usize = 1_000_000;
 
-/// How often one strategic merge patch may patch the same list element. This happens, for example, with ports that
-/// differ only in their protocol. Each repetition may have to search the whole element.
+/// How often one strategic merge patch may patch the same list element. An element is patched more than once if, for
+/// example, the patch has ports that differ only in their protocol. Each repetition may have to search the whole
+/// element.
 pub const PATCH_SAME_ELEMENT_MAX: usize = 16;
 
 /// Maximum number of items in a list or map of an object, because controllers, the scheduler and nodes read the items
@@ -95,7 +98,8 @@ pub const OWNERS_MAX: usize = 64;
 /// Maximum number of finalizers of an object. Deleting a namespace involves counting the finalizers of all its objects.
 pub const FINALIZERS_MAX: usize = 64;
 
-/// Longest message about one field, in bytes. One error may have a hundred messages, each quoting text from the client.
+/// Longest cause, in bytes. A cause is the message about one invalid field. One error may have a hundred causes, and
+/// each may quote text from the client.
 pub const CAUSE_BYTES_MAX: usize = 1_024;
 
 /// Longest URL path, in bytes: twice the length of the longest group, resource, namespace and name together.
@@ -121,9 +125,10 @@ pub const SELECTOR_REQUIREMENTS_MAX: usize = 100;
 /// which stays in memory. The selector of a list request is limited only by the length of the query.
 pub const SELECTOR_VALUES_MAX: usize = 1_000;
 
-/// Maximum total number of terms and requirements in a pod's affinity, anti-affinity and topology spread. The scheduler
-/// checks these terms against every pod that it schedules, including the pods of other users.
-pub const NEIGHBOUR_REQUIREMENTS_MAX: usize = 256;
+/// Maximum total number of terms and requirements in a pod's affinity, anti-affinity and topology spread. These terms
+/// describe which other pods may be the pod's neighbours. The scheduler checks the terms against every pod that it
+/// schedules, including the pods of other users.
+pub const INTER_POD_REQUIREMENTS_MAX: usize = 256;
 
 /// Longest `continue` token, in bytes. The token is a base64-encoded store key, and a key has at most 400 bytes.
 pub const CONTINUE_BYTES_MAX: usize = 1_024;
@@ -221,13 +226,13 @@ pub struct Exceeded {
 pub struct SizeCounter {
     values: Cell<usize>,
     text_bytes: Cell<usize>,
-    /// Whether the document is an answer with many objects.
+    /// Whether the document is a list of objects from another server. Such a list has higher limits.
     is_list: bool,
 }
 
 impl SizeCounter {
-    /// A counter for another server's answer that has many objects. It allows long keys, because a key in
-    /// `managedFields` may contain a value.
+    /// A counter for a list of objects from another server. It does not limit the length of a key, because a key in
+    /// `managedFields` may include the value of a field, as in `k:{"name":"web"}`.
     pub fn for_list() -> Self {
         Self {
             is_list: true,

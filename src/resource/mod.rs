@@ -1,4 +1,5 @@
-//! Kubernetes objects: kinds, schema, defaults, validation, patches, selectors, and the planning of requests.
+//! Kubernetes objects: kinds, schema, defaults, validation, patches, selectors, and the planner, which decides what a
+//! request writes.
 //!
 //! Everything here is a pure function: the input is a request and a view (snapshot) of the store, and the output is a
 //! transaction and a reply. This module does not depend on HTTP or actors.

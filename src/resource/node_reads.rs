@@ -19,9 +19,9 @@ use crate::store::{Revision, View};
 
 /// The key of the RuntimeClass handler in the result of [`ClusterScopedObjects::find`].
 pub const HANDLER_KEY: &str = "/handler";
-/// The maximum number of bytes that the lookup for one pod may read and copy. The limit is needed because a pod may
-/// have thousands of volume sources that select the same bundles. For comparison, the certificates of all public CAs
-/// take 220 KB.
+/// The maximum number of bytes that [`ClusterScopedObjects::find`] may read and copy for one pod. The limit is needed
+/// because a pod may have thousands of volume sources that select the same bundles. For comparison, the certificates of
+/// all public CAs take 220 KB.
 const LOOKUP_BYTES_MAX: usize = 4 << 20;
 /// The fixed cost of examining one bundle or certificate, in bytes. A lookup counts this in addition to the text.
 const ITEM_OVERHEAD_BYTES: usize = 16;
@@ -30,8 +30,9 @@ const ITEM_OVERHEAD_BYTES: usize = 16;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PodClusterRefs {
     runtime_class: Option<String>,
-    /// The pod's `clusterTrustBundle` volume sources. The list also has placeholders that stand for `podCertificate`
-    /// sources (see `pod_certificate/carrier.rs`). A placeholder selects no bundle.
+    /// The pod's `clusterTrustBundle` volume sources. Some of them may be placeholders, which select no bundle:
+    /// `k8s-openapi` has no type for `podCertificate` sources, so Kagero encodes each of those as a
+    /// `clusterTrustBundle` source with a special name.
     bundles: Vec<ClusterTrustBundleProjection>,
 }
 
@@ -85,12 +86,12 @@ impl PodClusterRefs {
         })
     }
 
-    /// The number of volume sources for which bundles are searched.
+    /// The number of the pod's `clusterTrustBundle` volume sources, including placeholders.
     pub fn source_count(&self) -> usize {
         self.bundles.len()
     }
 
-    /// Whether the pod has a source that can select a bundle.
+    /// Whether the pod has a `clusterTrustBundle` volume source that is not a placeholder.
     pub fn has_bundles(&self) -> bool {
         let mut names = self
             .bundles
@@ -118,7 +119,7 @@ impl ClusterScopedObjects {
     pub fn update(&mut self, view: &View) -> bool {
         let prefix = |group, plural| {
             let kind = registry::find(group, "v1", plural);
-            kind.expect("the kind is in the registry").key_prefix(None)
+            kind.expect("the kind is built-in").key_prefix(None)
         };
         let bundles = prefix("certificates.k8s.io", "clustertrustbundles");
         let runtime_classes = prefix("node.k8s.io", "runtimeclasses");
@@ -142,9 +143,11 @@ impl ClusterScopedObjects {
         true
     }
 
-    /// The data for a pod, under the keys [`HANDLER_KEY`] and [`bundle_key`]. There is no entry for an object that does
-    /// not exist. Once the lookup reaches [`LOOKUP_BYTES_MAX`], the remaining volume sources get no entry either. Also
-    /// returns how many bytes were read and copied.
+    /// Looks up the data that a pod refers to. Returns a map with the data, and the number of bytes read and copied.
+    ///
+    /// The map has the RuntimeClass handler under [`HANDLER_KEY`], and the certificates of each volume source under
+    /// its [`bundle_key`]. There is no entry for an object that does not exist. Once the lookup reaches
+    /// [`LOOKUP_BYTES_MAX`], the remaining volume sources get no entry either.
     pub fn find(&self, references: &PodClusterRefs) -> (BTreeMap<String, ByteString>, usize) {
         let (mut found, mut bytes_left) = (BTreeMap::new(), LOOKUP_BYTES_MAX);
         if let Some(handler) = references
@@ -159,7 +162,7 @@ impl ClusterScopedObjects {
         }
         for source in &references.bundles {
             if let Entry::Vacant(entry) = found.entry(bundle_key(source))
-                && let Some(pem) = self.trusted_pem(source, &mut bytes_left)
+                && let Some(pem) = self.selected_certificates(source, &mut bytes_left)
             {
                 entry.insert(ByteString(pem.into_bytes()));
             }
@@ -169,7 +172,7 @@ impl ClusterScopedObjects {
 
     /// The certificates of all bundles that a volume source selects, as PEM without duplicates. `None` if no bundle
     /// matches, or if `bytes_left` is too small.
-    fn trusted_pem(
+    fn selected_certificates(
         &self,
         source: &ClusterTrustBundleProjection,
         bytes_left: &mut usize,
@@ -189,6 +192,7 @@ impl ClusterScopedObjects {
             for bundle in self.bundles.values() {
                 let has_same_signer =
                     bundle.signer.is_some() && bundle.signer == source.signer_name;
+                // Matching a bundle's labels costs as much as reading the selector once.
                 spend_bytes(if has_same_signer { selector_bytes } else { 0 })?;
                 if has_same_signer && labels.matches_json(&bundle.labels) {
                     selected.push(bundle);
@@ -255,7 +259,7 @@ mod tests {
             source["path"] = json!("p");
             let source = serde_json::from_value(source).unwrap();
             let mut bytes_left = LOOKUP_BYTES_MAX;
-            let text = objects.trusted_pem(&source, &mut bytes_left)?;
+            let text = objects.selected_certificates(&source, &mut bytes_left)?;
             let lines = text.lines().filter(|line| !line.starts_with('-'));
             Some(lines.collect::<String>())
         };

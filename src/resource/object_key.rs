@@ -38,9 +38,9 @@ impl fmt::Debug for ObjectKey {
     }
 }
 
-/// Splits a store key `<prefix>/<namespace>/<name>` into the prefix, which names the kind, and the object's key.
+/// Splits a store key `<kind_prefix>/<namespace>/<name>` into the prefix, which names the kind, and the object's key.
 pub fn split_key(key: &str) -> Option<(&str, ObjectKey)> {
     let mut parts = key.splitn(3, '/');
-    let (prefix, namespace, name) = (parts.next()?, parts.next()?, parts.next()?);
-    Some((prefix, ObjectKey::new(namespace, name)))
+    let (kind_prefix, namespace, name) = (parts.next()?, parts.next()?, parts.next()?);
+    Some((kind_prefix, ObjectKey::new(namespace, name)))
 }

@@ -1,7 +1,7 @@
 //! [`MetricQuery`]: builds the requests for metrics that autoscalers need from other API servers, and parses the
 //! responses. The metrics change all the time, so they are never stored.
 //!
-//! The metrics come from the API groups `custom_api_path.metrics.k8s.io` and `external.metrics.k8s.io`. Programs such as
+//! The metrics come from the API groups `custom.metrics.k8s.io` and `external.metrics.k8s.io`. Programs such as
 //! prometheus-adapter and KEDA register these groups as APIServices.
 
 use std::collections::BTreeMap;
@@ -64,7 +64,7 @@ pub type Readings = Result<Arc<[Reading]>, String>;
 pub type OutsideMetrics = Arc<BTreeMap<MetricQuery, Readings>>;
 
 impl MetricQuery {
-    /// Returns the server that provides the metric, and the URL path (with query string) at which to request the metric.
+    /// Returns the extension API server that provides the metric, and the URL path (with query string) of the metric.
     pub fn server_and_path(&self, view: &View) -> Result<(Extension, String), String> {
         let (api_type, versions): (_, &[&str]) = match self.subject {
             Subject::External => ("external", &["v1beta1"]),
@@ -77,7 +77,7 @@ impl MetricQuery {
         let server = servers
             .next()
             .ok_or_else(|| format!("no {api_type} metrics API ({group}) registered"))?;
-        if let Some(problem) = names::path_segment(&self.metric) {
+        if let Some(problem) = names::path_segment_error(&self.metric) {
             return Err(format!("the metric's name {problem}"));
         }
         let subject_segments: Vec<String> = match &self.subject {
@@ -88,13 +88,14 @@ impl MetricQuery {
                 kind,
                 name,
             } => {
-                let subject_kind = AnyKind::of_type(view, api_version, kind);
+                let subject_kind = AnyKind::find_by_kind(view, api_version, kind);
                 let subject_kind =
                     subject_kind.ok_or_else(|| format!("there is no {kind} of {api_version}"))?;
-                vec![subject_kind.row().qualified_plural(), name.clone()]
+                vec![subject_kind.info().qualified_plural(), name.clone()]
             }
             Subject::External => Vec::new(),
         };
+        // The host is a dummy. Only the URL's path and query are used.
         let mut url = Url::parse("https://metrics").map_err(|error| error.to_string())?;
         if let Ok(mut path) = url.path_segments_mut() {
             let path_prefix = [
@@ -177,15 +178,15 @@ mod tests {
     }
 
     #[test]
-    fn each_metric_has_its_server_and_path() {
+    fn the_path_of_a_metric_depends_on_its_subject() {
         let mut world = World::new();
         let path_for = |world: &World, subject: Subject| {
             let found = query(subject).server_and_path(&world.view());
             found.map(|(_, path_and_query)| path_and_query)
         };
-        let unregistered_result = path_for(&world, Subject::External);
+        let result_without_api_service = path_for(&world, Subject::External);
         let expected_error = "no external metrics API (external.metrics.k8s.io) registered";
-        assert_eq!(unregistered_result, Err(expected_error.to_owned()));
+        assert_eq!(result_without_api_service, Err(expected_error.to_owned()));
         for api_type in ["custom", "external"] {
             let group = format!("{api_type}.metrics.k8s.io");
             let service = json!({"namespace": "default", "name": "adapter"});
@@ -225,7 +226,7 @@ mod tests {
         ] {
             assert_eq!(path_for(&world, subject), Ok(expected));
         }
-        assert!(path_for(&world, object("v1", "Frog")).is_err());
+        assert!(path_for(&world, object("v1", "UnknownKind")).is_err());
     }
 
     #[test]

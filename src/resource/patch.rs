@@ -1,7 +1,8 @@
 //! Applies a PATCH request to the current object.
 //!
-//! There are three formats, with one file each: JSON patch, merge patch and strategic merge patch. Server-side apply,
-//! the fourth format, is in `apply.rs`. The result is validated later, like any written object.
+//! There are three patch formats, with one submodule each: JSON patch, merge patch and strategic merge patch.
+//! Server-side apply, the fourth format, is in `apply.rs`. The patched object is validated later, like any other object
+//! that is written.
 
 mod json;
 mod merge;
@@ -81,7 +82,7 @@ pub fn apply(
     Ok(patched)
 }
 
-/// Like [`apply`], but for patches that Kagero's own components made. The result may exceed the limits for a client's
+/// Like [`apply`], but for patches from Kagero's own components. The result may exceed the limits for a client's
 /// document, for example when a status is added to a pod that already has the maximum number of fields.
 pub(super) fn apply_without_size_limits(
     ty: Option<&Type>,

@@ -1,8 +1,9 @@
 //! Plans all writes of the API. The planner takes a request and a view (a snapshot) of the store. It returns the
 //! transactions to commit, and the reply to send after the commit.
 //!
-//! A transaction commits only if each object that it changes still has the revision that the planner read. A creation
-//! also requires an unchanged namespace, so an object never appears in a namespace that is absent or terminating.
+//! A transaction commits only if each object that it changes still has the revision that the planner read. A
+//! transaction that creates an object also requires that the Namespace object is unchanged. So an object never appears
+//! in a namespace that is absent or terminating.
 //!
 //! `metadata.managedFields` is stored only for objects that were written with server-side apply (`managed_fields.rs`).
 
@@ -15,7 +16,7 @@ use serde_json::Value;
 
 use super::custom;
 use super::external_calls::Question;
-use super::kinds::registry::{AnyKind, Row};
+use super::kinds::registry::{AnyKind, KindInfo};
 use super::rbac::{Authorizer, MASTERS, User};
 use super::request::{
     Annotations, Plan, PlanInputs, PlannedReply, Reply, ReplyRevision, Request, Status, Verb,
@@ -60,7 +61,7 @@ mod update;
 mod webhooks;
 mod work;
 
-pub use account::{ROOT_CA, TOKENS_ANNOTATION};
+pub use account::{ROOT_CA_CONFIG_MAP, TOKENS_ANNOTATION};
 pub use admission::charged_namespace;
 pub use allocation::{SERVICE_RANGE, first_service_address};
 pub use definitions::CLEANUP_FINALIZER;
@@ -72,8 +73,9 @@ pub use work::{EXPENSIVE_WORK_BYTES, work_bytes};
 /// The maximum size of an object that a client stores, in bytes. It equals etcd's limit, which Kubernetes' clients
 /// expect.
 const OBJECT_BYTES_MAX: usize = 1_536 * 1024;
-/// Extra bytes that the control plane may add to an object. Without this reserve, the status of a large object could
-/// never be stored. The largest status takes 900 KB: a pod with the most containers and the longest image names.
+/// How many bytes the control plane may add to an object beyond [`OBJECT_BYTES_MAX`]. Without these bytes, the status
+/// of a large object could never be stored. The status of a pod with the most containers and the longest image names
+/// takes 900 KB, and no status is larger.
 const STATUS_RESERVE_BYTES: usize = 1 << 20;
 
 /// Plans a write against a view.
@@ -87,8 +89,8 @@ pub fn plan(view: &View, request: &Request, inputs: &mut PlanInputs<'_>) -> Resu
 
 /// Plans a write again because another write changed an object in between. `first_revision` is the revision of the first plan.
 ///
-/// Deleting a collection skips objects created after `first_revision`. Otherwise the retry could delete an object that
-/// a client has created again in the meantime.
+/// A request that deletes a collection skips the objects created after `first_revision`. Otherwise the retry could
+/// delete an object that a client has created again in the meantime.
 ///
 /// # Errors
 /// As [`plan`].
@@ -105,8 +107,8 @@ pub fn plan_again(
     Err(Status::awaiting_webhook())
 }
 
-/// Returns the webhook calls that must be answered before a write can be planned. The list is empty if the write can
-/// be planned now.
+/// Returns the questions of a write. A question is a call to a webhook, whose answer is needed to plan the write. The
+/// list is empty if the write can be planned now.
 ///
 /// # Errors
 /// As [`plan`], if the write fails regardless of the answers.
@@ -130,7 +132,8 @@ fn plan_with_questions(
 ) -> (Result<Plan, Status>, Vec<Question>) {
     let questions = RefCell::default();
     let plan = match &request.options.webhook_answers {
-        // Use the same time and random numbers in each attempt, so that the stored answers still match the questions.
+        // The write is planned again after webhooks have answered. Use the same time and random numbers in each
+        // attempt, so that the questions stay the same and the answers still match them.
         Some(answers) => {
             let mut entropy = StdRng::seed_from_u64(answers.seed);
             let mut inputs = PlanInputs {
@@ -159,13 +162,13 @@ fn plan_once(
     let ctx = Context {
         view,
         request,
-        kind: &kind.row(),
+        kind: &kind.info(),
         first_revision,
         questions,
         needs_webhook_call: Cell::new(false),
         webhook_copies: webhooks::CopiedBytes::default(),
         cel_budget: StepBudget::for_objects(match &request.verb {
-            // Deleting a collection gets ten times the evaluation budget of one object, however many objects it has.
+            // The deletion of a collection gets the CEL budget of ten objects, whatever the size of the collection.
             Verb::DeleteCollection { .. } => 10,
             _ => 1,
         }),
@@ -208,7 +211,8 @@ fn plan_verb(ctx: &Context<'_>, inputs: &mut PlanInputs<'_>) -> Result<Plan, Sta
         (Verb::DeleteCollection { .. }, None) => delete::plan_collection(ctx, inputs.now),
         (Verb::Connect(options), _) => {
             webhooks::admit_connect(ctx, options)?;
-            Ok(ctx.build_plan(Vec::new(), reply(200, Bytes::new(), None), None, true))
+            let (empty_reply, retry_on_conflict) = (reply(200, Bytes::new(), None), true);
+            Ok(ctx.build_plan(Vec::new(), empty_reply, None, retry_on_conflict))
         }
         (_, Some(name)) => subresources::plan(ctx, name, inputs),
     }
@@ -236,15 +240,16 @@ impl PlannedReply {
 struct Context<'a> {
     view: &'a View,
     request: &'a Request,
-    kind: &'a Row<'a>,
+    kind: &'a KindInfo<'a>,
     /// The revision at which the request was first planned.
     first_revision: Revision,
-    /// The questions that must be answered before the request can be planned.
+    /// The webhook calls that must be answered before the request can be planned.
     questions: &'a RefCell<Vec<Question>>,
     /// Whether a webhook must be called, but the request has no `options.webhook_answers` to hold the webhook's answer.
     needs_webhook_call: Cell<bool>,
+    /// Counts the bytes of the object copies that are made for webhooks.
     webhook_copies: webhooks::CopiedBytes,
-    /// The remaining evaluation budget for policies and match conditions.
+    /// How many steps the CEL expressions of admission policies and match conditions may still take.
     cel_budget: StepBudget,
     /// The webhooks' warnings for the client.
     warnings: RefCell<Vec<String>>,
@@ -279,7 +284,7 @@ struct StoredObject {
 }
 
 impl StoredObject {
-    fn unchanged_guard(&self) -> Compare {
+    fn compare_unchanged(&self) -> Compare {
         Compare {
             key: self.key.clone(),
             mod_revision: self.revision,
@@ -307,10 +312,11 @@ impl<'a> Context<'a> {
             groups: self.request.groups.clone(),
             ..User::default()
         };
-        (!user.groups.is_empty() && !user.is_master()).then_some(user)
+        (!user.groups.is_empty() && !user.is_superuser()).then_some(user)
     }
 
-    /// Checks that the resource supports the verb, and that the path fits the resource's scope.
+    /// Checks that the resource supports the verb, and that the request has a namespace exactly if the resource is
+    /// namespaced.
     fn check_verb_and_scope(&self) -> Result<(), Status> {
         let request = self.request;
         let verbs = match &request.subresource {
@@ -351,7 +357,7 @@ impl<'a> Context<'a> {
         object.as_ref().map(Option::as_ref).map_err(Clone::clone)
     }
 
-    /// The name in the path.
+    /// The object's name, from the request's URL path.
     fn name(&self) -> Result<&str, Status> {
         let name = self.request.name.as_deref();
         name.ok_or_else(|| Status::bad_request("name must be provided"))
@@ -386,8 +392,8 @@ impl<'a> Context<'a> {
         let revision = stored.revision;
         let before = self.view.get(&stored.key);
         let (is_changed, stored_value) = match self.kind.rules.custom {
-            // Even if the client changed nothing, the stored bytes may change, because of a new storage version or
-            // default.
+            // Compare the bytes of a custom resource. They can change even if the client changed nothing, because the
+            // definition may have a new storage version or a new default value.
             Some(_) => {
                 let value = conversion::encode_for_store(self, object, &value)?;
                 (before.is_none_or(|before| before.value != value), value)
@@ -395,7 +401,7 @@ impl<'a> Context<'a> {
             None => (*object != stored.object, value.clone()),
         };
         let transaction = Transaction {
-            compare: vec![stored.unchanged_guard()],
+            compare: vec![stored.compare_unchanged()],
             operations: vec![Operation::Put {
                 key: stored.key,
                 value: stored_value,
@@ -417,14 +423,15 @@ impl<'a> Context<'a> {
             }
             None => validate::check_lengths(object, causes),
         }
-        if kind_limits::check_expressions(self, object, before, causes) {
+        if kind_limits::check_expressions_fit(self, object, before, causes) {
             (rules.validate)(object, causes);
         }
         kind_limits::check(self, object, before, causes);
     }
 
-    /// The maximum size of an object that replaces `stored`, in bytes. If `stored` is already above the limit for
-    /// clients, a client may still shrink it. A client may also delete it, although that adds a deletion timestamp.
+    /// The maximum size of an object that replaces `stored`, in bytes. If `stored` is already larger than
+    /// [`OBJECT_BYTES_MAX`], a client may still update it, but may not make it larger. Deletions and evictions get the
+    /// control plane's higher limit, because they add a deletion timestamp.
     fn object_bytes_max(&self, stored: &StoredObject) -> usize {
         let is_delete = matches!(
             self.request.verb,
@@ -451,7 +458,7 @@ impl<'a> Context<'a> {
     ) -> Plan {
         let revision = stored.revision;
         let mut operations: Vec<_> = allocation::release(self.kind, &stored.object).collect();
-        let compare = vec![stored.unchanged_guard()];
+        let compare = vec![stored.compare_unchanged()];
         operations.push(Operation::Delete { key: stored.key });
         let transaction = Transaction {
             compare,
@@ -461,7 +468,8 @@ impl<'a> Context<'a> {
         self.build_plan(vec![transaction], reply, Some(revision), !is_conditional)
     }
 
-    /// Builds the plan. A dry run gets no transactions. If nothing is written, the reply has `current_revision`.
+    /// Builds the plan. A dry run gets no transactions. If nothing is written, the object in the reply gets
+    /// `current_revision` as its resourceVersion.
     fn build_plan(
         &self,
         mut transactions: Vec<Transaction>,
@@ -483,7 +491,7 @@ impl<'a> Context<'a> {
     }
 }
 
-/// The verb's name in the registry.
+/// The verb's name, as listed in [`KindInfo::verbs`].
 fn verb_name(verb: &Verb) -> &'static str {
     match verb {
         Verb::Create(_) => "create",

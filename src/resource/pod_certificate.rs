@@ -1,6 +1,6 @@
-//! The projected volume source `podCertificate` (KEP-4317). [`Source`] is the entry in the pod's spec, and builds the
-//! PodCertificateRequest. [`Verdict`] is the signer's response. Private keys are not handled here, because only the
-//! pod's node has them.
+//! The projected volume source `podCertificate` (KEP-4317). [`Source`] represents such a source in a pod's spec, and
+//! builds its PodCertificateRequest. [`Verdict`] is the signer's response. Private keys are not handled here, because
+//! only the pod's node has them.
 
 pub mod carrier;
 
@@ -21,7 +21,7 @@ use super::validate::certificates::pem_blocks;
 pub struct Source {
     /// The name of the signer.
     pub signer_name: String,
-    /// The type of the key, e.g. `ECDSAP256`.
+    /// The type of the private key, e.g. `ECDSAP256`.
     pub key_type: String,
     /// The maximum lifetime of the certificate, in seconds. The default is 24 hours.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -78,8 +78,8 @@ impl Source {
         serde_json::to_string(self).expect("a source can always be serialised as JSON")
     }
 
-    /// The map key under which the node stores `part` of this source. The node uses one map for these parts and for the
-    /// pod's ServiceAccount tokens.
+    /// The map key (not a private key) under which the node stores `part` of this source. The node uses one map for
+    /// these parts and for the pod's ServiceAccount tokens.
     pub fn key(&self, part: Part) -> String {
         format!("/certificate {:x} {part:?}", self.id())
     }

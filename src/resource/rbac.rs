@@ -26,14 +26,14 @@ use crate::store::View;
 
 /// The API group of roles and bindings.
 pub const GROUP: &str = "rbac.authorization.k8s.io";
-/// Members of this group may do everything, regardless of roles, as in Kubernetes. So they can never be locked out.
+/// As in Kubernetes, members of this group may do everything regardless of roles, so they cannot be locked out.
 pub const MASTERS: &str = "system:masters";
 /// The group of all authenticated users.
 pub const AUTHENTICATED: &str = "system:authenticated";
 /// The group of all clients without credentials.
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
-/// The store key of the ConfigMap that lists revoked credentials, one name per line in its entries `users`, `tokens`
-/// and `nodes`.
+/// The store key of the ConfigMap that lists revoked credentials. Its entries `users`, `tokens` and `nodes` have one
+/// name per line.
 pub const REVOKED_KEY: &str = "configmaps/kube-system/kagero-revoked";
 /// The group of users whose credentials are derived from the cluster's secret. The group is bound to `cluster-admin`,
 /// but its members may do everything even without that binding. They need access before any binding exists, and after
@@ -75,8 +75,8 @@ impl User {
         )
     }
 
-    /// Whether the user may do everything.
-    pub fn is_master(&self) -> bool {
+    /// Whether the user may do everything, as a member of [`MASTERS`] or [`ADMINS`].
+    pub fn is_superuser(&self) -> bool {
         self.groups
             .iter()
             .any(|group| group == MASTERS || group == ADMINS)
@@ -288,14 +288,14 @@ struct Binding {
 
 /// All roles and bindings, indexed by their subjects. The namespace of a ClusterRole or ClusterRoleBinding is "".
 ///
-/// Invariant: `users` maps each user to exactly those keys of `bindings` that have the user as a subject. `groups` does
-/// the same for each group.
+/// Invariant: `bindings_by_user` maps each user to the keys of exactly those bindings that have the user as a subject.
+/// `bindings_by_group` does the same for each group.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
     roles: BTreeMap<ObjectKey, Vec<Rule>>,
     bindings: BTreeMap<ObjectKey, Binding>,
-    users: BTreeMap<String, BTreeSet<ObjectKey>>,
-    groups: BTreeMap<String, BTreeSet<ObjectKey>>,
+    bindings_by_user: BTreeMap<String, BTreeSet<ObjectKey>>,
+    bindings_by_group: BTreeMap<String, BTreeSet<ObjectKey>>,
     /// The users whose certificates are revoked.
     revoked_users: BTreeSet<String>,
 }
@@ -374,8 +374,8 @@ impl Policy {
 
     fn set_binding(&mut self, key: ObjectKey, binding: Option<StoredBinding>) {
         if let Some(old_binding) = self.bindings.remove(&key) {
-            remove_from_index(&mut self.users, &old_binding.users, &key);
-            remove_from_index(&mut self.groups, &old_binding.groups, &key);
+            remove_from_index(&mut self.bindings_by_user, &old_binding.users, &key);
+            remove_from_index(&mut self.bindings_by_group, &old_binding.groups, &key);
         }
         let Some(StoredBinding { role_ref, subjects }) = binding else {
             return;
@@ -397,7 +397,10 @@ impl Policy {
                 _ => {}
             }
         }
-        for (index, names) in [(&mut self.users, &users), (&mut self.groups, &groups)] {
+        for (index, names) in [
+            (&mut self.bindings_by_user, &users),
+            (&mut self.bindings_by_group, &groups),
+        ] {
             for name in names {
                 index.entry(name.clone()).or_default().insert(key.clone());
             }
@@ -411,13 +414,14 @@ impl Policy {
         self.bindings.insert(key, binding);
     }
 
-    /// The sets of bindings that name a user or one of the user's groups. A SubjectAccessReview may list the same group
-    /// thousands of times, so each group is looked up only once.
+    /// Returns the set of the user's own bindings, and one set of bindings for each of the user's groups. A
+    /// SubjectAccessReview may list the same group thousands of times, so each group is looked up only once.
     fn binding_sets<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a BTreeSet<ObjectKey>> {
         let mut seen = BTreeSet::new();
         let groups = user.groups.iter().filter(move |group| seen.insert(*group));
-        let group_bindings = groups.filter_map(move |group| self.groups.get(group));
-        self.users.get(&user.name).into_iter().chain(group_bindings)
+        let group_bindings = groups.filter_map(move |group| self.bindings_by_group.get(group));
+        let user_bindings = self.bindings_by_user.get(&user.name);
+        user_bindings.into_iter().chain(group_bindings)
     }
 
     /// A user's ClusterRoleBindings, and the user's RoleBindings in one namespace. A key may be repeated.
@@ -459,16 +463,16 @@ impl Policy {
     }
 
     /// The rule that allows this access for a user, if there is one. Unlike [`Self::allows`], this function makes no
-    /// exception for members of [`MASTERS`].
+    /// exception for superusers.
     pub fn find_grant<'a>(&'a self, user: &'a User, access: &Access<'a>) -> Option<Grant<'a>> {
         let mut grants = self.grants(user, access.namespace());
-        // Only ClusterRoleBindings can grant a path: a path has no namespace, so RoleBindings do not apply to it.
+        // A non-resource path has no namespace, so only ClusterRoleBindings can grant access to it.
         grants.find(|grant| grant.rule.allows(access))
     }
 
     /// Whether a user may do something.
     pub fn allows(&self, user: &User, access: &Access<'_>) -> bool {
-        user.is_master() || self.find_grant(user, access).is_some()
+        user.is_superuser() || self.find_grant(user, access).is_some()
     }
 
     /// Like [`Self::allows`], for a check that is repeated. `last_binding` remembers the binding that allowed the
@@ -488,7 +492,7 @@ impl Policy {
                 && self.binding_sets(user).any(|keys| keys.contains(key))
                 && rules.into_iter().flatten().any(|rule| rule.allows(access))
         };
-        if user.is_master() || last_binding.as_ref().is_some_and(still_allows) {
+        if user.is_superuser() || last_binding.as_ref().is_some_and(still_allows) {
             return true;
         }
         *last_binding = self

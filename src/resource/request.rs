@@ -101,7 +101,8 @@ pub enum Verb {
         /// Options for the deletion of each object.
         deletion: Deletion,
     },
-    /// Connects a client to a program in a pod, with these options. Nothing is written, but webhooks may forbid it.
+    /// Connects a client to a program in a pod (e.g. `exec`), with these options. Nothing is written, but webhooks may
+    /// refuse the connection.
     Connect(Value),
 }
 
@@ -184,9 +185,10 @@ pub struct Plan {
 pub struct PlannedReply {
     /// HTTP status code.
     pub code: u16,
-    /// The object as stored (encoded with `codec::encode`, without resourceVersion), or a complete body.
+    /// The body of the reply. Usually this is the stored object (encoded with `codec::encode`), which still lacks its
+    /// resourceVersion.
     pub object: Bytes,
-    /// Which resourceVersion to insert into `object`; `None` if `object` is the complete body.
+    /// Which resourceVersion to insert into `object`; `None` if `object` is sent unchanged.
     pub revision_source: Option<ReplyRevision>,
     /// Texts for `Warning: 299` headers.
     pub warnings: Vec<String>,

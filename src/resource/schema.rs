@@ -12,7 +12,8 @@ static TABLE: &str = include_str!("schema/table.txt");
 static SCHEMA: LazyLock<Schema> =
     LazyLock::new(|| Schema::parse(TABLE).expect("the table is generated, and a test parses it"));
 
-/// Finds the type of a [`Root`] kind by apiVersion (`v1`, `apps/v1`) and kind; `None` if the kind is not in the table.
+/// Finds the type of a root kind, which is a kind that can be the body of a request. `api_version` is e.g. `v1` or
+/// `apps/v1`. Returns `None` if the kind is not in the table.
 ///
 /// `DeleteOptions` belongs to every group and version.
 pub fn root(api_version: &str, kind: &str) -> Option<&'static Type> {
@@ -65,7 +66,7 @@ pub struct Root {
     pub version: &'static str,
     /// Kind, e.g. `Deployment`.
     pub kind: &'static str,
-    /// Its type.
+    /// The ID of the kind's type.
     pub id: TypeId,
     /// The value of `apiVersion`: `v1` or `apps/v1`.
     group_version: &'static str,
@@ -156,7 +157,7 @@ pub enum Merge {
 }
 
 impl Merge {
-    /// The field that identifies the objects.
+    /// The name of the key field, if the list's objects are merged by key.
     pub fn key(self) -> Option<&'static str> {
         match self {
             Self::Objects(key) => Some(key),
@@ -218,7 +219,7 @@ impl Shape {
     }
 }
 
-/// A simple value, or an object type.
+/// The type of the innermost values of a [`Shape`]: a scalar type or an object type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leaf {
     /// A string.
@@ -299,8 +300,8 @@ impl Schema {
     }
 }
 
-/// Parses a type's line: its name, then the flag `atomic` or `<group>/<version>/<kind>` words. Adds each kind to
-/// `roots`.
+/// Parses a type's line: its name, followed by words that are either `atomic` or `<group>/<version>/<kind>`. Adds each
+/// kind to `roots`.
 fn parse_type(
     type_line: &'static str,
     id: TypeId,

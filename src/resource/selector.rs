@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
 
-use super::kinds::row::{Row, SelectableField};
+use super::kinds::info::{KindInfo, SelectableField};
 use super::limits::{SELECTOR_REQUIREMENTS_MAX, SELECTOR_VALUES_MAX, truncated};
 use super::request::Status;
 use super::request::names;
@@ -25,7 +25,7 @@ impl Selector {
     ///
     /// # Errors
     /// 400 for a syntax error, or for a field that this kind does not support in selectors.
-    pub fn parse(kind: &Row<'_>, label_text: &str, field_text: &str) -> Result<Self, Status> {
+    pub fn parse(kind: &KindInfo<'_>, label_text: &str, field_text: &str) -> Result<Self, Status> {
         let labels = Labels::parse(label_text).map_err(|why| {
             let message = format!("labelSelector: unable to parse requirement: {why}");
             Status::bad_request(message)
@@ -40,12 +40,12 @@ impl Selector {
         Ok(Self { labels, fields })
     }
 
-    /// Whether it selects every object.
+    /// Whether the selector matches every object.
     pub fn is_everything(&self) -> bool {
         self.labels.is_everything() && self.fields.is_empty()
     }
 
-    /// The number of values in its requirements.
+    /// The total number of values in the selector's requirements.
     pub fn value_count(&self) -> usize {
         self.labels.value_count() + self.fields.len()
     }
@@ -162,7 +162,7 @@ impl Labels {
         Self::of(&selector)
     }
 
-    /// Whether it matches everything.
+    /// Whether the selector matches every set of labels.
     pub fn is_everything(&self) -> bool {
         self.0.is_empty()
     }
@@ -180,7 +180,7 @@ impl Labels {
         self.0.iter().any(|requirement| requirement.key == label)
     }
 
-    /// Whether it matches these labels.
+    /// Whether the selector matches these labels.
     pub fn matches(&self, labels: Option<&BTreeMap<String, String>>) -> bool {
         let label_value = |key: &str| {
             labels
@@ -192,7 +192,7 @@ impl Labels {
             .all(|requirement| requirement.is_met_by(label_value(&requirement.key)))
     }
 
-    /// Whether it matches `metadata.labels`.
+    /// Like [`Self::matches`], for the JSON value of `metadata.labels`.
     pub fn matches_json(&self, labels: &Value) -> bool {
         self.0
             .iter()
@@ -201,8 +201,8 @@ impl Labels {
 }
 
 /// Whether the selector of a stored object matches these labels. A caller may check thousands of selectors, so this
-/// function saves the time to convert the selector to [`Labels`]. [`Labels::of`] already validated the selector when
-/// the object was written.
+/// function does not spend time on converting the selector to [`Labels`]. [`Labels::of`] already validated the selector
+/// when the object was written.
 pub fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) -> bool {
     let label_value = |key: &str| labels.and_then(|labels| labels.get(key));
     let mut match_labels = selector.match_labels.iter().flatten();
@@ -269,7 +269,7 @@ impl Requirement {
     }
 
     fn validated(self) -> Result<Self, SelectorError> {
-        if let Some(why) = names::qualified(&self.key) {
+        if let Some(why) = names::qualified_name_error(&self.key) {
             return Err(SelectorError(format!(
                 "invalid label key {:?}: {why}",
                 truncated(&self.key)
@@ -277,7 +277,7 @@ impl Requirement {
         }
         if let Operator::In(values) | Operator::NotIn(values) = &self.operator {
             for value in values {
-                if let Some(why) = names::label_value(value) {
+                if let Some(why) = names::label_value_error(value) {
                     return Err(SelectorError(format!(
                         "invalid label value {:?}: {why}",
                         truncated(value)
@@ -402,6 +402,7 @@ struct FieldRequirement {
     /// The value to assume if the object does not have the field.
     value_if_absent: &'static str,
     value: String,
+    /// True for `=` and `==`, false for `!=`.
     should_equal: bool,
 }
 
@@ -436,7 +437,7 @@ impl FieldRequirement {
     }
 }
 
-fn parse_fields(kind: &Row<'_>, text: &str) -> Result<Vec<FieldRequirement>, String> {
+fn parse_fields(kind: &KindInfo<'_>, text: &str) -> Result<Vec<FieldRequirement>, String> {
     let parts = split_at_unescaped_commas(text);
     let mut fields = Vec::new();
     for part in parts.iter().filter(|part| !part.is_empty()) {
@@ -446,7 +447,8 @@ fn parse_fields(kind: &Row<'_>, text: &str) -> Result<Vec<FieldRequirement>, Str
     Ok(fields)
 }
 
-fn parse_field(kind: &Row<'_>, part: &str) -> Result<FieldRequirement, String> {
+/// Parses one requirement of a field selector. As in Kubernetes, `label` is the field's name, e.g. `spec.nodeName`.
+fn parse_field(kind: &KindInfo<'_>, part: &str) -> Result<FieldRequirement, String> {
     let (label, value, should_equal) = if let Some((label, value)) = part.split_once("!=") {
         (label, value, false)
     } else if let Some((label, value)) = part.split_once("==").or_else(|| part.split_once('=')) {

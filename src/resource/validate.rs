@@ -55,9 +55,9 @@ pub struct Cause {
     pub field: String,
 }
 
-/// Maximum number of reported errors; `schema/strict.rs` has the same limit. An object of some megabytes can break a
-/// rule a hundred thousand times. To see further errors, a client can fix the reported errors and send the object
-/// again.
+/// The maximum number of reported errors. Without a limit, an object of a few megabytes could cause a hundred thousand
+/// errors. `schema/strict.rs` has the same limit. To see further errors, a client can fix the reported errors and send
+/// the object again.
 const CAUSES_MAX: usize = 100;
 
 /// The validation errors of an object, in the order in which they were found. Only the first [`CAUSES_MAX`] errors are
@@ -65,7 +65,8 @@ const CAUSES_MAX: usize = 100;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Causes {
     reported: Vec<Cause>,
-    omitted: usize,
+    /// The number of errors that did not fit into `reported`.
+    omitted_count: usize,
 }
 
 impl Causes {
@@ -150,20 +151,20 @@ impl Causes {
     pub fn append(&mut self, others: Self) {
         for cause in others.reported {
             if self.reported.len() == CAUSES_MAX {
-                self.omitted += 1;
+                self.omitted_count += 1;
             } else {
                 self.reported.push(cause);
             }
         }
-        self.omitted += others.omitted;
+        self.omitted_count += others.omitted_count;
     }
 
-    /// The value has the wrong type. `found` is the name of the value's actual type.
-    pub fn invalid_type(&mut self, field: impl Into<String>, found: &Value, detail: &str) {
+    /// The value has the wrong type. `actual_type` is the name of the type that the value has, as a JSON string.
+    pub fn invalid_type(&mut self, field: impl Into<String>, actual_type: &Value, detail: &str) {
         self.push(
             "FieldValueTypeInvalid",
             field,
-            format!("Invalid value: {found}"),
+            format!("Invalid value: {actual_type}"),
             detail,
         );
     }
@@ -192,7 +193,7 @@ impl Causes {
         detail: &str,
     ) {
         if self.reported.len() == CAUSES_MAX {
-            self.omitted += 1;
+            self.omitted_count += 1;
             return;
         }
         if !detail.is_empty() {
@@ -222,8 +223,8 @@ impl fmt::Display for Causes {
         for cause in rest {
             write!(f, ", {}: {}", cause.field, cause.message)?;
         }
-        if self.omitted > 0 {
-            write!(f, ", and {} more", self.omitted)?;
+        if self.omitted_count > 0 {
+            write!(f, ", and {} more", self.omitted_count)?;
         }
         f.write_str("]")
     }
@@ -253,7 +254,12 @@ pub(super) fn check_metadata(object: &Value, name_rule: names::Rule, causes: &mu
     );
     for finalizer in finalizers.into_iter().flatten() {
         let text = finalizer.as_str().unwrap_or_default();
-        check_name(causes, "metadata.finalizers", text, names::qualified);
+        check_name(
+            causes,
+            "metadata.finalizers",
+            text,
+            names::qualified_name_error,
+        );
     }
 }
 
@@ -268,30 +274,32 @@ pub(super) fn check_count(items_max: usize, count: usize, path: &str, causes: &m
 /// Maps that may have any number of entries, because Kagero does not process their entries.
 const UNLIMITED_MAPS: [&str; 4] = ["annotations", "binaryData", "data", "stringData"];
 
-/// Adds an error for each list or map that is longer than [`ITEMS_MAX`].
+/// Adds an error for each list or map, at any depth, that has more than [`ITEMS_MAX`] items.
 pub(super) fn check_lengths(object: &Value, causes: &mut Causes) {
-    if has_long_collection(object) {
+    if has_oversized_collection(object) {
         check_lengths_at(object, "", causes);
     }
 }
 
-/// Like [`check_lengths`], but checks only the metadata. This is enough for custom resources, because only clients read
-/// their other fields.
+/// Like [`check_lengths`], but checks only the metadata. This is enough for a custom resource, because Kagero does not
+/// process its other fields.
 pub(super) fn check_metadata_lengths(object: &Value, causes: &mut Causes) {
-    if has_long_collection(&object["metadata"]) {
+    if has_oversized_collection(&object["metadata"]) {
         check_lengths_at(&object["metadata"], "metadata", causes);
     }
 }
 
-fn has_long_collection(value: &Value) -> bool {
+fn has_oversized_collection(value: &Value) -> bool {
     match value {
-        Value::Array(items) => items.len() > ITEMS_MAX || items.iter().any(has_long_collection),
+        Value::Array(items) => {
+            items.len() > ITEMS_MAX || items.iter().any(has_oversized_collection)
+        }
         Value::Object(members) => {
             let mut limited_members = members
                 .iter()
                 .filter(|(name, _)| !UNLIMITED_MAPS.contains(&name.as_str()));
             members.len() > ITEMS_MAX
-                || limited_members.any(|(_, member)| has_long_collection(member))
+                || limited_members.any(|(_, member)| has_oversized_collection(member))
         }
         _ => false,
     }
@@ -304,7 +312,7 @@ fn check_lengths_at(value: &Value, path: &str, causes: &mut Causes) {
             for (index, item) in items
                 .iter()
                 .enumerate()
-                .filter(|(_, item)| has_long_collection(item))
+                .filter(|(_, item)| has_oversized_collection(item))
             {
                 check_lengths_at(item, &format!("{path}[{index}]"), causes);
             }
@@ -312,7 +320,7 @@ fn check_lengths_at(value: &Value, path: &str, causes: &mut Causes) {
         Value::Object(members) => {
             check_count(ITEMS_MAX, members.len(), path, causes);
             for (name, member) in members {
-                if !UNLIMITED_MAPS.contains(&name.as_str()) && has_long_collection(member) {
+                if !UNLIMITED_MAPS.contains(&name.as_str()) && has_oversized_collection(member) {
                     let dot = if path.is_empty() { "" } else { "." };
                     check_lengths_at(member, &format!("{path}{dot}{name}"), causes);
                 }
@@ -325,9 +333,9 @@ fn check_lengths_at(value: &Value, path: &str, causes: &mut Causes) {
 /// Checks the keys and values of the labels under `path`.
 pub(super) fn check_labels(labels: &Value, path: &str, causes: &mut Causes) {
     for (key, value) in labels.as_object().into_iter().flatten() {
-        check_name(causes, path, key, names::qualified);
+        check_name(causes, path, key, names::qualified_name_error);
         let value = value.as_str().unwrap_or_default();
-        check_name(causes, path, value, names::label_value);
+        check_name(causes, path, value, names::label_value_error);
     }
 }
 
@@ -358,7 +366,7 @@ pub(super) fn check_annotations(annotations: &Value, path: &str, causes: &mut Ca
     for (key, value) in annotations.as_object().into_iter().flatten() {
         // As in Kubernetes, the keys of annotations may have capital letters.
         let lowercase_key = key.to_lowercase();
-        check_name(causes, path, &lowercase_key, names::qualified);
+        check_name(causes, path, &lowercase_key, names::qualified_name_error);
         bytes += key.len() + value.as_str().map_or(0, str::len);
     }
     if bytes > ANNOTATIONS_BYTES_MAX {
@@ -432,7 +440,7 @@ mod tests {
             let mut causes = Causes::default();
             check_metadata(
                 &json!({"metadata": meta}),
-                names::dns_subdomain,
+                names::dns_subdomain_error,
                 &mut causes,
             );
             let fields: Vec<&str> = causes.iter().map(|cause| cause.field.as_str()).collect();
@@ -441,7 +449,7 @@ mod tests {
         let mut causes = Causes::default();
         check_metadata(
             &json!({"metadata": {"name": "a.b"}}),
-            names::dns_label,
+            names::dns_label_error,
             &mut causes,
         );
         assert!(
@@ -452,7 +460,7 @@ mod tests {
 
     #[test]
     fn lists_and_maps_are_limited_except_for_user_data() {
-        let errors_of = |object: Value| {
+        let length_errors = |object: Value| {
             let mut causes = Causes::default();
             check_lengths(&object, &mut causes);
             causes.to_string()
@@ -464,24 +472,24 @@ mod tests {
             "data": map(ITEMS_MAX + 1),
             "spec": [vec![1; ITEMS_MAX]],
         });
-        assert_eq!(errors_of(at_limit), "");
+        assert_eq!(length_errors(at_limit), "");
         let over_limit = json!({"metadata": {"labels": map(ITEMS_MAX + 1)}, "spec": {"a": [{"b": vec![1; ITEMS_MAX + 1]}]}});
         let expected = "[metadata.labels: Invalid value: 1025: must have at most 1024 items, \
             spec.a[0].b: Invalid value: 1025: must have at most 1024 items]";
-        assert_eq!(errors_of(over_limit), expected);
+        assert_eq!(length_errors(over_limit), expected);
     }
 
     #[test]
-    fn owners_and_finalizers_are_limited_and_long_values_are_shortened() {
+    fn the_numbers_of_owners_and_finalizers_are_limited() {
         let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u"});
         let finalizer = |n: usize| format!("example.com/{n}");
-        let fields = |owners: usize, finalizers: usize| {
+        let invalid_fields = |owners: usize, finalizers: usize| {
             let finalizers: Vec<String> = (0..finalizers).map(finalizer).collect();
             let meta = json!({"name": "a", "ownerReferences": vec![owner.clone(); owners], "finalizers": finalizers});
             let mut causes = Causes::default();
             check_metadata(
                 &json!({"metadata": meta}),
-                names::dns_subdomain,
+                names::dns_subdomain_error,
                 &mut causes,
             );
             causes
@@ -489,12 +497,17 @@ mod tests {
                 .map(|cause| cause.field.clone())
                 .collect::<Vec<_>>()
         };
-        assert!(fields(OWNERS_MAX, FINALIZERS_MAX).is_empty());
+        assert!(invalid_fields(OWNERS_MAX, FINALIZERS_MAX).is_empty());
         let expected = ["metadata.ownerReferences", "metadata.finalizers"];
-        assert_eq!(fields(OWNERS_MAX + 1, FINALIZERS_MAX + 1), expected);
+        assert_eq!(invalid_fields(OWNERS_MAX + 1, FINALIZERS_MAX + 1), expected);
+    }
+
+    #[test]
+    fn a_long_message_is_shortened_but_keeps_its_end() {
         let mut causes = Causes::default();
         causes.invalid("a", &json!("\"".repeat(1 << 20)), "the reason");
         let cause = causes.iter().next().unwrap();
+        // The extra bytes are for the ellipsis that replaces the middle of the message.
         assert!(
             cause.message.len() <= CAUSE_BYTES_MAX + 4 && cause.message.ends_with("the reason")
         );
@@ -506,7 +519,7 @@ mod tests {
             (0..50_000).map(|n| (format!("-{n}"), json!("-"))).collect();
         let object = json!({"metadata": {"name": "a", "labels": labels}});
         let mut causes = Causes::default();
-        check_metadata(&object, names::dns_subdomain, &mut causes);
+        check_metadata(&object, names::dns_subdomain_error, &mut causes);
         assert_eq!(causes.iter().count(), CAUSES_MAX);
         assert_eq!(causes.to_json().as_array().unwrap().len(), CAUSES_MAX);
         assert!(

@@ -41,6 +41,7 @@ pub(crate) enum HookKind {
 }
 
 impl HookKind {
+    /// The prefix of the store keys of this kind's webhook configurations.
     fn key_prefix(self) -> &'static str {
         match self {
             Self::Mutating => "mutatingwebhookconfigurations.admissionregistration.k8s.io/",
@@ -62,12 +63,13 @@ pub(crate) struct Hook {
     pub ignores_failure: bool,
     /// Whether the webhook may be called for a dry run.
     pub supports_dry_run: bool,
-    /// Whether the webhook is called again if the object changes after the first call (`reinvocationPolicy: IfNeeded`).
+    /// Whether a later change of the object causes a second call of the webhook (`reinvocationPolicy: IfNeeded`).
     pub is_reinvocable: bool,
     /// The version of `AdmissionReview` that the webhook understands.
     pub review_version: &'static str,
     /// The rules and selectors that say which writes the webhook applies to.
     pub matching: Matching,
+    /// The `matchConditions`. The webhook is called only if all of them are true.
     pub conditions: Vec<Condition>,
 }
 
@@ -96,6 +98,7 @@ impl Hook {
     }
 }
 
+/// The parsed webhooks of each stored configuration.
 static CONFIGURATION_CACHE: ParseCache<Vec<Arc<Hook>>> = ParseCache::new();
 
 fn read_hooks(configuration: &Value) -> Vec<Arc<Hook>> {
@@ -105,7 +108,7 @@ fn read_hooks(configuration: &Value) -> Vec<Arc<Hook>> {
     hooks.collect()
 }
 
-/// Returns all webhooks of one kind in the order in which they are called: sorted by the name of their configuration.
+/// Returns all webhooks of one kind, sorted by the name of their configuration. They are called in this order.
 pub(crate) fn all_hooks(view: &View, kind: HookKind) -> Vec<Arc<Hook>> {
     let configurations = CONFIGURATION_CACHE.all(view, kind.key_prefix(), read_hooks);
     let mut ordered_hooks = Vec::new();

@@ -15,7 +15,8 @@ pub(crate) fn node_affinity(spec: &PodSpec) -> Option<&NodeAffinity> {
     spec.affinity.as_ref()?.node_affinity.as_ref()
 }
 
-/// The number of requirements and values in a pod's node affinity. The scheduler checks each of them for every node.
+/// The total number of terms, requirements and values in a pod's node affinity. This number estimates the work of
+/// checking the affinity against one node.
 pub(crate) fn requirement_count(spec: &PodSpec) -> usize {
     let preferred = preferred_terms(spec).iter().map(|term| &term.preference);
     let count_in_term = |term: &NodeSelectorTerm| {
@@ -62,7 +63,7 @@ pub(crate) fn matches_node(pod: &Pod, node: &Node) -> bool {
     required_terms(spec).is_none_or(|terms| terms.iter().any(|term| matches_term(term, node)))
 }
 
-/// The total weight of the preferred terms that the node does not meet. It is 0 if the node meets all these terms.
+/// The total weight of the pod's preferred affinity terms that the node does not meet.
 pub(crate) fn missed_preference_weight(pod: &Pod, node: &Node) -> i64 {
     let terms = pod.spec.as_ref().map(preferred_terms).unwrap_or_default();
     let missed_terms = terms
@@ -89,7 +90,7 @@ mod tests {
 
     #[test]
     fn selector_operators_match_nodes_as_in_kubernetes() {
-        let table = [
+        let cases = [
             (
                 json!({"key": "zone", "operator": "In", "values": ["a", "b"]}),
                 true,
@@ -103,7 +104,7 @@ mod tests {
                 true,
             ),
             (
-                json!({"key": "none", "operator": "NotIn", "values": ["b"]}),
+                json!({"key": "absent", "operator": "NotIn", "values": ["b"]}),
                 true,
             ),
             (json!({"key": "zone", "operator": "Exists"}), true),
@@ -124,7 +125,7 @@ mod tests {
         ];
         let node = json!({"metadata": {"name": "n", "labels": {"zone": "a", "disks": "4"}}});
         let node: Node = serde_json::from_value(node).unwrap();
-        for (requirement, expected) in table {
+        for (requirement, expected) in cases {
             let term = json!({"matchExpressions": [requirement]});
             assert_eq!(
                 matches_term(&serde_json::from_value(term).unwrap(), &node),

@@ -1,8 +1,8 @@
 //! [`Candidates`] finds the best node for each pod of a class. A class is a set of pods with the same requirements.
 //!
-//! Nodes are checked lazily. The nodes are divided into groups, for example by zone (see `topology_map.rs`). Each group
-//! has a heap of the feasible nodes found so far, with the best node on top. So placing a pod takes one step per group,
-//! not one step per node.
+//! A node is feasible if it can run the pod. Nodes are checked only when more feasible nodes are needed. The nodes are
+//! divided into groups, for example by zone (see `topology_map.rs`). Each group has a heap of the feasible nodes found
+//! so far, with the best node on top. So placing a pod takes one step per group, not one step per node.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -18,14 +18,15 @@ use super::reason::Reason;
 use super::scores::{Cost, add_neighbour_cost, cost};
 use super::work::check_cost;
 
-/// A node that passes the filters for the class's next pod. The pod's rules about other pods are checked again in
-/// [`Candidates::pop`], because each placement can change their result.
+/// A node that can run the class's next pod. [`Candidates::pop`] checks the pod's affinity and topology spread rules
+/// again, because each placed pod can change the result of these rules.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
-    /// The node's own cost, without the cost of its group.
+    /// The cost of placing the pod on this node; lower is better. It excludes the cost that the whole group shares.
     cost: Cost,
     /// A random number that decides between nodes of equal cost.
     tiebreak: u32,
+    /// The index of the node.
     node: usize,
     /// Each check of a node gets a new sequence number. Only the candidate from a node's latest check is valid.
     sequence: u32,
@@ -36,13 +37,13 @@ pub(super) struct Search<'a, 'b> {
     pub(super) pod_info: PodInfo<'a>,
     pub(super) cluster: &'a Cluster,
     pub(super) entropy: &'b mut dyn RngCore,
-    /// How many nodes were checked in this plan. A check for a complex pod counts as several.
+    /// How many nodes were checked for this batch of pods. For a complex pod, one check counts as several.
     pub(super) checks: &'b mut usize,
 }
 
 /// The nodes of one group.
 #[derive(Default)]
-struct Group {
+struct NodeGroup {
     /// The feasible nodes found so far. The node with the lowest cost is on top.
     heap: BinaryHeap<Reverse<Candidate>>,
     /// The number of nodes in this group that were checked.
@@ -51,16 +52,17 @@ struct Group {
 
 /// The feasible nodes for the pods of one class.
 pub(super) struct Candidates {
-    groups: Vec<Group>,
+    groups: Vec<NodeGroup>,
     /// Nodes that are set aside ("parked") because they have too many pods for a topology spread constraint. The key is
-    /// (index of the constraint, pod count). The nodes become feasible when the emptiest domain reaches that pod count.
+    /// (index of the constraint, pod count). The nodes become feasible when the constraint's emptiest domain has that
+    /// many pods.
     parked: BTreeMap<(usize, i64), Vec<Candidate>>,
     /// The sequence number of each node's latest candidate.
     sequence_by_node: Vec<u32>,
     /// The sequence number of the most recent check of any node.
     last_sequence: u32,
     /// The position in each group at which the search starts.
-    offset: usize,
+    start_position: usize,
     /// How many feasible nodes to find in a group before pausing the search there.
     batch_size: usize,
     /// The amount that one node check adds to `Search::checks`.
@@ -69,17 +71,21 @@ pub(super) struct Candidates {
 
 impl Candidates {
     /// Starts a search that compares about `nodes_min` nodes. If the cluster has no more nodes than that, the search
-    /// compares all nodes. In each group, the search starts at the position `offset`.
-    pub(super) fn new(search: &mut Search<'_, '_>, nodes_min: usize, offset: usize) -> Self {
+    /// compares all nodes. In each group, the search starts at `start_position`.
+    pub(super) fn new(
+        search: &mut Search<'_, '_>,
+        nodes_min: usize,
+        start_position: usize,
+    ) -> Self {
         let topology_map = search.pod_info.neighbours.topology_map().clone();
-        let group_count = topology_map.groups().len();
+        let group_count = topology_map.node_groups().len();
         let is_small_cluster = topology_map.len() <= nodes_min;
         let mut candidates = Self {
             groups: Vec::new(),
             parked: BTreeMap::new(),
             sequence_by_node: vec![0; topology_map.len()],
             last_sequence: 0,
-            offset,
+            start_position,
             check_cost: check_cost(search.pod_info.pod),
             batch_size: if is_small_cluster {
                 usize::MAX
@@ -87,17 +93,17 @@ impl Candidates {
                 nodes_min.div_ceil(group_count)
             },
         };
-        // If the pod names its nodes, only those nodes are checked. All other nodes count as already checked.
+        // If the pod's affinity lists nodes by name, only those nodes are checked. All others count as already checked.
         let required_names = affinity::required_node_names(search.pod_info.pod);
         candidates
             .groups
-            .extend(topology_map.groups().iter().map(|nodes| Group {
+            .extend(topology_map.node_groups().iter().map(|nodes| NodeGroup {
                 checked_count: if required_names.is_some() {
                     nodes.len()
                 } else {
                     0
                 },
-                ..Group::default()
+                ..NodeGroup::default()
             }));
         if let Some(required_names) = required_names {
             for node in required_names
@@ -117,9 +123,9 @@ impl Candidates {
     }
 
     /// The position at which the next search should start, so that all nodes are considered equally often.
-    pub(super) fn next_offset(&self) -> usize {
+    pub(super) fn next_start_position(&self) -> usize {
         let checked_count = self.groups.iter().map(|group| group.checked_count).max();
-        self.offset + checked_count.unwrap_or(0)
+        self.start_position + checked_count.unwrap_or(0)
     }
 
     /// Removes and returns the best node for the next pod.
@@ -128,7 +134,7 @@ impl Candidates {
         self.unpark(neighbours);
         // The best group so far, as (cost of its best node, tiebreak, index of the group).
         let mut best: Option<(Cost, u32, usize)> = None;
-        for (group, nodes) in neighbours.topology_map().groups().iter().enumerate() {
+        for (group, nodes) in neighbours.topology_map().node_groups().iter().enumerate() {
             if neighbours
                 .rejection_in_scope(RuleScope::Group, nodes[0])
                 .is_some()
@@ -197,10 +203,10 @@ impl Candidates {
     /// Checks more nodes of a group. Returns whether any of them is feasible.
     fn check_more_nodes(&mut self, group: usize, search: &mut Search<'_, '_>) -> bool {
         let topology_map = search.pod_info.neighbours.topology_map().clone();
-        let nodes = &topology_map.groups()[group];
+        let nodes = &topology_map.node_groups()[group];
         let mut feasible_count = 0;
         while feasible_count < self.batch_size && self.groups[group].checked_count < nodes.len() {
-            let position = (self.offset + self.groups[group].checked_count) % nodes.len();
+            let position = (self.start_position + self.groups[group].checked_count) % nodes.len();
             self.groups[group].checked_count += 1;
             feasible_count += usize::from(self.check_node(nodes[position], search));
         }

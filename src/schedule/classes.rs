@@ -12,12 +12,12 @@ use super::work::{pod_rule_count, requirement_count};
 use crate::resource::ObjectKey;
 use crate::resource::schema::quantity::QuantityError;
 
-/// The maximum total number of requirements (see `work.rs`) of the pods in one plan. Reading and comparing that many
-/// requirements takes a few milliseconds. A typical pod has ten requirements.
+/// The maximum total number of requirements (tolerations, selectors, ports, …) of the pods in one batch. Reading and
+/// comparing that many requirements takes a few milliseconds. A typical pod has ten requirements.
 const REQUIREMENTS_MAX: usize = 50_000;
 
-/// A pod is compared with at most this many classes of its controller, starting with the newest class. During a
-/// rollout, a controller has two classes.
+/// A pod is compared with at most this many classes of its controller, starting with the newest class. The limit is
+/// enough, because even during a rollout a controller has only two classes.
 const CLASSES_COMPARED_MAX: usize = 4;
 
 /// Pods that get the same filter results and scores on every node.
@@ -32,8 +32,8 @@ pub(super) struct Class<'a> {
 }
 
 impl Class<'_> {
-    /// Whether `pod` belongs to this class. The pod must have the same controller as the class. Only the fields that
-    /// filters and scores read are compared, because the rest of a spec may have hundreds of kilobytes.
+    /// Whether `pod` belongs to this class. The caller has checked that the pod has the class's controller. Only the
+    /// fields that filters and scores read are compared, because the rest of a spec may have hundreds of kilobytes.
     fn accepts(
         &self,
         pod: &Pod,
@@ -49,7 +49,7 @@ impl Class<'_> {
             if needs_exact_match {
                 *self.traits[0] == *traits
             } else {
-                self.traits[0].is_equivalent(traits)
+                self.traits[0].equals_ignoring_per_pod_fields(traits)
             }
         };
         demand.is_ok()
@@ -63,8 +63,8 @@ impl Class<'_> {
     }
 }
 
-/// Groups pods into classes, in order of priority. Once the pods exceed [`REQUIREMENTS_MAX`], the remaining pods are
-/// added to `postponed`.
+/// Groups pods into classes, in order of priority. Once the pods read so far have more than [`REQUIREMENTS_MAX`]
+/// requirements, the remaining pods are added to `postponed`.
 ///
 /// `has_single_pod_rules` is true if a bound pod has an affinity rule that selects one specific pod of a controller,
 /// for example by the label `statefulset.kubernetes.io/pod-name`.
@@ -78,15 +78,15 @@ pub(super) fn classes<'a>(
     let mut classes: Vec<Class<'_>> = Vec::new();
     // Maps (namespace, UID of the controller) to the indexes of that controller's classes.
     let mut by_controller = BTreeMap::<(&str, &str), Vec<usize>>::new();
-    let mut requirements_read = 0;
+    let mut total_requirements = 0;
     for keyed_pod in by_priority {
         let (key, pod) = keyed_pod;
-        // The first pod is never postponed, because `requirements_read` starts at 0.
-        if requirements_read > REQUIREMENTS_MAX {
+        // The first pod is never postponed, because `total_requirements` starts at 0.
+        if total_requirements > REQUIREMENTS_MAX {
             postponed.push(key.clone());
             continue;
         }
-        requirements_read += requirement_count(pod);
+        total_requirements += requirement_count(pod);
         let demand = Demand::of(pod).map(Arc::new);
         let traits = Arc::new(PodTraits::of(key, pod));
         let mut class_indexes =

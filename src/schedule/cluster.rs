@@ -1,7 +1,7 @@
 //! [`Cluster`] is the scheduler's view of the cluster: each node, with the sum of what its pods use.
 //!
-//! The view is updated with each change and is never rebuilt. It is cheap to clone, so each plan works on its own copy.
-//! Pending pods are not counted in the view.
+//! The view is updated with each change and is never rebuilt. It is cheap to clone, so each plan (the placement of one
+//! batch of pods) works on its own copy. Pending pods are not counted in the view.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ struct Placement {
     node: Arc<str>,
     demand: Arc<Demand>,
     traits: Arc<PodTraits>,
-    /// Whether the pod's binding is still being written, so that the cache does not show the pod on the node yet.
+    /// Whether the pod's binding is still being written. The cache does not show such a pod on the node yet.
     is_assumed: bool,
 }
 
@@ -47,17 +47,18 @@ struct Nomination {
 
 /// All nodes, with what their pods use.
 ///
-/// Invariant: each node's sums, and `pod_index`, count exactly the pods in `placements`. A node's list of images may
-/// include images of pods that have ended.
+/// Invariant: the sums in `nodes` and the counts in `pod_index` cover exactly the pods in `placements`. A node's list
+/// of images may include images of pods that have ended.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     pub(crate) nodes: OrdMap<Arc<str>, Arc<NodeState>>,
     placements: OrdMap<ObjectKey, Placement>,
+    /// The placed pods, grouped by their traits: namespace, labels and affinity terms.
     pub(super) pod_index: PodsByTraits,
     /// The pods that have no node yet but have a nominated node.
     nominations: OrdMap<ObjectKey, Nomination>,
-    /// The cache in which a plan looks up objects, such as claims and volumes. It is set only in the copy for a plan,
-    /// because a long-lived clone of the cache would keep old pods in memory.
+    /// The cache in which a plan looks up objects, such as PersistentVolumeClaims. It is set only in the copy for a
+    /// plan, because a long-lived clone of the cache would keep old pods in memory.
     pub(super) cache: Cache,
     /// The nodes by index. Like `cache`, this field is set only in the copy for a plan.
     numbered_nodes: NumberedNodes,
@@ -104,7 +105,7 @@ impl Cluster {
         cached_state.unwrap_or_else(|| &self.nodes[&self.numbered_nodes.names()[node]])
     }
 
-    /// Whether `claim` is used by a pod that has a node. `pod` itself is ignored.
+    /// Whether a pod other than `pod` has a node and uses the PersistentVolumeClaim `claim`.
     pub(super) fn is_claim_used(&self, claim: &ObjectKey, pod: &ObjectKey) -> bool {
         let others = self
             .placements
@@ -122,32 +123,33 @@ impl Cluster {
                 Retry::None
             }
         };
-        if change.prefix == Node::PREFIX {
-            // Any change of a Node may make pods fit. Heartbeats cause no retry, because they do not change the Node
-            // object.
+        if change.kind_prefix == Node::KIND_PREFIX {
+            // After any change of a Node, pending pods may fit. Such changes are rare, because heartbeats do not change
+            // the Node object.
             self.refresh_node(cache, &change.key.name);
             retry_all_if(cache.get::<Node>(&change.key).is_some())
-        } else if change.prefix == Pod::PREFIX {
+        } else if change.kind_prefix == Pod::KIND_PREFIX {
             let placement = self.placements.get(&change.key);
             let (was_placed, was_assumed) = (
                 placement.is_some(),
                 placement.is_some_and(|placement| placement.is_assumed),
             );
             self.refresh_pod(cache, &change.key);
-            match (was_placed, self.placements.contains_key(&change.key)) {
+            let is_placed = self.placements.contains_key(&change.key);
+            let have_labels_changed = change.labels_before.is_some();
+            match (was_placed, is_placed) {
                 (true, false) => Retry::All,
-                (was_placed, true)
-                    if !was_placed || was_assumed || change.labels_before.is_some() =>
-                {
+                (was_placed, true) if !was_placed || was_assumed || have_labels_changed => {
                     Retry::WithPodRules
                 }
                 _ => Retry::None,
             }
-        } else if change.prefix == Namespace::PREFIX {
+        } else if change.kind_prefix == Namespace::KIND_PREFIX {
+            // Pod affinity terms may select namespaces by their labels.
             retry_all_if(change.labels_before.is_some())
         } else {
-            // An unclaimed volume may be the one that a pod waits for.
-            let volume = (change.prefix == PersistentVolume::PREFIX)
+            // A pending pod may be waiting for a PersistentVolume that no claim has taken yet.
+            let volume = (change.kind_prefix == PersistentVolume::KIND_PREFIX)
                 .then(|| cache.get::<PersistentVolume>(&change.key));
             let spec = volume.flatten().and_then(|volume| volume.spec.as_ref());
             retry_all_if(spec.is_some_and(|spec| spec.claim_ref.is_none()))
@@ -175,7 +177,7 @@ impl Cluster {
     }
 
     /// Whether a pod is counted on some node.
-    pub(super) fn is_counted(&self, key: &ObjectKey) -> bool {
+    pub(super) fn has_placement(&self, key: &ObjectKey) -> bool {
         self.placements.contains_key(key)
     }
 
@@ -186,8 +188,8 @@ impl Cluster {
             .map(|(key, nomination)| (key, nomination.node.as_str()))
     }
 
-    /// The demand and traits of a pod, if the cache shows the pod on this node.
-    pub(super) fn placed_on(
+    /// The demand (what the pod uses) and the traits of a pod, if the cache shows the pod on this node.
+    pub(super) fn demand_and_traits_on_node(
         &self,
         key: &ObjectKey,
         node: &str,

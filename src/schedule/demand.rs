@@ -1,4 +1,4 @@
-//! [`Demand`]: the resources, ports, images and claims that one pod uses on a node.
+//! [`Demand`]: the resources, ports, images and PersistentVolumeClaims that one pod uses on a node.
 //!
 //! A `Demand` is only a summary. Filters that need more details read the pod itself.
 
@@ -18,8 +18,8 @@ const CPU_MILLIS_DEFAULT: u64 = 100;
 /// `DefaultMemoryRequest`).
 const MEMORY_BYTES_DEFAULT: u64 = 200 << 20;
 
-/// A port on the host. An empty `address` means all addresses. Entries with the same port and protocol sort next to
-/// each other.
+/// A port on the host. An empty `address` means all addresses. The order of the fields matters: in a sorted map,
+/// entries with the same port and protocol are next to each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct HostPort {
     pub(crate) port: i32,
@@ -48,9 +48,9 @@ pub(crate) struct Demand {
     pub(crate) images: Vec<u64>,
     /// The names of the pod's PersistentVolumeClaims.
     pub(crate) claims: Vec<String>,
-    /// The UID of the pod's controller. The scheduler spreads the pods of one controller over the nodes. The field is
-    /// `None` if the pod is being deleted, so that the pod's replacement does not avoid the pod's node.
-    pub owner: Option<String>,
+    /// The UID of the pod's controller. The scheduler avoids nodes that already have pods of the same controller. A pod
+    /// that is being deleted should not count there, so for such a pod this field is `None`.
+    pub controller_uid: Option<String>,
 }
 
 impl Demand {
@@ -68,7 +68,7 @@ impl Demand {
             ports: host_ports(pod),
             images: image_hashes(pod),
             claims: claims_of(pod).map(|claim_use| claim_use.claim).collect(),
-            owner: controller_uid(pod)
+            controller_uid: controller_uid(pod)
                 .filter(|_| !is_terminating(pod))
                 .map(str::to_owned),
         })

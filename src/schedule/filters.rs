@@ -1,7 +1,7 @@
 //! Decides which nodes can run a pod. The filters have the same order and the same messages as in Kubernetes.
 //!
-//! The first filter that rejects a node gives the reasons. Rules between pods (`neighbours.rs`) are checked last.
-//! `scores.rs` compares the nodes that pass.
+//! Only the reasons of the first filter that rejects a node are reported. Pod affinity and topology spread
+//! (`neighbours.rs`) are checked last. `scores.rs` compares the nodes that pass.
 
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 
@@ -19,6 +19,7 @@ use crate::resource::schema::quantity::Quantity;
 #[derive(Clone, Copy)]
 pub(crate) struct PodInfo<'a> {
     pub(crate) pod: &'a Pod,
+    /// The resources and host ports that the pod uses.
     pub(crate) demand: &'a Demand,
     /// What the pod's PersistentVolumeClaims require of the node.
     pub(super) volume_needs: &'a VolumeNeeds<'a>,
@@ -64,19 +65,19 @@ pub(crate) fn rejections(pod_info: PodInfo<'_>, state: &NodeState) -> Option<Vec
     let mut reasons = run_filters(pod_info, node, state);
     if reasons.is_empty() {
         let neighbours = pod_info.neighbours;
-        let own_reason = neighbours.rejection_by_own_rules(node);
-        reasons.extend(own_reason.or_else(|| neighbours.rejection_by_others(node)));
+        let own_rules_reason = neighbours.rejection_by_own_rules(node);
+        reasons.extend(own_rules_reason.or_else(|| neighbours.rejection_by_bound_pods(node)));
     }
     Some(reasons)
 }
 
-/// Whether the node can run the pod. The pod's own rules about other pods are ignored here, because each placement can
-/// change their result on any node.
+/// Whether the node can run the pod, ignoring the pod's own pod affinity and topology spread rules. The caller checks
+/// these rules separately, because each placed pod can change their result for any node.
 pub(super) fn may_fit(pod_info: PodInfo<'_>, state: &NodeState) -> bool {
     let node = state.node.as_deref();
     node.is_some_and(|node| {
         run_filters(pod_info, node, state).is_empty()
-            && pod_info.neighbours.rejection_by_others(node).is_none()
+            && pod_info.neighbours.rejection_by_bound_pods(node).is_none()
     })
 }
 
@@ -114,10 +115,10 @@ fn taint(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
     reasons.next().into_iter().collect()
 }
 
-/// Rejects a node whose machine has a termination notice (the machine will soon be shut down), if the pod has a
-/// controller. On that node, the pod would be replaced at once, again and again. This filter ignores tolerations.
+/// Keeps pods that have a controller away from a machine that will soon be shut down. Kagero replaces such pods on that
+/// machine at once, and each replacement could be placed there again. This filter ignores tolerations.
 fn termination_notice(pod_info: PodInfo<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
-    if state.has_termination_notice && pod_info.demand.owner.is_some() {
+    if state.has_termination_notice && pod_info.demand.controller_uid.is_some() {
         return vec![Reason::TerminationNotice];
     }
     Vec::new()
@@ -154,10 +155,14 @@ fn resources(pod_info: PodInfo<'_>, node: &Node, state: &NodeState) -> Vec<Reaso
     if state.pod_count + 1 > state.pods_max {
         reasons.push(Reason::TooManyPods);
     }
-    if exceeds(cpu_millis, state.cpu_millis, state.cpu_millis_max) {
+    if exceeds(cpu_millis, state.cpu_millis, state.allocatable_cpu_millis) {
         reasons.push(Reason::Insufficient("cpu".into()));
     }
-    if exceeds(memory_bytes, state.memory_bytes, state.memory_bytes_max) {
+    if exceeds(
+        memory_bytes,
+        state.memory_bytes,
+        state.allocatable_memory_bytes,
+    ) {
         reasons.push(Reason::Insufficient("memory".into()));
     }
     for (name, &requested) in other_resources {

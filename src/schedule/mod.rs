@@ -1,7 +1,7 @@
 //! The scheduler, as a pure function. It chooses a node for each pending pod, or explains why the pod fits on no node.
 //!
-//! The input is an immutable [`Cluster`], and the output is a [`Plan`]. The cluster may change in the meantime, so each
-//! binding is checked again when it is written to the store.
+//! The input is an immutable [`Cluster`], and the output is a [`Plan`]. The real cluster may change while the plan is
+//! computed, so each binding is checked again when it is written to the store.
 
 mod affinity;
 mod candidates;
@@ -15,6 +15,7 @@ mod numbered_nodes;
 mod outcome;
 mod placing;
 mod plan;
+// Groups pods by the properties that affinity and topology spread rules look at.
 mod pods_by_traits;
 mod preemption;
 mod queue;
@@ -32,7 +33,7 @@ pub use cluster::{Cluster, Retry};
 pub use outcome::{Binding, Plan};
 pub use plan::plan;
 pub use preemption::Preemption;
-pub use queue::{PODS_PER_PLAN_MAX, PendingPods, wants_node};
+pub use queue::{PODS_PER_PLAN_MAX, PendingPods, needs_scheduling};
 pub use requests::{bind, evict, mark_unschedulable};
 pub use storage::{AwaitedClaims, select_node};
-pub use work::{estimate_checks, has_pod_rules};
+pub use work::{estimate_node_checks, has_pod_rules};

@@ -1,9 +1,9 @@
 //! [`Neighbours`] evaluates the rules between one pending pod and the bound pods: pod affinity, pod anti-affinity and
 //! topology spread.
 //!
-//! A topology domain is one value of a node label, such as `zone-a`. For each class of pods (see `classes.rs`), the
-//! matching pods in each domain are counted once. The counts are then updated with each placement. The rules and
-//! messages are the same as in Kubernetes.
+//! A topology domain is one value of a node label, such as `zone-a`. Pending pods with the same requirements form a
+//! class. The pods that a rule selects are counted per domain, once for the whole class. Each placement then updates
+//! the counts. The rules and messages are the same as in Kubernetes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,13 +19,14 @@ use super::topology_map::{NodeInclusion, TopologyMap, TopologyMaps, label};
 use crate::resource::Cache;
 use crate::resource::selector::selects;
 
-/// The score weight of a bound pod that has a required affinity to the pending pod (Kubernetes'
+/// How strongly a bound pod's required affinity attracts the pending pod that it selects (Kubernetes'
 /// `hardPodAffinityWeight`).
 const HARD_AFFINITY_WEIGHT: i64 = 1;
 /// The cost of a node that lacks the topology label of a `ScheduleAnyway` spread constraint.
 const MISSING_LABEL_COST: i64 = i64::MAX / 1_000;
 
-/// Matching a selector against this many [`PodTraits`] takes as long as checking one node.
+/// Matching a selector against this many [`PodTraits`] (a pod's namespace, labels and affinity terms) takes as long as
+/// checking whether a pod fits on one node.
 pub(super) const TRAITS_PER_CHECK: usize = 8;
 
 /// The rules of a pending pod about other pods, and the rules of bound pods that select the pending pod.
@@ -48,7 +49,8 @@ type DomainSums = BTreeMap<String, BTreeMap<String, i64>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RuleScope {
     All,
-    /// The rules that give the same result for all nodes of a group (see `topology_map.rs`), such as rules about zones.
+    /// The rules that give the same result for all nodes of a group. A group holds the nodes that are in the same large
+    /// domains, such as one zone.
     Group,
     /// All other rules. They must be evaluated for each node.
     Node,
@@ -58,18 +60,18 @@ pub(super) enum RuleScope {
 struct Rule<'a> {
     topology_key: &'a str,
     /// The index of the rule's topology in the [`TopologyMap`].
-    topology: usize,
+    topology_index: usize,
     /// Whether the rule belongs to [`RuleScope::Group`].
     has_group_scope: bool,
     kind: RuleKind<'a>,
     /// Whether the rule selects the pod itself.
     selects_itself: bool,
-    /// Whether placing a pod of this class increases `tally`.
+    /// Whether placing a pod of this class increases `selected_per_domain`.
     counts_own_class: bool,
     /// The number of selected pods in each domain.
-    tally: Tally,
-    /// The number of this class's pods that were placed in each domain. They are counted only if `selects_itself` is
-    /// true. Each placed pod then has a copy of this rule that selects the next pod, which affects the cost of the
+    selected_per_domain: Tally,
+    /// The number of this class's pods that were placed in each domain, if `selects_itself` is true. Each placed pod
+    /// has this rule too, and its rule selects the next pod of the class. So each placed pod changes the cost of its
     /// domain.
     placed_per_domain: BTreeMap<usize, i64>,
 }
@@ -101,7 +103,7 @@ impl RuleKind<'_> {
             Self::Spread(spread) => spread
                 .selector
                 .as_ref()
-                .filter(|selector| !is_empty(selector)),
+                .filter(|selector| !is_empty_selector(selector)),
         }
     }
 
@@ -114,7 +116,8 @@ impl RuleKind<'_> {
 }
 
 impl<'a> Neighbours<'a> {
-    /// Counts the pods that matter for a pod's rules. Also returns the work done, measured in node checks.
+    /// Reads the rules of `pod`, and counts the bound pods that they select. Also returns the work that this took, as
+    /// an equivalent number of node checks.
     pub(super) fn of(
         cluster: &Cluster,
         cache: &'a Cache,
@@ -128,10 +131,11 @@ impl<'a> Neighbours<'a> {
             .map(|rule| (rule.topology_key, rule.kind.node_inclusion()));
         let (topology_map, mut work) = topology_maps.get_or_build(cluster, pod, queries.collect());
         for rule in &mut rules {
-            rule.topology = topology_map.topology_index(rule.topology_key);
-            rule.has_group_scope = topology_map.is_wide(rule.topology);
-            rule.tally =
-                Tally::new(topology_map.zero_counts(rule.topology, rule.kind.node_inclusion()));
+            rule.topology_index = topology_map.topology_index(rule.topology_key);
+            rule.has_group_scope = topology_map.is_wide(rule.topology_index);
+            rule.selected_per_domain = Tally::new(
+                topology_map.zero_counts(rule.topology_index, rule.kind.node_inclusion()),
+            );
         }
         let mut neighbours = Self {
             cache,
@@ -147,10 +151,10 @@ impl<'a> Neighbours<'a> {
         for (term, pods_per_node) in cluster.pod_index.terms_selecting(traits) {
             work += 1;
             if term.selects_pod(traits, cache) {
-                for (node, pods) in pods_per_node {
+                for (node, pod_count) in pods_per_node {
                     let state = cluster.nodes.get(node);
                     let node = state.and_then(|state| state.node.as_deref());
-                    neighbours.add_bound_pod_term(term, node, i64::from(*pods));
+                    neighbours.add_bound_pod_term(term, node, i64::from(*pod_count));
                 }
             }
         }
@@ -163,8 +167,8 @@ impl<'a> Neighbours<'a> {
             work += 1;
             let matching_rules = neighbours.matching_rules(other);
             if !matching_rules.is_empty() {
-                for (node, pods) in pods_per_node {
-                    neighbours.count_pods(&matching_rules, node, i64::from(*pods));
+                for (node, pod_count) in pods_per_node {
+                    neighbours.count_pods(&matching_rules, node, i64::from(*pod_count));
                 }
             }
         }
@@ -175,8 +179,8 @@ impl<'a> Neighbours<'a> {
         &self.topology_map
     }
 
-    /// Records that `pods` pods on `node` have a term that selects the pending pod.
-    fn add_bound_pod_term(&mut self, term: &Term, node: Option<&Node>, pods: i64) {
+    /// Records that `pod_count` pods on `node` have a term that selects the pending pod.
+    fn add_bound_pod_term(&mut self, term: &Term, node: Option<&Node>, pod_count: i64) {
         let Some(value) = node.and_then(|node| label(node, &term.topology_key)) else {
             return;
         };
@@ -192,13 +196,13 @@ impl<'a> Neighbours<'a> {
             .get_mut(&term.topology_key)
             .expect("the key was just inserted");
         match sums.get_mut(value) {
-            Some(sum) => *sum += weight * pods,
-            None => drop(sums.insert(value.to_owned(), weight * pods)),
+            Some(sum) => *sum += weight * pod_count,
+            None => drop(sums.insert(value.to_owned(), weight * pod_count)),
         }
     }
 
-    /// The indexes of the rules that select the pod `other`. Required affinity terms are included only if all of these
-    /// terms select `other`.
+    /// The indexes of the rules that select the pod `other`. A pod counts for required affinity only if all required
+    /// affinity terms select it. Otherwise none of these terms is included.
     fn matching_rules(&self, other: &PodTraits) -> Vec<usize> {
         let is_affinity = |rule: &Rule<'_>| rule.kind.term_kind() == Some(TermKind::Affinity);
         let selects_pod = |rule: &Rule<'_>| match &rule.kind {
@@ -223,18 +227,18 @@ impl<'a> Neighbours<'a> {
         indexes
     }
 
-    fn count_pods(&mut self, matching_rules: &[usize], node: &str, pods: i64) {
+    fn count_pods(&mut self, matching_rules: &[usize], node: &str, pod_count: i64) {
         let Some(node) = self.topology_map.find(node) else {
             return;
         };
         for &index in matching_rules {
             let rule = &mut self.rules[index];
-            if let Some(domain) = self.topology_map.domain(rule.topology, node)
+            if let Some(domain) = self.topology_map.domain(rule.topology_index, node)
                 && self
                     .topology_map
                     .is_eligible(rule.kind.node_inclusion(), node)
             {
-                rule.tally.add(domain, pods);
+                rule.selected_per_domain.add(domain, pod_count);
             }
         }
     }
@@ -254,17 +258,22 @@ impl<'a> Neighbours<'a> {
             return;
         };
         for rule in self.rules.iter_mut().filter(|rule| rule.selects_itself) {
-            if let Some(domain) = self.topology_map.domain(rule.topology, node) {
+            if let Some(domain) = self.topology_map.domain(rule.topology_index, node) {
                 *rule.placed_per_domain.entry(domain).or_default() += 1;
             }
         }
     }
 
-    /// Records that another pod was added to this node (`pods` is 1) or removed from this node (`pods` is -1).
-    pub(super) fn on_pod_added_or_removed(&mut self, other: &PodTraits, node: &Node, pods: i64) {
+    /// Records that the pod `other` was added to this node (`pod_count` is 1) or removed from it (`pod_count` is -1).
+    pub(super) fn on_pod_added_or_removed(
+        &mut self,
+        other: &PodTraits,
+        node: &Node,
+        pod_count: i64,
+    ) {
         for term in &other.terms {
             if term.selects_pod(self.traits, self.cache) {
-                self.add_bound_pod_term(term, Some(node), pods);
+                self.add_bound_pod_term(term, Some(node), pod_count);
             }
         }
         let matching_rules = self.matching_rules(other);
@@ -274,17 +283,17 @@ impl<'a> Neighbours<'a> {
             .as_deref()
             .filter(|_| !matching_rules.is_empty())
         {
-            self.count_pods(&matching_rules, name, pods);
+            self.count_pods(&matching_rules, name, pod_count);
         }
     }
 
-    /// Rejects the node if the anti-affinity of a bound pod forbids the node. Placing more pods cannot undo this
-    /// rejection.
-    pub(super) fn rejection_by_others(&self, node: &Node) -> Option<Reason> {
+    /// Rejects the node if the anti-affinity of a bound pod forbids the node. This rejection stays valid when more pods
+    /// are placed.
+    pub(super) fn rejection_by_bound_pods(&self, node: &Node) -> Option<Reason> {
         let mut anti_affinity_counts = self.anti_affinity_counts.iter();
         let forbids = |(key, values): (&String, &BTreeMap<String, i64>)| {
-            let pods = label(node, key).and_then(|value| values.get(value));
-            pods.is_some_and(|pods| *pods > 0)
+            let pod_count = label(node, key).and_then(|value| values.get(value));
+            pod_count.is_some_and(|pod_count| *pod_count > 0)
         };
         anti_affinity_counts
             .any(forbids)
@@ -308,14 +317,14 @@ impl<'a> Neighbours<'a> {
     pub(super) fn rejection_in_scope(&self, scope: RuleScope, node: usize) -> Option<Reason> {
         let (mut lacks_neighbour, mut has_conflict) = (false, false);
         for rule in self.rules_in(scope) {
-            let domain = self.topology_map.domain(rule.topology, node);
-            let count = domain.and_then(|domain| rule.tally.get(domain));
+            let domain = self.topology_map.domain(rule.topology_index, node);
+            let count = domain.and_then(|domain| rule.selected_per_domain.get(domain));
             match &rule.kind {
                 RuleKind::Spread(spread) if spread.is_required => {
                     let Some(count) = count else {
                         return Some(Reason::SpreadWithoutLabel);
                     };
-                    if rule.min_needed_for(spread, count) > rule.min_count(spread) {
+                    if rule.required_min_count(spread, count) > rule.min_count(spread) {
                         return Some(Reason::Spread);
                     }
                 }
@@ -346,16 +355,17 @@ impl<'a> Neighbours<'a> {
         })
     }
 
-    /// If a topology spread constraint rejects the node, returns (index of that rule, pod count). The node becomes
-    /// feasible when the rule's emptiest domain reaches that pod count.
+    /// If a topology spread constraint rejects the node, the search sets the node aside ("parks" it). Returns the
+    /// condition for trying the node again, as (index of that rule, pod count). The node becomes feasible when the
+    /// rule's emptiest domain reaches that pod count.
     pub(super) fn unpark_condition(&self, node: usize) -> Option<(usize, i64)> {
         let rules = self.rules.iter().enumerate();
         let mut conditions = rules.filter_map(|(index, rule)| {
             let RuleKind::Spread(spread) = &rule.kind else {
                 return None;
             };
-            let domain = self.topology_map.domain(rule.topology, node)?;
-            let needed = rule.min_needed_for(spread, rule.tally.get(domain)?);
+            let domain = self.topology_map.domain(rule.topology_index, node)?;
+            let needed = rule.required_min_count(spread, rule.selected_per_domain.get(domain)?);
             (!rule.has_group_scope && spread.is_required && needed > rule.min_count(spread))
                 .then_some((index, needed))
         });
@@ -378,12 +388,12 @@ impl<'a> Neighbours<'a> {
             .rules
             .iter()
             .filter(|rule| rule.kind.term_kind() == Some(TermKind::Affinity));
-        affinity_rules.all(|rule| rule.selects_itself && rule.tally.is_empty())
+        affinity_rules.all(|rule| rule.selects_itself && rule.selected_per_domain.is_empty())
     }
 
     /// The cost that the affinity terms of bound pods give to this node. The cost is negative if the terms attract the
     /// pod.
-    pub(super) fn affinity_cost_from_others(&self, node: &Node) -> i64 {
+    pub(super) fn affinity_cost_from_bound_pods(&self, node: &Node) -> i64 {
         let affinity_weights = self.affinity_weights.iter();
         let weights = affinity_weights.filter_map(|(key, values)| values.get(label(node, key)?));
         -weights.sum::<i64>()
@@ -393,8 +403,8 @@ impl<'a> Neighbours<'a> {
     pub(super) fn cost(&self, scope: RuleScope, node: usize) -> [i64; 2] {
         let (mut affinity_cost, mut spread_cost) = (0, 0);
         for rule in self.rules_in(scope) {
-            let domain = self.topology_map.domain(rule.topology, node);
-            let count = domain.and_then(|domain| rule.tally.get(domain));
+            let domain = self.topology_map.domain(rule.topology_index, node);
+            let count = domain.and_then(|domain| rule.selected_per_domain.get(domain));
             let placed_count = domain
                 .and_then(|domain| rule.placed_per_domain.get(&domain))
                 .copied()
@@ -425,11 +435,11 @@ impl<'a> Neighbours<'a> {
                 matches!(rule.kind.term_kind(), Some(TermKind::Prefer(weight)) if weight > 0);
             let domain = self
                 .topology_map
-                .domain(rule.topology, node)
+                .domain(rule.topology_index, node)
                 .filter(|_| is_preferred_affinity);
             domain
-                .and_then(|domain| rule.tally.get(domain))
-                .is_some_and(|pods| pods > 0)
+                .and_then(|domain| rule.selected_per_domain.get(domain))
+                .is_some_and(|pod_count| pod_count > 0)
         })
     }
 }
@@ -439,17 +449,17 @@ impl Rule<'_> {
     /// `minDomains`.
     fn min_count(&self, spread: &Spread<'_>) -> i64 {
         let min_domains = spread.constraint.min_domains.unwrap_or(1);
-        let has_enough_domains = i64::try_from(self.tally.eligible_domain_count())
+        let has_enough_domains = i64::try_from(self.selected_per_domain.eligible_domain_count())
             .is_ok_and(|n| n >= min_domains.into());
         if has_enough_domains {
-            self.tally.min_count()
+            self.selected_per_domain.min_count()
         } else {
             0
         }
     }
 
     /// The number of pods that the emptiest domain must have before a domain with `count` pods may get one more pod.
-    fn min_needed_for(&self, spread: &Spread<'_>, count: i64) -> i64 {
+    fn required_min_count(&self, spread: &Spread<'_>, count: i64) -> i64 {
         count + i64::from(self.selects_itself) - i64::from(spread.constraint.max_skew)
     }
 }
@@ -458,12 +468,12 @@ impl Rule<'_> {
 fn rules<'a>(pod: &'a Pod, traits: &'a PodTraits, cache: &Cache) -> Vec<Rule<'a>> {
     let rule = |topology_key, kind, selects_itself| Rule {
         topology_key,
-        topology: 0,
+        topology_index: 0,
         has_group_scope: false,
         kind,
         selects_itself,
         counts_own_class: false,
-        tally: Tally::default(),
+        selected_per_domain: Tally::default(),
         placed_per_domain: BTreeMap::new(),
     };
     let terms = traits.terms.iter();
@@ -499,7 +509,7 @@ fn rules<'a>(pod: &'a Pod, traits: &'a PodTraits, cache: &Cache) -> Vec<Rule<'a>
     terms.chain(spreads).collect()
 }
 
-fn is_empty(selector: &LabelSelector) -> bool {
+fn is_empty_selector(selector: &LabelSelector) -> bool {
     let labels = selector.match_labels.as_ref();
     let expressions = selector.match_expressions.as_ref();
     labels.is_none_or(BTreeMap::is_empty) && expressions.is_none_or(Vec::is_empty)

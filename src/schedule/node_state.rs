@@ -23,14 +23,14 @@ pub(crate) struct NodeState {
     pub(crate) is_ready: bool,
     /// Whether the node's machine has a termination notice, which means that the machine will soon be shut down.
     pub(crate) has_termination_notice: bool,
-    pub(crate) cpu_millis_max: u64,
-    pub(crate) memory_bytes_max: u64,
+    pub(crate) allocatable_cpu_millis: u64,
+    pub(crate) allocatable_memory_bytes: u64,
     pub(crate) pods_max: u64,
-    /// The requested CPU. This field and the next three are sums over the node's pods. They are `u128` to avoid
-    /// overflow, because a client may bypass the scheduler and bind any number of pods to the node.
+    /// The sum of the CPU requests of the node's pods. All such sums are `u128` to avoid overflow, because a client may
+    /// bypass the scheduler and bind any number of pods to the node.
     pub(crate) cpu_millis: u128,
     pub(crate) memory_bytes: u128,
-    /// The `scored_` fields are used to rank nodes. They count a default amount for each pod that has no request.
+    /// Like `cpu_millis`, but a pod without a request counts with a default amount. Nodes are ranked by this sum.
     pub(crate) scored_cpu_millis: u128,
     pub(crate) scored_memory_bytes: u128,
     pub(crate) pod_count: u64,
@@ -39,7 +39,7 @@ pub(crate) struct NodeState {
     /// Host ports in use, with the number of pods that use each.
     ports: OrdMap<HostPort, u32>,
     /// The number of pods on this node per controller, by the controller's UID.
-    pub(crate) pods_per_owner: OrdMap<String, u32>,
+    pub(crate) pods_per_controller: OrdMap<String, u32>,
     /// The hashes of the images that pods used on this node most recently, newest last. A pod starts faster on a node
     /// that already has the pod's image.
     pub(super) images: Arc<[u64]>,
@@ -50,14 +50,15 @@ pub(crate) struct NodeState {
 impl NodeState {
     pub(super) fn set_node(&mut self, node: Option<Arc<Node>>) {
         let amount = |name: &str| allocatable(node.as_deref(), name);
-        self.cpu_millis_max = amount("cpu").map_or(0, Quantity::millis);
-        self.memory_bytes_max = amount("memory").map_or(0, Quantity::value);
+        self.allocatable_cpu_millis = amount("cpu").map_or(0, Quantity::millis);
+        self.allocatable_memory_bytes = amount("memory").map_or(0, Quantity::value);
         self.pods_max = amount("pods").map_or(PODS_MAX_DEFAULT, Quantity::value);
         self.is_ready = node.as_deref().is_some_and(is_ready);
         self.has_termination_notice = node.as_deref().and_then(termination_notice_of).is_some();
         self.node = node;
     }
 
+    /// Adds one pod, which uses `demand`, to the node's sums.
     pub(super) fn add(&mut self, demand: &Demand) {
         self.remember_images(&demand.images);
         *self.pods_per_priority.entry(demand.priority).or_default() += 1;
@@ -72,8 +73,11 @@ impl NodeState {
         for port in &demand.ports {
             *self.ports.entry(port.clone()).or_default() += 1;
         }
-        if let Some(owner) = &demand.owner {
-            *self.pods_per_owner.entry(owner.clone()).or_default() += 1;
+        if let Some(controller_uid) = &demand.controller_uid {
+            *self
+                .pods_per_controller
+                .entry(controller_uid.clone())
+                .or_default() += 1;
         }
     }
 
@@ -88,7 +92,7 @@ impl NodeState {
         }
     }
 
-    /// Whether a host port is in use. A port on all addresses conflicts with the same port on any address.
+    /// Whether a host port is in use. A port with the wildcard address conflicts with every other use of that port.
     pub(crate) fn is_port_taken(&self, host_port: &HostPort) -> bool {
         let wildcard = HostPort {
             address: String::new(),
@@ -97,7 +101,7 @@ impl NodeState {
         if *host_port != wildcard {
             return self.ports.contains_key(host_port) || self.ports.contains_key(&wildcard);
         }
-        // The wildcard sorts directly before all entries with the same port and protocol.
+        // `ports` is sorted. The entries with the same port and protocol, if there are any, start at `wildcard`.
         let next_entry = self.ports.range(wildcard..).next();
         next_entry.is_some_and(|(port, _)| {
             (port.port, &port.protocol) == (host_port.port, &host_port.protocol)
@@ -132,14 +136,15 @@ impl NodeState {
                 self.ports.insert(port.clone(), pod_count - 1);
             }
         }
-        if let Some(owner) = &demand.owner {
+        if let Some(controller_uid) = &demand.controller_uid {
             let remaining = self
-                .pods_per_owner
-                .remove(owner)
+                .pods_per_controller
+                .remove(controller_uid)
                 .unwrap_or_default()
                 .saturating_sub(1);
             if remaining > 0 {
-                self.pods_per_owner.insert(owner.clone(), remaining);
+                self.pods_per_controller
+                    .insert(controller_uid.clone(), remaining);
             }
         }
     }

@@ -1,16 +1,15 @@
-//! [`NumberedNodes`] looks up nodes by index. A plan checks hundreds of nodes for each pod, and a lookup by name would
-//! take as long as the check itself.
+//! [`NumberedNodes`] looks up nodes by index. The scheduler checks hundreds of nodes for each pod, and a lookup by name
+//! would take as long as the check itself.
 
 use std::sync::Arc;
 
 use super::node_state::NodeState;
 
-/// The nodes that have a Node object, sorted by name. The list is filled only in the copy of a `Cluster` that a plan
-/// uses.
+/// The nodes that have a Node object, sorted by name. The list is built anew for each batch of pods.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NumberedNodes {
     names: Arc<[Arc<str>]>,
-    /// `None` for nodes that have changed since this list was built.
+    /// The state of each node in `names`. `None` for a node that has changed since this list was built.
     states: Vec<Option<Arc<NodeState>>>,
 }
 

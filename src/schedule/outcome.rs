@@ -22,12 +22,12 @@ pub struct Plan {
     pub bindings: Vec<Binding>,
     /// Pods that fit on no node, each with a message that gives the reason.
     pub unschedulable: Vec<(ObjectKey, String)>,
-    /// Pods that were not considered, because the plan reached its work limit.
+    /// Pods that were not considered, for example because the scheduler reached its work limit for the batch.
     pub postponed: Vec<ObjectKey>,
     /// Pods that can be bound only when their volumes exist.
     pub awaiting_volumes: Vec<ObjectKey>,
     /// PersistentVolumeClaims that need a volume, each with the node that was selected for the volume.
     pub selected_nodes: BTreeMap<ObjectKey, String>,
-    /// The preemptions for some of the pods that fit on no node.
+    /// The evictions that will make room for some of the pods in `unschedulable`.
     pub preemptions: Vec<Preemption>,
 }

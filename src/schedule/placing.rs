@@ -32,34 +32,35 @@ pub(super) const NODES_COMPARED_MIN: usize = 300;
 /// The maximum number of preemptions in one plan. One preemption takes as long as a few hundred normal placements.
 const PREEMPTIONS_MAX: usize = 10;
 
-/// The search state that all classes of one plan share.
+/// The search state that all classes of one plan share. A plan is the scheduler's result for one batch of pods.
 pub(super) struct SearchState<'a> {
-    pub(super) budgets: DisruptionBudgets,
-    /// How many times a node was checked so far. A check for a complex pod counts as several.
+    pub(super) disruption_budgets: DisruptionBudgets,
+    /// How many times a node was checked so far. For a complex pod, one check counts as several.
     pub(super) checks: usize,
     pub(super) topology_maps: TopologyMaps<'a>,
     /// The minimum number of feasible nodes to compare.
     nodes_compared_min: usize,
-    /// The position at which the next class starts its search, so that all nodes are considered equally often.
-    offset: usize,
+    /// The position in the list of nodes at which the next search starts. It advances with each search, so that all
+    /// nodes are considered equally often.
+    start_position: usize,
 }
 
 impl SearchState<'_> {
     pub(super) fn new(nodes_compared_min: usize, entropy: &mut dyn RngCore) -> Self {
         Self {
-            budgets: DisruptionBudgets::default(),
+            disruption_budgets: DisruptionBudgets::default(),
             checks: 0,
             topology_maps: TopologyMaps::default(),
             nodes_compared_min,
-            offset: entropy.next_u32() as usize,
+            start_position: entropy.next_u32() as usize,
         }
     }
 
-    /// The number of feasible nodes to compare when placing `pods` pods. As in Kubernetes, a large cluster is not
+    /// The number of feasible nodes to compare when placing `pod_count` pods. As in Kubernetes, a large cluster is not
     /// searched fully, because the best of a few hundred nodes is almost as good as the best of all nodes. If the
     /// compared nodes become full, the search continues with more nodes.
-    pub(super) fn nodes_to_compare(&self, pods: usize) -> usize {
-        self.nodes_compared_min.saturating_add(2 * pods)
+    pub(super) fn nodes_to_compare(&self, pod_count: usize) -> usize {
+        self.nodes_compared_min.saturating_add(2 * pod_count)
     }
 }
 
@@ -86,14 +87,14 @@ pub(super) fn place<'a>(
         Ok(volume_needs) => volume_needs,
         Err(why) => {
             let nodes = cluster.nodes.len();
-            // A client can write a long message into a claim's status, and each waiting pod gets a copy.
+            // Shorten the message: it may quote a long text from a PersistentVolumeClaim, and each pod gets a copy.
             let why = without_middle(why, CAUSE_BYTES_MAX);
             let why = format!("0/{nodes} nodes are available: {why}.");
             let failures = keys().map(|key| (key, why.clone()));
             return plan.unschedulable.extend(failures);
         }
     };
-    // If this plan has already selected a node for one of the claims, the pods wait for that claim's volume.
+    // If this plan has already selected a node for one of the pods' volume claims, the pods wait for that volume.
     if volume_needs
         .unbound_claims()
         .any(|claim| plan.selected_nodes.contains_key(claim))
@@ -143,10 +144,10 @@ impl ClassPlacer<'_> {
                 checks: &mut search_state.checks,
             };
             let class_candidates = candidates.get_or_insert_with(|| {
-                Candidates::new(&mut search, nodes_min, search_state.offset)
+                Candidates::new(&mut search, nodes_min, search_state.start_position)
             });
             let best_node = class_candidates.pop(&mut search);
-            search_state.offset = class_candidates.next_offset();
+            search_state.start_position = class_candidates.next_start_position();
             if let Some(best_node) = best_node {
                 if !self.assign_node(index, &best_node, cluster, plan) {
                     return;
@@ -159,7 +160,13 @@ impl ClassPlacer<'_> {
                 };
                 class_candidates.on_placed(&best_node, &mut search);
             } else {
-                if !self.try_preemption(index, cluster, &mut search_state.budgets, entropy, plan) {
+                if !self.try_preemption(
+                    index,
+                    cluster,
+                    &mut search_state.disruption_budgets,
+                    entropy,
+                    plan,
+                ) {
                     return;
                 }
                 // The preemption has removed pods, so all nodes have to be checked again.
@@ -180,8 +187,8 @@ impl ClassPlacer<'_> {
             .map(|(key, _)| key.clone())
     }
 
-    /// Counts a pod on a node, so that the following placements take the pod into account.
-    fn count_on_node(&mut self, index: usize, node: &str, cluster: &mut Cluster) {
+    /// Records that the pod at `index` is on `node`, so that later placements take the pod into account.
+    fn record_placement(&mut self, index: usize, node: &str, cluster: &mut Cluster) {
         let (key, traits) = (
             self.class.pods[index].0.clone(),
             self.class.traits[index].clone(),
@@ -199,7 +206,7 @@ impl ClassPlacer<'_> {
         plan: &mut Plan,
     ) -> bool {
         let key = &self.class.pods[index].0;
-        self.count_on_node(index, best_node, cluster);
+        self.record_placement(index, best_node, cluster);
         if self.volume_needs.unbound_claims().next().is_some() {
             let claims = self.volume_needs.claims_without_node().cloned();
             plan.selected_nodes
@@ -228,7 +235,7 @@ impl ClassPlacer<'_> {
         &mut self,
         index: usize,
         cluster: &mut Cluster,
-        budgets: &mut DisruptionBudgets,
+        disruption_budgets: &mut DisruptionBudgets,
         entropy: &mut dyn RngCore,
         plan: &mut Plan,
     ) -> bool {
@@ -241,7 +248,7 @@ impl ClassPlacer<'_> {
             volume_needs: self.volume_needs,
             neighbours: &mut self.neighbours,
         };
-        let preemption = preemptor.search(cluster, self.cache, budgets, entropy);
+        let preemption = preemptor.search(cluster, self.cache, disruption_budgets, entropy);
         let Some(preemption) = preemption else {
             let keys = self.class.pods[index..].iter().map(|(key, _)| key.clone());
             plan.unschedulable
@@ -254,13 +261,15 @@ impl ClassPlacer<'_> {
         for victim in &preemption.victims {
             let node = cluster.nodes.get(preemption.node.as_str());
             let node = node.and_then(|state| state.node.clone());
-            let placement = cluster.placed_on(victim, &preemption.node);
-            if let Some((node, (_, traits))) = node.zip(placement) {
-                self.neighbours.on_pod_added_or_removed(&traits, &node, -1);
+            let demand_and_traits = cluster.demand_and_traits_on_node(victim, &preemption.node);
+            if let Some((node, (_, traits))) = node.zip(demand_and_traits) {
+                let pod_count_change = -1;
+                self.neighbours
+                    .on_pod_added_or_removed(&traits, &node, pod_count_change);
             }
             cluster.remove_pod(victim);
         }
-        self.count_on_node(index, &preemption.node, cluster);
+        self.record_placement(index, &preemption.node, cluster);
         plan.preemptions.push(preemption);
         let is_at_limit = plan.preemptions.len() >= PREEMPTIONS_MAX;
         if is_at_limit {

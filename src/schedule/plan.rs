@@ -1,6 +1,7 @@
 //! Plans a batch of pending pods, and limits the work of one plan.
 //!
-//! `classes.rs` groups the pods into classes, and `placing.rs` places one class after the other.
+//! A class is a set of pods with the same requirements. `classes.rs` finds the classes, and `placing.rs` places one
+//! class after the other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,31 +16,30 @@ use super::placing::{NODES_COMPARED_MIN, SearchState, place};
 use super::work::check_cost;
 use crate::resource::ObjectKey;
 
-/// The maximum number of node checks in one plan. That many checks take a few milliseconds. So if there are thousands
-/// of nodes and all pods differ, one plan places only a few pods.
+/// How often one plan may check whether a pod fits on a node. That many checks take a few milliseconds. If there are
+/// thousands of nodes and all pods differ, this limit lets one plan place only a few pods.
 const CHECKS_MAX: usize = 20_000;
 
-/// Places pods in order of priority, then in the order of `pending`. All pods of a class are placed together with the
-/// first pod of that class. Ties between nodes are broken at random, so that the same nodes do not always fill up
+/// Places pods in order of priority, then in the order of `pending`. When the first pod of a class is reached, all pods
+/// of that class are placed. Ties between nodes are broken at random, so that the same nodes do not always fill up
 /// first.
 pub fn plan(
     cluster: &Cluster,
     pending: &[(ObjectKey, Arc<Pod>)],
     entropy: &mut dyn RngCore,
 ) -> Plan {
-    plan_with_nodes_min(NODES_COMPARED_MIN, cluster, pending, entropy)
+    plan_comparing_at_least(NODES_COMPARED_MIN, cluster, pending, entropy)
 }
 
 /// Like [`plan`], but compares at least `nodes_min` nodes for each pod.
-pub(super) fn plan_with_nodes_min(
+pub(super) fn plan_comparing_at_least(
     nodes_min: usize,
     cluster: &Cluster,
     pending: &[(ObjectKey, Arc<Pod>)],
     entropy: &mut dyn RngCore,
 ) -> Plan {
     let mut cluster = cluster.with_numbered_nodes();
-    // `place` reads the cache while it changes the cluster, so it needs a clone of the cache. A clone of the whole
-    // cluster would be slower, because each changed node would then have to be copied.
+    // `place` reads the cache while it changes the cluster, so it needs a separate clone of the cache.
     let cache = cluster.cache.clone();
     let mut plan = Plan::default();
     let mut reservations = Reservations::of(&cluster);
@@ -76,7 +76,7 @@ pub(super) fn plan_with_nodes_min(
 struct Reservations {
     /// Pods whose capacity is not reserved yet, as (priority, pod, nominated node). The lowest priority comes first.
     unreserved: Vec<(i32, ObjectKey, String)>,
-    /// Pods that are already counted on their nominated nodes.
+    /// Pods whose capacity is reserved, each with its nominated node.
     reserved: BTreeMap<ObjectKey, String>,
 }
 
@@ -117,13 +117,18 @@ impl Reservations {
     /// Reserves capacity again for the class's own pods that still have no node.
     fn end_class(&self, cluster: &mut Cluster, class: &Class<'_>) {
         for (key, _) in &class.pods {
-            if let Some(node) = self.reserved.get(key).filter(|_| !cluster.is_counted(key)) {
+            if let Some(node) = self
+                .reserved
+                .get(key)
+                .filter(|_| !cluster.has_placement(key))
+            {
                 reserve(cluster, key, node);
             }
         }
     }
 }
 
+/// Reserves capacity for a pod, by counting the pod as if it were already on `node`.
 fn reserve(cluster: &mut Cluster, key: &ObjectKey, node: &str) {
     if let Some(pod) = cluster.cache.get::<Pod>(key).cloned() {
         cluster.assume(key.clone(), &pod, node);

@@ -1,8 +1,9 @@
-//! [`PodsByTraits`] counts pods by node, for affinity between pods and for topology spread.
+//! [`PodsByTraits`] groups the bound pods by their traits, and counts each group's pods on each node. Pod affinity and
+//! topology spread need these counts.
 //!
-//! A pod's "traits" are the properties that the rules of other pods depend on, such as its namespace and its labels.
-//! Pods with equal traits (usually the pods of one controller) share one [`PodTraits`]. So a selector is matched
-//! against a few thousand `PodTraits`, and not against a hundred thousand pods.
+//! A pod's "traits" are the properties that the affinity and spread rules of other pods depend on, such as its
+//! namespace and its labels. Pods with equal traits (usually the pods of one controller) share one [`PodTraits`]. So a
+//! selector is matched against a few thousand `PodTraits`, and not against a hundred thousand pods.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +62,7 @@ impl PodTraits {
     }
 
     /// Whether `self` and `other` are equal, ignoring `is_terminating` and the labels in [`PER_POD_LABELS`].
-    pub(super) fn is_equivalent(&self, other: &Self) -> bool {
+    pub(super) fn equals_ignoring_per_pod_fields(&self, other: &Self) -> bool {
         let shared_labels = |traits: &Self| {
             let labels = traits.labels.clone().into_iter();
             labels
@@ -267,32 +268,33 @@ type LabelHash = u64;
 /// The key in `PodsByTraits::terms` for terms whose selector requires no specific label.
 const NO_LABEL: LabelHash = 0;
 
-/// A search starts from the selector's rarest label. To find that label quickly, the search counts at most this many
-/// `PodTraits` for each label.
+/// To find the traits that a selector may match, the index looks up the selector's rarest label. To choose that label
+/// quickly, it counts at most this many `PodTraits` for each label.
 const TRAITS_COUNTED_MAX: usize = 1_000;
 
 /// One `PodTraits`, and the number of pods with these traits on each node.
 #[derive(Clone, Debug)]
-struct PodCount {
+struct PodGroup {
     traits: Arc<PodTraits>,
     pods_per_node: PodsPerNode,
 }
 
 /// An index of all pods that have a node, grouped by their traits. Cheap to clone.
 ///
-/// A large cluster has tens of thousands of `PodTraits`, so scanning them all would be slow. `labels` finds the traits
-/// that a selector may match. `terms` finds the terms that may match a pod. Label hashes may collide, so the caller
-/// must check each result.
+/// A large cluster has tens of thousands of `PodTraits`, so scanning them all would be slow. The field `labels` finds
+/// the traits that a selector may match. The field `terms` finds the terms that may match a pod. Label hashes may
+/// collide, so the caller must check each result.
 ///
-/// Invariant: `ids` and `counts` hold the same traits. `labels` holds all labels of these traits, and `terms` holds all
+/// Invariant: `ids` and `groups` hold the same traits. `labels` holds all labels of these traits, and `terms` holds all
 /// terms of these traits.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PodsByTraits {
     ids: OrdMap<Arc<PodTraits>, u64>,
-    counts: OrdMap<u64, PodCount>,
+    groups: OrdMap<u64, PodGroup>,
     /// The labels, as (label, id of the traits that have the label).
     labels: OrdSet<(LabelHash, u64)>,
-    /// The terms, as (label, id of the traits, index of the term). The label is one that the term's selector requires.
+    /// The terms, as (label, id of the traits, index of the term). The label is the first that the term's selector
+    /// requires.
     terms: OrdSet<(LabelHash, u64, usize)>,
     /// The number of `PodTraits` with a term whose selector uses a label in [`PER_POD_LABELS`].
     single_pod_rule_count: usize,
@@ -300,14 +302,14 @@ pub(super) struct PodsByTraits {
 }
 
 impl PodsByTraits {
-    /// Counts one more pod on a node. Returns the shared instance of its traits.
+    /// Counts one more pod on a node. Returns the `Arc` that all pods with these traits share.
     pub(super) fn add(&mut self, traits: Arc<PodTraits>, node: &Arc<str>) -> Arc<PodTraits> {
         let existing_id = self.ids.get(&traits).copied();
         let id = existing_id.unwrap_or_else(|| self.register(traits));
-        let count = self.counts.get_mut(&id);
-        let count = count.expect("every id is in `counts`");
-        *count.pods_per_node.entry(node.clone()).or_default() += 1;
-        count.traits.clone()
+        let group = self.groups.get_mut(&id);
+        let group = group.expect("every id is in `groups`");
+        *group.pods_per_node.entry(node.clone()).or_default() += 1;
+        group.traits.clone()
     }
 
     /// Removes one pod from the count of a node.
@@ -315,8 +317,8 @@ impl PodsByTraits {
         let Some(&id) = self.ids.get(traits) else {
             return;
         };
-        let count = self.counts.get_mut(&id);
-        let pods_per_node = &mut count.expect("every id is in `counts`").pods_per_node;
+        let group = self.groups.get_mut(&id);
+        let pods_per_node = &mut group.expect("every id is in `groups`").pods_per_node;
         let remaining = pods_per_node
             .remove(node)
             .unwrap_or_default()
@@ -337,9 +339,9 @@ impl PodsByTraits {
         self.single_pod_rule_count += usize::from(traits.selects_single_pod());
         self.ids.insert(traits.clone(), id);
         let pods_per_node = PodsPerNode::new();
-        self.counts.insert(
+        self.groups.insert(
             id,
-            PodCount {
+            PodGroup {
                 traits,
                 pods_per_node,
             },
@@ -356,10 +358,10 @@ impl PodsByTraits {
         }
         self.single_pod_rule_count -= usize::from(traits.selects_single_pod());
         self.ids.remove(traits);
-        self.counts.remove(&id);
+        self.groups.remove(&id);
     }
 
-    /// The traits that one of the selectors may match, with their nodes. There are no duplicates.
+    /// The traits that one of the selectors may match, each with its pod counts. There are no duplicates.
     pub(super) fn traits_for_selectors<'a>(
         &self,
         selectors: impl Iterator<Item = &'a LabelSelector>,
@@ -372,15 +374,15 @@ impl PodsByTraits {
                 .map(traits_with_label);
             match rarest {
                 Some(entries) => ids.extend(entries.map(|(_, id)| *id)),
-                None => ids.extend(self.counts.keys().copied()),
+                None => ids.extend(self.groups.keys().copied()),
             }
         }
-        let counts = ids.into_iter().filter_map(|id| self.counts.get(&id));
-        counts.map(|count| (&count.traits, &count.pods_per_node))
+        let groups = ids.into_iter().filter_map(|id| self.groups.get(&id));
+        groups.map(|group| (&group.traits, &group.pods_per_node))
     }
 
-    /// The terms that may select a pod with these traits, each with the nodes of the pods that have the term. There are
-    /// no duplicates.
+    /// The terms that may select a pod with these traits, each with the counts of the pods that have the term. There
+    /// are no duplicates.
     pub(super) fn terms_selecting(
         &self,
         traits: &PodTraits,
@@ -394,14 +396,14 @@ impl PodsByTraits {
             term_ids.extend(terms.map(|(_, id, term)| (*id, *term)));
         }
         term_ids.into_iter().filter_map(|(id, term)| {
-            let count = self.counts.get(&id)?;
-            Some((count.traits.terms.get(term)?, &count.pods_per_node))
+            let group = self.groups.get(&id)?;
+            Some((group.traits.terms.get(term)?, &group.pods_per_node))
         })
     }
 
-    /// The number of distinct traits.
+    /// The number of distinct `PodTraits`.
     pub(super) fn len(&self) -> usize {
-        self.counts.len()
+        self.groups.len()
     }
 
     /// Whether any bound pod has an affinity or anti-affinity term.

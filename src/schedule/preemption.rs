@@ -70,7 +70,7 @@ impl DisruptionBudgets {
         is_allowed
     }
 
-    fn copy(&self) -> Self {
+    fn duplicate(&self) -> Self {
         Self(self.0.clone())
     }
 }
@@ -104,7 +104,7 @@ impl PossibleVictim<'_> {
 /// 3. The sum of the victims' priorities.
 /// 4. The number of victims.
 /// 5. The earliest start time among the victims with the highest priority. A later time is better.
-/// 6. `false` for the pod's nominated node, so that this node wins a tie.
+/// 6. Whether the node differs from the pending pod's nominated node, so that the nominated node wins a tie.
 type VictimCost = (usize, i32, i64, usize, Reverse<Timestamp>, bool);
 
 /// The pending pod that needs other pods to be evicted.
@@ -113,6 +113,7 @@ pub(super) struct Preemptor<'a, 'b> {
     pub(super) pod: &'a Pod,
     pub(super) demand: &'a Demand,
     pub(super) volume_needs: &'a VolumeNeeds<'a>,
+    /// The pod's affinity and topology spread rules, with the counts of the pods that they select.
     pub(super) neighbours: &'b mut Neighbours<'a>,
 }
 
@@ -193,44 +194,42 @@ impl Preemptor<'_, '_> {
         }
         let candidates = possible_victims(cluster, cache, name, priority).into_iter();
         let (terminating, mut active_pods): (Vec<_>, Vec<_>) =
-            candidates.partition(|other| is_terminating(other.pod));
+            candidates.partition(|candidate| is_terminating(candidate.pod));
         let mut state = state.clone();
-        for other in terminating.iter().chain(&active_pods) {
-            self.set_present(&mut state, other, false);
+        for candidate in terminating.iter().chain(&active_pods) {
+            self.set_present(&mut state, candidate, false);
         }
         // All lower-priority pods are removed now. Add them back one by one, and keep each pod that leaves enough room.
         let selection = self.fits(&state).then(|| {
-            active_pods.sort_by_key(|other| Reverse(other.importance()));
-            let mut budgets = budgets.copy();
+            active_pods.sort_by_key(|candidate| Reverse(candidate.importance()));
+            let mut budgets = budgets.duplicate();
             // Pods that a budget protects get the first chance to stay.
             let (unprotected, protected): (Vec<_>, Vec<_>) = active_pods
                 .drain(..)
-                .partition(|other| budgets.spend(cache, other.key, other.pod));
+                .partition(|candidate| budgets.spend(cache, candidate.key, candidate.pod));
             let mut victims = Vec::new();
             let mut violations = 0;
-            for (other, is_protected) in protected
-                .into_iter()
-                .map(|other| (other, true))
-                .chain(unprotected.into_iter().map(|other| (other, false)))
-            {
-                self.set_present(&mut state, &other, true);
+            let protected = protected.into_iter().map(|candidate| (candidate, true));
+            let unprotected = unprotected.into_iter().map(|candidate| (candidate, false));
+            for (candidate, is_protected) in protected.chain(unprotected) {
+                self.set_present(&mut state, &candidate, true);
                 if !self.fits(&state) {
-                    self.set_present(&mut state, &other, false);
+                    self.set_present(&mut state, &candidate, false);
                     violations += usize::from(is_protected);
-                    victims.push(other);
+                    victims.push(candidate);
                 }
             }
             (victims, violations)
         });
-        // Add the removed pods to `neighbours` again, because the same counts are used for the next node.
+        // `neighbours` is also used for the next node, so undo the removals in its pod counts.
         let removed = match &selection {
             Some((victims, _)) => terminating.iter().chain(victims),
             None => terminating.iter().chain(&active_pods),
         };
         let node = state.node.clone()?;
-        for other in removed {
+        for candidate in removed {
             self.neighbours
-                .on_pod_added_or_removed(&other.traits, &node, 1);
+                .on_pod_added_or_removed(&candidate.traits, &node, 1);
         }
         selection
     }
@@ -244,16 +243,21 @@ impl Preemptor<'_, '_> {
     }
 
     /// Adds a possible victim to the node's state again if `is_present` is true, and removes it otherwise.
-    fn set_present(&mut self, state: &mut NodeState, other: &PossibleVictim<'_>, is_present: bool) {
+    fn set_present(
+        &mut self,
+        state: &mut NodeState,
+        candidate: &PossibleVictim<'_>,
+        is_present: bool,
+    ) {
         if is_present {
-            state.add(&other.demand);
+            state.add(&candidate.demand);
         } else {
-            state.subtract(&other.demand);
+            state.subtract(&candidate.demand);
         }
         if let Some(node) = &state.node {
             let pods = if is_present { 1 } else { -1 };
             self.neighbours
-                .on_pod_added_or_removed(&other.traits, node, pods);
+                .on_pod_added_or_removed(&candidate.traits, node, pods);
         }
     }
 }
@@ -266,7 +270,7 @@ fn possible_victims<'c>(
     priority: i32,
 ) -> Vec<PossibleVictim<'c>> {
     let pods = cache.pods_on(node).filter_map(|(key, pod)| {
-        let (demand, traits) = cluster.placed_on(key, node)?;
+        let (demand, traits) = cluster.demand_and_traits_on_node(key, node)?;
         (demand.priority < priority).then(|| PossibleVictim {
             key,
             pod,

@@ -15,14 +15,15 @@ use crate::resource::cache::pods::{is_bound, is_terminated, is_terminating};
 
 /// First back-off of a pod that did not fit (Kubernetes' `podInitialBackoffSeconds`).
 const BACKOFF_INITIAL: Duration = Duration::from_secs(1);
-/// Longest back-off after a relevant change (Kubernetes' `podMaxBackoffSeconds`).
+/// Longest back-off of a pod (Kubernetes' `podMaxBackoffSeconds`).
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// A pod that does not fit is tried again after this delay even if the cluster has not changed. This covers changes
 /// that the scheduler has missed. Kubernetes waits five times as long.
 const UNSCHEDULABLE_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// After this many attempts the back-off is no longer doubled, because 2^4 * `BACKOFF_INITIAL` exceeds `BACKOFF_MAX`.
 const ATTEMPTS_COUNTED_MAX: u32 = 4;
-/// The maximum number of pods in one plan. This limits how long the scheduler blocks the node's thread.
+/// The maximum number of pods in one plan, which is one run of the scheduler. This limits how long the scheduler blocks
+/// its thread.
 pub const PODS_PER_PLAN_MAX: usize = 100;
 /// The maximum number of pods that one call unparks after a change in the cluster. The remaining pods are unparked in
 /// later calls, so that a hundred thousand parked pods do not delay other work.
@@ -30,7 +31,7 @@ const UNPARKED_PER_CALL_MAX: usize = 1_000;
 
 /// Whether Kagero's scheduler must place a pod. This is the case if the pod has no node, has not ended, is not being
 /// deleted and has no scheduling gates. Also, its `schedulerName` must be `default-scheduler` or empty.
-pub fn wants_node(pod: &Pod) -> bool {
+pub fn needs_scheduling(pod: &Pod) -> bool {
     let spec = pod.spec.as_ref();
     let scheduler = spec.and_then(|s| s.scheduler_name.as_deref());
     let gates = spec.and_then(|s| s.scheduling_gates.as_ref());
@@ -51,7 +52,7 @@ struct QueuedPod {
     not_before: Duration,
     /// When the pod will be tried again. `None` while the pod is part of a running plan.
     due: Option<Duration>,
-    /// The value of `capacity_changes` at the pod's last failed attempt. `None` if the pod does not wait for capacity.
+    /// The value of `PendingPods::capacity_changes` when the pod was parked. `None` if the pod is not parked.
     parked_at_change: Option<u64>,
     /// Why the pod did not fit in its last attempt.
     message: String,
@@ -67,7 +68,7 @@ pub struct PendingPods {
     due: BTreeSet<(Duration, ObjectKey)>,
     /// The parked pods, as (`QueuedPod::parked_at_change`, key).
     parked: BTreeSet<(u64, ObjectKey)>,
-    /// Pods that may fit as soon as another pod gets a node.
+    /// Parked pods with affinity or topology spread rules. They may fit as soon as another pod gets a node.
     awaiting_neighbours: BTreeSet<ObjectKey>,
     /// The number of changes so far that may have freed capacity.
     capacity_changes: u64,
@@ -91,7 +92,7 @@ impl PendingPods {
     }
 
     /// Takes at most [`PODS_PER_PLAN_MAX`] pods that are due. The caller must later either remove each pod, or give the
-    /// pod back, for example with [`Self::unschedulable`].
+    /// pod back, for example with [`Self::on_unschedulable`].
     pub fn take(&mut self, now: Duration) -> Vec<ObjectKey> {
         self.unpark_after_capacity_change(now);
         let due_entries = self.due.iter().take_while(|(at, _)| *at <= now);
@@ -106,7 +107,7 @@ impl PendingPods {
     }
 
     /// Gives back a pod that did not fit. Returns whether `message` differs from the pod's previous message.
-    pub fn unschedulable(
+    pub fn on_unschedulable(
         &mut self,
         key: &ObjectKey,
         message: &str,
@@ -126,7 +127,7 @@ impl PendingPods {
         is_new_reason
     }
 
-    /// Records that a parked pod has rules about other pods. The parked pod may fit as soon as another pod gets a node.
+    /// Records that a parked pod has affinity or topology spread rules, so it may fit when another pod gets a node.
     pub fn await_neighbours(&mut self, key: &ObjectKey) {
         if self
             .waiting
@@ -139,7 +140,7 @@ impl PendingPods {
 
     /// Called when a pod got a node. The pods in `awaiting_neighbours` are retried as soon as their back-off allows. If
     /// there are too many for one call, the remaining pods are retried in the next call.
-    pub fn on_new_neighbour(&mut self, now: Duration) {
+    pub fn on_other_pod_placed(&mut self, now: Duration) {
         for _ in 0..UNPARKED_PER_CALL_MAX {
             let Some(key) = self.awaiting_neighbours.pop_first() else {
                 return;
@@ -162,7 +163,8 @@ impl PendingPods {
         self.set_due(key, now);
     }
 
-    /// Gives back a pod whose volumes are being created. The pod is due when its claims change, or after a minute.
+    /// Gives back a pod whose volumes are being created. The pod is due when its PersistentVolumeClaims change, or
+    /// after `UNSCHEDULABLE_RETRY_DELAY`.
     pub fn await_volumes(&mut self, key: &ObjectKey, now: Duration) {
         self.set_due(key, now + UNSCHEDULABLE_RETRY_DELAY);
     }
@@ -292,19 +294,19 @@ mod tests {
         let mut pods = PendingPods::default();
         pods.add(key("a"), seconds(0));
         pods.take(seconds(0));
-        assert!(pods.unschedulable(&key("a"), "full", seconds(0), &mut entropy));
+        assert!(pods.on_unschedulable(&key("a"), "full", seconds(0), &mut entropy));
         assert_eq!(pods.next_due(), Some(seconds(60)));
         pods.on_capacity_freed();
         assert_eq!(
             pods.next_due(),
             Some(seconds(0)),
-            "the parked pod must be checked at once"
+            "`take` must be called at once, so that it can unpark the pod"
         );
         assert!(pods.take(seconds(0)).is_empty());
         let due = pods.next_due().unwrap();
         assert!(due >= seconds(1) / 2 && due <= seconds(1), "{due:?}");
         pods.take(due);
-        assert!(!pods.unschedulable(&key("a"), "full", due, &mut entropy));
+        assert!(!pods.on_unschedulable(&key("a"), "full", due, &mut entropy));
         pods.on_capacity_freed();
         assert_eq!(pods.take(seconds(30)), [key("a")]);
     }
@@ -314,13 +316,13 @@ mod tests {
         let mut entropy = StdRng::seed_from_u64(1);
         let mut pods = PendingPods::default();
         let count = 3 * UNPARKED_PER_CALL_MAX;
-        for at in 0..count {
-            pods.add(key(&at.to_string()), seconds(0));
+        for index in 0..count {
+            pods.add(key(&index.to_string()), seconds(0));
         }
         let mut tried_count = 0;
         while tried_count < count {
             for key in pods.take(seconds(0)) {
-                pods.unschedulable(&key, "full", seconds(0), &mut entropy);
+                pods.on_unschedulable(&key, "full", seconds(0), &mut entropy);
                 tried_count += 1;
             }
         }
@@ -331,8 +333,8 @@ mod tests {
             assert_eq!(pods.parked.len(), batches_left * UNPARKED_PER_CALL_MAX);
         }
         assert!(pods.next_due().unwrap() <= seconds(1));
-        for at in 0..count {
-            pods.remove(&key(&at.to_string()));
+        for index in 0..count {
+            pods.remove(&key(&index.to_string()));
         }
         assert!(pods.due.is_empty() && pods.parked.is_empty() && pods.is_empty());
     }
@@ -346,10 +348,10 @@ mod tests {
         }
         pods.take(seconds(0));
         for name in ["a", "b"] {
-            pods.unschedulable(&key(name), "alone", seconds(0), &mut entropy);
+            pods.on_unschedulable(&key(name), "alone", seconds(0), &mut entropy);
         }
         pods.await_neighbours(&key("b"));
-        pods.on_new_neighbour(seconds(2));
+        pods.on_other_pod_placed(seconds(2));
         assert_eq!(pods.take(seconds(2)), [key("b")]);
         pods.remove(&key("b"));
         pods.await_neighbours(&key("b"));
@@ -376,7 +378,7 @@ mod tests {
         pods.add(key("a"), seconds(0));
         pods.take(seconds(0));
         pods.remove(&key("a"));
-        assert!(!pods.unschedulable(&key("a"), "full", seconds(0), &mut entropy));
+        assert!(!pods.on_unschedulable(&key("a"), "full", seconds(0), &mut entropy));
         pods.on_bind_failed(&key("a"), seconds(0), &mut entropy);
         assert_eq!(pods.next_due(), None);
     }

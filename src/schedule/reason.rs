@@ -12,13 +12,16 @@ pub(crate) enum Reason {
         key: String,
         value: String,
     },
+    /// The node's machine will soon be shut down.
     TerminationNotice,
     NodeAffinity,
     HostPortInUse,
     TooManyPods,
     /// The node has too little of this resource.
     Insufficient(String),
+    /// One of the pod's volumes cannot be used from this node.
     VolumeElsewhere,
+    /// The pod needs a new volume, and none exists or can be created on this node.
     NoVolume,
     /// The pod would exceed the `maxSkew` of a topology spread constraint.
     Spread,
@@ -31,7 +34,7 @@ pub(crate) enum Reason {
 }
 
 impl Reason {
-    /// Whether evicting pods from the node may remove this reason.
+    /// Whether evicting pods from the node may solve this problem.
     pub(super) fn is_resolvable_by_preemption(&self) -> bool {
         use Reason::{
             ExistingAntiAffinity, HostPortInUse, Insufficient, PodAntiAffinity, Spread, TooManyPods,

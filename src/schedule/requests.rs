@@ -1,6 +1,6 @@
 //! Builds the scheduler's write requests: binding a pod, marking a pod as unschedulable, and evicting a pod.
 //!
-//! The scheduler's actor creates the Events after these writes have succeeded.
+//! The caller sends the requests, and creates the related Kubernetes Events when the requests have succeeded.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -14,7 +14,8 @@ const WRITER: Writer = Writer {
     user: "system:kagero:scheduler",
 };
 
-/// Creates `pods/<name>/binding`. The request includes the pod's UID, so it cannot bind a newer pod with the same name.
+/// Builds the request that binds a pod to its node. The request includes the pod's UID, so it cannot bind a newer pod
+/// with the same name.
 pub fn bind(pod: &Pod, binding: &Binding) -> Request {
     let body = json!({
         "apiVersion": "v1",
@@ -26,10 +27,10 @@ pub fn bind(pod: &Pod, binding: &Binding) -> Request {
         },
         "target": { "apiVersion": "v1", "kind": "Node", "name": binding.node },
     });
-    request(&binding.pod, "binding", Verb::Create(body))
+    subresource_request(&binding.pod, "binding", Verb::Create(body))
 }
 
-/// Sets the condition `PodScheduled` to false with `message`, and sets the pod's `nominatedNodeName` to
+/// Builds a request that sets the condition `PodScheduled` to false with `message`, and `nominatedNodeName` to
 /// `nominated_node`. Returns `None` if the pod's status already has these values.
 pub fn mark_unschedulable(
     key: &ObjectKey,
@@ -62,16 +63,15 @@ pub fn mark_unschedulable(
         "status": { "conditions": [condition], "nominatedNodeName": nominated_node },
     });
     // A strategic merge patch keeps the conditions of other types, which the node's agent writes.
-    Some(request(
+    Some(subresource_request(
         key,
         "status",
         Verb::Patch(PatchType::StrategicMerge, patch),
     ))
 }
 
-/// Builds two requests: one adds a condition to the pod, and the other deletes the pod. They evict the pod to make room
-/// for a pod of higher priority. The condition `DisruptionTarget` tells the Job controller that the evicted pod did not
-/// fail by itself.
+/// Builds the two requests that evict a pod for a pod of higher priority. The first adds the condition
+/// `DisruptionTarget`, which tells the Job controller that the pod did not fail by itself. The second deletes the pod.
 pub fn evict(key: &ObjectKey, pod: &Pod, now: Timestamp) -> [Request; 2] {
     let condition = json!({
         "type": "DisruptionTarget",
@@ -86,12 +86,12 @@ pub fn evict(key: &ObjectKey, pod: &Pod, now: Timestamp) -> [Request; 2] {
     });
     let add_condition = Verb::Patch(PatchType::StrategicMerge, patch);
     [
-        request(key, "status", add_condition),
+        subresource_request(key, "status", add_condition),
         WRITER.delete::<Pod>(key, &pod.metadata),
     ]
 }
 
-fn request(key: &ObjectKey, subresource: &str, verb: Verb) -> Request {
+fn subresource_request(key: &ObjectKey, subresource: &str, verb: Verb) -> Request {
     let pods = ResourceName::of::<Pod>();
     let request = WRITER.request(pods, &key.namespace, Some(&key.name), verb);
     request.on(subresource)

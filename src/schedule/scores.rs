@@ -1,8 +1,8 @@
 //! Ranks the nodes that can run a pod, by computing a list of costs for each node.
 //!
 //! Kubernetes adds up weighted scores. Kagero instead compares the costs one after the other, so a later cost only
-//! breaks ties. The reason is that machines may disappear at any time. Spreading a controller's pods is therefore more
-//! important than a small difference in load. If all costs are equal, `candidates.rs` chooses at random.
+//! breaks ties. For example, spreading a controller's pods always matters more than the load of a node, because
+//! machines may disappear at any time. If all costs are equal, `candidates.rs` chooses at random.
 
 use super::affinity;
 use super::filters::PodInfo;
@@ -12,19 +12,19 @@ use super::node_state::NodeState;
 use crate::resource::cache::taints::{taints, tolerates};
 
 /// Costs of one node for one pod, the most important first; lower is better.
-pub(crate) type Cost = [i64; SCORES.len()];
+pub(crate) type Cost = [i64; COST_FUNCTIONS.len()];
 
-/// Utilization is first rounded down to a multiple of this value, in thousandths. Among nodes with the same rounded
-/// utilization, a node that has the pod's images is better.
+/// Nodes are first compared by their utilization (in thousandths), rounded down to a multiple of this value. So among
+/// nodes with a similar load, a node that already has the pod's images wins.
 const UTILIZATION_STEP_PERMILLE: i64 = 100;
 
 /// Computes one element of a [`Cost`]; lower is better.
-type Score = fn(PodInfo<'_>, &NodeState) -> i64;
+type CostFunction = fn(PodInfo<'_>, &NodeState) -> i64;
 
-const SCORES: [Score; 9] = [
+const COST_FUNCTIONS: [CostFunction; 9] = [
     untolerated_soft_taints,
     missed_preferences,
-    affinity_cost_from_others,
+    affinity_cost_from_bound_pods,
     |_, _| 0, // A placeholder. `add_neighbour_cost` adds the cost of `ScheduleAnyway` topology spread here.
     replicas_on_node,
     |pod_info, state| utilization_permille(pod_info, state) / UTILIZATION_STEP_PERMILLE,
@@ -33,14 +33,14 @@ const SCORES: [Score; 9] = [
     pods_on_node,
 ];
 
-/// The position of the pod affinity cost in [`SCORES`].
+/// The position of the pod affinity cost in [`COST_FUNCTIONS`].
 const AFFINITY_INDEX: usize = 2;
-/// The position of the topology spread cost in [`SCORES`].
+/// The position of the topology spread cost in [`COST_FUNCTIONS`].
 const SPREAD_INDEX: usize = 3;
 
 /// The cost of placing the pod on the node. It does not include the costs that [`add_neighbour_cost`] adds.
 pub(crate) fn cost(pod_info: PodInfo<'_>, state: &NodeState) -> Cost {
-    SCORES.map(|score| score(pod_info, state))
+    COST_FUNCTIONS.map(|cost_function| cost_function(pod_info, state))
 }
 
 /// Adds the costs that come from the pod's rules about other pods ([`Neighbours::cost`]).
@@ -63,16 +63,17 @@ fn missed_preferences(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
     })
 }
 
-fn affinity_cost_from_others(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
+fn affinity_cost_from_bound_pods(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
     let node = state.node.as_deref();
     node.map_or(0, |node| {
-        pod_info.neighbours.affinity_cost_from_others(node)
+        pod_info.neighbours.affinity_cost_from_bound_pods(node)
     })
 }
 
 fn replicas_on_node(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
-    let owner = pod_info.demand.owner.as_ref();
-    let replicas = owner.and_then(|owner| state.pods_per_owner.get(owner));
+    let controller_uid = pod_info.demand.controller_uid.as_ref();
+    let replicas =
+        controller_uid.and_then(|controller_uid| state.pods_per_controller.get(controller_uid));
     replicas.copied().map_or(0, i64::from)
 }
 
@@ -83,8 +84,8 @@ fn utilization_permille(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
     };
     let cpu = state.scored_cpu_millis + u128::from(pod_info.demand.scored_cpu_millis);
     let memory = state.scored_memory_bytes + u128::from(pod_info.demand.scored_memory_bytes);
-    let cpu = permille(cpu, state.cpu_millis_max);
-    i64::midpoint(cpu, permille(memory, state.memory_bytes_max))
+    let cpu = permille(cpu, state.allocatable_cpu_millis);
+    i64::midpoint(cpu, permille(memory, state.allocatable_memory_bytes))
 }
 
 fn missing_images(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {

@@ -13,7 +13,7 @@ use super::reason::Reason;
 use crate::resource::cache::nodes::join_token;
 use crate::resource::cache::storage::{
     LOCAL_PATH, SELECTED_NODE, annotation, best_available_volume, bound_volume, claims_of,
-    class_of, is_usable_on, phase, volume_name, waits_for_pod,
+    class_of, is_usable_on, phase, volume_name, waits_for_first_consumer,
 };
 use crate::resource::{Cache, ObjectKey, Request, Writer};
 
@@ -29,10 +29,11 @@ const BOUND_CONDITION: &str = "kagero.dev/Bound";
 pub(super) struct VolumeNeeds<'a> {
     /// The volumes of the claims that are already bound.
     volumes: Vec<&'a PersistentVolume>,
-    /// Unbound claims. Their volumes will be created or found on the node that is chosen for the pod.
+    /// The claims without a volume. Their volumes will be created or found on the node that is chosen for the pod.
     unbound_claims: Vec<(ObjectKey, &'a PersistentVolumeClaim)>,
     /// Whether one of the claims is `ReadWriteOncePod`, so that only one pod at a time may use that claim.
     pub(super) has_exclusive_claim: bool,
+    /// Used to look up storage classes and free volumes. `None` only in the `Default` value.
     cache: Option<&'a Cache>,
 }
 
@@ -77,8 +78,8 @@ impl<'a> VolumeNeeds<'a> {
                 needs.has_exclusive_claim = true;
             }
             if let Some(volume) = bound_volume(cache, &claim_key) {
-                // If the volume's node is gone, report the message from the claim's condition. That message is more
-                // helpful than "no node matches".
+                // If no node can use the volume, for example because its node is gone, the claim's condition explains
+                // why.
                 let is_reachable = cache
                     .list::<Node>()
                     .any(|(_, node)| is_usable_on(volume, node));
@@ -89,7 +90,7 @@ impl<'a> VolumeNeeds<'a> {
                 continue;
             }
             let is_provisioned_later =
-                class_of(cache, claim).is_some_and(|class| waits_for_pod(class));
+                class_of(cache, claim).is_some_and(|class| waits_for_first_consumer(class));
             if is_provisioned_later && phase(claim) == "Pending" {
                 needs.unbound_claims.push((claim_key, claim));
                 continue;
@@ -124,7 +125,8 @@ impl<'a> VolumeNeeds<'a> {
                 volume_name(claim).is_none()
                     && best_available_volume(cache, claim, Some(node)).is_some()
             };
-            // A node that joined with a token cannot write to the cluster's state, so it cannot provision a volume.
+            // A local-path volume is provisioned by its node. A node that joined with a token, and not with the
+            // cluster's secret, may not write the objects for that.
             let cannot_provision = class.provisioner == LOCAL_PATH && join_token(node).is_some();
             ((!has_provisioner || cannot_provision) && !has_free_volume(claim))
                 .then_some(Reason::NoVolume)
@@ -172,7 +174,7 @@ pub struct AwaitedClaims {
 }
 
 impl AwaitedClaims {
-    /// Records that `pod` waits for its claims. If `pod` is `None`, the pod with this key no longer waits.
+    /// Records that the pod with this key waits for its claims. Pass `None` as `pod` when the pod no longer waits.
     pub fn set(&mut self, key: &ObjectKey, pod: Option<&Arc<Pod>>) {
         for claim in self.claims.remove(key).into_iter().flatten() {
             let pods = self.pods.get_mut(&claim);

@@ -5,8 +5,8 @@
 /// Invariant: `min_count` is the smallest count, and `domains_at_min` is the number of domains with that count.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tally {
-    /// The count of each domain. `None` for a domain that is not eligible, because no node in it counts for the
-    /// topology spread constraint.
+    /// The count of each domain. `None` for a domain that is not eligible. A domain is not eligible if the pod's
+    /// topology spread constraint excludes all its nodes.
     counts: Vec<Option<i64>>,
     eligible_domain_count: usize,
     min_count: i64,

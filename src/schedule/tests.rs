@@ -1,4 +1,4 @@
-//! Tests where the scheduler places pods, and the messages for pods that fit on no node.
+//! Tests the scheduler's choice of nodes, and the messages for pods that fit on no node.
 
 mod oracle;
 
@@ -18,12 +18,12 @@ use crate::store::{Command, Operation, ProposalId, Store, Transaction};
 /// Builds a cache from pairs of (key prefix, object), such as `("pods", pod)`.
 pub(super) fn cache(objects: &[(&str, Value)]) -> Cache {
     let mut store = Store::new();
-    let operations = objects.iter().map(|(prefix, object)| {
+    let operations = objects.iter().map(|(kind_prefix, object)| {
         let meta = &object["metadata"];
         let namespace = meta["namespace"].as_str().unwrap_or_default();
         let name = meta["name"].as_str().unwrap();
         Operation::Put {
-            key: format!("{prefix}/{namespace}/{name}"),
+            key: format!("{kind_prefix}/{namespace}/{name}"),
             value: Bytes::from(object.to_string()),
         }
     });
@@ -75,8 +75,8 @@ pub(super) fn pod(name: &str, spec: Value) -> (ObjectKey, Arc<Pod>) {
 
 pub(super) fn replicas(owner: &str, count: usize, spec: &Value) -> Vec<(ObjectKey, Arc<Pod>)> {
     let reference = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": owner, "uid": owner, "controller": true}]);
-    let replica = |at| {
-        let (key, pod) = pod(&format!("{owner}-{at:04}"), spec.clone());
+    let replica = |index| {
+        let (key, pod) = pod(&format!("{owner}-{index:04}"), spec.clone());
         let mut pod = Arc::unwrap_or_clone(pod);
         pod.metadata.owner_references = Some(serde_json::from_value(reference.clone()).unwrap());
         (key, Arc::new(pod))
@@ -125,7 +125,7 @@ fn a_hundred_equal_pods_spread_evenly_over_three_nodes() {
 }
 
 #[test]
-fn pods_spread_over_unequal_nodes_and_batches() {
+fn pods_spread_evenly_over_unequal_nodes_even_when_planned_in_batches() {
     let cache = cache(&[
         node("n1", "64", "256Gi"),
         node("n2", "4", "8Gi"),
@@ -133,24 +133,27 @@ fn pods_spread_over_unequal_nodes_and_batches() {
     ]);
     let mut cluster = Cluster::of(&cache);
     let mut entropy = StdRng::seed_from_u64(5);
-    let mut total = BTreeMap::<String, usize>::new();
+    let mut counts_by_node = BTreeMap::<String, usize>::new();
     for batch in replicas("web", 99, &json!({})).chunks(10) {
         for binding in plan(&cluster, batch, &mut entropy).bindings {
             let pod = batch.iter().find(|(key, _)| *key == binding.pod).unwrap();
             cluster.assume(binding.pod, &pod.1, &binding.node);
-            *total.entry(binding.node).or_default() += 1;
+            *counts_by_node.entry(binding.node).or_default() += 1;
         }
     }
-    assert_eq!(total.into_values().collect::<Vec<_>>(), [33, 33, 33]);
+    assert_eq!(
+        counts_by_node.into_values().collect::<Vec<_>>(),
+        [33, 33, 33]
+    );
 }
 
 #[test]
 fn a_pod_without_a_controller_goes_to_the_least_loaded_node() {
-    let busy = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": spec_with_requests("2", "1Gi")["containers"]}});
+    let busy_pod = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": spec_with_requests("2", "1Gi")["containers"]}});
     let cache = cache(&[
         node("n1", "4", "8Gi"),
         node("n2", "4", "8Gi"),
-        ("pods", busy),
+        ("pods", busy_pod),
     ]);
     assert_eq!(
         make_plan(&cache, &[pod("p", json!({}))]).bindings[0].node,
@@ -163,20 +166,20 @@ fn a_pod_without_a_controller_goes_to_the_least_loaded_node() {
 fn a_pod_prefers_the_node_with_its_image_if_the_load_is_similar() {
     let nodes = ["n1", "n2", "n3"].map(|name| node(name, "4", "8Gi"));
     let container = |image: &str, cpu: &str| json!({"containers": [{"name": "c", "image": image, "resources": {"requests": {"cpu": cpu}}}]});
-    let mut finished = container("backup:1", "3");
-    finished["nodeName"] = json!("n2");
-    let finished = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": finished, "status": {"phase": "Succeeded"}});
-    let mut busy = container("other", "2");
-    busy["nodeName"] = json!("n2");
-    let busy = json!({"metadata": {"name": "c", "namespace": "default"}, "spec": busy});
-    let mut objects: Vec<_> = nodes.into_iter().chain([("pods", finished)]).collect();
+    let mut finished_pod = container("backup:1", "3");
+    finished_pod["nodeName"] = json!("n2");
+    let finished_pod = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": finished_pod, "status": {"phase": "Succeeded"}});
+    let mut busy_pod = container("other", "2");
+    busy_pod["nodeName"] = json!("n2");
+    let busy_pod = json!({"metadata": {"name": "c", "namespace": "default"}, "spec": busy_pod});
+    let mut objects: Vec<_> = nodes.into_iter().chain([("pods", finished_pod)]).collect();
     let next_pods = || [pod("p", container("backup:1", "100m"))];
     for seed in 0..9 {
         let cluster = Cluster::of(&cache(&objects));
         let plan = plan(&cluster, &next_pods(), &mut StdRng::seed_from_u64(seed));
         assert_eq!(plan.bindings[0].node, "n2");
     }
-    objects.push(("pods", busy));
+    objects.push(("pods", busy_pod));
     assert_ne!(
         make_plan(&cache(&objects), &next_pods()).bindings[0].node,
         "n2"
@@ -184,7 +187,7 @@ fn a_pod_prefers_the_node_with_its_image_if_the_load_is_similar() {
 }
 
 #[test]
-fn unschedulable_pod_is_explained_in_kubernetes_words() {
+fn an_unschedulable_pod_gets_the_same_message_as_in_kubernetes() {
     let taint =
         json!({"spec": {"taints": [{"key": "gpu", "value": "yes", "effect": "NoSchedule"}]}});
     let nodes = cache(&[
@@ -215,12 +218,12 @@ fn unschedulable_pod_is_explained_in_kubernetes_words() {
     let nodes: Vec<_> = (0..30).map(tainted_node).collect();
     let message = failure_message(&cache(&nodes), json!({}));
     assert!(message.ends_with("and 20 other reasons."), "{message}");
-    let cordoned = patched(
+    let cordoned_node = patched(
         node("n1", "1", "1Gi"),
         json!({"spec": {"unschedulable": true}}),
     );
     assert_eq!(
-        failure_message(&cache(&[cordoned]), json!({})),
+        failure_message(&cache(&[cordoned_node]), json!({})),
         "0/1 nodes are available: 1 node(s) were unschedulable."
     );
     let unknown_status =
@@ -232,12 +235,12 @@ fn unschedulable_pod_is_explained_in_kubernetes_words() {
         ),
         "0/1 nodes are available: 1 node(s) had untolerated taint {node.kubernetes.io/not-ready: }."
     );
-    let full = patched(
+    let full_node = patched(
         node("n1", "1", "1Gi"),
         json!({"status": {"allocatable": {"pods": "0"}}}),
     );
     assert_eq!(
-        failure_message(&cache(&[full]), spec_with_requests("2", "2Gi")),
+        failure_message(&cache(&[full_node]), spec_with_requests("2", "2Gi")),
         "0/1 nodes are available: 1 Insufficient cpu, 1 Insufficient memory, 1 Too many pods."
     );
 }
@@ -306,10 +309,10 @@ fn a_pod_is_unschedulable_if_other_pods_have_requested_all_cpu() {
 /// Conformance: `schedule-selector-match`, `schedule-selector-no-match`.
 #[test]
 fn a_pod_runs_only_on_a_node_that_matches_its_node_selector() {
-    let labelled = json!({"metadata": {"labels": {"example.com/e2e": "42"}}});
+    let label_patch = json!({"metadata": {"labels": {"example.com/e2e": "42"}}});
     let cache = cache(&[
         node("n1", "2", "8Gi"),
-        patched(node("n2", "2", "8Gi"), labelled),
+        patched(node("n2", "2", "8Gi"), label_patch),
     ]);
     let plan_with_selector = |value: &str| {
         let spec = json!({"nodeSelector": {"example.com/e2e": value}});
@@ -377,10 +380,10 @@ fn pods_can_share_a_host_port_if_address_or_protocol_differ() {
 
 #[test]
 fn soft_taints_and_preferences_decide_among_feasible_nodes() {
-    let soft = json!({"spec": {"taints": [{"key": "a", "effect": "PreferNoSchedule"}]}});
+    let soft_taint = json!({"spec": {"taints": [{"key": "a", "effect": "PreferNoSchedule"}]}});
     let nodes = cache(&[
         node("n1", "1", "1Gi"),
-        patched(node("n2", "64", "64Gi"), soft),
+        patched(node("n2", "64", "64Gi"), soft_taint),
     ]);
     assert_eq!(
         make_plan(&nodes, &[pod("p", json!({}))]).bindings[0].node,
@@ -398,13 +401,13 @@ fn soft_taints_and_preferences_decide_among_feasible_nodes() {
 #[test]
 fn the_pod_with_the_higher_priority_is_placed_first() {
     let cache = cache(&[node("n1", "1", "1Gi")]);
-    let mut important = spec_with_requests("1", "1Mi");
-    important["priority"] = json!(10);
+    let mut high_priority_spec = spec_with_requests("1", "1Mi");
+    high_priority_spec["priority"] = json!(10);
     let plan = make_plan(
         &cache,
         &[
             pod("a", spec_with_requests("1", "1Mi")),
-            pod("b", important),
+            pod("b", high_priority_spec),
         ],
     );
     assert_eq!(plan.bindings[0].pod.name, "b");
@@ -412,16 +415,16 @@ fn the_pod_with_the_higher_priority_is_placed_first() {
 }
 
 #[test]
-fn the_cluster_view_follows_changes_and_assumed_pods() {
-    let bound = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": spec_with_requests("1", "1Mi")["containers"]}});
-    let cache_with_pod = cache(&[node("n1", "1", "1Gi"), ("pods", bound)]);
+fn deleting_a_pod_frees_capacity_and_assuming_a_pod_takes_it() {
+    let bound_pod = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": spec_with_requests("1", "1Mi")["containers"]}});
+    let cache_with_pod = cache(&[node("n1", "1", "1Gi"), ("pods", bound_pod)]);
     let cache_without_pod = cache(&[node("n1", "1", "1Gi")]);
     let mut cluster = Cluster::of(&cache_with_pod);
     let pending = [pod("p", spec_with_requests("1", "1Mi"))];
     let mut entropy = StdRng::seed_from_u64(1);
     assert!(plan(&cluster, &pending, &mut entropy).bindings.is_empty());
     let change = crate::resource::cache::Change {
-        prefix: "pods".into(),
+        kind_prefix: "pods".into(),
         key: ObjectKey::new("default", "b"),
         uid: String::new(),
         owners: Vec::new(),
@@ -475,7 +478,7 @@ fn devices_are_limited_to_what_a_node_reports() {
     );
 }
 
-/// The last assertion shows that a node that does not report its disk size has no limit.
+/// Node n2 does not report its disk size, so it has no limit.
 #[test]
 fn the_disk_of_a_node_is_not_overcommitted() {
     let disk = json!({"status": {"allocatable": {"ephemeral-storage": "10Gi"}}});
@@ -507,19 +510,20 @@ fn with_thousands_of_nodes_one_plan_places_only_some_distinct_pods() {
     let cache = cache(&nodes);
     let constraint = json!({"maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule"});
     let spread = json!({"topologySpreadConstraints": [constraint]});
-    let distinct: Vec<_> = (0..100)
+    let distinct_pods: Vec<_> = (0..100)
         .map(|n| pod(&format!("p{n}"), spread.clone()))
         .collect();
-    let plan = make_plan(&cache, &distinct);
+    let plan = make_plan(&cache, &distinct_pods);
     let (placed, postponed) = (plan.bindings.len(), plan.postponed.len());
     assert!(
         placed > 20 && postponed > 20 && placed + postponed == 100,
         "{placed}"
     );
-    let identical = replicas("web", 100, &json!({}));
-    assert_eq!(make_plan(&cache, &identical).bindings.len(), 100);
+    let identical_pods = replicas("web", 100, &json!({}));
+    assert_eq!(make_plan(&cache, &identical_pods).bindings.len(), 100);
 }
 
+/// A class is a set of pods that the scheduler treats as equal.
 #[test]
 fn pods_of_one_controller_form_one_class_even_if_their_env_differs() {
     let cache = cache(&["n1", "n2", "n3"].map(|n| node(n, "64", "256Gi")));
@@ -547,15 +551,15 @@ fn pods_of_one_controller_form_one_class_even_if_their_env_differs() {
     assert_eq!(pods_per_node(&make_plan(&cache, &pods)), [10, 10, 10]);
 }
 
-/// Each pod has 20,000 ports, and each port counts as a requirement. So one plan places a few pods and postpones the
-/// rest.
+/// One plan reads only a limited number of requirements, and each port counts as one. Each pod here has 20,000 ports,
+/// so the plan places a few pods and postpones the rest.
 #[test]
 fn pods_with_very_many_requirements_are_planned_in_small_batches() {
     let cache = cache(&[node("n1", "64", "256Gi")]);
     let pods: Vec<_> = (0..50_usize)
         .map(|n| {
             let ports: Vec<_> = (0..20_000)
-                .map(|at| json!({"containerPort": at + n}))
+                .map(|port| json!({"containerPort": port + n}))
                 .collect();
             pod(
                 &format!("p{n:02}"),

@@ -1,8 +1,8 @@
 //! [`TopologyMap`] maps each node to its domain in each topology, and groups the nodes that share domains. A topology
 //! is a node label, such as the zone label. A domain is one value of that label, such as `zone-a`.
 //!
-//! Nodes do not change while the scheduler makes a plan. So a plan builds one map for all pods that have the same
-//! requirements on nodes.
+//! A plan is one run of the scheduler over the pending pods. Nodes do not change during a plan, so the scheduler builds
+//! one map for all pods that have the same requirements on nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,34 +62,38 @@ struct Topology {
     domain_count: usize,
     /// The nodes of each domain; empty if each node has a domain of its own.
     nodes_by_domain: Vec<Vec<usize>>,
-    /// Whether this topology has few, large domains. All nodes of a group are in the same domain of a wide topology.
+    /// Whether this topology is wide, which means that it has few, large domains, such as zones.
     is_wide: bool,
 }
 
-/// The nodes, by index, and their domains.
+/// The nodes and their domains. A node is identified by its index in `node_names`.
 #[derive(Debug, Default)]
 pub(super) struct TopologyMap {
     /// The nodes' names, sorted.
-    names: Arc<[Arc<str>]>,
+    node_names: Arc<[Arc<str>]>,
     topologies: Vec<Topology>,
     /// For each [`NodeInclusion`] and each node: whether the node is eligible.
     eligible_nodes: BTreeMap<NodeInclusion, Vec<bool>>,
-    /// The nodes of each group. The nodes of one group have the same domain in all wide topologies.
-    groups: Vec<Vec<usize>>,
+    /// The nodes, divided into groups. The nodes of one group share their domain in each wide topology.
+    node_groups: Vec<Vec<usize>>,
     /// The index of each node's group.
     group_of: Vec<usize>,
 }
 
 impl TopologyMap {
     fn of(cluster: &Cluster, pod: &Pod, queries: &[TopologyQuery<'_>]) -> Self {
-        let names = cluster.node_names().clone();
+        let node_names = cluster.node_names().clone();
         // Most pods have no rules about other pods. For such a pod, no node has to be read.
-        let node_count = if queries.is_empty() { 0 } else { names.len() };
+        let node_count = if queries.is_empty() {
+            0
+        } else {
+            node_names.len()
+        };
         let nodes = (0..node_count).filter_map(|index| cluster.node_state(index).node.as_deref());
         let nodes: Vec<&Node> = nodes.collect();
         let mut topology_map = Self {
-            group_of: vec![0; names.len()],
-            names,
+            group_of: vec![0; node_names.len()],
+            node_names,
             ..Self::default()
         };
         for (key, inclusion) in queries {
@@ -119,18 +123,20 @@ impl TopologyMap {
 
     /// Divides the nodes into groups.
     ///
-    /// Placing a pod on a node changes the cost of all nodes in the same domain. A topology with few domains, such as
-    /// zones, is called wide. The wide topologies define the groups, and their cost is computed once per group. The
-    /// other topologies have small domains, so the nodes of the affected domain are checked again one by one.
+    /// The scheduler prefers the node with the lowest cost. Placing a pod on a node changes the cost of all nodes in
+    /// the same domain. A topology with few domains, such as zones, is called wide. The wide topologies define the
+    /// groups, so their part of a node's cost is computed only once per group. The other topologies have small domains,
+    /// so the nodes of the affected domain are checked again one by one.
     fn build_groups(&mut self) {
-        let node_count = self.names.len();
+        let node_count = self.node_names.len();
         let mut group_count = 1;
         let mut order: Vec<usize> = (0..self.topologies.len()).collect();
         order.sort_by_key(|index| self.topologies[*index].domain_count);
         for index in order {
             let topology = &mut self.topologies[index];
             let domain_count = topology.domain_count;
-            // The topology is wide if `group_count * domain_count` does not exceed the average size of its domains.
+            // This topology can split the groups into up to `group_count * domain_count` groups. It counts as wide if
+            // that number does not exceed the average size of its domains, `node_count / domain_count`.
             topology.is_wide = group_count * domain_count * domain_count <= node_count;
             if topology.is_wide && domain_count > 0 {
                 let mut group_ids = BTreeMap::new();
@@ -141,28 +147,28 @@ impl TopologyMap {
                 group_count = group_ids.len();
             }
         }
-        self.groups = vec![Vec::new(); group_count.min(node_count)];
+        self.node_groups = vec![Vec::new(); group_count.min(node_count)];
         for (node, group) in self.group_of.iter().enumerate() {
-            self.groups[*group].push(node);
+            self.node_groups[*group].push(node);
         }
     }
 
     /// A node's index.
     pub(super) fn find(&self, name: &str) -> Option<usize> {
-        numbered_nodes::find(&self.names, name)
+        numbered_nodes::find(&self.node_names, name)
     }
 
     pub(super) fn name(&self, node: usize) -> &Arc<str> {
-        &self.names[node]
+        &self.node_names[node]
     }
 
     pub(super) fn len(&self) -> usize {
-        self.names.len()
+        self.node_names.len()
     }
 
     /// The groups: nodes that share their domain in all wide topologies.
-    pub(super) fn groups(&self) -> &[Vec<usize>] {
-        &self.groups
+    pub(super) fn node_groups(&self) -> &[Vec<usize>] {
+        &self.node_groups
     }
 
     pub(super) fn group_of(&self, node: usize) -> usize {
@@ -194,7 +200,8 @@ impl TopologyMap {
         inclusion.is_none_or(|inclusion| self.eligible_nodes[&inclusion][node])
     }
 
-    /// The initial counts of a topology: zero for each domain that has an eligible node, and `None` for the others.
+    /// The initial pod count of each domain of a topology: zero for each domain that has an eligible node, and `None`
+    /// for the others.
     pub(super) fn zero_counts(
         &self,
         topology: usize,
@@ -275,8 +282,8 @@ pub(super) fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
 pub(super) struct TopologyMaps<'a>(Vec<(&'a Pod, Vec<TopologyQuery<'a>>, Arc<TopologyMap>)>);
 
 impl<'a> TopologyMaps<'a> {
-    /// Returns the map for a pod and its rules. Also returns the work of building the map, in node checks; the work is
-    /// 0 if the map was cached.
+    /// Returns the map for a pod and its rules. Also returns the work of building the map, which is 0 if the map was
+    /// cached. The unit of work is one check of whether a pod fits on a node.
     pub(super) fn get_or_build(
         &mut self,
         cluster: &Cluster,

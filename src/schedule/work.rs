@@ -1,4 +1,7 @@
-//! Estimates how much work it is to schedule a pod, so that the work of one plan can be limited.
+//! Estimates how much work it is to schedule a pod, so that the work of one plan can be limited. A plan is one run of
+//! the scheduler over the pending pods.
+//!
+//! The unit of work is a node check: checking whether a simple pod fits on one node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,15 +15,14 @@ use super::neighbours::TRAITS_PER_CHECK;
 use crate::resource::ObjectKey;
 use crate::resource::cache::storage::claims_of;
 
-/// Checking this many requirements, such as tolerations, takes as long as one node check (see [`estimate_checks`]).
+/// Checking this many requirements, such as tolerations, takes as long as one node check.
 const REQUIREMENTS_PER_CHECK: usize = 4;
 /// The estimate for a plan whose work is unknown, in node checks. The value is so high that the caller makes the plan
-/// on a worker thread.
+/// on a separate thread.
 const UNKNOWN_WORK_CHECKS: usize = 1_000_000;
 
-/// An upper bound for the work of planning these pods. The unit is a node check: the work of checking whether a simple
-/// pod fits on one node.
-pub fn estimate_checks(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> usize {
+/// An upper bound for the work of planning these pods, in node checks.
+pub fn estimate_node_checks(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> usize {
     if reads_other_objects(cluster, pending) {
         return UNKNOWN_WORK_CHECKS;
     }
@@ -30,8 +32,8 @@ pub fn estimate_checks(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> 
         .sum()
 }
 
-/// Whether the plan may read objects whose size the estimate does not know: claims and their volumes, nominated pods,
-/// the affinity terms of bound pods, or the disruption budgets of a preemption.
+/// Whether the plan may read objects whose size the estimate does not know: PersistentVolumeClaims and their volumes,
+/// nominated pods, the affinity terms of bound pods, or the disruption budgets of a preemption.
 fn reads_other_objects(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> bool {
     pending
         .iter()
@@ -52,6 +54,7 @@ pub(super) fn check_cost(pod: &Pod) -> usize {
 /// An upper bound for the work of finding the pods that this pod's rules select, in node checks.
 fn selector_cost(cluster: &Cluster, pod: &Pod) -> usize {
     let rule_count = pod.spec.as_ref().map_or(0, pod_rule_count);
+    // The index groups pods by their traits, such as labels. Each rule's selector is matched once per group.
     cluster.pod_index.len() * rule_count / TRAITS_PER_CHECK
 }
 
@@ -126,7 +129,7 @@ mod tests {
             let mut objects = vec![node("n1", "4", "4Gi")];
             objects.extend(other_object);
             let cache = cache(&objects);
-            estimate_checks(&Cluster::of(&cache).with_cache(&cache), &[pod("p", spec)])
+            estimate_node_checks(&Cluster::of(&cache).with_cache(&cache), &[pod("p", spec)])
         };
         assert_eq!(estimate(None, json!({})), 1);
         let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "data"}});

@@ -24,7 +24,7 @@ pub struct Applied {
     pub events: Vec<Event>,
 }
 
-/// The size of a store's watch history and outcome table, for metrics.
+/// The size of a store's watch history and the number of its stored outcomes, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreUsage {
     /// Events in the watch history.
@@ -36,9 +36,7 @@ pub struct StoreUsage {
 }
 
 /// The state machine.
-///
-/// Invariant: the history's newest event and the oldest revision from which a watch can start are both at or before the
-/// view's revision.
+/// Invariants: no event in `history` is newer than `view`, and a watch can always start at the revision of `view`.
 #[derive(Debug, Default)]
 pub struct Store {
     pub(super) view: View,
@@ -94,7 +92,7 @@ impl Store {
         self.history.since(after, prefix)
     }
 
-    /// The size of the history and of the outcome table.
+    /// The size of the history and the number of stored outcomes.
     pub fn usage(&self) -> StoreUsage {
         StoreUsage {
             history_events: self.history.len(),
@@ -122,8 +120,8 @@ impl Store {
     /// Returns the store's new revision.
     ///
     /// Writes that were acknowledged in the previous epoch may be lost, so no watch may continue from a revision of
-    /// that epoch. This change does not go through the Raft log. It prepares the state from which every replica of the
-    /// new epoch starts.
+    /// that epoch. This method is not called for an entry of the Raft log. It prepares the state from which every
+    /// replica of the new epoch starts.
     pub fn begin_epoch(&mut self, epoch: u64, operations: &[Operation]) -> Revision {
         let first_revision = epoch << EPOCH_REVISION_BITS;
         let revision = first_revision.max(self.view.revision() + 1);
@@ -217,13 +215,21 @@ mod tests {
         assert_eq!((revision, store.revision()), (3 << 40, 3 << 40));
         assert_eq!(store.view().get("record").unwrap().mod_revision, 3 << 40);
         assert_eq!(store.view().get("a").unwrap().mod_revision, 1);
-        let oldest = 3 << 40;
-        for after in [0, 1, oldest - 1] {
-            assert_eq!(store.history(after, ""), Err(Compacted { oldest }));
+        let epoch_start = 3 << 40;
+        for after in [0, 1, epoch_start - 1] {
+            assert_eq!(
+                store.history(after, ""),
+                Err(Compacted {
+                    oldest: epoch_start
+                })
+            );
         }
-        assert_eq!(store.history(oldest, ""), Ok(Vec::new()));
+        assert_eq!(store.history(epoch_start, ""), Ok(Vec::new()));
         store.apply(&command(2, "b"));
-        assert_eq!(store.history(oldest, "").unwrap()[0].revision, oldest + 1);
+        assert_eq!(
+            store.history(epoch_start, "").unwrap()[0].revision,
+            epoch_start + 1
+        );
     }
 
     #[test]

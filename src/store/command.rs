@@ -87,7 +87,7 @@ mod tests {
 
     use super::*;
 
-    /// Encodes any JSON value as a command, as another build with the same command version might do.
+    /// Encodes any JSON value as a command of the current version. Another build of Kagero might write such a command.
     fn encode_json(body: &serde_json::Value) -> Vec<u8> {
         let mut bytes = vec![COMMAND_VERSION];
         rmp_serde::encode::write_named(&mut bytes, body).unwrap();
@@ -127,7 +127,7 @@ mod tests {
         assert!(matches!(error, CommandError::UnknownVersion(2)), "{error}");
         let error = Command::decode(&[]).unwrap_err();
         assert!(matches!(error, CommandError::Empty), "{error}");
-        // In MessagePack, these bytes are the start of an array, the start of a map, and nil.
+        // In MessagePack, 0x91 starts an array, 0x81 starts a map, and 0xc0 is nil.
         for trailing in [0x91, 0x81, 0xc0] {
             let mut with_trailing_byte = encode_json(&command(json!({"Delete": {"key": "a"}})));
             with_trailing_byte.push(trailing);

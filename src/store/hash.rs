@@ -7,8 +7,8 @@
 /// bits of a word into the high bits.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The state of the hash. Each step maps different states to different states, and different input words to different
-/// states. So two inputs that differ in only one 64-bit word never have the same hash.
+/// The state of the hash. A call of `write_u64` gives a different result if either the state or the input word is
+/// different (but not both). So two inputs that differ in only one 64-bit word never have the same hash.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StableHash(u64);
 

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 
 use super::{Event, Revision};
 
-/// The default maximum number of events. Even at full load, the history then covers a few seconds. That is the time
-/// that a client has between listing 150,000 pods and starting its watch.
+/// The default maximum number of events. Even at full load, the history then covers a few seconds. In that time, a
+/// client can list 150,000 pods and start its watch.
 pub const HISTORY_EVENTS_MAX: usize = 16_384;
 
 /// The default maximum size in bytes. This size is enough for the last 1,500 pod changes, or a few seconds of a
@@ -128,7 +128,7 @@ impl History {
 }
 
 /// Bytes that only the history keeps in memory for this event. The new value is not counted: either it is still in the
-/// store, or a later event counts it as its previous value.
+/// store, or it is counted as the previous value of a later event.
 fn retained_bytes(event: &Event) -> usize {
     let previous = event.previous.as_ref();
     let previous_bytes = previous.map_or(0, |record| record.value.len());

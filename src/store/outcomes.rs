@@ -1,4 +1,5 @@
-//! The outcomes of recent proposals, so that a repeated proposal gets its answer and is not executed again.
+//! [`Outcomes`]: a table with the outcomes of recent proposals. A repeated proposal gets its answer from this table and
+//! is not executed again.
 //!
 //! The table is part of the replicated state and must be equal on all replicas. So the table is limited by the number
 //! of its entries, and not by their age. The oldest entry is dropped first. If a proposal were repeated after its entry

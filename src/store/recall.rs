@@ -1,8 +1,8 @@
 //! Looks up the result of a proposal whose proposer received no answer.
 //!
-//! The table of outcomes has a limited size. If a proposal may have been dropped from the table, the result is
-//! "forgotten", never "not applied". A proposal that is not applied yet may still commit later. Only the caller can
-//! decide whether that is possible, because only the caller has the Raft log.
+//! The store keeps the outcomes of recent proposals in a table of limited size. If a proposal may have been dropped
+//! from the table, the result is `Forgotten`, never `NotApplied`. A proposal that is not applied yet may still commit
+//! later. Only the caller can decide whether that is possible, because only the caller has the Raft log.
 
 use super::{Outcome, ProposalId, Revision, Store};
 
@@ -82,9 +82,10 @@ mod tests {
         for revision in 1..=capacity {
             put(&mut store, id(revision), "a", revision - 1);
         }
+        // Looks up a proposal that was never applied.
         let recall = |store: &Store, since| store.recall(id(capacity + 10), since);
-        // The table is full and still has the very first proposal. Nothing was dropped yet, but the table cannot know
-        // that.
+        // The table is full and still has the very first proposal. Nothing was dropped yet, but the store must assume
+        // that a full table has dropped entries.
         assert_eq!(recall(&store, 0), RecallResult::Forgotten);
         assert_eq!(recall(&store, 1), RecallResult::NotApplied);
         put(&mut store, id(capacity + 1), "a", capacity);

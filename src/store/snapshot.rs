@@ -21,9 +21,9 @@ pub const SNAPSHOT_VERSION: u8 = 1;
 /// The checksum is computed in pieces of this size while encoding, so that [`Encoder::finish`] has little work left.
 const CHECKSUM_PIECE_BYTES: usize = 64 << 10;
 
-/// The highest revision accepted in a snapshot. No real cluster reaches it, and it is far below the maximum of the
-/// type. A snapshot from an object store may contain any number. Without this limit, one write could overflow the
-/// revision, and crash all nodes that started from that snapshot.
+/// The highest revision accepted in a snapshot. A snapshot from an object store may contain any number. Without this
+/// limit, one write could overflow the revision, and crash all nodes that started from that snapshot. No real cluster
+/// reaches the limit.
 const REVISION_MAX: Revision = Revision::MAX / 2;
 
 /// Estimated size of a record without its value. A wrong estimate costs only a reallocation.
@@ -81,7 +81,7 @@ impl Snapshot {
         encoder.finish()
     }
 
-    /// Encodes the snapshot in pieces.
+    /// Returns an [`Encoder`], which encodes the snapshot in pieces.
     pub fn encoder(self) -> Encoder {
         let header = Header {
             revision: self.view.revision(),
@@ -119,13 +119,13 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Writes records until the output has grown by at least `bytes`. After the last record, writes all outcomes at
+    /// Writes records until the output has grown by at least `bytes_min`. After the last record, writes all outcomes at
     /// once. Returns true if another call is needed, and false when everything is written.
-    pub fn encode_more(&mut self, bytes: usize) -> bool {
+    pub fn encode_more(&mut self, bytes_min: usize) -> bool {
         if self.is_done {
             return false;
         }
-        let target_len = self.out.len().saturating_add(bytes);
+        let target_len = self.out.len().saturating_add(bytes_min);
         let view = self.snapshot.view.clone();
         let start = self.last_key.clone();
         let start = start.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -200,7 +200,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Snapshot, RestoreError> {
     if checksum(body) != u64::from_le_bytes(*stored_checksum) {
         return Err(RestoreError::Checksum);
     }
-    let header: Header = read(&mut rest)?;
+    let header: Header = read_value(&mut rest)?;
     ensure(header.revision <= REVISION_MAX, "the revision is too high")?;
     let snapshot = Snapshot {
         view: decode_view(&mut rest, &header)?,
@@ -210,7 +210,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Snapshot, RestoreError> {
     Ok(snapshot)
 }
 
-fn read<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, RestoreError> {
+fn read_value<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, RestoreError> {
     Ok(rmp_serde::from_read(rest)?)
 }
 
@@ -221,7 +221,7 @@ fn decode_view(rest: &mut &[u8], header: &Header) -> Result<View, RestoreError> 
     let mut last_key: Option<Arc<str>> = None;
     for _ in 0..header.records {
         let (key, create_revision, mod_revision, version, value): (Arc<str>, _, _, _, Bytes) =
-            read(rest)?;
+            read_value(rest)?;
         ensure(last_key.is_none_or(|last| last < key), "keys out of order")?;
         ensure(create_revision >= 1, "a record has revision 0")?;
         ensure(
@@ -254,7 +254,7 @@ fn decode_outcomes(rest: &mut &[u8], header: &Header) -> Result<Outcomes, Restor
     ensure(is_within_limit, "too many outcomes")?;
     let mut outcomes = Outcomes::default();
     for _ in 0..header.outcomes {
-        let (id, outcome): (ProposalId, Outcome) = read(rest)?;
+        let (id, outcome): (ProposalId, Outcome) = read_value(rest)?;
         ensure(outcomes.get(id).is_none(), "a proposal appears twice")?;
         outcomes.remember(id, outcome);
     }
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_store_survives_a_snapshot() {
+    fn an_empty_store_can_be_restored_from_its_snapshot() {
         let restored = Store::restore(&Store::new().snapshot().encode()).unwrap();
         assert_eq!(restored.revision(), 0);
         assert_eq!(restored.history(0, ""), Ok(Vec::new()));

@@ -11,7 +11,7 @@ pub type Revision = u64;
 /// The unique id of a proposal. With this id, the store recognises a repeated proposal and does not execute it again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProposalId {
-    /// The id of the process (the incarnation of a node) that made the proposal.
+    /// The id of the process that made the proposal. A node gets a new id each time it starts.
     pub origin: u64,
     /// A counter that this process increases with each proposal.
     pub sequence: u64,
@@ -98,13 +98,13 @@ pub struct Record {
 }
 
 impl PartialEq for Record {
-    /// Skips comparing the bytes if both values point to the same memory. This shortcut matters because diffing two
-    /// views also compares the unchanged records next to each change.
+    /// Skips comparing the bytes if both values point to the same memory. This shortcut matters because finding the
+    /// differences between two states of the store also compares the unchanged records next to each change.
     fn eq(&self, other: &Self) -> bool {
-        let revisions =
+        let metadata =
             |record: &Self| (record.create_revision, record.mod_revision, record.version);
         let is_same_memory = std::ptr::eq::<[u8]>(self.value.as_ref(), other.value.as_ref());
-        revisions(self) == revisions(other) && (is_same_memory || self.value == other.value)
+        metadata(self) == metadata(other) && (is_same_memory || self.value == other.value)
     }
 }
 

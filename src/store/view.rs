@@ -52,7 +52,7 @@ impl View {
         self.range_from(prefix, prefix)
     }
 
-    /// Like [`Self::range`], but skips the keys before `start`. `start` may be lower than `prefix`.
+    /// Like [`Self::range`], but skips the keys before `start`. If `start` sorts before `prefix`, nothing is skipped.
     pub fn range_from<'a>(
         &'a self,
         prefix: &'a str,
@@ -105,7 +105,7 @@ impl View {
     }
 
     /// A hash of the revision and of all keys and records, to compare replicas. Reads the whole map, so it is for
-    /// checks and not for serving requests.
+    /// consistency checks and not for serving requests.
     pub fn digest(&self) -> u64 {
         let mut hash = StableHash::new();
         hash.write_u64(self.revision);
@@ -119,8 +119,9 @@ impl View {
         hash.finish()
     }
 
-    /// The keys whose records differ from those in an earlier view, in order, each with its current record (`None` if
-    /// deleted). It skips the parts that both views share, so a few changes among many keys take microseconds.
+    /// Returns the keys that have changed since the view `earlier`, in order. Each key comes with its current record,
+    /// or `None` if it was deleted. The search skips the parts that both views share, so a few changes among many keys
+    /// take microseconds.
     pub fn changes_since<'a>(
         &'a self,
         earlier: &'a Self,

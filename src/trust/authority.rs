@@ -1,5 +1,6 @@
 //! [`Authorities`]: the certificate authorities of a cluster. Each [`Realm`] (API, members, workers) has its own
-//! authority, so that a user's certificate is never accepted on a connection between members.
+//! authority, so that a user's certificate is never accepted on a connection between members. All authorities are
+//! derived from the cluster's secret. Members are the nodes that have this secret; workers do not have it.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
@@ -37,8 +38,8 @@ const ROOT_SERIAL: u32 = 1;
 /// The serial number of the certificate that an old authority issues for the new one.
 const CROSS_SERIAL: u32 = 2;
 
-/// The start of the years 2020 and 2120, as times since 1970. Authorities are valid in this period, and so are
-/// certificates that should never expire.
+/// The validity period of authorities, and of certificates that should never expire: from 2020 to 2120. Both values are
+/// times since 1970.
 const UNLIMITED_VALIDITY: [Duration; 2] = [
     Duration::from_secs(1_577_836_800),
     Duration::from_secs(4_733_510_400),
@@ -74,11 +75,11 @@ pub enum CertificateUsage {
     Client,
     /// As a server certificate, by the API server.
     Server,
-    /// As both, by a node, which is a client and a server of other nodes.
+    /// As both a client and a server certificate, by a node that communicates with other nodes.
     Both,
 }
 
-/// The content of a certificate that is to be issued.
+/// The content of a leaf certificate that is to be issued. A leaf belongs to a user or a server, not to an authority.
 #[derive(Clone, Debug)]
 pub struct LeafSpec<'a> {
     /// Common name: the user.
@@ -90,9 +91,9 @@ pub struct LeafSpec<'a> {
     /// Addresses of a server.
     pub addresses: &'a [IpAddr],
     /// How the certificate may be used.
-    pub uses: CertificateUsage,
+    pub usage: CertificateUsage,
     /// The start and the end of the validity; `None` if the certificate should never expire.
-    pub valid: Option<(SystemTime, SystemTime)>,
+    pub validity_period: Option<(SystemTime, SystemTime)>,
 }
 
 /// A certificate and its private key, all in DER.
@@ -115,8 +116,8 @@ pub(crate) struct Authority {
 
 /// The authorities of a realm: one, or two while the secret is being replaced.
 pub struct Authorities {
-    /// The authorities, the newest first. The newest one signs.
-    pub(crate) all: Vec<Authority>,
+    /// The newest authority signs all new certificates.
+    pub(crate) newest_first: Vec<Authority>,
     /// A certificate for the new authority, signed by the old authority. Clients that trust only the old authority need
     /// it.
     cross_certificate: Option<Vec<u8>>,
@@ -125,28 +126,30 @@ pub struct Authorities {
 impl Authorities {
     /// Derives the authorities from the secret. Equal secrets give equal authorities.
     pub fn new(secret: &ClusterSecret, realm: Realm) -> Self {
-        let all: Vec<_> = secret
+        let newest_first: Vec<_> = secret
             .all()
             .map(|secret| Authority::new(secret, realm))
             .collect();
-        let cross_certificate = match &all[..] {
+        let cross_certificate = match &newest_first[..] {
             [newest, older, ..] => Some(older.cross_sign(newest)),
             _ => None,
         };
         Self {
-            all,
+            newest_first,
             cross_certificate,
         }
     }
 
     /// The certificates to trust, in DER, the newest first.
     pub fn roots(&self) -> impl Iterator<Item = &[u8]> {
-        self.all.iter().map(|authority| &*authority.certificate)
+        self.newest_first
+            .iter()
+            .map(|authority| &*authority.certificate)
     }
 
     /// The fingerprint of the newest authority's secret.
     pub fn fingerprint(&self) -> &str {
-        &self.all[0].fingerprint
+        &self.newest_first[0].fingerprint
     }
 
     /// Issues a certificate with a new key. `entropy` must be fresh, secret random bytes.
@@ -167,20 +170,20 @@ impl Authorities {
         entropy: [u8; 32],
     ) -> Result<Vec<Vec<u8>>, der::Error> {
         let profile = Profile {
-            issuer: self.all[0].name.clone(),
+            issuer: self.newest_first[0].name.clone(),
             subject: subject(leaf.user, leaf.groups)?,
             kind: CertificateKind::Leaf {
                 names: general_names(leaf)?,
-                uses: leaf.uses,
+                usage: leaf.usage,
             },
         };
-        let [from, until] = match leaf.valid {
+        let [from, until] = match leaf.validity_period {
             Some((from, until)) => [Time::try_from(from)?, Time::try_from(until)?],
             None => unlimited_validity(),
         };
         let validity = Validity::new(from, until);
         let serial = SerialNumber::new(&derive(&entropy, "serial number")[..16])?;
-        let signer = &self.all[0].key;
+        let signer = &self.newest_first[0].key;
         let certificate = sign(profile, serial, validity, key, signer);
         let chain = std::iter::once(certificate).chain(self.cross_certificate.clone());
         Ok(chain.collect())
@@ -190,7 +193,7 @@ impl Authorities {
     pub fn issue_for_request(
         &self,
         request: &CertificateRequest,
-        valid: (SystemTime, SystemTime),
+        validity_period: (SystemTime, SystemTime),
         entropy: [u8; 32],
     ) -> Result<Vec<Vec<u8>>, der::Error> {
         let leaf = LeafSpec {
@@ -198,8 +201,8 @@ impl Authorities {
             groups: &request.groups,
             names: &[],
             addresses: &[],
-            uses: CertificateUsage::Client,
-            valid: Some(valid),
+            usage: CertificateUsage::Client,
+            validity_period: Some(validity_period),
         };
         self.certify(&leaf, request.key.clone(), entropy)
     }
@@ -322,7 +325,7 @@ enum CertificateKind {
     Authority,
     Leaf {
         names: Vec<GeneralName>,
-        uses: CertificateUsage,
+        usage: CertificateUsage,
     },
 }
 
@@ -363,18 +366,18 @@ impl BuilderProfile for Profile {
                     path_len_constraint: None,
                 };
                 add((&constraints).to_extension(subject, &[]))?;
-                let usage = KeyUsage(KeyUsages::KeyCertSign.into());
-                add((&usage).to_extension(subject, &[]))?;
+                let key_usage = KeyUsage(KeyUsages::KeyCertSign.into());
+                add((&key_usage).to_extension(subject, &[]))?;
             }
-            CertificateKind::Leaf { names, uses } => {
-                let usage = KeyUsage(KeyUsages::DigitalSignature.into());
-                add((&usage).to_extension(subject, &[]))?;
-                let uses = match uses {
+            CertificateKind::Leaf { names, usage } => {
+                let key_usage = KeyUsage(KeyUsages::DigitalSignature.into());
+                add((&key_usage).to_extension(subject, &[]))?;
+                let purposes = match usage {
                     CertificateUsage::Client => vec![CLIENT_AUTH],
                     CertificateUsage::Server => vec![SERVER_AUTH],
                     CertificateUsage::Both => vec![CLIENT_AUTH, SERVER_AUTH],
                 };
-                add((&ExtendedKeyUsage(uses)).to_extension(subject, &[]))?;
+                add((&ExtendedKeyUsage(purposes)).to_extension(subject, &[]))?;
                 if !names.is_empty() {
                     add((&SubjectAltName(names.clone())).to_extension(subject, &[]))?;
                 }

@@ -1,5 +1,6 @@
-//! [`ClientCertificate`]: the result of checking a client's certificate for the API. The TLS handshake accepts every
-//! certificate, because only an HTTP response can tell the user what is wrong with the certificate.
+//! [`ClientCertificate`]: the result of checking a client's certificate for the API. This check runs after the TLS
+//! handshake, which accepts every certificate. So an HTTP response can tell the user what is wrong with the
+//! certificate.
 
 use std::time::SystemTime;
 
@@ -67,7 +68,7 @@ impl Authorities {
 
     fn find_problem(&self, certificate: &Certificate, now: SystemTime) -> Option<String> {
         if !self
-            .all
+            .newest_first
             .iter()
             .any(|authority| authority.has_signed(certificate))
         {
@@ -83,12 +84,15 @@ impl Authorities {
             return Some(format!(
                 "this certificate belongs to another cluster (CN={issuer}, not {}): make a new one with `kagero kubeconfig` and \
                  this cluster's secret",
-                self.all[0].name
+                self.newest_first[0].name
             ));
         }
-        let uses = certificate.tbs_certificate().get_extension();
-        let uses = uses.ok().flatten().map(|(_, ExtendedKeyUsage(uses))| uses);
-        if !uses.is_some_and(|uses| uses.contains(&CLIENT_AUTH)) {
+        let usage = certificate.tbs_certificate().get_extension();
+        let usage = usage
+            .ok()
+            .flatten()
+            .map(|(_, ExtendedKeyUsage(usage))| usage);
+        if !usage.is_some_and(|usage| usage.contains(&CLIENT_AUTH)) {
             return Some("this certificate is a server's, not a user's".to_owned());
         }
         let validity = certificate.tbs_certificate().validity();
@@ -109,18 +113,20 @@ impl Authorities {
 
 impl Authority {
     fn has_signed(&self, certificate: &Certificate) -> bool {
-        let tbs = certificate.tbs_certificate(); // "to be signed": everything except the signature
-        if *tbs.issuer() != self.name {
+        let signed_part = certificate.tbs_certificate(); // everything except the signature
+        if *signed_part.issuer() != self.name {
             return false;
         }
-        let (Some(signature), Ok(tbs)) = (certificate.signature().as_bytes(), tbs.to_der()) else {
+        let (Some(signature), Ok(signed_part)) =
+            (certificate.signature().as_bytes(), signed_part.to_der())
+        else {
             return false;
         };
         // `ring` verifies ten times as fast as `p256`. Speed matters, because an attacker can trigger this check often.
         let compress = false;
         let key = self.key.verifying_key().to_sec1_point(compress);
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key.as_bytes());
-        key.verify(&tbs, signature).is_ok()
+        key.verify(&signed_part, signature).is_ok()
     }
 }
 
@@ -134,8 +140,8 @@ pub fn issuer_fingerprint(der: &[u8]) -> Option<String> {
     (is_valid && prefix.starts_with("kagero")).then_some(fingerprint)
 }
 
-/// The realm of the authority that a certificate names as its issuer. The signature is not verified here; TLS does
-/// that.
+/// The realm (API, members or workers) of the authority that a certificate names as its issuer. The signature is not
+/// verified here; TLS does that.
 pub fn issuer_realm(der: &[u8]) -> Option<Realm> {
     let (prefix, _) = split_issuer_name(der)?;
     let mut realms = [Realm::Api, Realm::Members, Realm::Workers].into_iter();
@@ -166,6 +172,8 @@ mod tests {
 
     const DAY: Duration = Duration::from_secs(86_400);
 
+    /// A secret with these lines: the current secret, then optionally the previous one. Each is padded to a valid
+    /// length.
     fn secret(lines: &[&str]) -> ClusterSecret {
         let lines: Vec<_> = lines
             .iter()
@@ -183,21 +191,21 @@ mod tests {
         SystemTime::UNIX_EPOCH + Duration::from_secs(1_809_302_400)
     }
 
-    fn issue(authorities: &Authorities, uses: CertificateUsage) -> Vec<u8> {
+    fn issue(authorities: &Authorities, usage: CertificateUsage) -> Vec<u8> {
         let groups = ["dev, O=admins", "ops"].map(str::to_owned);
         let leaf = LeafSpec {
             user: "alice",
             groups: &groups,
             names: &[],
             addresses: &[],
-            uses,
-            valid: Some((now() - DAY, now())),
+            usage,
+            validity_period: Some((now() - DAY, now())),
         };
         authorities.issue(&leaf, [1; 32]).unwrap().chain.remove(0)
     }
 
     #[test]
-    fn a_verified_certificate_gives_the_user_name_and_all_groups() {
+    fn verifying_a_certificate_returns_the_user_name_and_all_groups() {
         let authorities = api_authorities(&["one"]);
         let verified =
             authorities.verify_client(&issue(&authorities, CertificateUsage::Client), now());
@@ -247,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn authorities_depend_only_on_the_secret_and_a_rotation_trusts_old_and_new() {
+    fn authorities_depend_only_on_the_secret_and_both_are_trusted_during_a_rotation() {
         let roots =
             |authorities: &Authorities| authorities.roots().map(<[u8]>::to_vec).collect::<Vec<_>>();
         let (old, new, both) = (

@@ -1,5 +1,5 @@
-//! [`IssuerKeys`]: the public keys (RFC 7517) of an external token issuer, such as a company's login service. They
-//! verify that issuer's tokens.
+//! [`IssuerKeys`]: the public keys (RFC 7517) of an external token issuer, such as a company's login service. The keys
+//! verify the JSON Web Tokens (JWT) of that issuer.
 //!
 //! The key determines which algorithms are accepted, so a forged token cannot name a weaker algorithm. Symmetric keys
 //! are not accepted, because anyone could sign with a published symmetric key.
@@ -79,8 +79,8 @@ impl IssuerKeys {
         Ok(Self(keys.filter(is_signing_key).collect()))
     }
 
-    /// Returns a token's claims, if one of these keys has signed it. The caller must check that the token has not
-    /// expired.
+    /// Verifies that one of these keys has signed the token, and returns the token's JWT claims (its JSON payload). The
+    /// caller must check that the token has not expired.
     pub fn claims(&self, token: &str) -> Result<Vec<u8>, VerifyError> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(VerifyError::Malformed);

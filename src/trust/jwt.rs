@@ -1,7 +1,7 @@
 //! [`TokenKeys`]: signs and verifies JSON Web Tokens (RFC 7519). Only ES256 (RFC 7518, 3.4) is supported, so a token
 //! cannot choose a weak algorithm.
 //!
-//! The caller provides the claims as JSON. They are not parsed here.
+//! A token's claims are its payload. The caller provides them as JSON, and this module does not parse them.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -39,8 +39,8 @@ pub fn signer_fingerprint(token: &str) -> Option<String> {
     header["kid"].as_str().map(str::to_owned)
 }
 
-/// The keys for tokens: one, or two while the secret is being replaced. The newest key signs new tokens. Tokens signed
-/// by either key are accepted.
+/// The keys for tokens: one, or two while the cluster's secret is being replaced (a rotation). The newest key signs new
+/// tokens. Tokens signed by either key are accepted.
 pub struct TokenKeys {
     signer: SigningKey,
     public_keys: Vec<PublicKey>,
@@ -71,8 +71,8 @@ impl TokenKeys {
         format!("{signed_text}.{}", BASE64.encode(signature.to_bytes()))
     }
 
-    /// Returns a token's claims, if one of these keys has signed it. The caller must check that the token has not
-    /// expired.
+    /// Verifies that one of these keys has signed the token, and returns the token's claims. The caller must check that
+    /// the token has not expired.
     pub fn claims(&self, token: &str) -> Option<Vec<u8>> {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
@@ -120,6 +120,7 @@ impl PublicKey {
 mod tests {
     use super::*;
 
+    /// The first line is the current secret. During a rotation, a second line is the previous secret.
     fn secret(lines: &str) -> ClusterSecret {
         ClusterSecret::parse(lines).unwrap()
     }

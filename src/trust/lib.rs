@@ -31,11 +31,11 @@ pub use worker::{
 
 use x509_cert::der::pem::{LineEnding, encode_string};
 
-/// The host name in the certificate of every API server, whatever the node's addresses are. Kubeconfigs expect this
-/// name (`tls-server-name`).
+/// A host name that is in the certificate of every API server, regardless of the node's addresses. Kubeconfigs expect
+/// this name (`tls-server-name`).
 pub const SERVER_NAME: &str = "kagero";
 
-/// The group whose members may do everything.
+/// The RBAC group of the administrators, who may do everything.
 pub const ADMINS: &str = "kagero:admins";
 
 /// Converts a certificate from DER to PEM.

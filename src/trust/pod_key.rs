@@ -36,11 +36,11 @@ impl PodKey {
         let key_pair = SigningKey::from(&key);
         let compress = false;
         let public_key = key_pair.verifying_key().to_sec1_point(compress);
-        let info = request_info(P256, public_key.as_bytes());
-        let signature: DerSignature = key_pair.sign(&info);
+        let unsigned_request = encode_unsigned_request(P256, public_key.as_bytes());
+        let signature: DerSignature = key_pair.sign(&unsigned_request);
         Self {
             key: pkcs8(&key),
-            stub: signed_request(&info, ECDSA_SHA256, signature.as_bytes()),
+            stub: signed_request(&unsigned_request, ECDSA_SHA256, signature.as_bytes()),
             public_key: public_key.as_bytes().to_vec(),
         }
     }
@@ -50,10 +50,14 @@ impl PodKey {
         let key_pair = Ed25519KeyPair::from_seed_unchecked(&entropy)
             .expect("any 32 bytes are a valid Ed25519 seed");
         let public_key = key_pair.public_key().as_ref().to_vec();
-        let info = request_info(ED25519, &public_key);
+        let unsigned_request = encode_unsigned_request(ED25519, &public_key);
         Self {
             key: [ED25519_PKCS8, &entropy].concat(),
-            stub: signed_request(&info, ED25519, key_pair.sign(&info).as_ref()),
+            stub: signed_request(
+                &unsigned_request,
+                ED25519,
+                key_pair.sign(&unsigned_request).as_ref(),
+            ),
             public_key,
         }
     }
@@ -65,25 +69,26 @@ impl PodKey {
         let key = EcdsaKeyPair::generate_pkcs8(algorithm, random).ok()?;
         let key_pair = EcdsaKeyPair::from_pkcs8(algorithm, key.as_ref(), random).ok()?;
         let public_key = key_pair.public_key().as_ref().to_vec();
-        let info = request_info(P384, &public_key);
-        let signature = key_pair.sign(random, &info).ok()?;
+        let unsigned_request = encode_unsigned_request(P384, &public_key);
+        let signature = key_pair.sign(random, &unsigned_request).ok()?;
         Some(Self {
             key: key.as_ref().to_vec(),
-            stub: signed_request(&info, ECDSA_SHA384, signature.as_ref()),
+            stub: signed_request(&unsigned_request, ECDSA_SHA384, signature.as_ref()),
             public_key,
         })
     }
 
-    /// Whether a certificate in DER contains this public key. This detects a signer's mistake; it is not a security
-    /// check.
+    /// Whether a certificate in DER contains this public key. The check detects a mistake by the certificate's signer;
+    /// it is not a security check.
     pub fn is_in_certificate(&self, certificate: &[u8]) -> bool {
         let mut parts = certificate.windows(self.public_key.len());
         parts.any(|part| part == self.public_key)
     }
 }
 
-/// The signed part of a request (RFC 2986, 4.1): version 0, an empty subject, the key, and no attributes.
-fn request_info(algorithm: &[u8], public_key: &[u8]) -> Vec<u8> {
+/// Encodes the part of a request that the signature covers (RFC 2986, 4.1): version 0, an empty subject, the key, and
+/// no attributes.
+fn encode_unsigned_request(algorithm: &[u8], public_key: &[u8]) -> Vec<u8> {
     let algorithm = der_element(SEQUENCE, &[algorithm]);
     let key = der_element(
         SEQUENCE,
@@ -93,14 +98,14 @@ fn request_info(algorithm: &[u8], public_key: &[u8]) -> Vec<u8> {
     der_element(SEQUENCE, &[version_and_subject, &key, no_attributes])
 }
 
-/// The complete request: the signed part, the signature's algorithm and the signature. A bit string begins with the
+/// The complete request: `unsigned_request`, the signature's algorithm and the signature. A bit string begins with the
 /// number of its unused bits, here 0.
-fn signed_request(info: &[u8], algorithm: &[u8], signature: &[u8]) -> Vec<u8> {
+fn signed_request(unsigned_request: &[u8], algorithm: &[u8], signature: &[u8]) -> Vec<u8> {
     let algorithm = der_element(SEQUENCE, &[algorithm]);
     der_element(
         SEQUENCE,
         &[
-            info,
+            unsigned_request,
             &algorithm,
             &der_element(BIT_STRING, &[&[0], signature]),
         ],
@@ -111,7 +116,7 @@ fn signed_request(info: &[u8], algorithm: &[u8], signature: &[u8]) -> Vec<u8> {
 fn der_element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let length = u16::try_from(content.len()).expect("a request has only a few hundred bytes");
-    // A length below 128 is one byte. A larger length follows the byte 0x80 + N, where N is its number of bytes.
+    // A length below 128 is one byte. A larger length is the byte 0x80 + N, followed by the length in N bytes.
     let tag_and_length = match length.to_be_bytes() {
         [0, low @ ..0x80] => vec![tag, low],
         [0, low] => vec![tag, 0x81, low],

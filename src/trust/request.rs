@@ -21,7 +21,7 @@ pub struct CertificateRequest {
 /// Why a certificate request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// It cannot be parsed.
+    /// The request cannot be parsed.
     #[error("the request is not a PKCS #10 request in PEM")]
     Unreadable,
     /// The type of the key or of the signature is not supported.
@@ -67,9 +67,9 @@ impl CertificateRequest {
         let curve = curve.as_ref().map(ToString::to_string);
         let verifier = find_verifier(&request.algorithm.oid.to_string(), curve.as_deref());
         let verifier = verifier.ok_or(RequestError::Key)?;
-        let verified =
+        let verification =
             UnparsedPublicKey::new(verifier, key_bytes).verify(&signed_bytes, signature_bytes);
-        verified.map_err(|_| RequestError::Signature)?;
+        verification.map_err(|_| RequestError::Signature)?;
         let subject = &request.info.subject;
         Ok(Self {
             user: attribute_values(subject, COMMON_NAME)
@@ -122,13 +122,16 @@ mod tests {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_809_302_400);
         for pem in SAMPLE_REQUESTS {
             let request = CertificateRequest::parse(pem.as_bytes()).unwrap();
-            let valid = (now, now + Duration::from_secs(60));
+            let validity_period = (now, now + Duration::from_secs(60));
             let chain = authorities
-                .issue_for_request(&request, valid, [1; 32])
+                .issue_for_request(&request, validity_period, [1; 32])
                 .unwrap();
-            let verified = authorities.verify_client(&chain[0], now);
-            assert_eq!((verified.user.as_str(), verified.problem), ("alice", None));
-            assert_eq!(verified.groups, ["dev", "ops"]);
+            let verification = authorities.verify_client(&chain[0], now);
+            assert_eq!(
+                (verification.user.as_str(), verification.problem),
+                ("alice", None)
+            );
+            assert_eq!(verification.groups, ["dev", "ops"]);
         }
     }
 

@@ -1,5 +1,5 @@
-//! [`Seals`]: a seal is an HMAC over data that the cluster gives to a worker. When the worker sends the data back, the
-//! seal proves that the data came from the cluster.
+//! [`Seals`]: a seal is an HMAC over data that the cluster gives to a worker (a node that does not have the cluster's
+//! secret). When the worker sends the data back, the seal proves that the data came from the cluster.
 
 use ring::hmac;
 
@@ -49,6 +49,7 @@ mod tests {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let seals = |text: &str| Seals::new(&ClusterSecret::parse(text).unwrap());
         let seal = seals(&old).seal("a", b"pod");
+        // While the secret is being replaced, it has two lines: the new secret and the old secret.
         assert!(seals(&format!("{new}\n{old}")).verify(&seal, "a", b"pod"));
         assert!(!seals(&new).verify(&seal, "a", b"pod"));
         assert!(!seals(&old).verify(&seal, "b", b"pod"));

@@ -1,12 +1,13 @@
-//! [`SealedObject`]: authenticated encryption for objects that are stored outside the cluster. Nobody can read or forge
-//! such an object without the cluster's secret. To "seal" is to encrypt; to "open" is to verify and decrypt.
+//! [`SealedObject`]: authenticated encryption for files ("objects") in an object store outside the cluster. Nobody can
+//! read or forge such an object without the cluster's secret. To "seal" is to encrypt; to "open" is to verify and
+//! decrypt.
 //!
-//! An object is encrypted in pieces with AES-256-GCM. Its key is derived from the secret and from random bytes in the
-//! object's header. The nonce contains the piece's number and a flag for the last piece, so pieces cannot be removed or
-//! reordered. The object's path is authenticated too, so one object cannot replace another.
+//! An object is encrypted in pieces with AES-256-GCM. Its key is derived from the secret and from the salt, which is 32
+//! random bytes in the object's header. The nonce contains the piece's number and a flag for the last piece, so pieces
+//! cannot be removed or reordered. The object's path is authenticated too, so one object cannot replace another.
 //!
 //! ```text
-//! "kagero sealed 1\n"   fingerprint of the secret (8)   random bytes (32)   piece   piece   …   last piece
+//! "kagero sealed 1\n"   fingerprint of the secret (8)   salt (32)   piece   piece   …   last piece
 //! ```
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
@@ -38,7 +39,7 @@ pub enum OpenError {
     /// The object is not encrypted, so its origin cannot be verified.
     #[error("it is not encrypted, so anybody may have written it")]
     NotEncrypted,
-    /// It was sealed with a secret that this node does not have.
+    /// The object was sealed with a secret that this node does not have. The string is that secret's fingerprint.
     #[error("it was encrypted with another cluster secret ({0})")]
     Secret(String),
     /// The content was changed, or belongs to an object with another path.
@@ -58,7 +59,7 @@ impl SealedObject {
         (header, Self::new(newest, path, &salt))
     }
 
-    /// Starts to open an object. `header` must contain the object's header.
+    /// Starts to open an object. `header` must hold the first [`HEADER_BYTES`] bytes of the object.
     pub fn open(secret: &ClusterSecret, path: &str, header: &[u8]) -> Result<Self, OpenError> {
         let rest = header.strip_prefix(MAGIC).ok_or(OpenError::NotEncrypted)?;
         let (stored_fingerprint, rest) = rest

@@ -1,4 +1,5 @@
-//! [`ClusterSecret`]: a text that all members of a cluster share. A machine needs it to become a member.
+//! [`ClusterSecret`]: a text that all members of a cluster share. A machine needs it to become a member, which is a
+//! node with a replica of the cluster's state.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write};
@@ -12,8 +13,8 @@ const CHARACTERS_MIN: usize = 32;
 const DISTINCT_CHARACTERS_MIN: usize = 8;
 /// The maximum length of a secret. A longer text probably comes from a wrong file, such as a certificate or a binary.
 const CHARACTERS_MAX: usize = 1_024;
-/// Separates Kagero's keys from keys that other programs may derive from the same text. The number is the scheme's
-/// version.
+/// The HKDF salt. It separates Kagero's keys from keys that other programs may derive from the same text. The `1` is
+/// the version of the key derivation.
 const SALT: &[u8] = b"kagero 1";
 
 /// The cluster's secret. While the secret is being replaced, this type also holds the previous secret.
@@ -42,7 +43,7 @@ pub enum SecretError {
     Length {
         /// The number of the line.
         line: usize,
-        /// Its length.
+        /// The length of the line.
         characters: usize,
     },
     /// A line has too few different characters, like `xxxx…`, so it could be guessed.
@@ -160,7 +161,7 @@ mod tests {
     #[test]
     fn a_generated_secret_is_accepted_and_a_weak_secret_is_refused() {
         let secret = ClusterSecret::generate([7; 32]);
-        // All these random bytes are equal, so the generated secret has too few distinct characters.
+        // The 32 input bytes are all equal, so this secret has too few distinct characters.
         assert_eq!(
             ClusterSecret::parse(&secret),
             Err(SecretError::TooFewDistinct(1))

@@ -4,8 +4,8 @@
 //! key that is derived from the secret. Therefore tokens need not be stored, and they stay valid after the loss of all
 //! machines.
 //!
-//! A worker sends its token to a member and receives a [`WorkerCertificate`], which names one node and expires soon.
-//! The worker generates its own private key and never sends that key anywhere.
+//! A worker sends its token to a member (a node that has the secret) and receives a [`WorkerCertificate`], which names
+//! one node and expires soon. The worker generates its own private key and never sends that key anywhere.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -25,7 +25,8 @@ use crate::secret::ClusterSecret;
 use crate::subject::{COMMON_NAME, ORGANISATION, attribute_values};
 
 /// The prefix of every token, which makes the token recognisable. A token is `PREFIX.CLAIMS.SIGNATURE.AUTHORITY`, with
-/// the last three parts in Base64.
+/// the last three parts in Base64. `CLAIMS` is a [`TokenScope`] as JSON, and `AUTHORITY` is the members' CA
+/// certificate.
 const TOKEN_PREFIX: &str = "kagero-join";
 /// The maximum length of a token, in bytes. A typical token has 700 bytes.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
@@ -33,13 +34,13 @@ const TOKEN_BYTES_MAX: usize = 16 << 10;
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 /// A certificate's validity starts this long before it is issued, so that members with slow clocks accept it.
 const CLOCK_SKEW: Duration = Duration::from_secs(3_600);
-/// A worker's certificate has several organisations in its subject, called parts here. This is the prefix of the part
-/// that names the token.
-const TOKEN_PART_PREFIX: &str = "token/";
-/// The prefix of the subject part that distinguishes processes with the same node name.
-const PROCESS_PART_PREFIX: &str = "process/";
-/// The prefix of a subject part that names a label.
-const LABEL_PART_PREFIX: &str = "label/";
+/// A worker's certificate stores its data in the organisation attributes (`O=`) of its subject. This is the prefix of
+/// the attribute that names the token.
+const TOKEN_ATTRIBUTE_PREFIX: &str = "token/";
+/// The prefix of the attribute that distinguishes processes with the same node name.
+const PROCESS_ATTRIBUTE_PREFIX: &str = "process/";
+/// The prefix of an attribute that holds a node label.
+const LABEL_ATTRIBUTE_PREFIX: &str = "label/";
 /// In a token, this label value means that each node may choose its own value.
 const ANY_VALUE: &str = "*";
 
@@ -117,7 +118,10 @@ impl WorkerKey {
     /// Generates a key. `entropy` must be fresh, secret random bytes.
     pub fn new(entropy: [u8; 32]) -> Self {
         let key = secret_key(&entropy, "worker's key");
-        let public = SigningKey::from(&key).verifying_key().to_sec1_point(false);
+        let compress = false;
+        let public = SigningKey::from(&key)
+            .verifying_key()
+            .to_sec1_point(compress);
         Self {
             public: public.as_bytes().to_vec(),
             private: pkcs8(&key),
@@ -203,17 +207,17 @@ impl JoinTokenIssuer {
         let key = key.map_err(|_| "this is not a public key".to_owned())?;
         let labels = labels
             .iter()
-            .map(|(key, value)| format!("{LABEL_PART_PREFIX}{key}={value}"));
-        let token = format!("{TOKEN_PART_PREFIX}{}", scope.token);
-        let parts = [token, format!("{PROCESS_PART_PREFIX}{process}")];
-        let parts: Vec<_> = parts.into_iter().chain(labels).collect();
+            .map(|(key, value)| format!("{LABEL_ATTRIBUTE_PREFIX}{key}={value}"));
+        let token = format!("{TOKEN_ATTRIBUTE_PREFIX}{}", scope.token);
+        let attributes = [token, format!("{PROCESS_ATTRIBUTE_PREFIX}{process}")];
+        let attributes: Vec<_> = attributes.into_iter().chain(labels).collect();
         let leaf = LeafSpec {
             user: &request.node,
-            groups: &parts,
+            groups: &attributes,
             names: &[],
             addresses: &[],
-            uses: CertificateUsage::Both,
-            valid: Some((now - CLOCK_SKEW, now + CERTIFICATE_LIFETIME)),
+            usage: CertificateUsage::Both,
+            validity_period: Some((now - CLOCK_SKEW, now + CERTIFICATE_LIFETIME)),
         };
         let authorities = Authorities::new(&self.secret, Realm::Workers);
         let certificate = authorities.certify(&leaf, public_key_info(&key), entropy);
@@ -278,18 +282,21 @@ impl WorkerCertificate {
     pub fn parse(der: &[u8]) -> Option<Self> {
         let certificate = Certificate::from_der(der).ok()?;
         let subject = certificate.tbs_certificate().subject();
-        let parts = attribute_values(subject, ORGANISATION);
-        let parts_with_prefix = |prefix| {
-            parts
+        let attributes = attribute_values(subject, ORGANISATION);
+        let attributes_with_prefix = |prefix| {
+            attributes
                 .iter()
-                .filter_map(move |part| part.strip_prefix(prefix))
+                .filter_map(move |attribute| attribute.strip_prefix(prefix))
         };
-        let labels = parts_with_prefix(LABEL_PART_PREFIX).filter_map(|label| label.split_once('='));
+        let labels = attributes_with_prefix(LABEL_ATTRIBUTE_PREFIX)
+            .filter_map(|label| label.split_once('='));
         let validity = certificate.tbs_certificate().validity();
         Some(Self {
             node: attribute_values(subject, COMMON_NAME).pop()?,
-            token: parts_with_prefix(TOKEN_PART_PREFIX).next()?.to_owned(),
-            process: parts_with_prefix(PROCESS_PART_PREFIX)
+            token: attributes_with_prefix(TOKEN_ATTRIBUTE_PREFIX)
+                .next()?
+                .to_owned(),
+            process: attributes_with_prefix(PROCESS_ATTRIBUTE_PREFIX)
                 .next()
                 .unwrap_or_default()
                 .to_owned(),
@@ -383,18 +390,21 @@ mod tests {
             JoinTokenIssuer::new(&secret(&["old"])).verify(&forged),
             None
         );
-        for wrong in ["", "a.b.c.d", "kagero-join.a.b", parts[0]] {
-            assert!(JoinToken::parse(wrong).is_err(), "{wrong}");
+        for malformed_token in ["", "a.b.c.d", "kagero-join.a.b", parts[0]] {
+            assert!(
+                JoinToken::parse(malformed_token).is_err(),
+                "{malformed_token}"
+            );
         }
     }
 
     #[test]
     fn a_certificate_contains_only_what_the_token_allows() {
-        let tokens = JoinTokenIssuer::new(&secret(&["one"]));
+        let issuer = JoinTokenIssuer::new(&secret(&["one"]));
         let key = WorkerKey::new([1; 32]);
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
         let issue = |join_request: JoinRequest| {
-            let chain = tokens.certify(
+            let chain = issuer.certify(
                 (&spot_scope(), &join_request),
                 (&key.public, None),
                 now,
@@ -402,25 +412,29 @@ mod tests {
             )?;
             WorkerCertificate::parse(&chain[0]).ok_or_else(|| "unreadable".to_owned())
         };
-        let issued = issue(join_request("spot-7", &[("zone", "a=b")])).unwrap();
-        assert_eq!((&*issued.node, &*issued.token), ("spot-7", "spot"));
+        let worker_certificate = issue(join_request("spot-7", &[("zone", "a=b")])).unwrap();
         assert_eq!(
-            issued.labels,
+            (&*worker_certificate.node, &*worker_certificate.token),
+            ("spot-7", "spot")
+        );
+        assert_eq!(
+            worker_certificate.labels,
             label_map(&[("pool", "spot"), ("zone", "a=b")])
         );
-        let [at_start, just_issued, expired] =
+        // The validity starts 1 hour (3,600 s) before `now` and lasts 25 hours (90,000 s).
+        let [validity_start, just_after_issue, after_expiry] =
             [0, 3_601, 90_002].map(|s| now - CLOCK_SKEW + Duration::from_secs(s));
         assert!(
-            !issued.is_valid(at_start - CLOCK_SKEW)
-                && issued.is_valid(just_issued)
-                && !issued.is_valid(expired)
+            !worker_certificate.is_valid(validity_start - CLOCK_SKEW)
+                && worker_certificate.is_valid(just_after_issue)
+                && !worker_certificate.is_valid(after_expiry)
         );
         let error_of = |node, labels: &[_]| issue(join_request(node, labels)).unwrap_err();
         assert!(error_of("n1", &[]).contains("spot-*"));
         assert!(error_of("spot-7", &[("pool", "db")]).contains("pool=db"));
         assert!(error_of("spot-7", &[("disk", "ssd")]).contains("--labels disk=*"));
         let certify = |key: &[u8], process| {
-            tokens.certify(
+            issuer.certify(
                 (&spot_scope(), &join_request("spot-7", &[])),
                 (key, process),
                 now,
@@ -433,11 +447,11 @@ mod tests {
             WorkerCertificate::parse(&chain[0]).unwrap().process
         };
         let other_key = WorkerKey::new([3; 32]);
-        assert_eq!(process_of(&key, None), issued.process);
-        assert_ne!(process_of(&other_key, None), issued.process);
+        assert_eq!(process_of(&key, None), worker_certificate.process);
+        assert_ne!(process_of(&other_key, None), worker_certificate.process);
         assert_eq!(
-            process_of(&other_key, Some(&issued.process)),
-            issued.process,
+            process_of(&other_key, Some(&worker_certificate.process)),
+            worker_certificate.process,
             "a renewal should keep the process id"
         );
     }

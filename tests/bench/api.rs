@@ -28,7 +28,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// A client of the API at an address, which connects through this network.
+    /// Creates a client that connects to the API at `address` through `network`.
     pub fn new(address: &str, network: Rc<dyn Network>) -> Self {
         Self {
             network,
@@ -91,7 +91,7 @@ impl Api {
 }
 
 impl Api {
-    /// Whether the node at this address leads.
+    /// Whether the node that this client connects to is the leader.
     pub async fn is_leader(&self) -> Result<bool> {
         let (status, response_body) = self
             .request("GET", "/kagero/v1/status", Bytes::new())
@@ -115,7 +115,8 @@ impl Store for Api {
     fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()> {
         Box::pin(async move {
             let name = object_name(&key);
-            // A ConfigMap contains text. Base64 adds a third, so encode only 3/4 of the value to keep its length.
+            // A ConfigMap contains text. Base64 adds a third, so encode only 3/4 of the value. The text is then as long
+            // as the value.
             let text =
                 base64::engine::general_purpose::STANDARD.encode(&value[..value.len() * 3 / 4]);
             let body = format!(

@@ -1,5 +1,5 @@
-//! [`Cluster`]: starts and stops the clusters that the benchmark compares, each of three processes, and measures their
-//! CPU time and memory.
+//! [`Cluster`]: starts and stops the clusters that the benchmark compares, and measures their CPU time and memory. Each
+//! cluster has three processes, called members.
 
 use std::fs;
 use std::path::Path;
@@ -30,7 +30,7 @@ const MEMBERS: usize = 3;
 /// The unit of the CPU times in `/proc`: Linux's `_SC_CLK_TCK`, which is the same on all current architectures.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Running processes, which are killed when this is dropped.
+/// The running processes of one cluster. They are killed when the `Cluster` is dropped.
 pub struct Cluster {
     members: Vec<Child>,
     /// The client address of each member.
@@ -63,8 +63,8 @@ async fn free_addresses(count: usize) -> Result<Vec<String>> {
 /// A command for the program that is measured: the executable in the variable `KAGERO`, or else the one that Cargo
 /// built.
 fn kagero() -> Command {
-    let built = env!("CARGO_BIN_EXE_kagero").into();
-    Command::new(std::env::var_os("KAGERO").unwrap_or(built))
+    let cargo_executable = env!("CARGO_BIN_EXE_kagero").into();
+    Command::new(std::env::var_os("KAGERO").unwrap_or(cargo_executable))
 }
 
 /// Runs a command, which must succeed, and returns its standard output.
@@ -92,14 +92,15 @@ fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
 impl Cluster {
     /// Starts three members that run only the replicated store. Each member is a process of this benchmark's
     /// executable.
-    pub async fn start_members() -> Result<Self> {
-        let (contacts, client_addresses, temp_dir) = (
+    pub async fn start_store_only() -> Result<Self> {
+        let (peers, client_addresses, temp_dir) = (
             free_addresses(MEMBERS).await?,
             free_addresses(MEMBERS).await?,
             tmpfs_dir()?,
         );
         let members = (0..MEMBERS).map(|index| {
             let mut command = Command::new(std::env::current_exe()?);
+            // `--door` is the member's client address, and `--contacts` lists the peer addresses of all members.
             command
                 .args([
                     "--member",
@@ -107,7 +108,7 @@ impl Cluster {
                     "--door",
                     &client_addresses[index],
                 ])
-                .args(["--contacts", &contacts.join(",")]);
+                .args(["--contacts", &peers.join(",")]);
             spawn(&mut command, &temp_dir.path().join(format!("m{index}.log")))
         });
         Ok(Self {
@@ -139,13 +140,13 @@ impl Cluster {
         let authority = pem("/clusters/0/cluster/certificate-authority-data")?;
         let certificate = pem("/users/0/user/client-certificate-data")?;
         let key = pem("/users/0/user/client-key-data")?;
-        let user = TlsClient::new(
+        let tls_client = TlsClient::new(
             Rc::new(Tcp),
             &authority,
             Some((&certificate, &key)),
             SERVER_NAME,
         )?;
-        cluster.network = Rc::new(user);
+        cluster.network = Rc::new(tls_client);
         Ok(cluster)
     }
 
@@ -276,7 +277,7 @@ impl Cluster {
         while Instant::now() < deadline {
             for client_address in &self.client_addresses {
                 let is_leader = match kind {
-                    ClusterKind::Members => {
+                    ClusterKind::StoreOnly => {
                         async {
                             MemberClient::connect(client_address)
                                 .await?
@@ -305,7 +306,7 @@ impl Cluster {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterKind {
     /// Kagero's replicated store alone: see `member.rs`.
-    Members,
+    StoreOnly,
     /// Complete Kagero nodes.
     Nodes,
     /// etcd.

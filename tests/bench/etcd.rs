@@ -1,7 +1,8 @@
 //! [`Etcd`]: a client of etcd's v3 API, i.e. gRPC over one HTTP/2 connection, with four handwritten messages.
 //!
-//! The client shares the CPU cores with the store. It uses no gRPC library, so that it needs about as much CPU time as
-//! the other clients. The protobuf field numbers are from `rpc.proto` of etcd 3.4.
+//! This client shares the CPU cores with etcd. For a fair comparison, it must need about as much CPU time as the
+//! benchmark's clients of Kagero, so it uses no gRPC library. The protobuf field numbers are from `rpc.proto` of etcd
+//! 3.4.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -14,7 +15,7 @@ use http::Request;
 
 use super::load::{LocalFuture, Store};
 
-/// Flow-control window; large, so that it does not limit the store.
+/// Flow-control window; large, so that it does not limit etcd's throughput.
 const WINDOW_BYTES: u32 = 16 << 20;
 /// Size of the prefix of a gRPC message: one byte for the compression flag and four bytes for the length.
 const PREFIX_BYTES: usize = 5;
@@ -89,7 +90,7 @@ impl Etcd {
         Ok(answer.freeze())
     }
 
-    /// Whether this member leads, which is the case if its own id is the leader's id. In `StatusResponse`, field 4 is
+    /// Whether this member is the leader. In `StatusResponse`, field 4 is
     /// the leader's id and field 1 is the header. Field 2 of the header is the member's id.
     pub async fn is_leader(&self) -> Result<bool> {
         let answer = self.call("/etcdserverpb.Maintenance/Status", &[]).await?;
@@ -97,8 +98,8 @@ impl Etcd {
         for field in parse_fields(&answer)? {
             match field {
                 (1, Field::Bytes(header)) => {
-                    for inner in parse_fields(&header)? {
-                        if let (2, Field::Number(id)) = inner {
+                    for inner_field in parse_fields(&header)? {
+                        if let (2, Field::Number(id)) = inner_field {
                             own_id = id;
                         }
                     }
@@ -116,8 +117,8 @@ impl Store for Etcd {
     fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()> {
         Box::pin(async move {
             let mut message = BytesMut::with_capacity(key.len() + value.len() + 16);
-            put_bytes_field(&mut message, 1, key.as_bytes());
-            put_bytes_field(&mut message, 2, &value);
+            append_bytes_field(&mut message, 1, key.as_bytes());
+            append_bytes_field(&mut message, 2, &value);
             self.call("/etcdserverpb.KV/Put", &message).await.map(drop)
         })
     }
@@ -127,12 +128,12 @@ impl Store for Etcd {
     fn get(&self, key: String) -> LocalFuture<'_, usize> {
         Box::pin(async move {
             let mut message = BytesMut::new();
-            put_bytes_field(&mut message, 1, key.as_bytes());
+            append_bytes_field(&mut message, 1, key.as_bytes());
             let answer = self.call("/etcdserverpb.KV/Range", &message).await?;
             for field in parse_fields(&answer)? {
                 if let (2, Field::Bytes(pair)) = field {
-                    for inner in parse_fields(&pair)? {
-                        if let (5, Field::Bytes(value)) = inner {
+                    for inner_field in parse_fields(&pair)? {
+                        if let (5, Field::Bytes(value)) = inner_field {
                             return Ok(value.len());
                         }
                     }
@@ -144,17 +145,17 @@ impl Store for Etcd {
 
     /// Opens all watches on one stream. Field 1 of each message is a `WatchCreateRequest`, in which field 1 is `key`
     /// and field 2 is `range_end`. In `WatchResponse`, field 11 holds the events.
-    fn watch(&self, watches: usize, event_count: Rc<Cell<u64>>) -> LocalFuture<'_, ()> {
+    fn watch(&self, watch_count: usize, event_count: Rc<Cell<u64>>) -> LocalFuture<'_, ()> {
         Box::pin(async move {
             let (response, mut body) = self.open_call("/etcdserverpb.Watch/Watch").await?;
             let mut create_request = BytesMut::new();
             // `0` follows `/` in ASCII, so this range has all keys that begin with `bench/`.
-            put_bytes_field(&mut create_request, 1, b"bench/");
-            put_bytes_field(&mut create_request, 2, b"bench0");
+            append_bytes_field(&mut create_request, 1, b"bench/");
+            append_bytes_field(&mut create_request, 2, b"bench0");
             let mut message = BytesMut::new();
-            put_bytes_field(&mut message, 1, &create_request);
+            append_bytes_field(&mut message, 1, &create_request);
             let end_of_stream = false;
-            for _ in 0..watches {
+            for _ in 0..watch_count {
                 body.send_data(add_grpc_prefix(&message), end_of_stream)?;
             }
             let response_body = response.await?.into_body();
@@ -200,14 +201,14 @@ fn next_message(buffer: &mut BytesMut) -> Option<Bytes> {
 
 fn add_grpc_prefix(message: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(PREFIX_BYTES + message.len());
-    frame.put_u8(0);
+    frame.put_u8(0); // not compressed
     frame.put_u32(message.len() as u32);
     frame.extend_from_slice(message);
     frame.freeze()
 }
 
-/// Appends a protobuf field of wire type 2: the tag, the length as a varint, and the bytes.
-fn put_bytes_field(out: &mut BytesMut, number: u8, bytes: &[u8]) {
+/// Appends a protobuf field of wire type 2 (length-delimited): the tag, the length as a varint, and the bytes.
+fn append_bytes_field(out: &mut BytesMut, number: u8, bytes: &[u8]) {
     out.put_u8(number << 3 | 2);
     let mut length = bytes.len();
     while length >= 0x80 {

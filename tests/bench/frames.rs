@@ -1,5 +1,5 @@
-//! [`MemberClient`]: a client of the store members in `member.rs`. It sends requests as frames, and can have many
-//! requests in flight on one connection.
+//! [`MemberClient`]: a client of one member of Kagero's replicated store (the server is in `member.rs`). It sends
+//! requests as length-prefixed frames, and can have many requests in flight on one connection.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,13 +18,13 @@ use super::member::{Answer, Reply, Request, RequestKind};
 /// One connection to a member.
 pub struct MemberClient {
     outbox: Outbox<Request>,
-    pending: Rc<RefCell<Pending>>,
+    state: Rc<RefCell<SharedState>>,
 }
 
 /// The state that a client shares with the task that receives its replies.
 #[derive(Default)]
-struct Pending {
-    last_id: u64,
+struct SharedState {
+    last_request_id: u64,
     /// One sender for each request that has no answer yet, by request id.
     answer_senders: BTreeMap<u64, oneshot::Sender<Answer>>,
     /// Counts the changes that the watches of this connection receive.
@@ -36,49 +36,49 @@ impl MemberClient {
     pub async fn connect(address: &str) -> Result<Self> {
         let stream = Tcp.connect(address).await?;
         let (outbox, inbox) = frames::open(stream);
-        let pending = Rc::new(RefCell::new(Pending::default()));
-        tokio::task::spawn_local(receive_replies(inbox, pending.clone()));
-        Ok(Self { outbox, pending })
+        let state = Rc::new(RefCell::new(SharedState::default()));
+        tokio::task::spawn_local(receive_replies(inbox, state.clone()));
+        Ok(Self { outbox, state })
     }
 
-    async fn send_request(&self, ask: RequestKind) -> Result<Answer> {
+    async fn send_request(&self, kind: RequestKind) -> Result<Answer> {
         let (sender, answer) = oneshot::channel();
         let id = {
-            let mut pending = self.pending.borrow_mut();
-            pending.last_id += 1;
-            let id = pending.last_id;
-            pending.answer_senders.insert(id, sender);
+            let mut state = self.state.borrow_mut();
+            state.last_request_id += 1;
+            let id = state.last_request_id;
+            state.answer_senders.insert(id, sender);
             id
         };
-        self.outbox.send(&Request { id, ask })?;
+        self.outbox.send(&Request { id, ask: kind })?;
         match answer.await.context("the member went away")? {
             Answer::Failed(reason) => Err(anyhow!(reason)),
             answer => Ok(answer),
         }
     }
 
-    /// Whether this member leads.
+    /// Whether this member is the leader.
     pub async fn is_leader(&self) -> Result<bool> {
         match self.send_request(RequestKind::Leads).await? {
-            Answer::Leads(leads) => Ok(leads),
+            Answer::Leads(is_leading) => Ok(is_leading),
             other => bail!("unexpected {other:?}"),
         }
     }
 }
 
-async fn receive_replies(mut inbox: Inbox<Reply>, pending: Rc<RefCell<Pending>>) {
+async fn receive_replies(mut inbox: Inbox<Reply>, state: Rc<RefCell<SharedState>>) {
     while let Some(Ok(Reply { id, answer })) = inbox.next().await {
         if matches!(answer, Answer::Changed(..)) {
-            if let Some(event_count) = &pending.borrow().event_count {
+            if let Some(event_count) = &state.borrow().event_count {
                 event_count.set(event_count.get() + 1);
             }
-        } else if let Some(sender) = pending.borrow_mut().answer_senders.remove(&id) {
-            // The receiver is gone if the benchmark's round has ended.
+        } else if let Some(sender) = state.borrow_mut().answer_senders.remove(&id) {
+            // The receiver is gone if the measurement has already ended.
             drop(sender.send(answer));
         }
     }
     // Dropping the senders tells all pending requests that no answer will come.
-    pending.borrow_mut().answer_senders.clear();
+    state.borrow_mut().answer_senders.clear();
 }
 
 impl Store for MemberClient {
@@ -102,7 +102,7 @@ impl Store for MemberClient {
 
     fn watch(&self, watches: usize, event_count: Rc<Cell<u64>>) -> LocalFuture<'_, ()> {
         Box::pin(async move {
-            self.pending.borrow_mut().event_count = Some(event_count);
+            self.state.borrow_mut().event_count = Some(event_count);
             for _ in 0..watches {
                 match self.send_request(RequestKind::Watch).await? {
                     Answer::Watching => {}

@@ -1,7 +1,7 @@
 //! Generates the same load for every store, with a fixed number of requests in flight, and collects the results.
 //!
-//! The loop is closed: a new request starts when another ends. So the results are throughput and latency at a given
-//! concurrency, not latency at a given request rate.
+//! The load is a closed loop: a new request starts only when another ends. So the results are throughput and latency at
+//! a given concurrency, not latency at a given request rate.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -26,8 +26,8 @@ pub trait Store {
     fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()>;
     /// Reads a value linearizably; returns its length.
     fn get(&self, key: String) -> LocalFuture<'_, usize>;
-    /// Opens this many watches of all keys. Each change that one of them receives adds 1 to `event_count`.
-    fn watch(&self, watches: usize, event_count: Rc<Cell<u64>>) -> LocalFuture<'_, ()>;
+    /// Opens `watch_count` watches of all keys. Each change that a watch receives adds 1 to `event_count`.
+    fn watch(&self, watch_count: usize, event_count: Rc<Cell<u64>>) -> LocalFuture<'_, ()>;
 }
 
 /// The kind of request.
@@ -39,7 +39,7 @@ pub enum RequestType {
     Get,
 }
 
-/// The result of a round.
+/// The result of a round, which is one call of [`run_load`].
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     /// Number of finished requests.
@@ -88,23 +88,23 @@ impl Dataset {
     }
 }
 
-/// Keeps `outstanding` requests in flight over the connections for the given time.
+/// Keeps `concurrency` requests in flight over the connections for the given time.
 pub async fn run_load(
     connections: &[Rc<dyn Store>],
     request_type: RequestType,
     dataset: Dataset,
-    outstanding: usize,
+    concurrency: usize,
     duration: Duration,
 ) -> Result<Outcome> {
     let started_at = Instant::now();
     let deadline = started_at + duration;
     let next_number = Rc::new(Cell::new(0_u64));
     let latencies_micros = Rc::new(RefCell::new(Vec::new()));
-    let mut runners = Vec::new();
-    for runner in 0..outstanding {
-        let store = connections[runner % connections.len()].clone();
+    let mut tasks = Vec::new();
+    for task_index in 0..concurrency {
+        let store = connections[task_index % connections.len()].clone();
         let (next_number, latencies_micros) = (next_number.clone(), latencies_micros.clone());
-        runners.push(tokio::task::spawn_local(async move {
+        tasks.push(tokio::task::spawn_local(async move {
             while Instant::now() < deadline {
                 let request_number = next_number.replace(next_number.get() + 1);
                 let (key, value) = (dataset.key(request_number), dataset.value(request_number));
@@ -123,8 +123,8 @@ pub async fn run_load(
             Ok(())
         }));
     }
-    for runner in runners {
-        runner.await??;
+    for task in tasks {
+        task.await??;
     }
     let latencies_micros = latencies_micros.take();
     Ok(Outcome {
@@ -136,10 +136,10 @@ pub async fn run_load(
 
 /// Writes every key once, so that reads find a value.
 pub async fn fill(store: &dyn Store, dataset: Dataset) -> Result<()> {
-    for key in 0..dataset.keys {
+    for index in 0..dataset.keys {
         // Do not use `Dataset::key`: its random order would need many requests to reach every key.
-        let name = format!("bench/key/{key:010}");
-        store.put(name, dataset.value(key)).await?;
+        let key = format!("bench/key/{index:010}");
+        store.put(key, dataset.value(index)).await?;
     }
     Ok(())
 }
@@ -150,7 +150,7 @@ impl Outcome {
         self.request_count as f64 / self.elapsed.as_secs_f64()
     }
 
-    /// The time in microseconds within which this share of the requests ended.
+    /// The latency at `quantile`, in microseconds. For example, 0.99 gives the 99th percentile.
     pub fn percentile(&self, quantile: f64) -> u32 {
         let mut sorted = self.latencies_micros.clone();
         sorted.sort_unstable();

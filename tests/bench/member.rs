@@ -1,8 +1,8 @@
-//! A member of the benchmark's own cluster: Kagero's real Raft peer, store and peer transport, and a server for the
-//! benchmark's requests.
+//! A process that runs only Kagero's replicated store, for the benchmark. Such a member consists of the real Raft peer,
+//! store and peer transport, and a server for the benchmark's requests.
 //!
-//! It has no Kubernetes API, no scheduler and no agent, because it is compared with etcd, which has none of them
-//! either. Clients may have many requests in flight on one connection.
+//! The member has no Kubernetes API, no scheduler and no agent, because it is compared with etcd, which has none of
+//! them either. Clients may have many requests in flight on one connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -12,7 +12,7 @@ use actix::prelude::*;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use kagero::actors::metrics::RaftMetrics;
-use kagero::actors::protocol::dial::{PeerIntroduction, greet};
+use kagero::actors::protocol::dial::{PeerIntroduction, receive_hello};
 use kagero::actors::protocol::messages::WATCH_BATCHES_MAX;
 use kagero::actors::protocol::wire::{Contact, FromDialler};
 use kagero::actors::raft::peer::{
@@ -57,7 +57,7 @@ pub enum RequestKind {
     Watch,
 }
 
-/// An answer of the member.
+/// A message from the member to the client: an answer, and the id of the request that it belongs to.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Reply {
     /// The request's id.
@@ -83,7 +83,8 @@ pub enum Answer {
     Failed(String),
 }
 
-/// Runs a member until it is killed. `contacts` has the peer addresses of all voters, in the order of their ids from 1.
+/// Runs a member until it is killed. `contacts` has the peer addresses of all members; the first address belongs to the
+/// member with id 1.
 pub async fn serve(member_id: u64, contacts: &[String], client_address: &str) -> Result<()> {
     let network: Rc<dyn Network> = Rc::new(Tcp);
     let configuration = configuration(contacts);
@@ -93,21 +94,21 @@ pub async fn serve(member_id: u64, contacts: &[String], client_address: &str) ->
     let mut peer_listener = network.listen(address).await?;
     let mut client_listener = network.listen(client_address).await?;
     let clock: Rc<dyn Clock> = Rc::new(SystemClock::new());
-    let hub = WatchHub::default().start();
+    let watch_hub = WatchHub::default().start();
     let id = PeerId(member_id);
     let introduction = PeerIntroduction {
         id,
         contact: configuration.contacts[&id].clone(),
     };
     let metrics = RaftMetrics::new(&prometheus::Registry::new())?;
-    let (published, entropy) = (hub.clone().recipient(), Entropy::from_system());
+    let (publish_recipient, entropy) = (watch_hub.clone().recipient(), Entropy::from_system());
     let peer = RaftPeer::create(|ctx| {
         let disconnect_recipient = ctx.address().recipient();
         let listeners = PeerListeners {
             send: RaftTransport::new(introduction, network, entropy.clone(), disconnect_recipient)
                 .start()
                 .recipient(),
-            published,
+            published: publish_recipient,
             leader_listeners: Vec::new(),
         };
         RaftPeer::new(id, Config::default(), clock, entropy, listeners, metrics)
@@ -123,7 +124,7 @@ pub async fn serve(member_id: u64, contacts: &[String], client_address: &str) ->
             }
             accepted = client_listener.accept() => {
                 let (outbox, inbox) = frames::open(accepted?.0);
-                tokio::task::spawn_local(serve_client(outbox, inbox, peer.clone(), hub.clone()));
+                tokio::task::spawn_local(serve_client(outbox, inbox, peer.clone(), watch_hub.clone()));
             }
         }
     }
@@ -160,12 +161,12 @@ fn configuration(contacts: &[String]) -> Configuration {
     }
 }
 
-/// Forwards another member's envelopes to the Raft peer.
+/// Forwards another member's Raft messages (envelopes) to the local Raft peer.
 async fn receive_from_peer(stream: BoxStream, peer: Addr<RaftPeer>) {
-    let Ok(mut greeted) = greet(stream).await else {
+    let Ok(mut connection) = receive_hello(stream).await else {
         return;
     };
-    while let Some(Ok(FromDialler::Raft(envelopes))) = greeted.inbox.next().await {
+    while let Some(Ok(FromDialler::Raft(envelopes))) = connection.inbox.next().await {
         if peer.send(EnvelopesReceived(envelopes)).await.is_err() {
             return;
         }
@@ -177,17 +178,17 @@ async fn serve_client(
     outbox: Outbox<Reply>,
     mut inbox: Inbox<Request>,
     peer: Addr<RaftPeer>,
-    hub: Addr<WatchHub>,
+    watch_hub: Addr<WatchHub>,
 ) {
     let outbox = Rc::new(outbox);
     while let Some(Ok(Request { id, ask })) = inbox.next().await {
-        let (outbox, peer, hub) = (outbox.clone(), peer.clone(), hub.clone());
+        let (outbox, peer, watch_hub) = (outbox.clone(), peer.clone(), watch_hub.clone());
         tokio::task::spawn_local(async move {
             let answer = match ask {
-                RequestKind::Leads => is_leader(&hub).await,
+                RequestKind::Leads => is_leader(&watch_hub).await,
                 RequestKind::Put(key, value) => put(&peer, key, value).await,
                 RequestKind::Get(key) => get(&peer, &key).await,
-                RequestKind::Watch => watch(&hub, id, outbox.clone()).await,
+                RequestKind::Watch => watch(&watch_hub, id, outbox.clone()).await,
             };
             let answer = answer.unwrap_or_else(Answer::Failed);
             // If this fails, the client has disconnected.
@@ -196,9 +197,9 @@ async fn serve_client(
     }
 }
 
-async fn is_leader(hub: &Addr<WatchHub>) -> Result<Answer, String> {
-    let leads = hub.send(Leads).await.map_err(|e| e.to_string())?;
-    Ok(Answer::Leads(leads))
+async fn is_leader(watch_hub: &Addr<WatchHub>) -> Result<Answer, String> {
+    let is_leading = watch_hub.send(IsLeader).await.map_err(|e| e.to_string())?;
+    Ok(Answer::Leads(is_leading))
 }
 
 async fn put(peer: &Addr<RaftPeer>, key: String, value: Bytes) -> Result<Answer, String> {
@@ -230,9 +231,13 @@ async fn get(peer: &Addr<RaftPeer>, key: &str) -> Result<Answer, String> {
 }
 
 /// Opens a watch, which lasts as long as the connection.
-async fn watch(hub: &Addr<WatchHub>, id: u64, outbox: Rc<Outbox<Reply>>) -> Result<Answer, String> {
+async fn watch(
+    watch_hub: &Addr<WatchHub>,
+    id: u64,
+    outbox: Rc<Outbox<Reply>>,
+) -> Result<Answer, String> {
     let (sender, mut batches) = mpsc::channel::<Arc<Vec<Event>>>(WATCH_BATCHES_MAX);
-    let subscribed = hub.send(Subscribe(sender)).await;
+    let subscribed = watch_hub.send(Subscribe(sender)).await;
     subscribed.map_err(|error| error.to_string())?;
     tokio::task::spawn_local(async move {
         while let Some(batch) = batches.recv().await {
@@ -252,11 +257,11 @@ async fn watch(hub: &Addr<WatchHub>, id: u64, outbox: Rc<Outbox<Reply>>) -> Resu
     Ok(Answer::Watching)
 }
 
-/// Receives what the Raft peer publishes. Forwards the changes to the watchers, and remembers whether this member
-/// leads.
+/// Receives what the Raft peer publishes. Forwards the changes to the watchers, and remembers whether this member is
+/// the leader.
 #[derive(Default)]
 struct WatchHub {
-    leads: bool,
+    is_leading: bool,
     watchers: Vec<mpsc::Sender<Arc<Vec<Event>>>>,
 }
 
@@ -265,20 +270,20 @@ struct WatchHub {
 #[rtype(result = "()")]
 struct Subscribe(mpsc::Sender<Arc<Vec<Event>>>);
 
-/// Asks whether this member leads.
+/// Asks whether this member is the leader.
 #[derive(Message)]
 #[rtype(result = "bool")]
-struct Leads;
+struct IsLeader;
 
 impl Actor for WatchHub {
     type Context = Context<Self>;
 }
 
-impl Handler<Leads> for WatchHub {
+impl Handler<IsLeader> for WatchHub {
     type Result = bool;
 
-    fn handle(&mut self, _: Leads, _: &mut Self::Context) -> bool {
-        self.leads
+    fn handle(&mut self, _: IsLeader, _: &mut Self::Context) -> bool {
+        self.is_leading
     }
 }
 
@@ -294,7 +299,7 @@ impl Handler<Published> for WatchHub {
     type Result = ();
 
     fn handle(&mut self, published: Published, _: &mut Self::Context) {
-        self.leads = published.soft_state.leads;
+        self.is_leading = published.soft_state.is_leading;
         if published.events.is_empty() {
             return;
         }

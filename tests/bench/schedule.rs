@@ -27,12 +27,12 @@ const NODE_COUNTS: [usize; 2] = [500, 5_000];
 /// Average number of pods on a node after all pods are placed.
 const PODS_PER_NODE: usize = 30;
 /// Maximum number of pods whose placement is measured. The other pods are placed beforehand, without constraints.
-const MEASURED_MAX: usize = 15_000;
+const MEASURED_PODS_MAX: usize = 15_000;
 
-/// What the pods ask for.
+/// The scheduling constraints of the pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Constraints {
-    /// Only CPU and memory.
+    /// Pods only request CPU and memory.
     Simple,
     /// Pods must be spread evenly over zones, and prefer separate nodes.
     Spread,
@@ -53,10 +53,10 @@ fn main() -> Result<()> {
         (Constraints::Apart, 10),
         (Constraints::Apart, 1),
     ] {
-        for nodes in NODE_COUNTS {
-            let rate = measure_rate(nodes, constraints, replicas)?;
+        for node_count in NODE_COUNTS {
+            let rate = measure_rate(node_count, constraints, replicas)?;
             println!(
-                "{nodes:>5} nodes, {constraints:?}, Deployments of {replicas:>3} pods: {rate:>8.0}"
+                "{node_count:>5} nodes, {constraints:?}, Deployments of {replicas:>3} pods: {rate:>8.0}"
             );
         }
     }
@@ -67,15 +67,16 @@ fn main() -> Result<()> {
 fn measure_rate(node_count: usize, constraints: Constraints, replicas: usize) -> Result<f64> {
     let cache = cache_with_nodes(node_count)?;
     let mut cluster = Cluster::of(&cache);
-    let pods = node_count * PODS_PER_NODE;
+    let pod_count = node_count * PODS_PER_NODE;
     // Measure only the last tenth of the pods, so that every cluster is nearly full during the measurement.
-    let measured_pods = (pods / 10).min(MEASURED_MAX);
-    let preplaced_pods = pods - measured_pods;
+    let measured_pods = (pod_count / 10).min(MEASURED_PODS_MAX);
+    let preplaced_pods = pod_count - measured_pods;
+    let preplaced_replicas = 100;
     schedule_pods(
         &mut cluster,
         &cache,
         Constraints::Simple,
-        100,
+        preplaced_replicas,
         preplaced_pods,
         "before",
     )?;
@@ -92,18 +93,19 @@ fn measure_rate(node_count: usize, constraints: Constraints, replicas: usize) ->
     Ok(measured_pods as f64 / started_at.elapsed().as_secs_f64())
 }
 
-/// Creates `pods` pods, in Deployments of `replicas` pods whose names begin with `name`, and places them in `cluster`.
+/// Creates `pod_count` pods and places them in `cluster`. The pods belong to Deployments with `replicas` pods each, and
+/// their names begin with `name_prefix`.
 fn schedule_pods(
     cluster: &mut Cluster,
     cache: &Cache,
     constraints: Constraints,
     replicas: usize,
-    pods: usize,
-    name: &str,
+    pod_count: usize,
+    name_prefix: &str,
 ) -> Result<()> {
-    let mut entropy = StdRng::seed_from_u64(1);
-    let new_pods = (0..pods / replicas).flat_map(|app| {
-        let app = format!("{name}-{app}");
+    let mut rng = StdRng::seed_from_u64(1);
+    let new_pods = (0..pod_count / replicas).flat_map(|app| {
+        let app = format!("{name_prefix}-{app}");
         let template = pod(&app, constraints);
         (0..replicas).map(move |index| {
             let (mut pod, name) = (template.clone(), format!("{app}-{index}"));
@@ -119,11 +121,12 @@ fn schedule_pods(
         {
             pending.push(pod);
         }
-        let plan = plan(&cluster.with_cache(cache), &pending, &mut entropy);
+        let plan = plan(&cluster.with_cache(cache), &pending, &mut rng);
         ensure!(plan.unschedulable.is_empty(), "{:?}", plan.unschedulable[0]);
         for binding in plan.bindings {
             let index = pending.iter().position(|(key, _)| *key == binding.pod);
             let (key, pod) = pending.swap_remove(index.expect("only these pods were planned"));
+            // Record the placement, so that the next plan takes this pod into account.
             cluster.assume(key, &pod, &binding.node);
         }
     }

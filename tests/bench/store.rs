@@ -1,4 +1,5 @@
-//! Compares the replicated store with etcd: each runs as three processes on loopback, under the same load, in turns.
+//! Compares the replicated store with etcd: each runs as three processes on loopback, and they receive the same load in
+//! turns.
 //!
 //! `cargo bench --bench store` prints medians over the rounds. It needs `etcd` in PATH (Debian's `etcd-server`, 3.4).
 //! It asserts nothing about speed, because a result from a busy machine proves nothing.
@@ -93,7 +94,7 @@ struct Args {
 }
 
 /// A cluster that is measured, with the connections to its leader.
-struct Subject {
+struct Target {
     name: &'static str,
     cluster: Cluster,
     connections: Vec<Rc<dyn Store>>,
@@ -113,22 +114,22 @@ impl Measurements {
     /// Measures one more round.
     async fn add_round(
         &mut self,
-        subject: &Subject,
+        target: &Target,
         request_type: RequestType,
         dataset: Dataset,
         outstanding: usize,
         duration: Duration,
     ) -> Result<()> {
-        let cpu_before = subject.cluster.cpu_seconds()?;
+        let cpu_before = target.cluster.cpu_seconds()?;
         let outcome = run_load(
-            &subject.connections,
+            &target.connections,
             request_type,
             dataset,
             outstanding,
             duration,
         )
         .await?;
-        self.cpu_seconds += subject.cluster.cpu_seconds()? - cpu_before;
+        self.cpu_seconds += target.cluster.cpu_seconds()? - cpu_before;
         self.rates.push(outcome.rate());
         self.combined.merge(outcome);
         Ok(())
@@ -162,15 +163,15 @@ async fn measure(args: &Args) -> Result<()> {
         keys: args.keys,
         value_bytes: args.value_bytes,
     };
-    let mut subjects = vec![
-        start_members(args).await?,
+    let mut targets = vec![
+        start_store_only(args).await?,
         connect_to_nodes("kagero API", Cluster::start_nodes().await?).await?,
     ];
     if !args.alone {
-        subjects.push(start_etcd(args).await?);
+        targets.push(start_etcd(args).await?);
     }
-    for subject in &subjects {
-        fill(subject.connections[0].as_ref(), dataset).await?;
+    for target in &targets {
+        fill(target.connections[0].as_ref(), dataset).await?;
     }
     println!(
         "three processes each, loopback, {} keys of {} bytes, {} rounds of {} s, stores in turns",
@@ -184,15 +185,15 @@ async fn measure(args: &Args) -> Result<()> {
     ] {
         println!("\n{request_type:?}, {outstanding} outstanding");
         let measurements =
-            measure_in_turns(args, &subjects, request_type, dataset, outstanding).await?;
-        print_measurements(&subjects, &measurements);
+            measure_in_turns(args, &targets, request_type, dataset, outstanding).await?;
+        print_measurements(&targets, &measurements);
     }
-    measure_with_watches(args, &subjects, dataset).await?;
-    for subject in &subjects {
-        let bytes = subject.cluster.resident_bytes()?;
+    measure_with_watches(args, &targets, dataset).await?;
+    for target in &targets {
+        let bytes = target.cluster.resident_bytes()?;
         println!(
             "{:<14} {:>6.0} MB resident, all three",
-            subject.name,
+            target.name,
             bytes as f64 / 1e6
         );
     }
@@ -206,72 +207,73 @@ async fn measure_tls(args: &Args) -> Result<()> {
         keys: args.keys,
         value_bytes: args.value_bytes,
     };
-    let subjects = [
+    let targets = [
         connect_to_nodes("without TLS", Cluster::start_nodes().await?).await?,
         connect_to_nodes("with TLS", Cluster::start_secure_nodes().await?).await?,
     ];
     let mut measurements = [Measurements::default(), Measurements::default()];
-    for subject in &subjects {
-        watched::wait_until_ready(&subject.cluster.api(&subject.cluster.client_addresses[0]))
-            .await?;
-        fill(subject.connections[0].as_ref(), dataset).await?;
+    for target in &targets {
+        watched::wait_until_ready(&target.cluster.api(&target.cluster.client_addresses[0])).await?;
+        fill(target.connections[0].as_ref(), dataset).await?;
     }
     let turns = args.rounds as u128 * u128::from(args.seconds) * 1_000 / TLS_TURN.as_millis();
     for _ in 0..turns {
-        for (subject, measurements) in subjects.iter().zip(&mut measurements) {
+        for (target, measurements) in targets.iter().zip(&mut measurements) {
             measurements
-                .add_round(subject, RequestType::Put, dataset, 1, TLS_TURN)
+                .add_round(target, RequestType::Put, dataset, 1, TLS_TURN)
                 .await?;
         }
     }
-    print_measurements(&subjects, &measurements);
+    print_measurements(&targets, &measurements);
+    // For each cluster: the median latency, and the CPU time per request.
     let [(plain_p50, plain_cpu), (tls_p50, tls_cpu)] = measurements.map(|result| {
         (
             f64::from(result.combined.percentile(0.5)),
             result.cpu_seconds / result.combined.request_count as f64,
         )
     });
-    let bytes = |index: usize| subjects[index].cluster.resident_bytes();
+    let [plain, tls] = &targets;
     println!(
         "TLS adds {:.1} % to a write's p50, {:.1} % to the nodes' CPU, and {:.1} MB to a node",
         100.0 * (tls_p50 / plain_p50 - 1.0),
         100.0 * (tls_cpu / plain_cpu - 1.0),
-        (bytes(1)? as f64 - bytes(0)? as f64) / 3e6, // three nodes, and 1e6 bytes per MB
+        // The divisor is for three nodes, and 1e6 bytes per MB.
+        (tls.cluster.resident_bytes()? as f64 - plain.cluster.resident_bytes()? as f64) / 3e6,
     );
     Ok(())
 }
 
-async fn start_members(args: &Args) -> Result<Subject> {
-    let cluster = Cluster::start_members().await?;
-    let leader_address = cluster.wait_for_leader(ClusterKind::Members).await?;
+async fn start_store_only(args: &Args) -> Result<Target> {
+    let cluster = Cluster::start_store_only().await?;
+    let leader_address = cluster.wait_for_leader(ClusterKind::StoreOnly).await?;
     let mut connections: Vec<Rc<dyn Store>> = Vec::new();
     for _ in 0..args.connections {
         connections.push(Rc::new(MemberClient::connect(&leader_address).await?));
     }
-    Ok(Subject {
+    Ok(Target {
         name: "kagero store",
         cluster,
         connections,
     })
 }
 
-async fn connect_to_nodes(name: &'static str, cluster: Cluster) -> Result<Subject> {
+async fn connect_to_nodes(name: &'static str, cluster: Cluster) -> Result<Target> {
     let leader_address = cluster.wait_for_leader(ClusterKind::Nodes).await?;
-    Ok(Subject {
+    Ok(Target {
         name,
         connections: vec![Rc::new(cluster.api(&leader_address))],
         cluster,
     })
 }
 
-async fn start_etcd(args: &Args) -> Result<Subject> {
+async fn start_etcd(args: &Args) -> Result<Target> {
     let cluster = Cluster::start_etcd().await?;
     let leader_address = cluster.wait_for_leader(ClusterKind::Etcd).await?;
     let mut connections: Vec<Rc<dyn Store>> = Vec::new();
     for _ in 0..args.connections {
         connections.push(Rc::new(Etcd::connect(&leader_address).await?));
     }
-    Ok(Subject {
+    Ok(Target {
         name: "etcd",
         cluster,
         connections,
@@ -280,18 +282,18 @@ async fn start_etcd(args: &Args) -> Result<Subject> {
 
 async fn measure_in_turns(
     args: &Args,
-    subjects: &[Subject],
+    targets: &[Target],
     request_type: RequestType,
     dataset: Dataset,
     outstanding: usize,
 ) -> Result<Vec<Measurements>> {
     let mut measurements: Vec<Measurements> =
-        subjects.iter().map(|_| Measurements::default()).collect();
+        targets.iter().map(|_| Measurements::default()).collect();
     for _ in 0..args.rounds {
-        for (subject, measurements) in subjects.iter().zip(&mut measurements) {
+        for (target, measurements) in targets.iter().zip(&mut measurements) {
             let duration = Duration::from_secs(args.seconds);
             measurements
-                .add_round(subject, request_type, dataset, outstanding, duration)
+                .add_round(target, request_type, dataset, outstanding, duration)
                 .await?;
             tokio::time::sleep(SETTLE_DELAY).await;
         }
@@ -299,11 +301,11 @@ async fn measure_in_turns(
     Ok(measurements)
 }
 
-fn print_measurements(subjects: &[Subject], measurements: &[Measurements]) {
-    for (subject, measurements) in subjects.iter().zip(measurements) {
+fn print_measurements(targets: &[Target], measurements: &[Measurements]) {
+    for (target, measurements) in targets.iter().zip(measurements) {
         let mut rates = measurements.rates.clone();
         rates.sort_by(f64::total_cmp);
-        let (combined, name) = (&measurements.combined, subject.name);
+        let (combined, name) = (&measurements.combined, target.name);
         println!(
             "{name:<14} {:>8.0}/s ({:.0} to {:.0})  p50 {:>6} µs  p99 {:>6} µs  {:>6.1} µs of processor each",
             rates[rates.len() / 2],
@@ -317,39 +319,33 @@ fn print_measurements(subjects: &[Subject], measurements: &[Measurements]) {
 }
 
 /// Measures writes while there are many watches: throughput, latency, and the changes that watchers received.
-async fn measure_with_watches(args: &Args, subjects: &[Subject], dataset: Dataset) -> Result<()> {
+async fn measure_with_watches(args: &Args, targets: &[Target], dataset: Dataset) -> Result<()> {
     println!(
         "\nPut, 16 outstanding, {} watches of every key",
         args.watches
     );
-    for subject in subjects.iter().filter(|s| s.name != "kagero API") {
+    for target in targets.iter().filter(|s| s.name != "kagero API") {
         let event_count = Rc::new(Cell::new(0));
-        let watches_per_connection = args.watches / subject.connections.len();
-        for connection in &subject.connections {
+        let watches_per_connection = args.watches / target.connections.len();
+        for connection in &target.connections {
             connection
                 .watch(watches_per_connection, event_count.clone())
                 .await?;
         }
         let duration = Duration::from_secs(args.seconds);
-        let outcome = run_load(
-            &subject.connections,
-            RequestType::Put,
-            dataset,
-            16,
-            duration,
-        )
-        .await?;
+        let outcome =
+            run_load(&target.connections, RequestType::Put, dataset, 16, duration).await?;
         // Wait until no more changes arrive, so that late changes are counted too.
         let mut previous_count = 0;
-        while previous_count != event_count.replace(event_count.get()) {
+        while previous_count != event_count.get() {
             previous_count = event_count.get();
             tokio::time::sleep(SETTLE_DELAY).await;
         }
         let expected =
-            outcome.request_count * (watches_per_connection * subject.connections.len()) as u64;
+            outcome.request_count * (watches_per_connection * target.connections.len()) as u64;
         println!(
             "{:<14} {:>8.0}/s  p50 {:>6} µs  p99 {:>6} µs  {} of {expected} changes seen",
-            subject.name,
+            target.name,
             outcome.rate(),
             outcome.percentile(0.50),
             outcome.percentile(0.99),

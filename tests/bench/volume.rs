@@ -83,7 +83,8 @@ fn encrypted_store(folder: &Path) -> Result<SealedObjects> {
     let bucket = Bucket::open(&format!("file://{}", folder.canonicalize()?.display()))?;
     let entropy = Entropy::from_system();
     let secret = ClusterSecret::parse(&ClusterSecret::generate(entropy.bytes()))?;
-    // `SealedObjects` gets the secret from a `Network`, so one is needed here. No connection is opened.
+    // `SealedObjects` does the encryption. It gets the secret from a `Network`, so a network is created here. No
+    // connection is opened.
     let network = TlsNetwork::new(
         Rc::new(Tcp),
         &secret,
@@ -102,20 +103,21 @@ fn encrypted_store(folder: &Path) -> Result<SealedObjects> {
 
 async fn measure(args: &Args) -> Result<()> {
     let root = tempfile::tempdir_in(&args.dir)?;
+    // The volume folders of two nodes.
     let [source, destination] = ["here", "there"].map(|node| {
         VolumeStore::new(
             root.path().join(node).join("run"),
             root.path().join(node).join("data"),
         )
     });
-    let store_dir = root.path().join("store");
-    fs::create_dir(&store_dir)?;
-    let store = encrypted_store(&store_dir)?;
+    let object_store_dir = root.path().join("store");
+    fs::create_dir(&object_store_dir)?;
+    let object_store = encrypted_store(&object_store_dir)?;
     let folder = source.make_folder("volume", None).await?;
     write_files(folder.as_ref(), args.megabytes * 1_000_000)?;
     println!("{} MB of files", args.megabytes);
     let started_at = Instant::now();
-    let uploaded_bytes = store
+    let uploaded_bytes = object_store
         .upload("volumes/1", source.pack_folder("volume"))
         .await?;
     println!(
@@ -124,7 +126,7 @@ async fn measure(args: &Args) -> Result<()> {
         uploaded_bytes / 1_000_000
     );
     let started_at = Instant::now();
-    let pieces = store
+    let pieces = object_store
         .download("volumes/1")
         .await?
         .context("the uploaded volume is missing")?;

@@ -22,7 +22,7 @@ use super::load::Outcome;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const PODS: &str = "/api/v1/namespaces/default/pods";
-/// The text that precedes the send time in each change.
+/// Each change writes the time at which it was sent into the ConfigMap. In the JSON, this text precedes that time.
 const SENT_PREFIX: &str = "\"sent\":\"";
 /// Number of ConfigMaps. The changes update them one after the other.
 const CONFIG_MAP_COUNT: u64 = 1_000;
@@ -31,7 +31,7 @@ const READS_PER_SECOND: u32 = 100;
 /// Maximum number of requests in flight in [`in_parallel`].
 const PARALLEL_REQUESTS: usize = 64;
 /// Number of times that all pods are listed.
-const LISTS: usize = 100;
+const LIST_REQUEST_COUNT: usize = 100;
 /// Time for the watches to open and the first changes to pass; nothing is measured during it.
 const WARM_UP: Duration = Duration::from_secs(1);
 
@@ -59,13 +59,14 @@ struct Latencies {
 }
 
 impl Latencies {
-    fn add(&self, took: Duration) {
+    fn add(&self, latency: Duration) {
         if self.is_recording.get() {
-            self.micros.borrow_mut().push(took.as_micros() as u32);
+            self.micros.borrow_mut().push(latency.as_micros() as u32);
         }
     }
 
-    fn outcome(&self) -> Outcome {
+    /// Takes the recorded durations out, as an `Outcome`, which can compute percentiles.
+    fn take_outcome(&self) -> Outcome {
         let micros = self.micros.take();
         Outcome {
             request_count: micros.len() as u64,
@@ -126,7 +127,7 @@ pub async fn wait_until_ready(api: &Api) -> Result<()> {
     Ok(())
 }
 
-/// Changes objects while others read and watch them.
+/// Changes ConfigMaps while other clients read and watch them.
 async fn measure_changes(
     load: Load,
     leader: &Rc<Api>,
@@ -134,7 +135,7 @@ async fn measure_changes(
     addresses: Vec<String>,
 ) -> Result<()> {
     let started_at = Instant::now();
-    let (writes, delays) = (Rc::new(Latencies::default()), Rc::new(Latencies::default()));
+    let (write_latencies, delays) = (Rc::new(Latencies::default()), Rc::new(Latencies::default()));
     let mut watchers = Vec::new();
     for index in 0..load.watchers {
         let api = nodes[index % nodes.len()].clone();
@@ -143,7 +144,7 @@ async fn measure_changes(
     }
     // Read on another thread. On this thread, reads would wait for the watchers, which parse 100,000 changes a second.
     #[expect(clippy::disallowed_methods, reason = "this is no simulation")]
-    let reader = tokio::task::spawn_blocking(move || {
+    let read_thread = tokio::task::spawn_blocking(move || {
         actix_rt::System::new().block_on(measure_reads(&addresses, load.duration))
     });
     let mut ticks = interval(Duration::from_secs(1) / load.changes_per_second);
@@ -152,11 +153,11 @@ async fn measure_changes(
     for number in 0..u64::from(load.changes_per_second) * (WARM_UP + load.duration).as_secs() {
         ticks.tick().await;
         if number == u64::from(load.changes_per_second) * WARM_UP.as_secs() {
-            for times in [&writes, &delays] {
-                times.is_recording.set(true);
+            for latencies in [&write_latencies, &delays] {
+                latencies.is_recording.set(true);
             }
         }
-        let (api, writes) = (leader.clone(), writes.clone());
+        let (api, write_latencies) = (leader.clone(), write_latencies.clone());
         write_tasks.push(tokio::task::spawn_local(async move {
             let sent_at = Instant::now();
             let body = config_map(number % CONFIG_MAP_COUNT, started_at.elapsed()).to_string();
@@ -167,15 +168,16 @@ async fn measure_changes(
                 "{status}: {}",
                 String::from_utf8_lossy(&answer)
             );
-            writes.add(sent_at.elapsed());
+            write_latencies.add(sent_at.elapsed());
             Ok(())
         }));
     }
     for writer in write_tasks {
         writer.await??;
     }
+    // Give the watchers time to receive the last changes.
     sleep(WARM_UP).await;
-    let reads = reader.await??;
+    let read_latencies = read_thread.await??;
     for watcher in watchers {
         ensure!(
             !watcher.is_finished(),
@@ -184,11 +186,11 @@ async fn measure_changes(
         );
         watcher.abort();
     }
-    let (writes, delays) = (writes.outcome(), delays.outcome());
-    print_times("PUT of an object", &writes);
-    print_times("GET of an object", &reads);
+    let (write_latencies, delays) = (write_latencies.take_outcome(), delays.take_outcome());
+    print_times("PUT of an object", &write_latencies);
+    print_times("GET of an object", &read_latencies);
     print_times("delay of a watch", &delays);
-    let expected = writes.request_count * load.watchers as u64;
+    let expected = write_latencies.request_count * load.watchers as u64;
     println!(
         "{} of {expected} changes seen by watchers",
         delays.request_count
@@ -220,11 +222,11 @@ async fn measure_watch_delays(
                 .split(|byte| *byte == b'"')
                 .next()
                 .unwrap_or_default();
-            let sent: u64 = std::str::from_utf8(text)?.parse()?;
+            let send_time: u64 = std::str::from_utf8(text)?.parse()?;
             delays.add(
                 started_at
                     .elapsed()
-                    .saturating_sub(Duration::from_micros(sent)),
+                    .saturating_sub(Duration::from_micros(send_time)),
             );
             parsed_bytes += end + 1;
         }
@@ -237,43 +239,50 @@ async fn measure_watch_delays(
 async fn measure_reads(addresses: &[String], duration: Duration) -> Result<Outcome> {
     let api = |address: &String| Rc::new(Api::new(address, Rc::new(Tcp)));
     let nodes: Vec<_> = addresses.iter().map(api).collect();
-    let (reads, mut read_tasks) = (Rc::new(Latencies::default()), Vec::new());
+    let (read_latencies, mut read_tasks) = (Rc::new(Latencies::default()), Vec::new());
     let mut ticks = interval(Duration::from_secs(1) / READS_PER_SECOND);
     for number in 0..u64::from(READS_PER_SECOND) * (WARM_UP + duration).as_secs() {
         ticks.tick().await;
-        reads
+        read_latencies
             .is_recording
             .set(number >= u64::from(READS_PER_SECOND) * WARM_UP.as_secs());
-        let (api, reads) = (nodes[number as usize % nodes.len()].clone(), reads.clone());
+        let (api, read_latencies) = (
+            nodes[number as usize % nodes.len()].clone(),
+            read_latencies.clone(),
+        );
         read_tasks.push(tokio::task::spawn_local(async move {
             let sent_at = Instant::now();
+            // The factor 7 makes the reads visit the ConfigMaps in a different order than the writes.
             let path = format!("{CONFIG_MAPS}/c{}", number * 7 % CONFIG_MAP_COUNT);
             let (status, _) = api.request("GET", &path, Bytes::new()).await?;
             ensure!(status == 200, "{status}");
-            reads.add(sent_at.elapsed());
+            read_latencies.add(sent_at.elapsed());
             Ok(())
         }));
     }
     for task in read_tasks {
         task.await??;
     }
-    Ok(reads.outcome())
+    Ok(read_latencies.take_outcome())
 }
 
 /// Lists all pods, one list after the other.
 async fn measure_lists(load: Load, nodes: &[Rc<Api>]) -> Result<()> {
-    let (times, mut bytes) = (Latencies::default(), 0);
-    times.is_recording.set(true);
-    for number in 0..LISTS {
+    let (latencies, mut bytes) = (Latencies::default(), 0);
+    latencies.is_recording.set(true);
+    for number in 0..LIST_REQUEST_COUNT {
         let sent_at = Instant::now();
         let (status, answer) = nodes[number % nodes.len()]
             .request("GET", PODS, Bytes::new())
             .await?;
         ensure!(status == 200, "{status}");
-        times.add(sent_at.elapsed());
+        latencies.add(sent_at.elapsed());
         bytes = answer.len();
     }
-    print_times(&format!("list of {} pods", load.pods), &times.outcome());
+    print_times(
+        &format!("list of {} pods", load.pods),
+        &latencies.take_outcome(),
+    );
     println!("the list has {:.1} MB", bytes as f64 / 1e6);
     Ok(())
 }
@@ -288,18 +297,18 @@ fn print_times(what: &str, outcome: &Outcome) {
     );
 }
 
-/// Creates `count` objects in parallel. `make` builds the object for each index.
+/// Creates `count` objects in parallel. `build_object` builds the object for each index.
 async fn create_objects(
     api: &Rc<Api>,
     count: usize,
     path: &'static str,
-    make: fn(usize) -> Value,
+    build_object: fn(usize) -> Value,
 ) -> Result<()> {
     in_parallel(count, |index| {
         let api = api.clone();
         async move {
             let (status, answer) = api
-                .request("POST", path, make(index).to_string().into())
+                .request("POST", path, build_object(index).to_string().into())
                 .await?;
             ensure!(
                 status == 201,
@@ -337,27 +346,27 @@ async fn in_parallel<F>(count: usize, task: impl Fn(usize) -> F) -> Result<()>
 where
     F: Future<Output = Result<()>> + 'static,
 {
-    let mut running = tokio::task::JoinSet::new();
+    let mut running_tasks = tokio::task::JoinSet::new();
     for index in 0..count {
-        if running.len() == PARALLEL_REQUESTS {
-            running
+        if running_tasks.len() == PARALLEL_REQUESTS {
+            running_tasks
                 .join_next()
                 .await
                 .context("no task is running")???;
         }
-        running.spawn_local(task(index));
+        running_tasks.spawn_local(task(index));
     }
-    while let Some(ended) = running.join_next().await {
-        ended??;
+    while let Some(task_result) = running_tasks.join_next().await {
+        task_result??;
     }
     Ok(())
 }
 
 /// A ConfigMap that contains its own send time.
-fn config_map(index: u64, sent: Duration) -> Value {
+fn config_map(index: u64, send_time: Duration) -> Value {
     json!({
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": format!("c{index}")},
-        "data": {"sent": sent.as_micros().to_string(), "text": "x".repeat(500)},
+        "data": {"sent": send_time.as_micros().to_string(), "text": "x".repeat(500)},
     })
 }
 

@@ -15,11 +15,12 @@ pub const PERMANENT_OBJECTS: u64 = 5_000;
 /// Size of each permanent object in bytes.
 const PERMANENT_BYTES: usize = 2_000;
 
-/// Number of cycles until the watch history, the remembered outcomes and the allocator's pools are full. The store
-/// keeps 16,384 events and outcomes, and this number is several times larger. Any growth after the warm-up is a leak.
+/// Number of warm-up cycles. A cycle creates and deletes one object. After the warm-up, the watch history and the
+/// stored outcomes of proposals (16,384 entries each) are full, and so are the allocator's pools. Any growth after the
+/// warm-up is a leak.
 pub const WARM_UP_CYCLES: u64 = 100_000;
 
-/// Number of cycles during which one view and one snapshot are held, as by a slow reader and a slow encoder.
+/// A view and a snapshot of the store are held for this many cycles, to imitate a slow reader and a slow encoder.
 const HELD_CYCLES: u64 = 10_000;
 
 /// A store, and the state of the workload that changes it.
@@ -31,7 +32,7 @@ pub struct Churn {
 }
 
 impl Churn {
-    /// A filled store after its warm-up.
+    /// Creates a store with the permanent objects, and runs the warm-up cycles.
     pub fn new() -> Self {
         let mut churn = Self {
             store: Store::new(),
@@ -54,6 +55,7 @@ impl Churn {
             }
             let number = self.proposal_count;
             let key = format!("pods/default/goes-{number}");
+            // The factor 37 is arbitrary; it makes the sizes vary.
             self.put(key.clone(), 500 + (number * 37 % 4_000) as usize);
             self.delete(key);
             if cycle % 8 == 0 {

@@ -1,6 +1,6 @@
-//! [`Cluster`]: runs pods in Kagero's own containers, which need root. A pod is created through the API, and converted
-//! to the runtime's specs ("rendered") as the agent would do it. The pod's script prints what it finds in the
-//! container.
+//! [`Cluster`]: runs pods with Kagero's own container runtime, which needs root. A pod is created through the API. It
+//! is then converted to the runtime's specs ("rendered"), as a node's agent would do. Each pod runs a shell script that
+//! prints what it finds in the container.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::node::Node;
-use crate::pods::{BUSYBOX, IMAGE, await_text, log, wait_for_exit};
+use crate::pods::{BUSYBOX, IMAGE, log, wait_for_exit, wait_for_log_text};
 use crate::support::client::{Answer, Api, get, post};
 
 pub const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -29,7 +29,7 @@ pub struct Cluster<'a, A> {
     pub node: &'a Node,
 }
 
-/// Runs a check with an API and a node.
+/// Starts an API server and a node, binds them to `$cluster` as a `Cluster`, and evaluates `$check`.
 #[macro_export]
 macro_rules! with_cluster {
     ($cluster:ident => $check:expr) => {
@@ -44,7 +44,7 @@ macro_rules! with_cluster {
 
 impl<A: Api> Cluster<'_, A> {
     /// Creates a ConfigMap `m` and a Secret `s` with the same keys.
-    pub async fn create_map_and_secret(&self) -> &Self {
+    pub async fn create_config_map_and_secret(&self) -> &Self {
         let data = json!({"data-1": "value-1", "path.to.data-2": "value-2"});
         let map = json!({"metadata": {"name": "m"}, "data": data, "binaryData": {"dump.bin": "3q2+7wA="}});
         assert_created(&post(&self.api, CONFIG_MAPS, &map).await);
@@ -77,19 +77,21 @@ impl<A: Api> Cluster<'_, A> {
         self.create(&pod).await
     }
 
-    /// Builds the pod's assignment, with the objects that the pod refers to, as the leader sends it to the node.
+    /// Builds the pod's assignment, which is what the leader sends to a node: the pod and the objects that it refers
+    /// to.
     pub async fn assignment(&self, pod: &Pod) -> Assignment {
         let mut assignment = Assignment {
             pod: pod.clone(),
             ..Assignment::default()
         };
-        for read in objects_read_by(pod) {
-            let key = read.key();
-            let plural = match read {
+        for target in objects_read_by(pod) {
+            let key = target.key();
+            let plural = match target {
                 ReadTarget::ConfigMap(_) => "configmaps",
                 ReadTarget::Secret(_) => "secrets",
                 ReadTarget::NodeGenerated(_) => {
-                    let data = self.node_level_data(pod).await;
+                    let data = self.node_generated_data(pod).await;
+                    // The agent expects this data among the Secrets, under the reserved name `TOKENS`.
                     assignment.secrets.insert(TOKENS.to_owned(), data);
                     continue;
                 }
@@ -100,7 +102,7 @@ impl<A: Api> Cluster<'_, A> {
             if answer.code != 200 {
                 continue;
             }
-            let (by_name, data) = match read {
+            let (by_name, data) = match target {
                 ReadTarget::ConfigMap(_) => (
                     &mut assignment.config_maps,
                     decode_data::<ConfigMap>(&answer),
@@ -113,20 +115,20 @@ impl<A: Api> Cluster<'_, A> {
     }
 
     /// The data that a node looks up itself for the pod, from ClusterTrustBundles and RuntimeClasses.
-    async fn node_level_data(&self, pod: &Pod) -> Arc<Data> {
+    async fn node_generated_data(&self, pod: &Pod) -> Arc<Data> {
         let list = async |uri: &str| {
             let list = get(&self.api, uri).await.json();
             list["items"].as_array().unwrap().clone()
         };
         let bundles = list("/apis/certificates.k8s.io/v1/clustertrustbundles").await;
         let classes = list("/apis/node.k8s.io/v1/runtimeclasses").await;
-        let found = PodClusterRefs::of(pod).map(|node_reads| {
+        let data_by_key = PodClusterRefs::of(pod).map(|references| {
             ClusterScopedObjects::new(bundles, classes)
-                .find(&node_reads)
+                .find(&references)
                 .0
         });
         let secret = Secret {
-            data: found,
+            data: data_by_key,
             ..Secret::default()
         };
         Arc::new(secret.into())
@@ -164,12 +166,13 @@ impl<A: Api> Cluster<'_, A> {
         let node = node_info();
         let mut context = context(assignment, &node);
         let pod = pod_ref(&assignment.pod);
-        let sandbox = sandbox(&context, &pod, 0);
+        let attempt = 0;
+        let sandbox = sandbox(&context, &pod, attempt);
         let started_sandbox = self.runtime.start_sandbox(&sandbox).await.unwrap();
         context.ips = &started_sandbox.ips;
         let mut ids = Vec::new();
         for container_spec in &context.spec().containers {
-            let spec = container(&context, &pod, &started_sandbox.id, container_spec, 0).0?;
+            let spec = container(&context, &pod, &started_sandbox.id, container_spec, attempt).0?;
             ids.push(self.runtime.start_container(&spec).await.unwrap().id);
         }
         Ok(ids)
@@ -185,8 +188,8 @@ impl<A: Api> Cluster<'_, A> {
         self.create(&pod).await
     }
 
-    /// Creates a pod through the API. The returned pod has a uid that begins with the node's uid, so that the pod's
-    /// leftovers can be found on the machine.
+    /// Creates a pod through the API. The returned pod has a uid that begins with the node's uid, so that the test can
+    /// find everything that the pod leaves on the machine.
     async fn create(&self, pod: &Value) -> Pod {
         let answer = post(&self.api, PODS, pod).await;
         assert_created(&answer);
@@ -215,7 +218,8 @@ impl<A: Api> Cluster<'_, A> {
         output
     }
 
-    /// Runs a pod until its script prints `before`, calls `change`, writes the volumes again, and waits for `after`.
+    /// Starts a pod, and waits until its script prints `before`. Then calls `change`, writes the volumes again, and
+    /// waits until the script prints `after`.
     pub async fn assert_volume_updates(
         &self,
         volume: Value,
@@ -226,13 +230,13 @@ impl<A: Api> Cluster<'_, A> {
     ) {
         let pod = self.create_pod("p", volume, script, json!({})).await;
         let ids = self.run(&pod).await;
-        await_text(self.runtime, &ids[0], before).await;
+        wait_for_log_text(self.runtime, &ids[0], before).await;
         change(&self.api).await;
         let answer = get(&self.api, &format!("{PODS}/p")).await;
         let mut changed: Pod = serde_json::from_slice(&answer.body).unwrap();
         changed.metadata.uid = pod.metadata.uid;
         self.write_volumes(&self.assignment(&changed).await).await;
-        await_text(self.runtime, &ids[0], after).await;
+        wait_for_log_text(self.runtime, &ids[0], after).await;
     }
 }
 

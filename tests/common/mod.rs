@@ -1,5 +1,5 @@
-//! [`RuntimeDir`]: a directory for a process runtime. It kills the runtime's processes at the end, even if the test
-//! fails.
+//! [`RuntimeDir`]: a directory for the runtime that runs containers as plain processes. The processes are killed at the
+//! end of the test, even if the test fails.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -23,11 +23,12 @@ impl RuntimeDir {
 
 impl Drop for RuntimeDir {
     fn drop(&mut self) {
-        for pod in entries(&self.path().join("run/pods")) {
+        for pod in dir_entries(&self.path().join("run/pods")) {
             let uid = file_name(&pod);
-            for container in entries(&pod.join("containers")) {
+            for container in dir_entries(&pod.join("containers")) {
                 kill_container(&container);
-                // Remove the container's cgroups. Version 1 has one tree per controller; version 2 has only `.`.
+                // Remove the container's cgroups. Cgroup v1 has one tree per controller. Cgroup v2 has a single tree,
+                // which `.` selects.
                 for controller in ["cpu", "memory", "cpuacct", "."] {
                     let cgroup = format!(
                         "/sys/fs/cgroup/{controller}/kagero/{uid}.{}",
@@ -47,7 +48,7 @@ fn kill_container(container: &Path) {
         return;
     };
     let state: Value = serde_json::from_str(&text).unwrap_or_default();
-    if let (false, Some(pid)) = (has_exited, state["process"]["pid"].as_i64()) {
+    if !has_exited && let Some(pid) = state["process"]["pid"].as_i64() {
         let process_group = format!("-{pid}");
         let mut kill = Command::new("kill");
         let _ = kill
@@ -57,7 +58,7 @@ fn kill_container(container: &Path) {
     }
 }
 
-fn entries(dir: &Path) -> Vec<PathBuf> {
+fn dir_entries(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).collect()
 }

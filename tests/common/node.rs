@@ -25,7 +25,7 @@ use crate::pods::{
 /// How often to search the machine for a node's leftovers.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The runtimes, by the names of `--runtime`.
+/// The container runtimes that `--runtime` selects, and their variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RuntimeKind {
     /// Plain processes, without images, mounts, networks or cgroups.
@@ -84,16 +84,16 @@ async fn remove_all(runtime: &dyn ContainerRuntime) {
         remaining.containers.is_empty() && remaining.sandboxes.is_empty(),
         "{remaining:?}"
     );
-    // Retiring a second time must succeed too.
+    // The cleanup must also succeed when it is repeated.
     for _ in 0..2 {
-        runtime.retire().await.unwrap();
+        runtime.clean_up_after_node().await.unwrap();
     }
 }
 
 impl Node {
     fn new(kind: RuntimeKind) -> Self {
         let directory = tempfile::Builder::new().prefix("kagero").tempdir().unwrap();
-        // Containers of other users must be able to reach their files, as they can below `/run`.
+        // A container that runs as another user must be able to reach its files in this directory.
         let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         fs::set_permissions(directory.path(), permissions).unwrap();
         let name = directory.path().file_name().unwrap();
@@ -115,7 +115,7 @@ impl Node {
     }
 
     /// The value of the label `kagero.dev/scope`, which marks the node's Docker containers.
-    fn scope(&self) -> String {
+    fn docker_scope(&self) -> String {
         self.directory.path().display().to_string()
     }
 
@@ -135,7 +135,7 @@ impl Node {
             ),
             RuntimeKind::Docker | RuntimeKind::DockerBridge => {
                 let options = DockerOptions {
-                    scope: self.scope(),
+                    scope: self.docker_scope(),
                     run_dir,
                     data_dir,
                     program: Program::statically_linked(BUSYBOX),
@@ -179,7 +179,8 @@ impl Node {
         }
     }
 
-    /// Runs `work` with a temporary agent, which then exits and loses its state. The agent's containers keep running.
+    /// Simulates an earlier run of the node's agent: opens the runtime in another thread, runs `work`, and drops the
+    /// runtime. The containers that `work` started keep running.
     pub fn in_earlier_agent<T: Send>(
         &self,
         work: impl AsyncFnOnce(&dyn ContainerRuntime) -> T + Send,
@@ -211,16 +212,16 @@ impl Node {
     /// Lists the node's resources on the machine: processes, mounts, cgroups, network devices, firewall rules and
     /// Docker containers.
     fn leftovers(&self) -> Vec<String> {
-        let scope = self.scope();
-        // `--runtime kagero` uses this hash in the names of the node's cgroup, devices and rules. The UID is also the
-        // directory's name.
+        let docker_scope = self.docker_scope();
+        // `--runtime kagero` uses this hash in the names of the node's cgroup, devices and rules. Paths inside the
+        // node's directory contain `self.uid`, because that is the directory's name.
         let node_hash = format!("{:016x}", fingerprint(&self.path("run")));
-        let is_own = |name: &str| name.contains(&self.uid) || name.contains(&node_hash);
+        let belongs_to_node = |name: &str| name.contains(&self.uid) || name.contains(&node_hash);
         let mut leftovers = Vec::new();
         for process in subdirectories(Path::new("/proc")) {
             let command = fs::read_to_string(process.join("cmdline")).unwrap_or_default();
             let directory = fs::read_link(process.join("cwd")).unwrap_or_default();
-            if command.contains(&scope) || directory.starts_with(&scope) {
+            if command.contains(&docker_scope) || directory.starts_with(&docker_scope) {
                 leftovers.push(format!("{}: {command:?}", process.display()));
             }
         }
@@ -228,10 +229,14 @@ impl Node {
         let tables = String::from_utf8(tables.unwrap().stdout).unwrap();
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
         let lines = tables.lines().chain(mounts.lines());
-        leftovers.extend(lines.filter(|line| is_own(line)).map(str::to_owned));
+        leftovers.extend(
+            lines
+                .filter(|line| belongs_to_node(line))
+                .map(str::to_owned),
+        );
         let mut cgroups = subdirectories(Path::new("/sys/fs/cgroup"));
         while let Some(cgroup) = cgroups.pop() {
-            if is_own(&cgroup.to_string_lossy()) {
+            if belongs_to_node(&cgroup.to_string_lossy()) {
                 leftovers.push(cgroup.display().to_string());
             } else {
                 cgroups.extend(subdirectories(&cgroup));
@@ -239,12 +244,12 @@ impl Node {
         }
         for device in subdirectories(Path::new("/sys/class/net")) {
             let alias = fs::read_to_string(device.join("ifalias")).unwrap_or_default();
-            if is_own(&alias) {
+            if belongs_to_node(&alias) {
                 leftovers.push(format!("{}: {alias}", device.display()));
             }
         }
         if self.kind.is_docker() {
-            let filter = format!("label=kagero.dev/scope={scope}");
+            let filter = format!("label=kagero.dev/scope={docker_scope}");
             let containers = docker(&["ps", "--all", "--quiet", "--filter", &filter]);
             leftovers.extend(containers.lines().map(str::to_owned));
         }

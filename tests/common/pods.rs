@@ -1,4 +1,5 @@
-//! Helpers for the suites of container runtimes: the test image, pod specs, and functions that read a pod's results.
+//! Helpers for the test suites of the container runtimes: the test image, pod specs, and functions that read a pod's
+//! results.
 
 #![allow(dead_code, reason = "each suite needs some of it")]
 
@@ -11,7 +12,7 @@ use kagero::agent::{
 };
 use kagero::env::runtime::{ContainerRuntime, LogQuery};
 
-/// The timeout of these tests; long enough for a busy machine.
+/// The time limit for each wait in these tests. It is long enough for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// The program from Debian's package `busybox-static`. Its shell has all other commands built in.
 pub const BUSYBOX: &str = "/bin/busybox";
@@ -165,11 +166,11 @@ pub async fn wait_for_exit(runtime: &dyn ContainerRuntime, id: &str) -> Exit {
 
 /// Reads a log to its end.
 pub async fn log_bytes(runtime: &dyn ContainerRuntime, id: &str, query: &LogQuery) -> Vec<u8> {
-    let mut pieces = runtime.open_log(id, query).await.unwrap();
+    let mut chunks = runtime.open_log(id, query).await.unwrap();
     let mut text = Vec::new();
     let read = async {
-        while let Some(piece) = pieces.recv().await {
-            text.extend(piece.unwrap());
+        while let Some(chunk) = chunks.recv().await {
+            text.extend(chunk.unwrap());
         }
     };
     tokio::time::timeout(TIMEOUT, read).await.unwrap();
@@ -182,21 +183,21 @@ pub async fn log(runtime: &dyn ContainerRuntime, id: &str, query: LogQuery) -> S
 }
 
 /// Waits until the log of a running container contains `expected`.
-pub async fn await_text(runtime: &dyn ContainerRuntime, id: &str, expected: &str) {
+pub async fn wait_for_log_text(runtime: &dyn ContainerRuntime, id: &str, expected: &str) {
     let follow = LogQuery {
         follow: true,
         ..LogQuery::default()
     };
-    let mut pieces = runtime.open_log(id, &follow).await.unwrap();
+    let mut chunks = runtime.open_log(id, &follow).await.unwrap();
     let mut text = String::new();
     let read = async {
         while !text.contains(expected) {
-            let piece = pieces
+            let chunk = chunks
                 .recv()
                 .await
                 .expect("the log should contain the awaited text")
                 .unwrap();
-            text.push_str(std::str::from_utf8(&piece).unwrap());
+            text.push_str(std::str::from_utf8(&chunk).unwrap());
         }
     };
     tokio::time::timeout(TIMEOUT, read).await.unwrap();

@@ -7,10 +7,10 @@ use crate::hooks::WebhookServer;
 use crate::support::client::{Api, WatchStream, event, get, names, patch, post, start};
 use crate::support::custom::DEFINITIONS;
 
-const GROUP: &str = "/apis/stable.example.com";
+const GROUP_URI: &str = "/apis/stable.example.com";
 
-/// The conversion webhook. `v1` has `hostPort: "a:1"`, and `v2` has `host: a` and `port: "1"`. The path
-/// `/broken` returns an invalid response.
+/// The conversion webhook. It converts between `v1`, with `hostPort: "a:1"`, and `v2`, with `host: a` and `port: "1"`.
+/// At the path `/broken`, it returns an invalid response.
 fn convert(path: &str, review: &Value) -> Value {
     if path == "/broken" {
         return json!({});
@@ -21,19 +21,19 @@ fn convert(path: &str, review: &Value) -> Value {
         let mut object = object.clone();
         assert_ne!(
             object["apiVersion"], desired_version,
-            "the object already has that version"
+            "the webhook must not be called for an object that already has the desired version"
         );
         object["apiVersion"] = json!(desired_version);
-        let members = object.as_object_mut().unwrap();
+        let fields = object.as_object_mut().unwrap();
         if desired_version.ends_with("/v2") {
-            let host_port = members.remove("hostPort").unwrap();
+            let host_port = fields.remove("hostPort").unwrap();
             let (host, port) = host_port.as_str().unwrap().split_once(':').unwrap();
-            members.insert("host".into(), json!(host));
-            members.insert("port".into(), json!(port));
+            fields.insert("host".into(), json!(host));
+            fields.insert("port".into(), json!(port));
         } else {
-            let [host, port] = ["host", "port"].map(|field| members.remove(field).unwrap());
+            let [host, port] = ["host", "port"].map(|field| fields.remove(field).unwrap());
             let host_port = format!("{}:{}", host.as_str().unwrap(), port.as_str().unwrap());
-            members.insert("hostPort".into(), json!(host_port));
+            fields.insert("hostPort".into(), json!(host_port));
         }
         object
     });
@@ -58,7 +58,7 @@ fn crd_version(name: &str, is_storage_version: bool, fields: &[&str]) -> Value {
     })
 }
 
-/// Defines the resource with a conversion webhook.
+/// Defines the custom resource `Server`, with a conversion webhook. `v1` is the storage version.
 async fn create_definition(api: &impl Api, hooks: &WebhookServer) {
     let conversion = json!({"strategy": "Webhook", "webhook": {
         "clientConfig": hooks.client_config("/convert"), "conversionReviewVersions": ["v1"]}});
@@ -86,12 +86,12 @@ async fn an_object_created_as_v1_can_be_read_and_patched_as_v2() {
     assert_created(
         &post(
             &api,
-            &format!("{GROUP}/v1/servers"),
+            &format!("{GROUP_URI}/v1/servers"),
             &server_v1("a", "x:80"),
         )
         .await,
     );
-    let as_v2 = get(&api, &format!("{GROUP}/v2/servers/a")).await.json();
+    let as_v2 = get(&api, &format!("{GROUP_URI}/v2/servers/a")).await.json();
     assert_eq!(
         (&as_v2["host"], &as_v2["port"]),
         (&json!("x"), &json!("80")),
@@ -103,7 +103,7 @@ async fn an_object_created_as_v1_can_be_read_and_patched_as_v2() {
     );
     let patched = patch(
         &api,
-        &format!("{GROUP}/v2/servers/a"),
+        &format!("{GROUP_URI}/v2/servers/a"),
         MERGE_PATCH,
         &json!({"port": "81"}),
     )
@@ -111,26 +111,35 @@ async fn an_object_created_as_v1_can_be_read_and_patched_as_v2() {
     assert_eq!(patched.code, 200, "{}", patched.text());
     assert_eq!(patched.json()["port"], "81");
     assert_eq!(patched.json()["metadata"]["uid"], as_v2["metadata"]["uid"]);
-    let as_v1 = get(&api, &format!("{GROUP}/v1/servers/a")).await.json();
+    let as_v1 = get(&api, &format!("{GROUP_URI}/v1/servers/a")).await.json();
     assert_eq!(as_v1["hostPort"], "x:81");
 
-    // Without its webhook, an object can be read only in its stored version.
+    // While the webhook is broken, an object can be read only in its stored version.
     let pointer = "/spec/conversion/webhook/clientConfig";
-    let broken_patch =
+    let use_broken_webhook =
         json!([{"op": "replace", "path": pointer, "value": hooks.client_config("/broken")}]);
     let uri = format!("{DEFINITIONS}/servers.stable.example.com");
-    let changed = patch(&api, &uri, "application/json-patch+json", &broken_patch).await;
+    let changed = patch(
+        &api,
+        &uri,
+        "application/json-patch+json",
+        &use_broken_webhook,
+    )
+    .await;
     assert_eq!(changed.code, 200, "{}", changed.text());
-    let failure = get(&api, &format!("{GROUP}/v2/servers/a"))
+    let failure = get(&api, &format!("{GROUP_URI}/v2/servers/a"))
         .await
-        .fails(500, "InternalError");
+        .assert_fails(500, "InternalError");
     assert!(
         failure["message"]
             .to_string()
             .contains("conversion webhook for"),
         "{failure}"
     );
-    assert_eq!(get(&api, &format!("{GROUP}/v1/servers/a")).await.code, 200);
+    assert_eq!(
+        get(&api, &format!("{GROUP_URI}/v1/servers/a")).await.code,
+        200
+    );
 }
 
 /// A list returns all objects in the requested version, even if they are stored in different versions.
@@ -143,7 +152,7 @@ async fn a_list_converts_all_objects_to_the_requested_version() {
     assert_created(
         &post(
             &api,
-            &format!("{GROUP}/v1/servers"),
+            &format!("{GROUP_URI}/v1/servers"),
             &server_v1("a", "x:80"),
         )
         .await,
@@ -158,13 +167,13 @@ async fn a_list_converts_all_objects_to_the_requested_version() {
     assert_created(
         &post(
             &api,
-            &format!("{GROUP}/v1/servers"),
+            &format!("{GROUP_URI}/v1/servers"),
             &server_v1("b", "y:81"),
         )
         .await,
     );
     let calls_before = hooks.paths().len();
-    let list = get(&api, &format!("{GROUP}/v2/servers")).await.json();
+    let list = get(&api, &format!("{GROUP_URI}/v2/servers")).await.json();
     let describe_item = |index: usize| {
         let item = &list["items"][index];
         format!("{} {} {}", item["apiVersion"], item["host"], item["port"])
@@ -187,19 +196,19 @@ async fn a_list_converts_all_objects_to_the_requested_version() {
 async fn lists_and_watches_select_by_the_selectable_fields_of_each_version() {
     let ((_backend, api), hooks) = (start().await, WebhookServer::start(convert).await);
     create_definition(&api, &hooks).await;
-    let collection_uri = format!("{GROUP}/v1/servers");
-    let (by_v1, by_v2) = (
+    let collection_uri = format!("{GROUP_URI}/v1/servers");
+    let (v1_selector_uri, v2_selector_uri) = (
         format!("{collection_uri}?fieldSelector=hostPort%3Dx:80"),
-        format!("{GROUP}/v2/servers?fieldSelector=host%3Dx,port%3D80"),
+        format!("{GROUP_URI}/v2/servers?fieldSelector=host%3Dx,port%3D80"),
     );
     let mut watches = Vec::new();
-    for selector_uri in [&by_v1, &by_v2] {
+    for selector_uri in [&v1_selector_uri, &v2_selector_uri] {
         watches.push(WatchStream::open(&api, &format!("{selector_uri}&watch=true")).await);
     }
     for (name, host_port) in [("a", "x:80"), ("b", "y:80")] {
         assert_created(&post(&api, &collection_uri, &server_v1(name, host_port)).await);
     }
-    for selector_uri in [&by_v1, &by_v2] {
+    for selector_uri in [&v1_selector_uri, &v2_selector_uri] {
         assert_eq!(
             names(&get(&api, selector_uri).await.json()),
             ["a"],
@@ -215,7 +224,10 @@ async fn lists_and_watches_select_by_the_selectable_fields_of_each_version() {
         )
         .await;
     }
-    for (selector_uri, watch) in [&by_v1, &by_v2].into_iter().zip(&mut watches) {
+    for (selector_uri, watch) in [&v1_selector_uri, &v2_selector_uri]
+        .into_iter()
+        .zip(&mut watches)
+    {
         assert_eq!(watch.event().await, event("ADDED", "a"));
         assert_eq!(watch.event().await, event("DELETED", "a"));
         assert_eq!(watch.event().await, event("ADDED", "b"));

@@ -1,4 +1,4 @@
-//! Tests kinds that Kagero mostly just stores: each supports every verb and every type of patch.
+//! Tests the API for kinds that Kagero stores but rarely acts on. Each kind must support every verb and patch type.
 
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
@@ -11,14 +11,14 @@ const FLOW_CONTROL_API: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
 
 /// Asserts that discovery lists the kind, and that it lists the `/status` subresource only if `has_status` is true.
 async fn assert_discovered(api: &impl Api, uri: &str, has_status: bool) {
-    let (group, plural) = (uri.split("/namespaces/").next(), uri.rsplit('/').next());
-    let (mut group, plural) = (group.unwrap(), plural.unwrap());
-    group = group.trim_end_matches(plural).trim_end_matches('/');
-    if let Some(name) = group.strip_prefix("/apis/") {
+    let plural = uri.rsplit('/').next().unwrap();
+    let prefix = uri.split("/namespaces/").next().unwrap();
+    let group_version_uri = prefix.trim_end_matches(plural).trim_end_matches('/');
+    if let Some(name) = group_version_uri.strip_prefix("/apis/") {
         let groups = get(api, "/apis").await.json().to_string();
         assert!(groups.contains(&format!("{name:?}")), "{name} in {groups}");
     }
-    let resources = get(api, group).await.json();
+    let resources = get(api, group_version_uri).await.json();
     let resources = resources["resources"].as_array().unwrap().clone();
     let has_resource = |name: &str| resources.iter().any(|resource| resource["name"] == name);
     assert!(has_resource(plural));
@@ -29,8 +29,8 @@ async fn assert_discovered(api: &impl Api, uri: &str, has_status: bool) {
     );
 }
 
-/// Changes an object in every supported way, and then its status. A watch must see each step. `status` is null if the
-/// kind has no `/status`. A `status` without conditions is not written.
+/// Changes an object in every supported way, and then its status. A watch must see each step. Pass null as `status` if
+/// the kind has no `/status`. Pass `{}` if the kind has `/status`, but the status should not be written.
 async fn assert_all_writes_work(uri: &str, object: Value, status: Value) {
     let (_backend, api) = start().await;
     assert_discovered(&api, uri, !status.is_null()).await;
@@ -93,7 +93,7 @@ async fn assert_all_writes_work(uri: &str, object: Value, status: Value) {
     let delete_one = TestRequest::delete().uri(&object_uri);
     assert_eq!(send(&api, delete_one).await.code, 200);
     assert_eq!(watch.event().await, event("DELETED", "a"));
-    get(&api, &object_uri).await.fails(404, "NotFound");
+    get(&api, &object_uri).await.assert_fails(404, "NotFound");
     let delete_rest = TestRequest::delete().uri(&format!("{uri}?labelSelector=test%3Dyes"));
     assert_eq!(send(&api, delete_rest).await.code, 200);
     assert!(names(&get(&api, uri).await.json()).is_empty());
@@ -122,7 +122,7 @@ fn condition(name: &str) -> Value {
 
 /// Generates one test of [`assert_all_writes_work`] for each row: the test's name, the collection's URI, the object,
 /// and its status.
-macro_rules! kinds {
+macro_rules! write_tests {
     ($($(#[$doc:meta])* $test:ident: $uri:expr, $object:tt, $status:tt;)*) => {$(
         $(#[$doc])*
         #[actix::test]
@@ -132,7 +132,7 @@ macro_rules! kinds {
     )*};
 }
 
-kinds! {
+write_tests! {
     deviceclass_crud: format!("{RESOURCE_API}/deviceclasses"), {"spec": {"selectors": [{"cel": {"expression": "true"}}]}}, null;
     devicetaintrule_crud: format!("{RESOURCE_API}/devicetaintrules"),
         {"spec": {"deviceSelector": {"driver": "d.example.com"}, "taint": {"key": "k", "effect": "NoSchedule"}}},
@@ -163,7 +163,8 @@ kinds! {
         {"template": {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}}}, null;
 }
 
-/// A ResourceClaim supports all writes, but its spec cannot change. Its devices are written through `/status`.
+/// A ResourceClaim supports all writes, but its spec cannot change. The field `status.devices` is written through
+/// `/status`.
 #[actix::test]
 async fn resourceclaim_crud() {
     let uri = format!("{RESOURCE_API}/namespaces/default/resourceclaims");
@@ -181,28 +182,28 @@ async fn resourceclaim_crud() {
         (&json!("ExactCount"), &json!(1))
     );
     let device = json!({"driver": "d.example.com", "pool": "p", "device": "d", "conditions": [condition("Ready")]});
-    let status = format!("{uri}/a/status");
+    let status_uri = format!("{uri}/a/status");
     let patched = patch(
         &api,
-        &status,
+        &status_uri,
         MERGE_PATCH,
         &json!({"status": {"devices": [device]}}),
     )
     .await;
     assert_eq!(patched.code, 200, "{}", patched.text());
-    let mut stored = get(&api, &status).await.json();
+    let mut stored = get(&api, &status_uri).await.json();
     assert_eq!(stored["status"]["devices"], json!([device]));
     stored["status"]["devices"] = json!([]);
-    let updated = send(&api, TestRequest::put().uri(&status).set_json(&stored)).await;
+    let updated = send(&api, TestRequest::put().uri(&status_uri).set_json(&stored)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     assert_eq!(
-        get(&api, &status).await.json()["status"]["devices"],
+        get(&api, &status_uri).await.json()["status"]["devices"],
         Value::Null
     );
     let spec_patch = json!({"spec": {"devices": {"requests": []}}});
     patch(&api, &format!("{uri}/a"), MERGE_PATCH, &spec_patch)
         .await
-        .fails(422, "Invalid");
+        .assert_fails(422, "Invalid");
     assert_all_writes_work(&uri, claim, json!({})).await;
 }
 
@@ -223,13 +224,13 @@ fn event_named(name: &str) -> Value {
 async fn the_series_of_an_event_can_change_but_not_its_note() {
     let (_backend, api) = start().await;
     assert_created(&post(&api, EVENTS, &event_named("e")).await);
-    let with_selector =
-        |uri: &str, selector: &str| format!("{uri}?fieldSelector={selector}%3Dtest-controller");
+    let with_controller_selector =
+        |uri: &str, field: &str| format!("{uri}?fieldSelector={field}%3Dtest-controller");
     let core_events = "/api/v1/namespaces/default/events";
     for uri in [
         "/apis/events.k8s.io/v1/events".to_owned(),
-        with_selector(EVENTS, "reportingController"),
-        with_selector(core_events, "source"),
+        with_controller_selector(EVENTS, "reportingController"),
+        with_controller_selector(core_events, "source"),
     ] {
         assert_eq!(names(&get(&api, &uri).await.json()), ["e"], "{uri}");
     }
@@ -261,7 +262,7 @@ async fn the_series_of_an_event_can_change_but_not_its_note() {
     assert_eq!(get(&api, &event_uri).await.json()["series"], series(100));
     patch(&api, &event_uri, strategic, &change("note", json!("no")))
         .await
-        .fails(422, "Invalid");
+        .assert_fails(422, "Invalid");
     assert_eq!(
         send(&api, TestRequest::delete().uri(&event_uri)).await.code,
         200
@@ -322,14 +323,14 @@ async fn a_pod_is_refused_if_its_runtime_class_does_not_exist() {
     let assert_rejected = async |name: &str| {
         let refused = post(&api, super::PODS, &pod(name, "gone"))
             .await
-            .fails(403, "Forbidden");
+            .assert_fails(403, "Forbidden");
         let message = refused["message"].as_str().unwrap().to_owned();
         assert!(
             message.ends_with(r#"pod rejected: RuntimeClass "gone" not found"#),
             "{message}"
         );
     };
-    assert_rejected("never").await;
+    assert_rejected("before-creation").await;
     assert_created(
         &post(
             &api,
@@ -339,12 +340,12 @@ async fn a_pod_is_refused_if_its_runtime_class_does_not_exist() {
         .await,
     );
     assert_created(&post(&api, super::PODS, &pod("a", "gone")).await);
-    let class = format!("{RUNTIME_CLASSES}/gone");
+    let class_uri = format!("{RUNTIME_CLASSES}/gone");
     assert_eq!(
-        send(&api, TestRequest::delete().uri(&class)).await.code,
+        send(&api, TestRequest::delete().uri(&class_uri)).await.code,
         200
     );
-    assert_rejected("later").await;
+    assert_rejected("after-deletion").await;
 }
 
 /// A CertificateSigningRequest supports all writes. Only `/approval` can approve it, and only `/status` can set its
@@ -375,34 +376,35 @@ async fn a_signing_request_is_approved_and_signed_through_its_subresources() {
             .map(|condition| condition["type"].as_str().unwrap().to_owned())
             .collect()
     };
-    let (approval, status) = (format!("{uri}/r/approval"), format!("{uri}/r/status"));
+    let (approval_uri, status_uri) = (format!("{uri}/r/approval"), format!("{uri}/r/status"));
     let patched = patch(
         &api,
-        &approval,
+        &approval_uri,
         MERGE_PATCH,
         &json!({"status": {"conditions": [condition("Checked")]}}),
     )
     .await;
     assert_eq!(patched.code, 200, "{}", patched.text());
-    let mut stored = get(&api, &approval).await.json();
+    let mut stored = get(&api, &approval_uri).await.json();
     stored["status"]["conditions"]
         .as_array_mut()
         .unwrap()
         .push(condition("Approved"));
     stored["status"]["certificate"] = json!("b25seSBhIHNpZ25lciB3cml0ZXMgaXQ=");
-    let updated = send(&api, TestRequest::put().uri(&approval).set_json(&stored)).await;
+    let approve = TestRequest::put().uri(&approval_uri).set_json(&stored);
+    let updated = send(&api, approve).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
-    let current = get(&api, &status).await.json();
+    let current = get(&api, &status_uri).await.json();
     assert_eq!(condition_types(&current), ["Checked", "Approved"]);
     assert!(current["status"]["certificate"].is_null());
     assert!(current["status"]["conditions"][1]["lastUpdateTime"].is_string());
 
     let certificate = k8s_openapi::ByteString(b"-----BEGIN CERTIFICATE-----".to_vec());
-    let signed =
+    let certificate_patch =
         json!({"status": {"certificate": certificate, "conditions": [condition("Denied")]}});
-    let patched = patch(&api, &status, MERGE_PATCH, &signed).await;
+    let patched = patch(&api, &status_uri, MERGE_PATCH, &certificate_patch).await;
     assert_eq!(patched.code, 200, "{}", patched.text());
-    let mut stored = get(&api, &status).await.json();
+    let mut stored = get(&api, &status_uri).await.json();
     assert_eq!(stored["status"]["certificate"], json!(certificate));
     assert_eq!(
         condition_types(&stored),
@@ -413,11 +415,11 @@ async fn a_signing_request_is_approved_and_signed_through_its_subresources() {
         .as_array_mut()
         .unwrap()
         .push(condition("Updated"));
-    let updated = send(&api, TestRequest::put().uri(&status).set_json(&stored)).await;
+    let updated = send(&api, TestRequest::put().uri(&status_uri).set_json(&stored)).await;
     assert_eq!(condition_types(&updated.json()), ["Approved", "Updated"]);
     let clear_approval = json!({"status": {"conditions": []}});
-    patch(&api, &approval, MERGE_PATCH, &clear_approval)
+    patch(&api, &approval_uri, MERGE_PATCH, &clear_approval)
         .await
-        .fails(403, "Forbidden");
+        .assert_fails(403, "Forbidden");
     assert_all_writes_work(uri, json!({ "spec": spec }), json!({})).await;
 }

@@ -1,4 +1,5 @@
-//! Conformance tests that use an unmodified kubectl. No controllers run here.
+//! Conformance tests that use an unmodified kubectl. Each test repeats its steps for every program in
+//! `kubectl_programs()`. No controllers run here.
 
 use std::path::Path;
 
@@ -7,8 +8,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::kubectl::{Kubectl, kubectl_programs};
 
-/// Starts an API with a ReplicationController and its two pods, and returns a kubectl for that API. This function
-/// creates the pods itself, because no controller runs.
+/// Starts an API server with a ReplicationController and its two pods. Returns a `Kubectl` that runs `program` against
+/// that server. This function creates the pods itself, because no controller runs.
 async fn kubectl_with_pods(program: &Path) -> Kubectl {
     let kubectl = Kubectl::new(program).await;
     let spec = json!({"containers": [{"name": "store", "image": "store:1", "ports": [{"containerPort": 6379}]}]});
@@ -43,12 +44,12 @@ async fn kubectl_prints_information_about_the_server() {
         kubectl.run("cluster-info").await.prints("control plane");
         let version = kubectl.run("version -o json").await.succeeds();
         let version: Value = serde_json::from_str(&version).unwrap();
-        for side in ["clientVersion", "serverVersion"] {
+        for version_key in ["clientVersion", "serverVersion"] {
             for field in ["major", "minor", "gitVersion"] {
-                let value = version[side][field].as_str();
+                let value = version[version_key][field].as_str();
                 assert!(
                     value.is_some_and(|v| !v.is_empty()),
-                    "{side} {field}: {version}"
+                    "{version_key} {field}: {version}"
                 );
             }
         }
@@ -186,15 +187,15 @@ async fn kubectl_changes_labels_and_annotations() {
 }
 
 /// `kubectl run` creates a pod. A server-side dry run leaves the pod's image unchanged, and `kubectl replace` changes
-/// it.
+/// the image.
 ///
 /// Conformance: `kubectl-run`, `kubectl-replace`, `kubectl-dry-run`.
 #[actix::test]
 async fn kubectl_runs_a_pod_and_replaces_its_image() {
     for program in kubectl_programs() {
         let kubectl = Kubectl::new(&program).await;
-        let run = "run one --restart=Never --image=i:1";
-        kubectl.run(run).await.prints("pod/one created");
+        let run_command = "run one --restart=Never --image=i:1";
+        kubectl.run(run_command).await.prints("pod/one created");
         let mut pod = kubectl.get("pod one").await;
         assert_eq!(pod["spec"]["containers"].as_array().unwrap().len(), 1);
         assert_eq!(
@@ -217,7 +218,7 @@ async fn kubectl_runs_a_pod_and_replaces_its_image() {
 }
 
 /// Asks kubectl's proxy for the versions of the API.
-async fn request_versions(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin) -> String {
+async fn get_api_versions(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin) -> String {
     let request = b"GET /api/ HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     stream.write_all(request).await.unwrap();
     let mut answer = String::new();
@@ -239,14 +240,14 @@ async fn kubectl_proxy_serves_on_a_free_port_or_on_a_unix_socket() {
         let line = proxy.await_line("Starting to serve on").await;
         let address = line.rsplit(' ').next().unwrap().trim().to_owned();
         let stream = tokio::net::TcpStream::connect(address).await.unwrap();
-        let printed = request_versions(stream).await;
+        let printed = get_api_versions(stream).await;
         assert!(printed.contains(r#""v1""#), "{printed}");
 
         let socket = kubectl.file("proxy.sock");
         let mut proxy = kubectl.start(&format!("proxy --unix-socket={}", socket.display()));
         proxy.await_line("Starting to serve on").await;
         let stream = tokio::net::UnixStream::connect(socket).await.unwrap();
-        let printed = request_versions(stream).await;
+        let printed = get_api_versions(stream).await;
         assert!(printed.contains(r#""v1""#), "{printed}");
     }
 }

@@ -6,11 +6,11 @@ use serde_json::{Value, json};
 use crate::support::client::{Api, WatchStream, get, names, patch, post, send, start};
 use crate::{MERGE_PATCH, PODS, assert_created};
 
-const POD: &str = "/api/v1/namespaces/default/pods/p";
+const POD_URI: &str = "/api/v1/namespaces/default/pods/p";
 
-/// The pod `p`, with one container that has these additional fields.
-fn pod(container: Value) -> Value {
-    let mut container = container;
+/// The pod `p`, with one container. The container has a name, an image and `container_fields`.
+fn pod(container_fields: Value) -> Value {
+    let mut container = container_fields;
     container["name"] = json!("c");
     container["image"] = json!("i:1");
     json!({"metadata": {"name": "p", "labels": {"a": "1"}}, "spec": {"containers": [container]}})
@@ -19,7 +19,7 @@ fn pod(container: Value) -> Value {
 /// Binds the pod to a node.
 async fn bind(api: &impl Api) {
     let binding = json!({"target": {"kind": "Node", "name": "n1"}});
-    assert_created(&post(api, &format!("{POD}/binding"), &binding).await);
+    assert_created(&post(api, &format!("{POD_URI}/binding"), &binding).await);
 }
 
 /// Conformance: `pod-qos-guaranteed`.
@@ -30,7 +30,7 @@ async fn a_pod_whose_requests_equal_its_limits_has_guaranteed_qos() {
     let resources = json!({"resources": {"limits": amounts, "requests": amounts}});
     assert_created(&post(&api, PODS, &pod(resources)).await);
     assert_eq!(
-        get(&api, POD).await.json()["status"]["qosClass"],
+        get(&api, POD_URI).await.json()["status"]["qosClass"],
         "Guaranteed"
     );
 }
@@ -40,28 +40,31 @@ async fn a_pod_whose_requests_equal_its_limits_has_guaranteed_qos() {
 ///
 /// Conformance: `generation-500-updates`, `generation-on-delete`.
 #[actix::test]
-async fn a_pods_generation_counts_spec_changes_and_the_deletion() {
+async fn spec_changes_and_deletion_increase_the_generation_of_a_pod() {
     let (_backend, api) = start().await;
     let mut pod = pod(json!({}));
     pod["metadata"]["generation"] = json!(100);
     assert_created(&post(&api, PODS, &pod).await);
     bind(&api).await;
-    let generation = async || get(&api, POD).await.json()["metadata"]["generation"].clone();
+    let generation = async || get(&api, POD_URI).await.json()["metadata"]["generation"].clone();
     assert_eq!(generation().await, 1);
     for number in 2..=500 {
         let spec_patch =
             json!({"spec": {"containers": [{"name": "c", "image": format!("i:{number}")}]}});
         let strategic = "application/strategic-merge-patch+json";
-        assert_eq!(patch(&api, POD, strategic, &spec_patch).await.code, 200);
+        assert_eq!(patch(&api, POD_URI, strategic, &spec_patch).await.code, 200);
     }
     let label = json!({"metadata": {"labels": {"a": "2"}}});
-    assert_eq!(patch(&api, POD, MERGE_PATCH, &label).await.code, 200);
+    assert_eq!(patch(&api, POD_URI, MERGE_PATCH, &label).await.code, 200);
     assert_eq!(generation().await, 500);
-    assert_eq!(send(&api, TestRequest::delete().uri(POD)).await.code, 200);
+    assert_eq!(
+        send(&api, TestRequest::delete().uri(POD_URI)).await.code,
+        200
+    );
     assert_eq!(generation().await, 501);
 }
 
-/// A pod with invalid sysctl names is refused. The error names only the invalid ones.
+/// A pod with invalid sysctl names is refused. The error message lists only the invalid names.
 ///
 /// Conformance: `sysctl-invalid`.
 #[actix::test]
@@ -71,7 +74,7 @@ async fn a_pod_with_invalid_sysctl_names_is_refused() {
     let names = ["foo-", "kernel.shmmax", "safe-and-unsafe", "bar.."];
     let sysctls = names.map(|name| json!({"name": name, "value": "1"}));
     pod["spec"]["securityContext"] = json!({"sysctls": sysctls});
-    let refused = post(&api, PODS, &pod).await.fails(422, "Invalid");
+    let refused = post(&api, PODS, &pod).await.assert_fails(422, "Invalid");
     let message = refused["message"].as_str().unwrap();
     for name in names {
         let is_invalid = name == "foo-" || name == "bar..";
@@ -95,7 +98,7 @@ async fn a_watch_sees_each_step_of_a_pods_creation_and_graceful_deletion() {
     bind(&api).await;
     assert_eq!(watch.event().await.0, "MODIFIED");
     let deletion = json!({"gracePeriodSeconds": 30});
-    let delete = TestRequest::delete().uri(POD).set_json(&deletion);
+    let delete = TestRequest::delete().uri(POD_URI).set_json(&deletion);
     assert_eq!(send(&api, delete).await.code, 200);
     let terminating = watch.next().await.unwrap();
     let meta = &terminating["object"]["metadata"];
@@ -104,7 +107,7 @@ async fn a_watch_sees_each_step_of_a_pods_creation_and_graceful_deletion() {
     assert_eq!(meta["deletionGracePeriodSeconds"], 30);
     // Remove the pod, as its node does once its containers have ended.
     let final_delete = TestRequest::delete()
-        .uri(POD)
+        .uri(POD_URI)
         .set_json(json!({"gracePeriodSeconds": 0}));
     assert_eq!(send(&api, final_delete).await.code, 200);
     assert_eq!(watch.event().await.0, "DELETED");
@@ -122,14 +125,16 @@ async fn a_pod_and_its_status_can_be_patched_and_updated() {
     bind(&api).await;
     let spec_patch = json!({"metadata": {"labels": {"b": "2"}}, "spec": {"containers": [{"name": "c", "image": "i:2"}]}});
     let strategic = "application/strategic-merge-patch+json";
-    assert_eq!(patch(&api, POD, strategic, &spec_patch).await.code, 200);
-    let status_uri = format!("{POD}/status");
-    let message = json!({"status": {"message": "patched"}});
+    assert_eq!(patch(&api, POD_URI, strategic, &spec_patch).await.code, 200);
+    let status_uri = format!("{POD_URI}/status");
+    let status_patch = json!({"status": {"message": "patched"}});
     assert_eq!(
-        patch(&api, &status_uri, MERGE_PATCH, &message).await.code,
+        patch(&api, &status_uri, MERGE_PATCH, &status_patch)
+            .await
+            .code,
         200
     );
-    let mut stored = get(&api, POD).await.json();
+    let mut stored = get(&api, POD_URI).await.json();
     assert_eq!(stored["status"]["message"], "patched");
     assert_eq!(stored["spec"]["containers"][0]["image"], "i:2");
     stored["status"] =
@@ -165,5 +170,6 @@ async fn a_pod_and_its_status_can_be_patched_and_updated() {
             "ADDED", "MODIFIED", "MODIFIED", "MODIFIED", "MODIFIED", "DELETED"
         ]
     );
-    assert_eq!(events[4].1, "Running");
+    let (_, phase_after_status_update) = &events[4];
+    assert_eq!(*phase_after_status_update, "Running");
 }

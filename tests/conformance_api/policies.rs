@@ -1,5 +1,5 @@
-//! Tests admission policies: rules in CEL that the API server evaluates itself. In the names of the tests, `vap` means
-//! ValidatingAdmissionPolicy and `map` means MutatingAdmissionPolicy.
+//! Tests admission policies: rules in CEL that the API server evaluates itself. In the `Conformance:` lines, `vap`
+//! means ValidatingAdmissionPolicy and `map` means MutatingAdmissionPolicy.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,8 @@ use crate::support::client::{Api, get, patch, post, start};
 const ADMISSION_API: &str = "/apis/admissionregistration.k8s.io/v1";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
-fn deployment_rules() -> Value {
+/// The `matchConstraints` of a policy that applies to creations and updates of Deployments.
+fn match_deployments() -> Value {
     json!({"resourceRules": [
         {"operations": ["CREATE", "UPDATE"], "apiGroups": ["apps"], "apiVersions": ["v1"], "resources": ["deployments"]},
     ]})
@@ -24,10 +25,10 @@ fn deployment(name: &str, replicas: u32) -> Value {
 }
 
 /// Creates a policy for Deployments, and binds it to namespaces with the label `bound=yes`. Adds that label to the
-/// namespace `default`. `kind_prefix` is `validatingadmission` or `mutatingadmission`. `actions` are the binding's
-/// `validationActions`; they are null for a mutating policy.
+/// namespace `default`. `kind_prefix` is `validatingadmission` or `mutatingadmission`. `actions` becomes the binding's
+/// `validationActions`. Pass null for a mutating policy.
 async fn create_bound_policy(api: &impl Api, kind_prefix: &str, mut spec: Value, actions: Value) {
-    spec["matchConstraints"] = deployment_rules();
+    spec["matchConstraints"] = match_deployments();
     let policy = json!({"metadata": {"name": "p"}, "spec": spec});
     assert_created(
         &post(
@@ -38,8 +39,8 @@ async fn create_bound_policy(api: &impl Api, kind_prefix: &str, mut spec: Value,
         .await,
     );
     let labels = json!({"metadata": {"labels": {"bound": "yes"}}});
-    let labelled = patch(api, "/api/v1/namespaces/default", MERGE_PATCH, &labels).await;
-    assert_eq!(labelled.code, 200);
+    let label_response = patch(api, "/api/v1/namespaces/default", MERGE_PATCH, &labels).await;
+    assert_eq!(label_response.code, 200);
     let match_resources = json!({"namespaceSelector": {"matchLabels": {"bound": "yes"}}});
     let mut spec = json!({"policyName": "p", "matchResources": match_resources});
     if !actions.is_null() {
@@ -56,7 +57,7 @@ async fn create_bound_policy(api: &impl Api, kind_prefix: &str, mut spec: Value,
     );
 }
 
-async fn assert_discovered(plural: &str) {
+async fn assert_discovery_lists(plural: &str) {
     let (_backend, api) = start().await;
     let resources = get(&api, ADMISSION_API).await.json()["resources"].to_string();
     assert!(resources.contains(&format!("{plural:?}")), "{resources}");
@@ -65,10 +66,10 @@ async fn assert_discovered(plural: &str) {
 /// Conformance: `vap-policy-api`.
 #[actix::test]
 async fn validating_policies_support_all_verbs_and_have_a_status() {
-    assert_discovered("validatingadmissionpolicies").await;
-    assert_discovered("validatingadmissionpolicies/status").await;
+    assert_discovery_lists("validatingadmissionpolicies").await;
+    assert_discovery_lists("validatingadmissionpolicies/status").await;
     let spec =
-        json!({"matchConstraints": deployment_rules(), "validations": [{"expression": "true"}]});
+        json!({"matchConstraints": match_deployments(), "validations": [{"expression": "true"}]});
     let uri = format!("{ADMISSION_API}/validatingadmissionpolicies");
     assert_lifecycle(&uri, json!({ "spec": spec })).await;
     let (_backend, api) = start().await;
@@ -97,7 +98,7 @@ async fn validating_policies_support_all_verbs_and_have_a_status() {
 /// Conformance: `vap-binding-api`.
 #[actix::test]
 async fn bindings_of_validating_policies_support_all_verbs() {
-    assert_discovered("validatingadmissionpolicybindings").await;
+    assert_discovery_lists("validatingadmissionpolicybindings").await;
     let spec = json!({"policyName": "p", "validationActions": ["Deny"]});
     let uri = format!("{ADMISSION_API}/validatingadmissionpolicybindings");
     assert_lifecycle(&uri, json!({ "spec": spec })).await;
@@ -106,10 +107,10 @@ async fn bindings_of_validating_policies_support_all_verbs() {
 /// Conformance: `map-policy-api`.
 #[actix::test]
 async fn mutating_policies_support_all_verbs() {
-    assert_discovered("mutatingadmissionpolicies").await;
+    assert_discovery_lists("mutatingadmissionpolicies").await;
     let expression = json!({"expression": "Object{}"});
     let mutation = json!({"patchType": "ApplyConfiguration", "applyConfiguration": expression});
-    let spec = json!({"matchConstraints": deployment_rules(), "mutations": [mutation]});
+    let spec = json!({"matchConstraints": match_deployments(), "mutations": [mutation]});
     let uri = format!("{ADMISSION_API}/mutatingadmissionpolicies");
     assert_lifecycle(&uri, json!({ "spec": spec })).await;
 }
@@ -117,7 +118,7 @@ async fn mutating_policies_support_all_verbs() {
 /// Conformance: `map-binding-api`.
 #[actix::test]
 async fn bindings_of_mutating_policies_support_all_verbs() {
-    assert_discovered("mutatingadmissionpolicybindings").await;
+    assert_discovery_lists("mutatingadmissionpolicybindings").await;
     let uri = format!("{ADMISSION_API}/mutatingadmissionpolicybindings");
     assert_lifecycle(&uri, json!({"spec": {"policyName": "p"}})).await;
 }
@@ -139,7 +140,7 @@ async fn a_validating_policy_refuses_an_invalid_deployment() {
     assert_created(&post(&api, DEPLOYMENTS, &deployment("good", 2)).await);
     let refused = post(&api, DEPLOYMENTS, &deployment("bad", 1))
         .await
-        .fails(422, "Invalid");
+        .assert_fails(422, "Invalid");
     let expected_message = "ValidatingAdmissionPolicy 'p' with binding 'b' denied request: wants 1";
     assert!(
         refused["message"]
@@ -154,7 +155,7 @@ async fn a_validating_policy_refuses_an_invalid_deployment() {
     let uri = format!("{DEPLOYMENTS}/good");
     patch(&api, &uri, MERGE_PATCH, &scale_down)
         .await
-        .fails(422, "Invalid");
+        .assert_fails(422, "Invalid");
     let other_namespace = json!({"metadata": {"name": "other"}});
     assert_created(&post(&api, "/api/v1/namespaces", &other_namespace).await);
     let other_namespace_uri = DEPLOYMENTS.replace("/default/", "/other/");
@@ -181,10 +182,10 @@ async fn validations_can_use_the_variables_of_their_policy() {
     assert_created(&post(&api, DEPLOYMENTS, &deployment("good", 3)).await);
     post(&api, DEPLOYMENTS, &deployment("few", 1))
         .await
-        .fails(422, "Invalid");
+        .assert_fails(422, "Invalid");
     post(&api, DEPLOYMENTS, &deployment("even", 2))
         .await
-        .fails(403, "Forbidden");
+        .assert_fails(403, "Forbidden");
 }
 
 /// A policy's mutations are applied in order: the JSON patch sees the result of the apply configuration.

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::{CONFIG_MAPS, MERGE_PATCH, PODS, assert_created};
 use crate::hooks::{
-    MUTATING, VALIDATING, allowed_map, config_map_hook, denied_map, hook, register_hooks,
-    start_webhook_server,
+    MUTATING, VALIDATING, allowed_config_map, config_map_hook, denied_config_map, hook,
+    register_hooks, start_webhook_server,
 };
 use crate::support::client::{Answer, Api, get, names, patch, post, send, start};
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
@@ -51,14 +51,15 @@ async fn a_webhook_can_deny_pods_and_config_maps() {
     let mut pod_hook = hook(hooks.client_config("/"), json!(["CREATE"]), "", "pods");
     pod_hook["name"] = json!("pods.example.com");
     let mut config_map_hook = config_map_hook(hooks.client_config("/"));
-    let exempt = json!({"matchExpressions": [{"key": "exempt", "operator": "DoesNotExist"}]});
-    config_map_hook["namespaceSelector"] = exempt;
+    let not_exempt_selector =
+        json!({"matchExpressions": [{"key": "exempt", "operator": "DoesNotExist"}]});
+    config_map_hook["namespaceSelector"] = not_exempt_selector;
     register_hooks(&api, VALIDATING, "deny", json!([pod_hook, config_map_hook])).await;
 
-    let container = json!([{"name": "c", "image": "i"}]);
+    let containers = json!([{"name": "c", "image": "i"}]);
     let labels = json!({"webhook-e2e-test": "webhook-disallow"});
     let mut pod =
-        json!({"metadata": {"name": "p", "labels": labels}, "spec": {"containers": container}});
+        json!({"metadata": {"name": "p", "labels": labels}, "spec": {"containers": containers}});
     let response = post(&api, PODS, &pod).await;
     let expected_message =
         "admission webhook \"pods.example.com\" denied the request: it contains unwanted data";
@@ -66,21 +67,26 @@ async fn a_webhook_can_deny_pods_and_config_maps() {
         (response.code, &response.json()["message"]),
         (403, &json!(expected_message))
     );
-    get(&api, &format!("{PODS}/p")).await.fails(404, "NotFound");
+    get(&api, &format!("{PODS}/p"))
+        .await
+        .assert_fails(404, "NotFound");
     pod["metadata"]["labels"] = json!({});
     assert_created(&post(&api, PODS, &pod).await);
 
-    assert_eq!(post(&api, CONFIG_MAPS, &denied_map("a")).await.code, 403);
-    assert_created(&post(&api, CONFIG_MAPS, &allowed_map("a")).await);
-    let (uri, disallowed) = (format!("{CONFIG_MAPS}/a"), denied_map("a"));
-    let put = send(&api, TestRequest::put().uri(&uri).set_json(&disallowed)).await;
-    assert_eq!(put.code, 403);
+    assert_eq!(
+        post(&api, CONFIG_MAPS, &denied_config_map("a")).await.code,
+        403
+    );
+    assert_created(&post(&api, CONFIG_MAPS, &allowed_config_map("a")).await);
+    let (uri, denied_object) = (format!("{CONFIG_MAPS}/a"), denied_config_map("a"));
+    let put_response = send(&api, TestRequest::put().uri(&uri).set_json(&denied_object)).await;
+    assert_eq!(put_response.code, 403);
     assert_eq!(
         patch(
             &api,
             &uri,
             MERGE_PATCH,
-            &json!({"data": disallowed["data"]})
+            &json!({"data": denied_object["data"]})
         )
         .await
         .code,
@@ -93,7 +99,7 @@ async fn a_webhook_can_deny_pods_and_config_maps() {
 
     let exempt_namespace = json!({"metadata": {"name": "free", "labels": {"exempt": "yes"}}});
     assert_created(&post(&api, "/api/v1/namespaces", &exempt_namespace).await);
-    assert_created(&post(&api, "/api/v1/namespaces/free/configmaps", &disallowed).await);
+    assert_created(&post(&api, "/api/v1/namespaces/free/configmaps", &denied_object).await);
 
     let mut hanging_hook = pod_hook.clone();
     hanging_hook["clientConfig"] = hooks.client_config("/hang");
@@ -222,9 +228,9 @@ async fn a_request_fails_if_its_webhook_cannot_be_called() {
     config.as_object_mut().unwrap().remove("caBundle");
     register_hooks(&api, VALIDATING, "closed", json!([config_map_hook(config)])).await;
     for name in ["a", "b"] {
-        let response = post(&api, CONFIG_MAPS, &allowed_map(name)).await;
-        let response = response.fails(500, "InternalError")["message"].to_string();
-        assert!(response.contains("failed calling webhook"), "{response}");
+        let response = post(&api, CONFIG_MAPS, &allowed_config_map(name)).await;
+        let message = response.assert_fails(500, "InternalError")["message"].to_string();
+        assert!(message.contains("failed calling webhook"), "{message}");
     }
     assert!(
         hooks.paths().is_empty(),
@@ -238,8 +244,8 @@ async fn a_request_fails_if_its_webhook_cannot_be_called() {
 #[actix::test]
 async fn a_mutating_webhook_can_be_called_again_after_another_mutation() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
-    // Configurations are ordered by name, so the stage 2 webhook (in `a`) is called first. The stage 1 webhook (in `b`)
-    // then changes the object, so the stage 2 webhook is called again.
+    // Configurations are ordered by name, so `/stage-2` (in configuration `a`) is called first. It does nothing yet,
+    // because it needs the key that `/stage-1` adds. After `/stage-1` has added that key, `/stage-2` is called again.
     let mut stage_2_hook = config_map_hook(hooks.client_config("/stage-2"));
     stage_2_hook["reinvocationPolicy"] = json!("IfNeeded");
     register_hooks(&api, MUTATING, "a", json!([stage_2_hook])).await;
@@ -250,7 +256,9 @@ async fn a_mutating_webhook_can_be_called_again_after_another_mutation() {
         json!([config_map_hook(hooks.client_config("/stage-1"))]),
     )
     .await;
-    let created = post(&api, CONFIG_MAPS, &allowed_map("m")).await.json();
+    let created = post(&api, CONFIG_MAPS, &allowed_config_map("m"))
+        .await
+        .json();
     let expected =
         json!({"mutation-start": "yes", "mutation-stage-1": "yes", "mutation-stage-2": "yes"});
     assert_eq!(created["data"], expected);
@@ -349,7 +357,9 @@ async fn a_webhook_is_not_called_for_an_object_that_fails_its_match_conditions()
         json!([{"name": "not-me", "expression": "object.metadata.name != 'skip-me'"}]);
     register_hooks(&api, MUTATING, "a", json!([config_map_hook])).await;
     for (name, is_changed) in [("skip-me", false), ("other", true)] {
-        let created = post(&api, CONFIG_MAPS, &allowed_map(name)).await.json();
+        let created = post(&api, CONFIG_MAPS, &allowed_config_map(name))
+            .await
+            .json();
         assert_eq!(
             created["data"]["mutation-stage-1"] == "yes",
             is_changed,
@@ -367,7 +377,9 @@ async fn a_match_condition_with_invalid_cel_is_refused() {
         config_map_hook["matchConditions"] =
             json!([{"name": "bad", "expression": "... [] bad expression"}]);
         let invalid_config = json!({"metadata": {"name": "a"}, "webhooks": [config_map_hook]});
-        let response = post(&api, uri, &invalid_config).await.fails(422, "Invalid");
+        let response = post(&api, uri, &invalid_config)
+            .await
+            .assert_fails(422, "Invalid");
         assert!(
             response["message"]
                 .as_str()
@@ -413,8 +425,8 @@ async fn webhook_configurations_can_be_listed_and_deleted_by_label() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     let with_selector = |uri: &str| format!("{uri}?labelSelector=test%3Dyes");
     for (uri, path, object) in [
-        (MUTATING, "/stage-1", allowed_map("m")),
-        (VALIDATING, "/", denied_map("m")),
+        (MUTATING, "/stage-1", allowed_config_map("m")),
+        (VALIDATING, "/", denied_config_map("m")),
     ] {
         for number in 0..10 {
             register_hooks(
@@ -434,9 +446,9 @@ async fn webhook_configurations_can_be_listed_and_deleted_by_label() {
         assert!(response.code == 403 || is_changed, "{}", response.text());
         assert_eq!(delete(&api, &with_selector(uri)).await.code, 200);
         delete(&api, &format!("{CONFIG_MAPS}/m")).await;
-        let without_hook = post(&api, CONFIG_MAPS, &object).await;
-        assert_created(&without_hook);
-        assert_eq!(without_hook.json()["data"], object["data"]);
+        let response_without_hook = post(&api, CONFIG_MAPS, &object).await;
+        assert_created(&response_without_hook);
+        assert_eq!(response_without_hook.json()["data"], object["data"]);
         delete(&api, &format!("{CONFIG_MAPS}/m")).await;
     }
 }
@@ -446,10 +458,10 @@ async fn webhook_configurations_can_be_listed_and_deleted_by_label() {
 async fn a_change_of_a_webhooks_rules_takes_effect_at_once() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
     for (uri, path, object) in [
-        (MUTATING, "/stage-1", allowed_map("m")),
-        (VALIDATING, "/", denied_map("m")),
+        (MUTATING, "/stage-1", allowed_config_map("m")),
+        (VALIDATING, "/", denied_config_map("m")),
     ] {
-        let configured = register_hooks(
+        let created_config = register_hooks(
             &api,
             uri,
             "a",
@@ -457,7 +469,7 @@ async fn a_change_of_a_webhooks_rules_takes_effect_at_once() {
         )
         .await;
         let config_uri = format!("{uri}/a");
-        let mut update_only = configured.json();
+        let mut update_only = created_config.json();
         update_only["webhooks"][0]["rules"][0]["operations"] = json!(["UPDATE"]);
         let updated = send(
             &api,
@@ -465,9 +477,9 @@ async fn a_change_of_a_webhooks_rules_takes_effect_at_once() {
         )
         .await;
         assert_eq!(updated.code, 200, "{}", updated.text());
-        let without_hook = post(&api, CONFIG_MAPS, &object).await;
-        assert_created(&without_hook);
-        assert_eq!(without_hook.json()["data"], object["data"]);
+        let response_without_hook = post(&api, CONFIG_MAPS, &object).await;
+        assert_created(&response_without_hook);
+        assert_eq!(response_without_hook.json()["data"], object["data"]);
         delete(&api, &format!("{CONFIG_MAPS}/m")).await;
         let restore_create = json!([{"op": "replace", "path": "/webhooks/0/rules/0/operations", "value": ["CREATE"]}]);
         let patched = patch(
@@ -498,12 +510,12 @@ async fn the_failure_policy_decides_what_happens_after_a_timeout() {
         ("ignore", 1, "Ignore"),
         ("wait", 10, "Fail"),
     ] {
-        let mut slow = config_map_hook(hooks.client_config("/slow"));
-        slow["name"] = json!(format!("{name}.example.com"));
-        slow["timeoutSeconds"] = json!(seconds);
-        slow["failurePolicy"] = json!(policy);
-        slow["objectSelector"] = json!({"matchLabels": {"for": name}});
-        slow_hooks.push(slow);
+        let mut slow_hook = config_map_hook(hooks.client_config("/slow"));
+        slow_hook["name"] = json!(format!("{name}.example.com"));
+        slow_hook["timeoutSeconds"] = json!(seconds);
+        slow_hook["failurePolicy"] = json!(policy);
+        slow_hook["objectSelector"] = json!({"matchLabels": {"for": name}});
+        slow_hooks.push(slow_hook);
     }
     register_hooks(&api, VALIDATING, "slow", slow_hooks.into()).await;
     let write = async |name: &str| {
@@ -516,7 +528,8 @@ async fn the_failure_policy_decides_what_happens_after_a_timeout() {
     assert_eq!(codes, (500, 201, 201));
 }
 
-/// Webhooks are not called for webhook configurations, so a webhook can neither change them nor prevent their deletion.
+/// Webhooks are not called for webhook configurations, so a webhook can neither change a configuration nor prevent its
+/// deletion.
 ///
 /// Conformance: `webhook-cannot-touch-itself`.
 #[actix::test]
@@ -533,11 +546,11 @@ async fn webhooks_are_not_called_for_webhook_configurations() {
     register_hooks(&api, MUTATING, "m", json!([catch_all_hook()])).await;
     register_hooks(&api, VALIDATING, "v", json!([catch_all_hook()])).await;
     let sent_hook = config_map_hook(hooks.client_config("/"));
-    let later = register_hooks(&api, VALIDATING, "later", json!([sent_hook]))
+    let later_config = register_hooks(&api, VALIDATING, "later", json!([sent_hook]))
         .await
         .json();
     assert_eq!(
-        later["webhooks"][0]["clientConfig"],
+        later_config["webhooks"][0]["clientConfig"],
         sent_hook["clientConfig"]
     );
     for (uri, name) in [(VALIDATING, "later"), (MUTATING, "m"), (VALIDATING, "v")] {

@@ -1,6 +1,6 @@
 //! Tests pod certificates (`podCertificate`). A [`Renewal`] is the part of a node that creates a pod's key and
 //! certificate request. The test forwards that request to the API, and acts as the signer.
-//! `src/actors/tests/pod_certificates.rs` tests the same with complete nodes.
+//! `src/actors/tests/pod_certificates.rs` tests pod certificates with complete nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,16 +33,20 @@ use crate::pods::{log, wait_for_exit};
 use crate::support::client::{Api, get, patch, post, start};
 use crate::with_cluster;
 
-const REQUESTS: &str = "/apis/certificates.k8s.io/v1/namespaces/default/podcertificaterequests";
-const BUNDLES: &str = "/apis/certificates.k8s.io/v1/clustertrustbundles";
+const CERTIFICATE_REQUESTS: &str =
+    "/apis/certificates.k8s.io/v1/namespaces/default/podcertificaterequests";
+const TRUST_BUNDLES: &str = "/apis/certificates.k8s.io/v1/clustertrustbundles";
 const SIGNER: &str = "example.com/pods";
 /// The annotation in which a pod tells the signer which path the pod's SPIFFE URI should have.
 const PATH_ANNOTATION: &str = "example.com/spiffe-path";
-/// A script that prints the files, each followed by a separator line.
+/// A script that prints the files of the pod's volume, each followed by a separator line.
 const PRINT_FILES: &str = "cd /v; for file in bundle key chain roots; do cat $file; echo @; done";
 
 /// The public key in a PKCS #10 request.
-struct RequestKey(Vec<u8>, &'static SignatureAlgorithm);
+struct RequestKey {
+    der: Vec<u8>,
+    algorithm: &'static SignatureAlgorithm,
+}
 
 impl RequestKey {
     /// Extracts the key, which is the first DER bit string in the request. The key's length tells its algorithm.
@@ -50,16 +54,19 @@ impl RequestKey {
         let found = pkcs10_request
             .windows(3)
             .enumerate()
-            .find_map(|(at, head)| {
-                let algorithm = match head {
+            .find_map(|(offset, header)| {
+                let algorithm = match header {
                     // The header of a bit string: the tag 3, the length, and the number of unused bits.
                     [3, 33, 0] => &rcgen::PKCS_ED25519,
                     [3, 66, 0] => &rcgen::PKCS_ECDSA_P256_SHA256,
                     [3, 98, 0] => &rcgen::PKCS_ECDSA_P384_SHA384,
                     _ => return None,
                 };
-                let key = &pkcs10_request[at + 3..][..usize::from(head[1]) - 1];
-                Some(Self(key.to_vec(), algorithm))
+                let key = &pkcs10_request[offset + 3..][..usize::from(header[1]) - 1];
+                Some(Self {
+                    der: key.to_vec(),
+                    algorithm,
+                })
             });
         found.unwrap()
     }
@@ -67,18 +74,18 @@ impl RequestKey {
 
 impl PublicKeyData for RequestKey {
     fn der_bytes(&self) -> &[u8] {
-        &self.0
+        &self.der
     }
 
     fn algorithm(&self) -> &'static SignatureAlgorithm {
-        self.1
+        self.algorithm
     }
 }
 
 /// Issues certificates with the pod's name and a SPIFFE URI, for the longest lifetime that the request allows.
 struct Signer {
     authority: CertifiedIssuer<'static, KeyPair>,
-    /// The start of its certificates' validity, in seconds since 1970.
+    /// The time at which the issued certificates become valid, in seconds since 1970.
     not_before: u64,
 }
 
@@ -91,7 +98,7 @@ impl Signer {
         let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let spec = json!({"signerName": SIGNER, "trustBundle": authority.pem()});
         let bundle = json!({"metadata": {"name": "example.com:pods:a"}, "spec": spec});
-        assert_created(&post(api, BUNDLES, &bundle).await);
+        assert_created(&post(api, TRUST_BUNDLES, &bundle).await);
         let not_before = UnixTime::now().as_secs() - 60;
         Self {
             authority,
@@ -125,7 +132,7 @@ impl Signer {
                 "lastTransitionTime": time(self.not_before)}],
         }});
         let uri = format!(
-            "{REQUESTS}/{}/status",
+            "{CERTIFICATE_REQUESTS}/{}/status",
             request["metadata"]["name"].as_str().unwrap()
         );
         let answer = patch(api, &uri, "application/merge-patch+json", &status).await;
@@ -144,13 +151,14 @@ struct VolumeFiles {
 impl VolumeFiles {
     /// Parses the output of [`PRINT_FILES`].
     fn parse(printed: &str) -> Self {
-        let [bundle, key, chain, trusted, _] = printed.split("@\n").collect::<Vec<_>>()[..] else {
+        let [bundle, key, chain, trust_bundle, _] = printed.split("@\n").collect::<Vec<_>>()[..]
+        else {
             panic!("{printed}");
         };
         assert_eq!(bundle, format!("{key}{chain}"));
         let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
         let mut roots = RootCertStore::empty();
-        roots.add(certificate(trusted)).unwrap();
+        roots.add(certificate(trust_bundle)).unwrap();
         Self {
             key: PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap(),
             chain: vec![certificate(chain)],
@@ -159,7 +167,8 @@ impl VolumeFiles {
     }
 
     fn verifier(&self) -> Arc<dyn ClientCertVerifier> {
-        let builder = WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider());
+        let builder =
+            WebPkiClientVerifier::builder_with_provider(self.roots.clone(), crypto_provider());
         builder.build().unwrap()
     }
 
@@ -182,17 +191,17 @@ impl VolumeFiles {
     }
 }
 
-fn provider() -> Arc<CryptoProvider> {
+fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// The SPIFFE URI in a certificate. The byte before the URI holds the URI's length.
 fn spiffe_uri(certificate: &[u8]) -> &str {
-    let at = certificate
+    let offset = certificate
         .windows(9)
         .position(|part| part == b"spiffe://")
         .unwrap();
-    std::str::from_utf8(&certificate[at..][..usize::from(certificate[at - 1])]).unwrap()
+    std::str::from_utf8(&certificate[offset..][..usize::from(certificate[offset - 1])]).unwrap()
 }
 
 /// A projected volume with a pod certificate and the signer's trust bundle. `overrides` is merged into the
@@ -201,11 +210,11 @@ fn volume(overrides: &Value) -> Value {
     let mut source = json!({"signerName": SIGNER, "keyType": "ECDSAP256",
         "credentialBundlePath": "bundle", "keyPath": "key", "certificateChainPath": "chain"});
     merge(&mut source, overrides);
-    let trusted = json!({"signerName": SIGNER, "labelSelector": {}, "path": "roots"});
-    json!({"projected": {"sources": [{"podCertificate": source}, {"clusterTrustBundle": trusted}]}})
+    let trust_bundle = json!({"signerName": SIGNER, "labelSelector": {}, "path": "roots"});
+    json!({"projected": {"sources": [{"podCertificate": source}, {"clusterTrustBundle": trust_bundle}]}})
 }
 
-/// Runs a pod with a `podCertificate` volume and returns the volume's files. `overrides` is merged into the source.
+/// Runs a pod with a `podCertificate` volume and returns the volume's files. `overrides` is passed to [`volume`].
 async fn run_pod_and_read_files<A: Api>(
     cluster: &Cluster<'_, A>,
     signer: &Signer,
@@ -220,7 +229,8 @@ async fn run_pod_and_read_files<A: Api>(
         ConfigError::Certificate { .. }
     ));
     let mut renewal = Renewal::new(carrier::sources(&pod).next().unwrap());
-    let pkcs10_request = renewal.begin_request(0, &Entropy::from_system()).unwrap();
+    let now = 0;
+    let pkcs10_request = renewal.begin_request(now, &Entropy::from_system()).unwrap();
     let stored = get(&cluster.api, &format!("{PODS}/{name}")).await.json();
     let object_named = |name: &str| json!({"metadata": {"name": name, "uid": "1"}});
     let request = renewal.source().request(
@@ -229,12 +239,17 @@ async fn run_pod_and_read_files<A: Api>(
         &object_named("n1"),
         &pkcs10_request,
     );
-    let created = post(&cluster.api, REQUESTS, &request).await;
+    let created = post(&cluster.api, CERTIFICATE_REQUESTS, &request).await;
     assert_created(&created);
     let signed_request = signer.sign(&cluster.api, &created.json()).await;
-    assert!(renewal.on_answered(Some(Verdict::of(&signed_request)), 0, Timestamp::UNIX_EPOCH));
+    assert!(renewal.on_answered(
+        Some(Verdict::of(&signed_request)),
+        now,
+        Timestamp::UNIX_EPOCH
+    ));
 
-    // The agent keeps the key and the certificate beside the pod's tokens, in the pseudo-Secret `TOKENS`.
+    // An assignment is a pod with the data that its node needs. The agent expects the key and the certificate in the
+    // assignment's Secret `TOKENS`, which also has the pod's tokens. That Secret does not exist in the API.
     let mut assignment = cluster.assignment(&pod).await;
     let token_data = assignment.secrets[TOKENS].pairs();
     let token_data = token_data.map(|pair| (pair.key.to_owned(), ByteString(pair.value.to_vec())));
@@ -252,31 +267,31 @@ async fn run_pod_and_read_files<A: Api>(
 
 /// Connects a client to a server with mutual TLS, and returns the server's greeting, which names the client.
 async fn mutual_tls_greeting(server: &VolumeFiles, client: &VolumeFiles) -> String {
-    let server_config =
-        ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let server_config = ServerConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions();
     let server_config = server_config
         .unwrap()
         .with_client_cert_verifier(server.verifier());
     let server_config =
         server_config.with_single_cert(server.chain.clone(), server.key.clone_key());
-    let client_config =
-        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let client_config = ClientConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions();
     let client_config = client_config
         .unwrap()
         .with_root_certificates(client.roots.clone());
     let client_config =
         client_config.with_client_auth_cert(client.chain.clone(), client.key.clone_key());
     let (client_stream, server_stream) = tokio::io::duplex(1 << 16);
-    let accepted = TlsAcceptor::from(Arc::new(server_config.unwrap())).accept(server_stream);
+    let server_side = TlsAcceptor::from(Arc::new(server_config.unwrap())).accept(server_stream);
     let connector = TlsConnector::from(Arc::new(client_config.unwrap()));
-    let connected = connector.connect("server".try_into().unwrap(), client_stream);
-    let (mut accepted, mut connected) = tokio::try_join!(accepted, connected).unwrap();
-    let peer = &accepted.get_ref().1.peer_certificates().unwrap()[0];
+    let client_side = connector.connect("server".try_into().unwrap(), client_stream);
+    let (mut server_side, mut client_side) = tokio::try_join!(server_side, client_side).unwrap();
+    let peer = &server_side.get_ref().1.peer_certificates().unwrap()[0];
     let hello = format!("hello, {}", spiffe_uri(peer));
-    accepted.write_all(hello.as_bytes()).await.unwrap();
-    accepted.shutdown().await.unwrap();
+    server_side.write_all(hello.as_bytes()).await.unwrap();
+    server_side.shutdown().await.unwrap();
     let mut received = String::new();
-    connected.read_to_string(&mut received).await.unwrap();
+    client_side.read_to_string(&mut received).await.unwrap();
     received
 }
 
@@ -330,7 +345,7 @@ async fn the_signer_receives_the_requested_lifetime() {
 
 /// Asserts that the API accepts `limit` as `maxExpirationSeconds`, and refuses `beyond_limit`. The error message must
 /// contain `comparison`.
-async fn assert_limit(limit: u64, beyond_limit: u64, comparison: &str) {
+async fn assert_lifetime_limit(limit: u64, beyond_limit: u64, comparison: &str) {
     let (_backend, api) = start().await;
     let pod = |seconds: u64| {
         let mut volume = volume(&json!({"maxExpirationSeconds": seconds}));
@@ -339,7 +354,7 @@ async fn assert_limit(limit: u64, beyond_limit: u64, comparison: &str) {
     };
     let refused = post(&api, PODS, &pod(beyond_limit))
         .await
-        .fails(422, "Invalid");
+        .assert_fails(422, "Invalid");
     let expected = format!(
         "spec.volumes[0].projected.sources[0].podCertificate.maxExpirationSeconds: Invalid value: {beyond_limit}: \
          if provided, maxExpirationSeconds must be {comparison} {limit}"
@@ -354,11 +369,11 @@ async fn assert_limit(limit: u64, beyond_limit: u64, comparison: &str) {
 /// Conformance: `podcertificate-life-too-long`.
 #[actix::test]
 async fn a_lifetime_above_91_days_is_refused() {
-    assert_limit(7_862_400, 7_862_401, "<=").await;
+    assert_lifetime_limit(7_862_400, 7_862_401, "<=").await;
 }
 
 /// Conformance: `podcertificate-life-too-short`.
 #[actix::test]
 async fn a_lifetime_below_one_hour_is_refused() {
-    assert_limit(3_600, 3_599, ">=").await;
+    assert_lifetime_limit(3_600, 3_599, ">=").await;
 }

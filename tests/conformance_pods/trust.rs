@@ -12,12 +12,13 @@ use crate::with_cluster;
 
 const BUNDLES: &str = "/apis/certificates.k8s.io/v1/clustertrustbundles";
 const SIGNER: &str = "example.com/s";
-/// Prints each file's name and the number of certificates in it.
+/// A script that prints the name of each file in the volume, and the number of certificates in that file.
 const PRINT_COUNTS: &str = "cd /v; for file in *; do echo $file $(grep -c BEGIN $file); done";
 
 /// A PEM text that the API accepts as a CA certificate. Each `number` gives a different certificate.
 fn ca_certificate(number: u8) -> String {
-    // This is not a complete certificate. It has only a number and the extension `basicConstraints` with `CA: true`.
+    // This is not a complete certificate. The DER bytes encode only `number` and the extension `basicConstraints` with
+    // `CA: true`.
     let der = [
         0x30, 17, 0x02, 1, number, 0x06, 3, 0x55, 0x1d, 0x13, 1, 1, 0xff, 4, 5, 0x30, 3, 1, 1, 0xff,
     ];
@@ -28,6 +29,7 @@ fn ca_certificate(number: u8) -> String {
     )
 }
 
+/// Creates a ClusterTrustBundle with the label `is=<label>`. It contains `ca_certificate(number)`.
 async fn create_bundle(api: &impl Api, name: &str, signer: &str, label: &str, number: u8) {
     let metadata = json!({"name": name, "labels": {"is": label}});
     let spec = json!({"signerName": signer, "trustBundle": ca_certificate(number)});
@@ -43,7 +45,7 @@ async fn create_bundles(api: &impl Api) {
 }
 
 /// A projected volume with these `clusterTrustBundle` sources.
-fn projected(sources: &[Value]) -> Value {
+fn projected_volume(sources: &[Value]) -> Value {
     let sources = sources
         .iter()
         .map(|source| json!({ "clusterTrustBundle": source }));
@@ -66,7 +68,7 @@ async fn a_volume_selects_bundles_by_name_or_by_signer_and_labels() {
             json!({"path": "missing", "name": "gone", "optional": true}),
             source_by_signer("live", live_selector),
         ];
-        let printed = cluster.script_output(projected(&sources), &format!("{PRINT_COUNTS}; cat named"), json!({})).await;
+        let printed = cluster.script_output(projected_volume(&sources), &format!("{PRINT_COUNTS}; cat named"), json!({})).await;
         assert_eq!(printed, format!("live 2\nmissing 0\nnamed 1\n{}", ca_certificate(1)));
     });
 }
@@ -86,7 +88,7 @@ async fn a_label_selector_chooses_among_the_bundles_of_a_signer() {
             source_by_signer("nil", Value::Null),
             source_by_signer("no-match", json!({"matchLabels": {"is": "new"}})),
         ];
-        let printed = cluster.script_output(projected(&sources), PRINT_COUNTS, json!({})).await;
+        let printed = cluster.script_output(projected_volume(&sources), PRINT_COUNTS, json!({})).await;
         assert_eq!(printed, "all 3\nlabels 1\nnil 0\nno-match 0\n");
     });
 }
@@ -96,25 +98,26 @@ async fn a_label_selector_chooses_among_the_bundles_of_a_signer() {
 async fn a_volume_is_not_written_while_a_required_source_matches_no_bundle() {
     with_cluster!(cluster => {
         create_bundles(&cluster.api).await;
-        let mut no_match = source_by_signer("p", json!({"matchLabels": {"is": "new"}}));
-        no_match["optional"] = json!(false);
+        let mut unmatched_source = source_by_signer("p", json!({"matchLabels": {"is": "new"}}));
+        unmatched_source["optional"] = json!(false);
         for (name, source, missing_name) in [
             ("a", json!({"path": "p", "name": "gone"}), "gone"),
-            ("b", no_match, SIGNER),
+            ("b", unmatched_source, SIGNER),
         ] {
-            let pod = cluster.create_pod(name, projected(&[source]), "true", json!({})).await;
+            let pod = cluster.create_pod(name, projected_volume(&[source]), "true", json!({})).await;
             let expected = ConfigError::Missing { kind: "clustertrustbundle", name: missing_name.to_owned() };
             assert_eq!(cluster.volume_error(&pod).await, expected);
         }
     });
 }
 
+/// How many bundles one pod must be able to mount.
 const BUNDLE_COUNT: u8 = 150;
 
 /// Runs a pod that mounts each bundle in a separate volume, and asserts that the pod sees all certificates.
-async fn assert_one_volume_per_bundle<A: Api>(cluster: &Cluster<'_, A>) {
+async fn assert_bundles_mount_as_separate_volumes<A: Api>(cluster: &Cluster<'_, A>) {
     let volume = |number: u8| {
-        let mut volume = projected(&[json!({"path": "p", "name": format!("b{number}")})]);
+        let mut volume = projected_volume(&[json!({"path": "p", "name": format!("b{number}")})]);
         volume["name"] = json!(format!("v{number}"));
         volume
     };
@@ -145,11 +148,11 @@ async fn a_pod_can_mount_150_bundles() {
             .collect();
         sources.push(source_by_signer("merged", json!({})));
         let script = "cd /v; ls | wc -l; cat [0-9]* | grep -c BEGIN; grep -c BEGIN merged";
-        let pod = cluster.create_pod("q", projected(&sources), script, json!({})).await;
+        let pod = cluster.create_pod("q", projected_volume(&sources), script, json!({})).await;
         let ids = cluster.run(&pod).await;
         assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
         let printed = log(cluster.runtime, &ids[0], LogQuery::default()).await;
         assert_eq!(printed, "151\n150\n150\n");
-        assert_one_volume_per_bundle(&cluster).await;
+        assert_bundles_mount_as_separate_volumes(&cluster).await;
     });
 }

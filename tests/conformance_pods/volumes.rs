@@ -1,4 +1,5 @@
-//! Tests the volumes of a pod.
+//! Tests the volumes of a pod. The test pods mount their volume at `/v`. Most volumes refer to the ConfigMap `m` or the
+//! Secret `s`. Both have the keys `data-1` and `path.to.data-2`, with the values `value-1` and `value-2`.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use kagero::env::runtime::LogQuery;
 use serde_json::{Value, json};
 
 use crate::cluster::{CONFIG_MAPS, PODS, SECRETS, assert_created};
-use crate::pods::{IMAGE, await_text, log, wait_for_exit};
+use crate::pods::{IMAGE, log, wait_for_exit, wait_for_log_text};
 use crate::support::client::{patch, post, send};
 use crate::with_cluster;
 
@@ -18,7 +19,7 @@ fn print_file_script(file: &str) -> String {
 }
 
 /// A volume with a single source. If `kind` begins with `projected-`, the volume is a projected volume.
-fn source(kind: &str, source: Value, default_mode: Option<i32>) -> Value {
+fn volume_of_kind(kind: &str, source: Value, default_mode: Option<i32>) -> Value {
     let Some(kind) = kind.strip_prefix("projected-") else {
         let mut volume = json!({ kind: source });
         if let Some(mode) = default_mode {
@@ -37,15 +38,15 @@ fn source(kind: &str, source: Value, default_mode: Option<i32>) -> Value {
     json!({ "projected": projected })
 }
 
-/// Generates one test for each row: the kind of source, its fields, the volume's mode, more pod fields, the file, and
-/// the script's expected output.
+/// Generates one test for each row: the kind of volume source, the source's fields, the volume's `defaultMode`,
+/// additional pod fields, the file to read, and the file's expected mode and content.
 macro_rules! file_tests {
     ($($test:ident: $kind:literal $fields:tt $mode:expr, $pod_overrides:tt, $file:literal => $printed:literal;)*) => {$(
         #[actix::test]
         async fn $test() {
             with_cluster!(cluster => {
-                let volume = source($kind, json!($fields), $mode);
-                let printed = cluster.create_map_and_secret().await.script_output(volume, &print_file_script($file), json!($pod_overrides)).await;
+                let volume = volume_of_kind($kind, json!($fields), $mode);
+                let printed = cluster.create_config_map_and_secret().await.script_output(volume, &print_file_script($file), json!($pod_overrides)).await;
                 assert_eq!(printed, $printed);
             });
         }
@@ -83,17 +84,17 @@ macro_rules! downward_api_tests {
     ($($plain:ident $projected:ident: $item:tt $mode:expr, $resources:tt => $printed:literal;)*) => {$(
         #[actix::test]
         async fn $plain() {
-            assert_pod_field("downwardAPI", json!($item), $mode, json!($resources), $printed).await;
+            assert_downward_api_file("downwardAPI", json!($item), $mode, json!($resources), $printed).await;
         }
 
         #[actix::test]
         async fn $projected() {
-            assert_pod_field("projected-downwardAPI", json!($item), $mode, json!($resources), $printed).await;
+            assert_downward_api_file("projected-downwardAPI", json!($item), $mode, json!($resources), $printed).await;
         }
     )*};
 }
 
-async fn assert_pod_field(
+async fn assert_downward_api_file(
     kind: &str,
     mut item: Value,
     mode: Option<i32>,
@@ -102,9 +103,9 @@ async fn assert_pod_field(
 ) {
     with_cluster!(cluster => {
         item["path"] = json!("file");
-        let volume = source(kind, json!({"items": [item]}), mode);
+        let volume = volume_of_kind(kind, json!({"items": [item]}), mode);
         let pod = cluster.create_pod("p", volume, &print_file_script("file"), json!({})).await;
-        // `create_pod` merges extra fields into the pod, but a merge cannot change one item of the container list.
+        // Set the resources here, because the last argument of `create_pod` can only replace the whole container list.
         let mut pod_json = serde_json::to_value(&pod).unwrap();
         pod_json["spec"]["containers"][0]["resources"] = resources;
         let pod: Pod = serde_json::from_value(pod_json).unwrap();
@@ -188,7 +189,7 @@ async fn configmap_volume_binary() {
     with_cluster!(cluster => {
         let script = "cat /v/data-1; echo; od -An -tx1 /v/dump.bin";
         let volume = json!({"configMap": {"name": "m"}});
-        let printed = cluster.create_map_and_secret().await.script_output(volume, script, json!({})).await;
+        let printed = cluster.create_config_map_and_secret().await.script_output(volume, script, json!({})).await;
         assert_eq!(printed, "value-1\n de ad be ef 00\n");
     });
 }
@@ -204,17 +205,17 @@ async fn image_volume() {
     });
 }
 
-/// Tests that mount the same object in two volumes of a pod.
+/// Generates tests that mount the same object in two volumes of a pod.
 macro_rules! mount_twice_tests {
     ($($test:ident: $kind:literal $name:literal;)*) => {$(
         #[actix::test]
         async fn $test() {
             with_cluster!(cluster => {
-                let volume = source($kind, json!({"name": $name}), None);
+                let volume = volume_of_kind($kind, json!({"name": $name}), None);
                 let mut other = volume.clone();
                 other["name"] = json!("w");
                 let script = "cat /v/data-1 /w/data-1";
-                cluster.create_map_and_secret().await;
+                cluster.create_config_map_and_secret().await;
                 let pod = cluster.create_pod("p", volume, script, json!({})).await;
                 let mut pod_json = serde_json::to_value(&pod).unwrap();
                 pod_json["spec"]["volumes"].as_array_mut().unwrap().push(other);
@@ -249,8 +250,8 @@ macro_rules! update_tests {
                     let patched = patch(api, &$uri, MERGE_PATCH, &json!($patch)).await;
                     assert_eq!(patched.code, 200, "{}", patched.text());
                 };
-                let volume = source($kind, json!($fields), None);
-                cluster.create_map_and_secret().await.assert_volume_updates(volume, &script, $before, change, $after).await;
+                let volume = volume_of_kind($kind, json!($fields), None);
+                cluster.create_config_map_and_secret().await.assert_volume_updates(volume, &script, $before, change, $after).await;
             });
         }
     )*};
@@ -265,21 +266,22 @@ update_tests! {
     projected_downward_annotations: "projected-downwardAPI" {"items": [{"path": "f", "fieldRef": {"fieldPath": "metadata.annotations"}}]} "f", "b=\"2\"" -> format!("{PODS}/p"), {"metadata": {"annotations": {"b": "new"}}} => "b=\"new\"";
 }
 
-/// Tests of optional sources. When the source object is created, its files appear. When it is deleted, they disappear.
+/// Generates tests of optional sources. The files appear when the ConfigMap or Secret is created, and disappear when it
+/// is deleted.
 macro_rules! optional_source_tests {
     ($($test:ident: $kind:literal $uri:ident $name:literal;)*) => {$(
         #[actix::test]
         async fn $test() {
             with_cluster!(cluster => {
                 let script = "while sleep 0.1; do echo \"[$(ls /v)]\"; done";
-                let late_volume = source($kind, json!({"name": "late", "optional": true}), None);
-                let change_objects = async |api: &_| {
-                    assert_created(&post(api, $uri, &json!({"metadata": {"name": "late"}, "data": {"came": "YQ=="}})).await);
+                let volume_of_missing_object = volume_of_kind($kind, json!({"name": "late", "optional": true}), None);
+                let create_object = async |api: &_| {
+                    assert_created(&post(api, $uri, &json!({"metadata": {"name": "late"}, "data": {"new-key": "YQ=="}})).await);
                 };
-                cluster.assert_volume_updates(late_volume, script, "[]", change_objects, "came").await;
-                let pod = cluster.create_map_and_secret().await.create_pod("q", source($kind, json!({"name": $name, "optional": true}), None), script, json!({})).await;
+                cluster.assert_volume_updates(volume_of_missing_object, script, "[]", create_object, "new-key").await;
+                let pod = cluster.create_config_map_and_secret().await.create_pod("q", volume_of_kind($kind, json!({"name": $name, "optional": true}), None), script, json!({})).await;
                 let ids = cluster.run(&pod).await;
-                await_text(cluster.runtime, &ids[0], "data-1").await;
+                wait_for_log_text(cluster.runtime, &ids[0], "data-1").await;
                 let uri = format!("{}/{}", $uri, $name);
                 assert_eq!(send(&cluster.api, TestRequest::delete().uri(&uri)).await.code, 200);
                 cluster.write_volumes(&cluster.assignment(&pod).await).await;
@@ -309,7 +311,7 @@ async fn projected_all_sources() {
             {"downwardAPI": name},
         ]);
         let volume = json!({"projected": {"sources": sources}});
-        let printed = cluster.create_map_and_secret().await.script_output(volume, "cat /v/map /v/secret /v/name", json!({})).await;
+        let printed = cluster.create_config_map_and_secret().await.script_output(volume, "cat /v/map /v/secret /v/name", json!({})).await;
         assert_eq!(printed, "value-1value-1p");
     });
 }
@@ -325,7 +327,7 @@ async fn a_pod_gets_the_secret_of_its_own_namespace() {
         let other = json!({"metadata": {"name": "s"}, "stringData": {"data-1": "another's"}});
         assert_created(&post(&cluster.api, "/api/v1/namespaces/other/secrets", &other).await);
         let volume = json!({"secret": {"secretName": "s"}});
-        let printed = cluster.create_map_and_secret().await.script_output(volume, "cat /v/data-1", json!({})).await;
+        let printed = cluster.create_config_map_and_secret().await.script_output(volume, "cat /v/data-1", json!({})).await;
         assert_eq!(printed, "value-1");
     });
 }
@@ -336,7 +338,7 @@ async fn a_pod_gets_the_secret_of_its_own_namespace() {
 #[actix::test]
 async fn pods_with_many_volumes_start_at_the_same_time() {
     with_cluster!(cluster => {
-        cluster.create_map_and_secret().await;
+        cluster.create_config_map_and_secret().await;
         let secret = json!({"secret": {"secretName": "s"}});
         let mut pods = Vec::new();
         for name in ["a", "b", "c", "d", "e"] {
@@ -360,15 +362,15 @@ async fn pods_with_many_volumes_start_at_the_same_time() {
     });
 }
 
-/// Tests that mount one file of a volume, over an existing file or at a new path.
+/// Generates tests that mount one file of a volume, over an existing file or at a new path.
 macro_rules! sub_path_tests {
     ($($test:ident: $kind:literal $fields:tt $sub_path:literal at $target:literal => $printed:literal;)*) => {$(
         #[actix::test]
         async fn $test() {
             with_cluster!(cluster => {
-                let volume = source($kind, json!($fields), None);
+                let volume = volume_of_kind($kind, json!($fields), None);
                 let script = concat!("cat ", $target);
-                cluster.create_map_and_secret().await;
+                cluster.create_config_map_and_secret().await;
                 let pod = cluster.create_pod("p", volume, script, json!({})).await;
                 let mut pod_json = serde_json::to_value(&pod).unwrap();
                 pod_json["spec"]["containers"][0]["volumeMounts"] =

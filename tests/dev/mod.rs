@@ -30,20 +30,25 @@ use tokio::time::Instant;
 pub const KAGERO: &str = env!("CARGO_BIN_EXE_kagero");
 /// A cluster must form within this time, on a busy machine and in a debug build.
 pub const FORMATION_TIMEOUT: Duration = Duration::from_secs(90);
-/// Time limit for one step of a test, unless the step waits for the cluster to detect a lost node.
+/// Time limit for one step of a test, except for steps that wait until the cluster detects a lost node.
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to check a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Calls `check` until it succeeds, and returns its result. After `timeout`, panics with `what` and the last error.
-pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Result<T, String>) -> T {
+/// Calls `check` until it succeeds, and returns its result. After `timeout`, panics with the description `expectation`
+/// and the last error.
+pub fn until<T>(
+    expectation: &str,
+    timeout: Duration,
+    mut check: impl FnMut() -> Result<T, String>,
+) -> T {
     let deadline = Instant::now() + timeout;
     loop {
         match check() {
             Ok(result) => return result,
             Err(error) => assert!(
                 Instant::now() < deadline,
-                "{what}, within {timeout:?}: {error}"
+                "{expectation}, within {timeout:?}: {error}"
             ),
         }
         sleep_between_polls();
@@ -106,7 +111,7 @@ pub struct NodeProcess {
 /// A running `kagero dev` process. Dropping this value stops the process.
 pub struct Dev {
     child: Option<Child>,
-    /// The home directory of `kagero dev` and kubectl. It also has the files with the process's output.
+    /// The home directory of `kagero dev` and kubectl. The output of `kagero dev` is written to files in it.
     home: TempDir,
 }
 
@@ -178,9 +183,9 @@ impl Dev {
         PathBuf::from(path.unwrap())
     }
 
-    /// The path of the secret's file that `kagero dev` printed.
+    /// The path of the file with the cluster's secret, as `kagero dev` printed it.
     pub fn secret(&self) -> PathBuf {
-        until("dev names its secret", STEP_TIMEOUT, || {
+        until("dev prints the path of its secret", STEP_TIMEOUT, || {
             let printed = self.output("stderr");
             let complete_lines = printed.rsplit_once('\n').unwrap_or_default().0;
             let mut lines = complete_lines.lines();
@@ -261,25 +266,26 @@ pub fn items(list: &Value) -> &[Value] {
 
 /// Whether a pod is Running and Ready and is not being deleted.
 pub fn is_running(pod: &Value) -> bool {
-    let ready = |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
+    let is_ready =
+        |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
     let conditions = pod["status"]["conditions"].as_array();
     pod["metadata"]["deletionTimestamp"].is_null()
         && pod["status"]["phase"] == "Running"
-        && conditions.is_some_and(|conditions| conditions.iter().any(ready))
+        && conditions.is_some_and(|conditions| conditions.iter().any(is_ready))
 }
 
-/// The web servers' manifest, for tests that change it.
+/// The text of the example Deployment `web`, for tests that apply a changed copy.
 pub fn web_manifest() -> String {
     fs::read_to_string("deploy/manifests/web.yaml").unwrap()
 }
 
 /// Imports this machine's static busybox into Docker as `busybox:1.36`, unless the image exists.
 pub fn import_busybox_image() {
-    let inspected = Command::new("docker")
+    let inspect_output = Command::new("docker")
         .args(["image", "inspect", "busybox:1.36"])
         .output()
         .unwrap();
-    if inspected.status.success() {
+    if inspect_output.status.success() {
         return;
     }
     let root = tempfile::tempdir().unwrap();
@@ -297,23 +303,23 @@ pub fn import_busybox_image() {
         std::os::unix::fs::symlink("busybox", bin.join(applet)).unwrap();
     }
     let archive = root.path().join("image.tar");
-    let packed = Command::new("tar")
+    let tar_status = Command::new("tar")
         .arg("-C")
         .arg(root.path())
         .arg("-cf")
         .arg(&archive)
         .arg("bin")
         .status();
-    assert!(packed.unwrap().success());
-    let imported = Command::new("docker")
+    assert!(tar_status.unwrap().success());
+    let import_output = Command::new("docker")
         .arg("import")
         .arg(&archive)
         .arg("busybox:1.36")
         .output()
         .unwrap();
     assert!(
-        imported.status.success(),
+        import_output.status.success(),
         "{}",
-        String::from_utf8_lossy(&imported.stderr)
+        String::from_utf8_lossy(&import_output.stderr)
     );
 }

@@ -1,5 +1,5 @@
 //! Tests clusters with only IPv4, only IPv6, and both address families. Each check sends requests in all families of
-//! its cluster. The pods of the third machine run in Docker.
+//! its cluster. A `Lab` has three machines, connected by a router. The pods of the third machine run in Docker.
 
 use serde_json::{Value, json};
 
@@ -58,15 +58,15 @@ fn nodes_and_pods_may_use_different_address_families() {
 /// Starts a cluster and runs all checks in it. The order matters: later checks use the objects of earlier ones.
 fn run_all_checks(setup: Setup) {
     let mut lab = Lab::new(NODES, setup);
-    let pebble = ingress::start_pebble(&mut lab);
+    let acme_server = ingress::start_pebble(&mut lab);
     let mut lab = cluster_on(lab);
     pods_reach_each_other(&mut lab);
     pods_reach_the_api(&lab);
     services_answer_and_resolve_in_dns(&lab);
     clients_outside_reach_services_and_ingresses(&lab);
-    traffic::check(&lab);
-    ingress::check(&lab, &pebble);
-    a_service_gets_a_taken_port_only_when_it_is_free(&lab);
+    traffic::run_checks(&lab);
+    ingress::run_checks(&lab, &acme_server);
+    a_service_waits_until_another_program_releases_its_port(&lab);
     pods_reach_the_outside_and_are_reached_at_host_ports(&lab);
     a_policy_admits_only_the_listed_clients(&lab);
     a_policy_allows_egress_only_to_its_range_and_ports(&lab);
@@ -97,8 +97,8 @@ fn services_answer_and_resolve_in_dns(lab: &Lab) {
         let ports = ["TCP", "UDP"].map(|protocol| {
             json!({"name": protocol.to_lowercase(), "protocol": protocol, "port": port, "targetPort": 80})
         });
-        let common = json!({"ipFamilyPolicy": "PreferDualStack", "selector": {"app": "web"}, "ports": ports});
-        json_patch::merge(&mut spec, &common);
+        let common_fields = json!({"ipFamilyPolicy": "PreferDualStack", "selector": {"app": "web"}, "ports": ports});
+        json_patch::merge(&mut spec, &common_fields);
         spec
     };
     lab.apply(&[
@@ -141,7 +141,7 @@ fn clients_outside_reach_services_and_ingresses(lab: &Lab) {
     let families = lab.setup.pod_families;
     let node_addresses = families
         .iter()
-        .flat_map(|family| (1..=NODES).map(|number| family.at(number, 0)));
+        .flat_map(|family| (1..=NODES).map(|number| family.machine_address(number, 0)));
     let node_ips: Vec<_> = node_addresses.map(|node| node.ip().to_string()).collect();
     for object in ["service balanced", "ingress web"] {
         until(
@@ -158,33 +158,33 @@ fn clients_outside_reach_services_and_ingresses(lab: &Lab) {
     // The ports of the NodePort Service, the LoadBalancer Service and the Ingress.
     for port in [node_port(lab).parse().unwrap(), 8080, 80] {
         for family in families {
-            await_all_pods_answer(lab, ROUTER, &family.at(2, port).to_string());
+            await_all_pods_answer(lab, ROUTER, &family.machine_address(2, port).to_string());
         }
     }
 }
 
-fn a_service_gets_a_taken_port_only_when_it_is_free(lab: &Lab) {
+fn a_service_waits_until_another_program_releases_its_port(lab: &Lab) {
     // This program holds the port, answers one connection, and exits.
     let program = r#"$server = IO::Socket::IP->new(LocalHost => "::", LocalPort => 8082, Listen => 1, ReuseAddr => 1, V6Only => 0) or die $!;
         exit if fork; close STDOUT; close STDERR; alarm 120;
         $client = $server->accept; sysread $client, $request, 999; print $client "HTTP/1.0 200 OK\r\n\r\nowner""#;
-    lab.on("n2", &format!("perl -MIO::Socket::IP -e '{program}'"));
+    lab.run_on("n2", &format!("perl -MIO::Socket::IP -e '{program}'"));
     let spec = json!({"type": "LoadBalancer", "selector": {"app": "web"}, "ports": [{"port": 8082, "targetPort": 80}]});
     lab.apply(&[service("rival", spec)]);
-    let taken_address = lab.setup.pod_families[0].at(2, 8082);
+    let occupied_address = lab.setup.pod_families[0].machine_address(2, 8082);
     await_event(
         lab,
         "n2",
-        &format!("listens at TCP port 8082 of {}", taken_address.ip()),
+        &format!("listens at TCP port 8082 of {}", occupied_address.ip()),
     );
     assert_eq!(
-        lab.on(
+        lab.run_on(
             ROUTER,
-            &format!("curl -sS -m 5 --noproxy '*' http://{taken_address}/")
+            &format!("curl -sS -m 5 --noproxy '*' http://{occupied_address}/")
         ),
         "owner"
     );
-    await_all_pods_answer(lab, ROUTER, &taken_address.to_string());
+    await_all_pods_answer(lab, ROUTER, &occupied_address.to_string());
 }
 
 fn pods_reach_the_outside_and_are_reached_at_host_ports(lab: &Lab) {
@@ -198,8 +198,8 @@ fn pods_reach_the_outside_and_are_reached_at_host_ports(lab: &Lab) {
         &json!({"containers": [container]}),
     );
     for family in lab.setup.pod_families {
-        // The route to this address goes through the router.
-        let answer = lab.http_get_from("pod-1", &family.at(3, 8081).to_string());
+        // This is the address of machine 3, so the request leaves the pod network and passes the router.
+        let answer = lab.http_get_from("pod-1", &family.machine_address(3, 8081).to_string());
         assert_eq!(answer.unwrap(), "published");
     }
 }
@@ -209,7 +209,7 @@ fn a_policy_admits_only_the_listed_clients(lab: &Lab) {
     let spec = json!({"podSelector": selector("pod-3"), "ingress": [{"from": [{"podSelector": selector("pod-1")}]}]});
     apply_policy(lab, &spec);
     for address in addresses(lab, "pod-3") {
-        await_dropped(lab, "pod-2", &with_port_80(&address));
+        await_connection_timeout(lab, "pod-2", &with_port_80(&address));
         let answer = until("pod-1 is let in", STEP_TIMEOUT, || {
             lab.http_get_from("pod-1", &with_port_80(&address))
         });
@@ -220,19 +220,20 @@ fn a_policy_admits_only_the_listed_clients(lab: &Lab) {
 fn a_policy_allows_egress_only_to_its_range_and_ports(lab: &Lab) {
     let [allowed, denied] = ["pod-2", "pod-3"].map(|pod| addresses(lab, pod));
     let ip_block = |denied: &String| {
-        let (any_address, bits) = if denied.contains(':') {
+        let (any_address, prefix_length) = if denied.contains(':') {
             ("::/0", 128)
         } else {
             ("0.0.0.0/0", 32)
         };
-        json!({"ipBlock": {"cidr": any_address, "except": [format!("{denied}/{bits}")]}})
+        json!({"ipBlock": {"cidr": any_address, "except": [format!("{denied}/{prefix_length}")]}})
     };
     let egress = json!([{"to": denied.iter().map(ip_block).collect::<Vec<_>>(), "ports": [{"port": 79, "endPort": 81}]}]);
     let spec = json!({"podSelector": {"matchLabels": {"name": "pod-1"}}, "policyTypes": ["Egress"], "ingress": [], "egress": egress});
     apply_policy(lab, &spec);
     for (allowed, denied) in allowed.iter().zip(&denied) {
-        await_dropped(lab, "pod-1", &with_port_80(denied));
-        await_dropped(
+        await_connection_timeout(lab, "pod-1", &with_port_80(denied));
+        // Port 82 is outside of the policy's port range.
+        await_connection_timeout(
             lab,
             "pod-1",
             &format!("{}82", with_port_80(allowed).strip_suffix("80").unwrap()),
@@ -252,7 +253,7 @@ fn apply_policy(lab: &Lab, spec: &Value) {
 }
 
 /// Waits until a pod's connections to an address get no answer at all.
-fn await_dropped(lab: &Lab, pod: &str, address: &str) {
+fn await_connection_timeout(lab: &Lab, pod: &str, address: &str) {
     until(
         &format!("{pod} does not reach {address}"),
         STEP_TIMEOUT,

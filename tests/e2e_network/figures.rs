@@ -1,6 +1,6 @@
 //! Measures a cluster of three machines: how soon all nodes apply a change of a Service, the CPU time per change, and
-//! the nodes' memory use. The test only prints the results. The variable `KAGERO` names the program, which should be
-//! an optimised build.
+//! the nodes' memory use. The test only prints the results. Set the environment variable `KAGERO` to the path of an
+//! optimised build.
 
 #![allow(
     clippy::disallowed_types,
@@ -26,7 +26,8 @@ use crate::network_lab::{IMAGE, Lab, ROUTER, Setup};
 use crate::{NODES, PODS, await_all_pods_answer, cluster_on, service, with_port_80};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
-const CHANGES: u32 = 200;
+/// How often each measurement changes the Service's selector.
+const CHANGE_COUNT: u32 = 200;
 /// Time between two changes, so that each is handled separately.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -38,15 +39,15 @@ fn enter_namespace(lab: &Lab, machine: &str) {
 
 /// Points the Service `measured` at `pod-1` if `number` is even, otherwise at `pod-2`. Returns the selected
 /// pod.
-fn switch_selector(api: &Client, number: u32) -> &'static str {
+fn select_pod_for_change(api: &Client, number: u32) -> &'static str {
     let pod = PODS[number as usize % 2];
     let patch = json!({"spec": {"selector": {"name": pod}}});
     block_on(api.patch(&format!("{SERVICES}/measured"), Patch::Merge, &patch)).unwrap();
     pod
 }
 
-/// Sends requests from a machine to the address until this pod answers.
-fn await_answer_from(lab: &Lab, machine: usize, address: &str, pod: &str) {
+/// Sends requests from `machine` to `address` until `pod` answers.
+fn request_until_pod_answers(lab: &Lab, machine: usize, address: &str, pod: &str) {
     enter_namespace(lab, &format!("n{machine}"));
     let started_at = Instant::now();
     let fetch_page = || {
@@ -66,14 +67,14 @@ fn await_answer_from(lab: &Lab, machine: usize, address: &str, pod: &str) {
 
 /// Prints how long it takes until all nodes send the Service's traffic to the newly selected pod.
 fn measure_propagation(lab: &Lab, api: &Client, address: &str) {
-    let mut times: Vec<_> = (0..CHANGES)
+    let mut times: Vec<_> = (0..CHANGE_COUNT)
         .map(|number| {
             thread::sleep(CHANGE_INTERVAL);
             let started_at = Instant::now();
-            let pod = switch_selector(api, number);
+            let pod = select_pod_for_change(api, number);
             thread::scope(|scope| {
                 for machine in 1..=NODES {
-                    scope.spawn(move || await_answer_from(lab, machine, address, pod));
+                    scope.spawn(move || request_until_pod_answers(lab, machine, address, pod));
                 }
             });
             started_at.elapsed()
@@ -100,8 +101,8 @@ fn cpu_times(lab: &Lab) -> [Duration; NODES] {
 
 fn measure_cpu_per_change(lab: &Lab, api: &Client) {
     let (started_at, before) = (Instant::now(), cpu_times(lab));
-    for number in 0..CHANGES {
-        switch_selector(api, number);
+    for number in 0..CHANGE_COUNT {
+        select_pod_for_change(api, number);
         thread::sleep(CHANGE_INTERVAL);
     }
     let after_changes = cpu_times(lab);
@@ -109,13 +110,14 @@ fn measure_cpu_per_change(lab: &Lab, api: &Client) {
     let after_idling = cpu_times(lab);
     let leader = &block_on(api.get("/kagero/v1/status")).unwrap()["leader"];
     for index in 0..NODES {
-        // Subtract the idle time's CPU use: (after_changes - before) - (after_idling - after_changes).
+        // Subtract the CPU time of the equally long idle period. The formula is `(after_changes - before) -
+        // (after_idling - after_changes)`, reordered because a `Duration` cannot be negative.
         let cpu_time = (after_changes[index] + after_changes[index])
             .saturating_sub(before[index] + after_idling[index]);
         println!(
             "n{}: {:.2?} of processor time for each change",
             index + 1,
-            cpu_time / CHANGES
+            cpu_time / CHANGE_COUNT
         );
     }
     println!("n1 got the requests, and {leader} leads");
@@ -160,7 +162,7 @@ fn measure_memory_with_pods(lab: &Lab, api: &Client) {
             line.trim_end_matches("kB").trim().parse::<u64>().unwrap() * 1024 / 1_000_000
         };
         let (resident, anonymous) = (megabytes("VmRSS:"), megabytes("RssAnon:"));
-        println!("n{node}: {resident} MB, {anonymous} MB without the program's file");
+        println!("n{node}: {resident} MB, {anonymous} MB without file-backed pages");
     }
 }
 

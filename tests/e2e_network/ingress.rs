@@ -1,5 +1,5 @@
-//! Tests requests to an Ingress by its host name, with a certificate from an ACME server that runs on the lab's router.
-//! Each check sends requests in all address families of its cluster.
+//! Tests requests to an Ingress by its host name, with a certificate from an ACME server that runs on the router of the
+//! `Lab` (the test's machines and their network). Each check sends requests in all address families of its cluster.
 
 use std::net::SocketAddr;
 
@@ -25,23 +25,25 @@ const WEB_SOCKET_SCRIPT: &str = r#"
 /// Pebble resolves every name to the second node.
 pub fn start_pebble(lab: &mut Lab) -> Pebble {
     let family = lab.setup.machine_families[0];
+    // Pebble listens on the router's end (1) of the link to machine 1. The ports are for ACME, ACME management, DNS and
+    // DNS management.
     let addresses =
         [14_000, 15_000, 8_053, 8_055].map(|port| SocketAddr::new(family.link_address(1, 1), port));
-    let pebble = Pebble::start(addresses, family.at(2, 80), |program| {
+    let pebble = Pebble::start(addresses, family.machine_address(2, 80), |program| {
         lab.command(ROUTER, program)
     });
     lab.variables = vec![
         ("SSL_CERT_FILE", pebble.server_ca_file()),
         ("KAGERO_ACME_EMAIL", "me@example.com".to_owned()),
-        ("KAGERO_ACME_SERVER", pebble.directory.clone()),
+        ("KAGERO_ACME_SERVER", pebble.directory_url.clone()),
         ("KAGERO_DNS_UPSTREAM", pebble.dns_address.to_string()),
     ];
     pebble
 }
 
-/// Checks routing by path, HTTPS and WebSockets. Needs the Services `web` and `by-hand` from earlier checks, and an
-/// Ingress that forwards all other hosts to `web`.
-pub fn check(lab: &Lab, pebble: &Pebble) {
+/// Checks routing by path, HTTPS and WebSockets. Earlier checks must have created the Service `web`, the Service
+/// `by-hand` (whose hand-written endpoint is `pod-2`), and an Ingress whose default backend is `web`.
+pub fn run_checks(lab: &Lab, pebble: &Pebble) {
     let path = |path, path_type, service| json!({"path": path, "pathType": path_type, "backend": {"service": {"name": service, "port": {"number": 80}}}});
     let paths = [
         path("/two", "Prefix", "by-hand"),
@@ -54,23 +56,24 @@ pub fn check(lab: &Lab, pebble: &Pebble) {
             let curl = format!(
                 "curl -sS -m 5 -w '%{{http_version}} %{{http_code}}' --cacert {} --connect-to '::{}' https://{HOST}",
                 pebble.issuer_ca_file(),
-                family.at(node, 443)
+                family.machine_address(node, 443)
             );
             let page = until("the certificate is trusted", FORMATION_TIMEOUT, || {
-                lab.try_on(ROUTER, &format!("{curl}/two/x"))
+                lab.try_run_on(ROUTER, &format!("{curl}/two/x"))
             });
             // curl prints the body, the HTTP version and the status code.
             assert_eq!(page, "pod-2\n2 200");
-            let page = lab.on(ROUTER, &format!("{curl}/two/client"));
+            let page = lab.run_on(ROUTER, &format!("{curl}/two/client"));
             assert!(page.contains("no Service default/missing"), "{page}");
         }
+        // Connect to the machine's end (2) of the link between machine 3 and the router.
         let script = format!(
             "perl -MIO::Socket::IP -e '{WEB_SOCKET_SCRIPT}' {}",
             family.link_address(3, 2)
         );
         assert_eq!(
             until("the WebSocket opens", STEP_TIMEOUT, || lab
-                .try_on(ROUTER, &script)),
+                .try_run_on(ROUTER, &script)),
             "hello\n"
         );
     }

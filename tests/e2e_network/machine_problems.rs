@@ -1,4 +1,5 @@
-//! Tests problems on machines: each problem must be reported, and must not disturb anything else.
+//! Tests problems on machines: each problem must be reported, and must not disturb anything else. A `Lab` is a set of
+//! machines (`n1`, `n2`, …), each in its own network namespace.
 
 use rustix::process::Signal;
 use serde_json::json;
@@ -17,18 +18,18 @@ fn a_node_refuses_cidrs_that_overlap_a_route_of_its_machine() {
         ("10.42.200.0/24", "--pod-cidr: range 10.42.0.0/16"),
         ("10.43.7.0/24", "--service-cidr: range 10.43.0.0/16"),
     ] {
-        lab.on("n1", &format!("ip route add {route} dev eth0"));
+        lab.run_on("n1", &format!("ip route add {route} dev eth0"));
         lab.start(1);
         let log = until("the node exits", STEP_TIMEOUT, || {
-            lab.failure(1).ok_or_else(String::new)
+            lab.log_if_failed(1).ok_or_else(String::new)
         });
         assert!(
             log.contains(&format!("{range_in_message} overlaps {route}")),
             "{log}"
         );
-        lab.on("n1", &format!("ip route del {route}"));
+        lab.run_on("n1", &format!("ip route del {route}"));
     }
-    assert_eq!(lab.on("n1", "nft list tables"), "");
+    assert_eq!(lab.run_on("n1", "nft list tables"), "");
 }
 
 #[test]
@@ -36,12 +37,12 @@ fn a_cluster_survives_a_rule_flush_a_firewall_and_a_dead_machine() {
     let lab = cluster_with_services();
     await_all_pods_answer(&lab, "pod-1", "web");
     a_secret_without_a_key_pair_is_reported(&lab);
-    flushed_policies_return_while_services_keep_changing(&lab);
+    flushed_network_policies_are_restored_while_a_service_keeps_changing(&lab);
     a_firewall_is_reported_with_the_command_that_opens_it(&lab);
-    a_machine_dies_while_connections_are_open(&lab);
+    a_dead_machine_breaks_only_the_connections_to_its_pods(&lab);
 }
 
-/// The Ingress must still serve plain HTTP, here at the second node's address.
+/// The TLS Secret of an Ingress is invalid. The Ingress must still serve plain HTTP; `10.77.2.2` is the second node.
 fn a_secret_without_a_key_pair_is_reported(lab: &Lab) {
     let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
     lab.apply(&[
@@ -56,13 +57,13 @@ fn a_secret_without_a_key_pair_is_reported(lab: &Lab) {
 
 /// A node periodically checks its kernel rules, and restores missing ones. Here a Service changes more often than the
 /// check runs. These changes must not delay the check.
-fn flushed_policies_return_while_services_keep_changing(lab: &Lab) {
+fn flushed_network_policies_are_restored_while_a_service_keeps_changing(lab: &Lab) {
     let spec = json!({"podSelector": {"matchLabels": {"name": "nobody"}}});
     lab.apply(&[
         json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "any"}, "spec": spec}),
     ]);
-    let has_policies = || lab.try_on("n2", "nft list table ip kagero_policies");
-    until("the policy is in force", STEP_TIMEOUT, has_policies);
+    let list_policy_rules = || lab.try_run_on("n2", "nft list table ip kagero_policies");
+    until("the policy is in force", STEP_TIMEOUT, list_policy_rules);
     let mut port = 1_000;
     let mut change_service = || {
         port += 1;
@@ -72,35 +73,39 @@ fn flushed_policies_return_while_services_keep_changing(lab: &Lab) {
     change_service();
     await_all_pods_answer(lab, "pod-2", "changing:1001");
     change_service();
-    lab.on("n2", "nft flush ruleset");
+    lab.run_on("n2", "nft flush ruleset");
     until("the policy is back", STEP_TIMEOUT, || {
         change_service();
-        has_policies()
+        list_policy_rules()
     });
     await_all_pods_answer(lab, "pod-2", "web");
 }
 
-/// Imitates the firewall ufw, in which the administrator has opened only the TCP ports.
+/// Imitates the firewall `ufw` with only TCP ports open. An Event must show the `ufw allow` command that is missing.
 fn a_firewall_is_reported_with_the_command_that_opens_it(lab: &Lab) {
     let allow_commands =
         ["-p tcp", "-i lo"].map(|filter| format!("iptables-nft -A INPUT {filter} -j ACCEPT"));
-    lab.on(
+    lab.run_on(
         "n2",
         &format!("{}; iptables-nft -P INPUT DROP", allow_commands.join("; ")),
     );
     let remote_pod = with_port_80(&addresses(lab, "pod-3")[0]);
-    for (address, command) in [("web", "from 10.42.0.0/16"), (&remote_pod, "7443/udp")] {
-        until("an Event has the command", STEP_TIMEOUT, || {
-            let response = lab.run_in("pod-2", &format!("curl -sS -m 1 http://{address}/"));
-            response.unwrap_err();
-            check_event(lab, "n2", &format!("`ufw allow {command}`"))
-        });
+    for (address, ufw_rule) in [("web", "from 10.42.0.0/16"), (&remote_pod, "7443/udp")] {
+        until(
+            "an Event shows the `ufw allow` command",
+            STEP_TIMEOUT,
+            || {
+                let response = lab.run_in("pod-2", &format!("curl -sS -m 1 http://{address}/"));
+                response.unwrap_err();
+                check_event(lab, "n2", &format!("`ufw allow {ufw_rule}`"))
+            },
+        );
     }
-    lab.on("n2", "iptables-nft -A INPUT -s 10.42.0.0/16 -j ACCEPT; iptables-nft -A INPUT -p udp --dport 7443 -j ACCEPT");
+    lab.run_on("n2", "iptables-nft -A INPUT -s 10.42.0.0/16 -j ACCEPT; iptables-nft -A INPUT -p udp --dport 7443 -j ACCEPT");
     await_all_pods_answer(lab, "pod-2", "web");
 }
 
-fn a_machine_dies_while_connections_are_open(lab: &Lab) {
+fn a_dead_machine_breaks_only_the_connections_to_its_pods(lab: &Lab) {
     let services = [2, 3].map(|number| {
         let spec = json!({"selector": {"name": format!("pod-{number}")}, "ports": [{"port": 80}]});
         service(&format!("only-{number}"), spec)
@@ -119,7 +124,7 @@ fn a_machine_dies_while_connections_are_open(lab: &Lab) {
                 .then_some(())
                 .ok_or(sockets)
         });
-        lab.on("n3", "ip link set eth0 down");
+        lab.run_on("n3", "ip link set eth0 down");
         signal(lab.pid(3), Signal::KILL);
         assert_eq!(request_to_n2.join().unwrap().unwrap(), "pod-2\n");
         request_to_n3.join().unwrap().unwrap_err();

@@ -1,4 +1,6 @@
 //! Tests how programs in pods get their credentials and use the API. Also tests changes to running pods.
+//!
+//! `pod-1` and `pod-2` already run when a check starts. In calls of `Lab`'s methods, a number selects a node.
 
 use serde_json::{Value, json};
 
@@ -12,10 +14,10 @@ use crate::workloads::{
 /// The standard directory of a pod's ServiceAccount files.
 const ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Gives a script the shell function `get URL …`, which calls the API with the pod's own token.
-fn with_token(script: &str) -> String {
+/// Prepends the shell function `call_api URL …` to a script. The function runs curl with the pod's own token.
+fn with_call_api(script: &str) -> String {
     format!(
-        r#"get() {{ curl -sS --cacert {ACCOUNT_DIR}/ca.crt -H "Authorization: Bearer $(cat {ACCOUNT_DIR}/token)" "$@"; }}
+        r#"call_api() {{ curl -sS --cacert {ACCOUNT_DIR}/ca.crt -H "Authorization: Bearer $(cat {ACCOUNT_DIR}/token)" "$@"; }}
 {script}"#
     )
 }
@@ -27,8 +29,9 @@ fn write_subresource(lab: &Lab, verb: &str, path: &str, body: &Value) -> Value {
         _ => ("PATCH", "application/strategic-merge-patch+json"),
     };
     let url = format!("https://kubernetes.default.svc/api/v1/namespaces/default/pods/{path}");
-    let script = format!("get -X {method} -H 'Content-Type: {content_type}' -d '{body}' {url}");
-    let printed = lab.run_in("pod-1", &with_token(&script)).unwrap();
+    let script =
+        format!("call_api -X {method} -H 'Content-Type: {content_type}' -d '{body}' {url}");
+    let printed = lab.run_in("pod-1", &with_call_api(&script)).unwrap();
     let answer: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!(answer["kind"], "Pod", "{answer}");
     answer
@@ -40,10 +43,10 @@ fn write_subresource(lab: &Lab, verb: &str, path: &str, body: &Value) -> Value {
 pub fn a_pod_has_its_service_account_files(lab: &Lab) {
     let script = format!(
         r#"cat {ACCOUNT_DIR}/namespace; echo
-get -X POST -H 'Content-Type: application/json' -d '{{"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}}' \
+call_api -X POST -H 'Content-Type: application/json' -d '{{"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}}' \
     https://kubernetes.default.svc/apis/authentication.k8s.io/v1/selfsubjectreviews"#
     );
-    let printed = lab.run_in("pod-1", &with_token(&script)).unwrap();
+    let printed = lab.run_in("pod-1", &with_call_api(&script)).unwrap();
     let (namespace, review) = printed.split_once('\n').unwrap();
     assert_eq!(namespace, "default");
     let user = "system:serviceaccount:default:default";
@@ -51,38 +54,38 @@ get -X POST -H 'Content-Type: application/json' -d '{{"apiVersion": "authenticat
 }
 
 /// A pod verifies its own token with the key that OIDC discovery publishes. The script converts the key and the
-/// signature to DER, which openssl needs.
+/// signature to DER, which openssl needs. The long hexadecimal constant is the DER header of a P-256 public key.
 ///
 /// Conformance: `serviceaccount-oidc`.
 fn a_pod_verifies_its_token_through_oidc_discovery(lab: &Lab) {
     let script = format!(
         r#"cd /dev/shm
 field() {{ sed "s/.*\"$1\":\"\([^\"]*\)\".*/\1/"; }}
-raw() {{ t=$(echo "$1" | tr -- -_ +/); while [ $((${{#t}} % 4)) != 0 ]; do t="$t="; done; echo "$t" | openssl base64 -d -A; }}
-number() {{
+decode() {{ t=$(echo "$1" | tr -- -_ +/); while [ $((${{#t}} % 4)) != 0 ]; do t="$t="; done; echo "$t" | openssl base64 -d -A; }}
+der_integer() {{
     n=$1
     while [ "${{n#00}}" != "$n" ]; do n=${{n#00}}; done
     case $n in [89a-f]*) n=00$n ;; esac
     printf '02%02x%s' $((${{#n}} / 2)) "$n"
 }}
-keys=$(get https://kubernetes.default.svc/.well-known/openid-configuration | field jwks_uri)
-key=$(get "$keys")
+jwks_uri=$(call_api https://kubernetes.default.svc/.well-known/openid-configuration | field jwks_uri)
+key=$(call_api "$jwks_uri")
 {{
     echo 3059301306072a8648ce3d020106082a8648ce3d03010703420004 | xxd -r -p
-    raw "$(echo "$key" | field x)"; raw "$(echo "$key" | field y)"
+    decode "$(echo "$key" | field x)"; decode "$(echo "$key" | field y)"
 }} >key
 token=$(cat {ACCOUNT_DIR}/token)
-signature=$(raw "${{token##*.}}" | xxd -p -c 64)
-both=$(number "$(echo "$signature" | cut -c 1-64)")$(number "$(echo "$signature" | cut -c 65-128)")
-printf '30%02x%s' $((${{#both}} / 2)) "$both" | xxd -r -p >signature
+signature=$(decode "${{token##*.}}" | xxd -p -c 64)
+r_and_s=$(der_integer "$(echo "$signature" | cut -c 1-64)")$(der_integer "$(echo "$signature" | cut -c 65-128)")
+printf '30%02x%s' $((${{#r_and_s}} / 2)) "$r_and_s" | xxd -r -p >signature
 printf %s "${{token%.*}}" | openssl dgst -sha256 -verify key -keyform DER -signature signature"#
     );
-    let printed = lab.run_in("pod-1", &with_token(&script)).unwrap();
+    let printed = lab.run_in("pod-1", &with_call_api(&script)).unwrap();
     assert_eq!(printed, "Verified OK\n");
 }
 
-/// A projected volume can contain a token for another audience.
-fn serviceaccount_projected_token(lab: &Lab) {
+/// Conformance: `serviceaccount-projected-token`.
+fn a_projected_volume_can_contain_a_token_for_another_audience(lab: &Lab) {
     let source = json!({"serviceAccountToken": {"path": "own", "audience": "vault", "expirationSeconds": 7_200}});
     let mounts = json!([{"name": "token", "mountPath": "/token"}]);
     let container =
@@ -123,7 +126,7 @@ fn ephemeral_containers_can_be_added_to_a_running_pod(lab: &Lab) {
 const PRINT_LIMITS: &str = "cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us 2>/dev/null || \
     { cat memory.max; cut -d ' ' -f 1 cpu.max; }";
 
-/// Waits until a container's status and its cgroup have these limits.
+/// Waits until a container's status and its cgroup have these limits. One millicore is a CPU quota of 100 µs.
 fn await_limits(lab: &Lab, pod: &str, container: &str, millicores: u64, mebibytes: u64) {
     let expected = format!("{}\n{}\n", mebibytes << 20, millicores * 100);
     until(&format!("{container} is resized"), STEP_TIMEOUT, || {
@@ -152,7 +155,7 @@ fn await_limits(lab: &Lab, pod: &str, container: &str, millicores: u64, mebibyte
     });
 }
 
-fn amounts(millicores: u64, mebibytes: u64) -> Value {
+fn cpu_and_memory(millicores: u64, mebibytes: u64) -> Value {
     json!({"cpu": format!("{millicores}m"), "memory": format!("{mebibytes}Mi")})
 }
 
@@ -175,8 +178,7 @@ fn one_patch_resizes_six_containers(lab: &Lab) {
     // Each pair is the CPU limit in millicores and the memory limit in MiB.
     let old_limits = [(20, 40), (10, 50), (20, 50), (30, 60), (30, 60)];
     let new_limits = [(20, 60), (10, 40), (20, 40), (10, 60), (30, 60), (40, 70)];
-    let resources =
-        |(cpu, memory)| json!({"requests": amounts(5, 10), "limits": amounts(cpu, memory)});
+    let resources = |(cpu, memory)| json!({"requests": cpu_and_memory(5, 10), "limits": cpu_and_memory(cpu, memory)});
     let initial = [json!({})].into_iter().chain(old_limits.map(resources));
     start_pod(lab, "six", &initial.collect::<Vec<_>>());
     let containers = new_limits.map(resources).into_iter().enumerate();
@@ -189,8 +191,8 @@ fn one_patch_resizes_six_containers(lab: &Lab) {
     }
 }
 
-/// Resizes a pod with a PUT, from a CPU request of 2m to 1m. Both requests give the kernel's smallest CPU weight, but
-/// the status must still show the new request.
+/// Resizes a pod with a PUT, from a CPU request of 2m to 1m. Both values give the kernel's smallest CPU weight, but the
+/// status must still show the new value.
 ///
 /// Conformance: `resize-by-update`, `resize-equivalent`.
 fn the_status_shows_a_resize_that_does_not_change_the_cgroup(lab: &Lab) {
@@ -236,7 +238,7 @@ fn await_limits_of_pod(lab: &Lab, pod: &str, resources: &Value, millicores: u64,
             "cd /sys/fs/cgroup; cat memory/{cgroup}/memory.limit_in_bytes cpu/{cgroup}/cpu.cfs_quota_us 2>/dev/null ||
             {{ cat {cgroup}/memory.max; cut -d ' ' -f 1 {cgroup}/cpu.max; }}"
         );
-        let printed = lab.try_on("n3", &script)?;
+        let printed = lab.try_run_on("n3", &script)?;
         (printed == expected).then_some(()).ok_or(printed)
     });
 }
@@ -256,17 +258,16 @@ fn pod_level_resources_can_be_set_and_resized(lab: &Lab) {
             json!({"containers": [container("c0"), container("c1")], "resources": pod_level});
         lab.start_pod(name, 3, &json!({}), &spec);
     };
-    let guaranteed = json!({"requests": amounts(100, 100), "limits": amounts(100, 100)});
+    let guaranteed =
+        json!({"requests": cpu_and_memory(100, 100), "limits": cpu_and_memory(100, 100)});
     run_pod("whole", &guaranteed, &json!({}));
     let pod = lab.get(1, "pod whole").unwrap();
     assert_eq!(pod["spec"]["resources"], guaranteed);
     assert_eq!(pod["status"]["qosClass"], "Guaranteed");
     await_limits_of_pod(lab, "whole", &guaranteed, 100, 100);
 
-    let resources =
-        |(cpu, memory)| json!({"requests": amounts(5, 10), "limits": amounts(cpu, memory)});
-    let pod_level =
-        |(cpu, memory)| json!({"requests": amounts(20, 30), "limits": amounts(cpu, memory)});
+    let resources = |(cpu, memory)| json!({"requests": cpu_and_memory(5, 10), "limits": cpu_and_memory(cpu, memory)});
+    let pod_level = |(cpu, memory)| json!({"requests": cpu_and_memory(20, 30), "limits": cpu_and_memory(cpu, memory)});
     run_pod("part", &pod_level((60, 80)), &resources((50, 60)));
     for (pod_limits, limits) in [((90, 100), (70, 90)), ((40, 70), (30, 50))] {
         let container = |name: &str| json!({"name": name, "resources": resources(limits)});
@@ -285,7 +286,7 @@ fn pod_level_resources_can_be_set_and_resized(lab: &Lab) {
     }
 }
 
-/// A cluster whose pods may do everything with the API.
+/// A cluster whose pods have the role `cluster-admin`.
 fn cluster_with_admin_pods() -> Lab {
     let lab = crate::cluster(Setup::IPV4);
     let account = "--clusterrole=cluster-admin --serviceaccount=default:default";
@@ -294,10 +295,11 @@ fn cluster_with_admin_pods() -> Lab {
     lab
 }
 
+// Defines one test, whose name follows the colon. The test starts a cluster and runs the listed checks in it.
 in_one_cluster! {
     a_pod_has_its_service_account_files
     a_pod_verifies_its_token_through_oidc_discovery
-    serviceaccount_projected_token
+    a_projected_volume_can_contain_a_token_for_another_audience
     ephemeral_containers_can_be_added_to_a_running_pod
     one_patch_resizes_six_containers
     the_status_shows_a_resize_that_does_not_change_the_cgroup

@@ -1,5 +1,8 @@
-//! Tests which pods a Service chooses, and which client address the pods see. Each check sends requests in all address
+//! Tests how a Service chooses pods, and which client address the pods see. Each check sends requests in all address
 //! families of its cluster.
+//!
+//! Three machines each run one node and one web server pod: `pod-1` to `pod-3`, with the label `app=web`. A router
+//! connects the machines, and acts as the client outside the cluster.
 
 use std::net::SocketAddr;
 
@@ -12,10 +15,14 @@ use crate::{
     with_port_80,
 };
 
-pub fn check(lab: &Lab) {
+/// In `family.link_address(machine, end)`, these values select one end of the link between the router and a machine.
+const ROUTER_END: u8 = 1;
+const MACHINE_END: u8 = 2;
+
+pub fn run_checks(lab: &Lab) {
     large_responses_arrive_from_other_machines(lab);
-    local_traffic_from_outside_keeps_the_clients_address(lab);
-    local_traffic_from_pods_stays_on_their_machine(lab);
+    a_local_external_traffic_policy_keeps_the_clients_address(lab);
+    a_local_internal_traffic_policy_keeps_requests_on_the_machine(lab);
     external_addresses_and_names_lead_to_pods(lab);
     a_client_sticks_to_one_pod(lab);
     manual_endpoint_slices_are_served(lab);
@@ -45,7 +52,7 @@ fn large_responses_arrive_from_other_machines(lab: &Lab) {
     }
 }
 
-fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
+fn a_local_external_traffic_policy_keeps_the_clients_address(lab: &Lab) {
     let spec = json!({
         "type": "LoadBalancer", "externalTrafficPolicy": "Local", "selector": {"name": "pod-3"},
         "ports": [{"port": 8090, "targetPort": 80}],
@@ -54,7 +61,7 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
     let families = lab.setup.pod_families;
     let node_ips: Vec<_> = families
         .iter()
-        .map(|family| family.link_address(3, 2).to_string())
+        .map(|family| family.link_address(3, MACHINE_END).to_string())
         .collect();
     let spec = until("only the pod's node is listed", STEP_TIMEOUT, || {
         let local = lab.get(1, "service local")?;
@@ -66,7 +73,7 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
     let ports = [&spec["ports"][0]["nodePort"], &spec["healthCheckNodePort"]];
     let [node_port, health_port] = ports.map(|port| port.to_string().parse().unwrap());
     let curl = |options: &str, address: SocketAddr| {
-        lab.try_on(
+        lab.try_run_on(
             ROUTER,
             &format!("curl -sS -m 5 {options} http://{address}/client"),
         )
@@ -74,12 +81,12 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
     for family in families {
         for port in [8090, node_port] {
             let client_ip = until("the pod answers", STEP_TIMEOUT, || {
-                curl("", family.at(3, port))
+                curl("", family.machine_address(3, port))
             });
             assert!(
                 client_ip
                     .trim()
-                    .ends_with(&family.link_address(3, 1).to_string()),
+                    .ends_with(&family.link_address(3, ROUTER_END).to_string()),
                 "{client_ip}"
             );
         }
@@ -88,17 +95,17 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
             assert_eq!(
                 until("the health port answers", STEP_TIMEOUT, || curl(
                     options,
-                    family.at(node, health_port)
+                    family.machine_address(node, health_port)
                 )),
                 code
             );
         }
         // The first node has no pod of this Service, so the request must fail.
-        curl("", family.at(1, node_port)).unwrap_err();
+        curl("", family.machine_address(1, node_port)).unwrap_err();
     }
 }
 
-fn local_traffic_from_pods_stays_on_their_machine(lab: &Lab) {
+fn a_local_internal_traffic_policy_keeps_requests_on_the_machine(lab: &Lab) {
     let spec = json!({"internalTrafficPolicy": "Local", "selector": {"app": "web"}});
     for address in create_service(lab, "near", &spec) {
         for pod in PODS {
@@ -119,9 +126,12 @@ fn external_addresses_and_names_lead_to_pods(lab: &Lab) {
         &json!({"externalIPs": external_ips, "selector": {"app": "web"}}),
     );
     for (address, family) in external_ips.into_iter().zip(lab.setup.pod_families) {
-        lab.on(
+        lab.run_on(
             ROUTER,
-            &format!("ip route add {address} via {}", family.link_address(2, 2)),
+            &format!(
+                "ip route add {address} via {}",
+                family.link_address(2, MACHINE_END)
+            ),
         );
         await_all_pods_answer(lab, ROUTER, &with_port_80(address));
     }
@@ -179,7 +189,7 @@ fn unready_and_terminating_pods_serve_only_as_a_fallback(lab: &Lab) {
         json!({"lifecycle": {"preStop": {"sleep": {"seconds": 90}}}}),
     );
     lab.kubectl(1, "delete pod leaving --wait=false").unwrap();
-    let service_for = |name, publish_unready: bool| {
+    let service_addresses = |name, publish_unready: bool| {
         let ports = json!([{"port": 80, "targetPort": "page"}]);
         create_service(
             lab,
@@ -187,7 +197,8 @@ fn unready_and_terminating_pods_serve_only_as_a_fallback(lab: &Lab) {
             &json!({"selector": {"app": "last"}, "publishNotReadyAddresses": publish_unready, "ports": ports}),
         )
     };
-    let (ready_only, with_unready) = (service_for("usual", false), service_for("published", true));
+    let ready_only = service_addresses("ready-only", false);
+    let with_unready = service_addresses("with-unready", true);
     for (ready_only, with_unready) in ready_only.iter().zip(&with_unready) {
         await_only_responders(lab, "pod-3", ready_only, &["leaving"]);
         await_only_responders(lab, "pod-3", with_unready, &["leaving", "unready"]);

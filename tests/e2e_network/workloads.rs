@@ -1,35 +1,35 @@
-//! Tests that the replicas of controllers answer requests, and runs an application with several components.
+//! Tests that the pods of ReplicaSets and ReplicationControllers answer requests. Also runs a guest book application.
 
 use serde_json::{Value, json};
 
 use crate::dev::{STEP_TIMEOUT, items, until};
 use crate::network_lab::{IMAGE, Lab};
 
-/// The program of a guest book's three components; its argument selects one. `primary` stores entries, `replica` copies
-/// them, and `front` writes to `primary` and reads from `replica`.
+/// A Perl program that runs one of the guest book's three components. Its argument names the component. `primary`
+/// stores entries, `replica` copies them, and `front` writes to `primary` and reads from `replica`.
 const GUEST_BOOK: &str = r#"
 use IO::Socket::INET;
-my ($part, $all) = ($ARGV[0], "");
+my ($part, $entries) = ($ARGV[0], "");
 sub ask {
-    my $to = IO::Socket::INET->new(PeerAddr => $_[0], PeerPort => 80, Timeout => 3) or return "";
-    print $to "GET $_[1] HTTP/1.0\r\n\r\n";
-    my $said = join "", <$to>;
-    $said =~ s/.*?\r\n\r\n//s;
-    return $said;
+    my $socket = IO::Socket::INET->new(PeerAddr => $_[0], PeerPort => 80, Timeout => 3) or return "";
+    print $socket "GET $_[1] HTTP/1.0\r\n\r\n";
+    my $response = join "", <$socket>;
+    $response =~ s/.*?\r\n\r\n//s;
+    return $response;
 }
 my $server = IO::Socket::INET->new(LocalPort => 80, Listen => 99, ReuseAddr => 1) or die $!;
 while (my $client = $server->accept) {
     my ($path) = <$client> =~ m{GET /(\S*)};
-    if ($part eq "replica") { $all = ask("primary", "/") }
-    elsif ($part eq "front" && $path) { $all = ask("primary", "/$path") }
-    elsif ($part eq "front") { $all = ask("replica", "/") }
-    elsif ($path) { $all .= "$path\n" }
-    print $client "HTTP/1.0 200 OK\r\n\r\n$all";
+    if ($part eq "replica") { $entries = ask("primary", "/") }
+    elsif ($part eq "front" && $path) { $entries = ask("primary", "/$path") }
+    elsif ($part eq "front") { $entries = ask("replica", "/") }
+    elsif ($path) { $entries .= "$path\n" }
+    print $client "HTTP/1.0 200 OK\r\n\r\n$entries";
     close $client;
 }"#;
 
 /// A pod template with one container. `overrides` is merged into the container.
-fn template(app: &str, overrides: &Value) -> Value {
+fn pod_template(app: &str, overrides: &Value) -> Value {
     let mut container = json!({"name": "c", "image": IMAGE, "imagePullPolicy": "Never"});
     json_patch::merge(&mut container, overrides);
     json!({
@@ -60,7 +60,7 @@ fn await_replicas_serve(lab: &Lab, app: &str, count: usize) {
 /// Each replica of a ReplicaSet answers requests.
 pub fn replicaset_serves(lab: &Lab) {
     let spec = json!({
-        "replicas": 2, "selector": {"matchLabels": {"app": "rs"}}, "template": template("rs", &json!({})),
+        "replicas": 2, "selector": {"matchLabels": {"app": "rs"}}, "template": pod_template("rs", &json!({})),
     });
     lab.apply(
         &[json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": {"name": "rs"}, "spec": spec})],
@@ -72,8 +72,7 @@ pub fn replicaset_serves(lab: &Lab) {
 ///
 /// Conformance: `rc-serves`, `kubectl-rc-create`, `kubectl-rc-scale`.
 pub fn a_replication_controller_serves_before_and_after_scaling(lab: &Lab) {
-    let spec =
-        json!({"replicas": 2, "selector": {"app": "rc"}, "template": template("rc", &json!({}))});
+    let spec = json!({"replicas": 2, "selector": {"app": "rc"}, "template": pod_template("rc", &json!({}))});
     lab.apply(
         &[json!({"apiVersion": "v1", "kind": "ReplicationController", "metadata": {"name": "rc"}, "spec": spec})],
     );
@@ -87,10 +86,10 @@ pub fn a_replication_controller_serves_before_and_after_scaling(lab: &Lab) {
 
 /// The guest book's components find each other through Services, and an entry that is written can be read back.
 pub fn kubectl_guestbook(lab: &Lab) {
-    let objects_of = |(name, replicas): (&str, usize)| {
+    let deployment_and_service = |(name, replicas): (&str, usize)| {
         let command = json!({"command": ["/usr/bin/perl", "-e", GUEST_BOOK, name]});
         let spec = json!({
-            "replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template(name, &command),
+            "replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": pod_template(name, &command),
         });
         let service_spec = json!({"selector": {"app": name}, "ports": [{"port": 80}]});
         [
@@ -102,7 +101,7 @@ pub fn kubectl_guestbook(lab: &Lab) {
     lab.apply(
         &components
             .into_iter()
-            .flat_map(objects_of)
+            .flat_map(deployment_and_service)
             .collect::<Vec<_>>(),
     );
     let await_entry = |text: &str| {

@@ -1,4 +1,5 @@
-//! Tests ServiceAccounts and their tokens, at a node with a cluster secret.
+//! Tests ServiceAccounts and their tokens. A node issues tokens and requires authentication only if it has the
+//! cluster's secret.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,7 +26,7 @@ use crate::support::client::{Answer, Api, WatchStream, get, patch, post, send, s
 use crate::support::{Backend, state};
 
 const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
-const REVIEWS: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
+const TOKEN_REVIEWS: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 
 /// A `Network` that only provides the cluster's secret. It cannot listen or connect.
 struct SecretNetwork(ClusterSecret);
@@ -59,8 +60,8 @@ async fn send_with_token(api: &impl Api, token: &str, request: TestRequest) -> A
     send(api, request.insert_header(header)).await
 }
 
-/// Returns the backend, an API for the administrator, an API that requires authentication, and a new token of the
-/// ServiceAccount `ci`.
+/// Returns the backend, an API that treats every client as the administrator, an API that requires authentication, and
+/// a new token of the ServiceAccount `ci`.
 async fn apis_with_ci_token() -> (Addr<Backend>, impl Api, impl Api, String) {
     let (backend, admin_api) = start().await;
     let account = json!({"metadata": {"name": "ci"}});
@@ -88,13 +89,13 @@ async fn apis_with_ci_token() -> (Addr<Backend>, impl Api, impl Api, String) {
     (backend, admin_api, secured_api, token)
 }
 
-/// An attacker who compromises a worker has its certificate and key. `actors/tests/workers.rs` tests the requests
-/// between nodes.
+/// A worker is a node that only runs pods. An attacker who compromises a worker gets its certificate and key, so these
+/// must not give access to the API. `actors/tests/workers.rs` tests what a worker may ask of other nodes.
 #[actix_web::test]
 async fn a_workers_certificate_grants_access_to_no_resource() {
     let (_backend, _admin, secured_api, _) = apis_with_ci_token().await;
     let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
-    let allowed = TokenScope {
+    let token_scope = TokenScope {
         token: "spot".to_owned(),
         nodes: vec!["*".to_owned()],
         labels: BTreeMap::new(),
@@ -104,9 +105,17 @@ async fn a_workers_certificate_grants_access_to_no_resource() {
         node: "admin".to_owned(),
         labels: BTreeMap::new(),
     };
-    let (key, now) = (WorkerKey::new([1; 32]), SystemClock::new().wall().into());
-    let tokens = JoinTokenIssuer::new(&secret);
-    let chain = tokens.certify((&allowed, &join_request), (&key.public, None), now, [2; 32]);
+    let (key, now) = (
+        WorkerKey::new([1; 32]),
+        SystemClock::new().wall_time().into(),
+    );
+    let issuer = JoinTokenIssuer::new(&secret);
+    let chain = issuer.certify(
+        (&token_scope, &join_request),
+        (&key.public, None),
+        now,
+        [2; 32],
+    );
     let certificate = Authorities::new(&secret, Realm::Api).verify_client(&chain.unwrap()[0], now);
     let certificate = Rc::new(certificate);
     let mut paths = vec!["/metrics".to_owned(), "/kagero/v1/status".to_owned()];
@@ -159,7 +168,7 @@ async fn a_token_review_authenticates_only_a_valid_token() {
     post(&admin_api, &format!("{rbac}/clusterrolebindings"), &binding).await;
     let review = async |reviewed_token: &str, audiences: Value| {
         let body = json!({"spec": {"token": reviewed_token, "audiences": audiences}});
-        let request = TestRequest::post().uri(REVIEWS).set_json(&body);
+        let request = TestRequest::post().uri(TOKEN_REVIEWS).set_json(&body);
         let answer = send_with_token(&secured_api, &token, request).await;
         assert_eq!(answer.code, 201, "{}", answer.text());
         answer.json()["status"].clone()
@@ -185,7 +194,7 @@ async fn a_token_authenticates_until_its_account_is_deleted() {
     let (_backend, admin_api, secured_api, token) = apis_with_ci_token().await;
     let list = || TestRequest::get().uri(ACCOUNTS);
     let denied = send_with_token(&secured_api, &token, list()).await;
-    let status = denied.fails(403, "Forbidden");
+    let status = denied.assert_fails(403, "Forbidden");
     let message_text = status["message"].as_str().unwrap();
     assert!(
         message_text.contains("User \"system:serviceaccount:default:ci\" cannot list"),
@@ -193,7 +202,7 @@ async fn a_token_authenticates_until_its_account_is_deleted() {
     );
     send_with_token(&secured_api, "a.b.c", list())
         .await
-        .fails(401, "Unauthorized");
+        .assert_fails(401, "Unauthorized");
     send(
         &admin_api,
         TestRequest::delete().uri(&format!("{ACCOUNTS}/ci")),
@@ -201,15 +210,15 @@ async fn a_token_authenticates_until_its_account_is_deleted() {
     .await;
     let status = send_with_token(&secured_api, &token, list())
         .await
-        .fails(401, "Unauthorized");
+        .assert_fails(401, "Unauthorized");
     let message_text = status["message"].as_str().unwrap();
     assert!(
         message_text.contains("ended with its ServiceAccount \"ci\""),
         "{message_text}"
     );
-    // The administrator's API has no cluster secret, so it cannot issue tokens.
+    // `admin_api` has no cluster secret, so it cannot issue tokens.
     let answer = post(&admin_api, &format!("{ACCOUNTS}/default/token"), &json!({})).await;
-    answer.fails(400, "BadRequest");
+    answer.assert_fails(400, "BadRequest");
 }
 
 #[actix_web::test]
@@ -230,7 +239,7 @@ async fn a_watch_ends_when_its_service_account_is_deleted() {
     let answer = actix_web::dev::Service::call(&secured_api, request.to_request()).await;
     let answer = answer.unwrap();
     assert_eq!(answer.status(), 200);
-    let mut lines = WatchStream {
+    let mut watch = WatchStream {
         body: answer.into_body(),
         buffer: Vec::new(),
     };
@@ -239,7 +248,7 @@ async fn a_watch_ends_when_its_service_account_is_deleted() {
         TestRequest::delete().uri(&format!("{ACCOUNTS}/ci")),
     )
     .await;
-    assert_eq!(lines.next().await, None);
+    assert_eq!(watch.next().await, None);
 }
 
 /// The server closes the connection after the response. Otherwise, an unauthenticated client could keep the node busy

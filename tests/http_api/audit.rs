@@ -32,7 +32,7 @@ fn next_line(audit_lines: &Receiver<Value>) -> Value {
 }
 
 #[actix_web::test]
-async fn the_log_has_writes_refusals_and_reads_of_secrets_but_no_secret_data() {
+async fn writes_refusals_and_secret_reads_are_logged_without_secret_data() {
     const SECRETS: &str = "/api/v1/namespaces/default/secrets";
     let backend = Backend::start_new();
     let (sender, audit_lines) = channel();
@@ -66,12 +66,14 @@ async fn the_log_has_writes_refusals_and_reads_of_secrets_but_no_secret_data() {
     assert_eq!(
         read_line["path"],
         json!(format!("{SECRETS}/{name}")),
-        "reads of other resources are not logged"
+        "the earlier read of ConfigMaps must not be logged"
     );
     let impersonating = TestRequest::get()
         .uri(CONFIG_MAPS)
         .insert_header(("impersonate-user", "ann"));
-    send(&api, impersonating).await.fails(403, "Forbidden");
+    send(&api, impersonating)
+        .await
+        .assert_fails(403, "Forbidden");
     let refusal_line = next_line(&audit_lines);
     assert_eq!(
         (&refusal_line["user"], &refusal_line["as"]),
@@ -82,8 +84,8 @@ async fn the_log_has_writes_refusals_and_reads_of_secrets_but_no_secret_data() {
     }
 }
 
-/// A namespace, and the RBAC objects that allow the user `ann` only to create ConfigMaps in it. Each object comes with
-/// the path at which it is created.
+/// A namespace and the RBAC objects for the user `ann`. She may create ConfigMaps in the namespace, and nothing else.
+/// Each object comes with the path at which it is created.
 fn rights_of_ann() -> [(&'static str, Value); 3] {
     let rule = json!({"verbs": ["create"], "apiGroups": [""], "resources": ["configmaps"]});
     let role_ref = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "r"});
@@ -105,8 +107,8 @@ fn rights_of_ann() -> [(&'static str, Value); 3] {
     ]
 }
 
-/// A policy whose second validation fails if the user may create ConfigMaps but may not delete them. The policy also
-/// writes the object's name to the audit log, as the annotation `p/of`.
+/// A ValidatingAdmissionPolicy named `p`. Its second validation fails if the user may create ConfigMaps but may not
+/// delete them. The policy also writes the object's name to the audit log, as the annotation `p/name`.
 fn policy_for_config_maps() -> Value {
     let rule = json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]});
     json!({"metadata": {"name": "p"}, "spec": {
@@ -116,13 +118,13 @@ fn policy_for_config_maps() -> Value {
             {"expression": "true"},
             {"expression": "authorizer.requestResource.check('delete').allowed()", "message": "cannot delete it"},
         ],
-        "auditAnnotations": [{"key": "of", "valueExpression": "object.metadata.name"}],
+        "auditAnnotations": [{"key": "name", "valueExpression": "object.metadata.name"}],
     }})
 }
 
 #[actix_web::test]
 async fn failed_policy_validations_are_written_to_the_audit_log() {
-    const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
+    const ADMISSION_API: &str = "/apis/admissionregistration.k8s.io/v1";
     let backend = Backend::start_new();
     let (sender, audit_lines) = channel();
     let mut state = state(&backend);
@@ -137,7 +139,7 @@ async fn failed_policy_validations_are_written_to_the_audit_log() {
         create(path, object).await;
     }
     create(
-        &format!("{GROUP}/validatingadmissionpolicies"),
+        &format!("{ADMISSION_API}/validatingadmissionpolicies"),
         policy_for_config_maps(),
     )
     .await;
@@ -145,7 +147,7 @@ async fn failed_policy_validations_are_written_to_the_audit_log() {
         let spec = json!({"policyName": "p", "validationActions": [action]});
         let binding = json!({"metadata": {"name": name}, "spec": spec});
         create(
-            &format!("{GROUP}/validatingadmissionpolicybindings"),
+            &format!("{ADMISSION_API}/validatingadmissionpolicybindings"),
             binding,
         )
         .await;
@@ -163,7 +165,7 @@ async fn failed_policy_validations_are_written_to_the_audit_log() {
     }]);
     let assert_annotated = |name: &str| {
         let annotations = &next_line(&audit_lines)["annotations"];
-        assert_eq!(annotations["p/of"], name, "{annotations}");
+        assert_eq!(annotations["p/name"], name, "{annotations}");
         let failures =
             annotations["validation.policy.admission.k8s.io/validation_failure"].as_str();
         let failures: Value = serde_json::from_str(failures.unwrap()).unwrap();
@@ -173,12 +175,13 @@ async fn failed_policy_validations_are_written_to_the_audit_log() {
     bind_policy("c", "Deny").await;
     let refused = send(&api, creation_by_ann("m2"))
         .await
-        .fails(422, "Invalid");
+        .assert_fails(422, "Invalid");
     assert!(
         refused.to_string().contains("cannot delete it"),
         "{refused}"
     );
     assert_annotated("m2");
+    // The administrator may delete ConfigMaps, so no validation fails.
     assert_eq!(
         post(&api, CONFIG_MAPS, &json!({"metadata": {"name": "m3"}}))
             .await
@@ -186,11 +189,11 @@ async fn failed_policy_validations_are_written_to_the_audit_log() {
         201
     );
     let line = next_line(&audit_lines);
-    assert_eq!(line["annotations"], json!({"p/of": "m3"}));
+    assert_eq!(line["annotations"], json!({"p/name": "m3"}));
 }
 
 #[actix_web::test]
-async fn neither_an_early_disconnect_nor_url_escapes_hide_a_request() {
+async fn abandoned_requests_and_requests_with_escaped_paths_are_logged() {
     let backend = Backend::start_new();
     let (sender, audit_lines) = channel();
     let mut state = state(&backend);

@@ -26,7 +26,7 @@ fn condition_status<'a>(object: &'a Value, name: &str) -> &'a Value {
 #[actix_web::test]
 async fn crd_create_delete() {
     let (_backend, api) = start().await;
-    get(&api, CRON_TABS).await.fails(404, "NotFound");
+    get(&api, CRON_TABS).await.assert_fails(404, "NotFound");
     let crd = create_crd(&api, &definition(&schema())).await;
     assert_eq!(condition_status(&crd, "Established"), "True");
     assert_eq!(condition_status(&crd, "NamesAccepted"), "True");
@@ -40,14 +40,14 @@ async fn crd_create_delete() {
     assert_eq!(condition_status(&deleted, "Terminating"), "True");
     post(&api, CRON_TABS, &cron_tab("b", &json!({})))
         .await
-        .fails(405, "MethodNotAllowed");
+        .assert_fails(405, "MethodNotAllowed");
     // In a real cluster, a controller deletes the objects and then removes the definition's finalizer.
     let deletion = TestRequest::delete().uri(&format!("{CRON_TABS}/a"));
     assert_eq!(send(&api, deletion).await.code, 200);
     let remove_finalizers = json!({"metadata": {"finalizers": null}});
     patch(&api, &uri, MERGE, &remove_finalizers).await;
-    get(&api, &uri).await.fails(404, "NotFound");
-    get(&api, CRON_TABS).await.fails(404, "NotFound");
+    get(&api, &uri).await.assert_fails(404, "NotFound");
+    get(&api, CRON_TABS).await.assert_fails(404, "NotFound");
 }
 
 /// Conformance: `crd-discovery`, `aggregated-discovery-raw`, `aggregated-discovery-raw-crd`.
@@ -113,7 +113,7 @@ async fn objects_are_defaulted_pruned_and_validated() {
         json!({"replicas": 20, "color": "green", "cronSpec": "now", "image": 7, "port": 1.5});
     let refused = post(&api, CRON_TABS, &cron_tab("b", &invalid))
         .await
-        .fails(422, "Invalid");
+        .assert_fails(422, "Invalid");
     let causes = refused["details"]["causes"].as_array().unwrap();
     let reported: Vec<&str> = causes
         .iter()
@@ -128,11 +128,14 @@ async fn objects_are_defaulted_pruned_and_validated() {
     ];
     assert_eq!(reported, expected);
     let empty = json!({"metadata": {"name": "c"}});
-    let refused = post(&api, CRON_TABS, &empty).await.fails(422, "Invalid");
+    let refused = post(&api, CRON_TABS, &empty)
+        .await
+        .assert_fails(422, "Invalid");
     let message = r#"CronTab.stable.example.com "c" is invalid: spec: Required value"#;
     assert_eq!(refused["message"], message);
 }
 
+/// Sends a server-side apply request as the field manager `manager`.
 async fn apply(api: &impl Api, uri: &str, manager: &str, body: &str) -> Answer {
     let separator = if uri.contains('?') { '&' } else { '?' };
     let uri = format!("{uri}{separator}fieldManager={manager}");
@@ -152,7 +155,7 @@ async fn strict_validation_refuses_only_objects_with_unknown_or_duplicate_fields
     let mut object = cron_tab("a", &json!({"unknown": 1, "template": embedded}));
     object["metadata"]["strange"] = json!(1);
     let refused = apply(&api, &strict_uri, "m", &object.to_string()).await;
-    let refused = refused.fails(400, "BadRequest");
+    let refused = refused.assert_fails(400, "BadRequest");
     let message = refused["message"].as_str().unwrap();
     for field in [
         "spec.unknown",
@@ -166,7 +169,7 @@ async fn strict_validation_refuses_only_objects_with_unknown_or_duplicate_fields
     }
     let duplicated = "apiVersion: stable.example.com/v1\nkind: CronTab\nspec: {cronSpec: '* * * * *', extra: {a: 1, a: 2}}";
     let refused = apply(&api, &strict_uri, "m", duplicated).await;
-    let refused = refused.fails(400, "BadRequest");
+    let refused = refused.assert_fails(400, "BadRequest");
     assert!(
         refused["message"]
             .as_str()
@@ -194,7 +197,7 @@ async fn strict_validation_accepts_any_field_if_the_schema_preserves_unknown_fie
 }
 
 #[actix_web::test]
-async fn applied_fields_have_owners() {
+async fn server_side_apply_tracks_the_owner_of_each_field() {
     let (_backend, api) = start().await;
     create_crd(&api, &definition(&schema())).await;
     let uri = format!("{CRON_TABS}/a");
@@ -215,7 +218,7 @@ async fn applied_fields_have_owners() {
             .to_string();
     let refused = apply(&api, &uri, "two", &other)
         .await
-        .fails(409, "Conflict");
+        .assert_fails(409, "Conflict");
     let message = r#"Apply failed with 1 conflict: conflict with "one": .spec.replicas"#;
     assert_eq!(refused["message"], message);
     let cause = json!({"reason": "FieldManagerConflict", "message": r#"conflict with "one""#, "field": ".spec.replicas"});
@@ -257,7 +260,7 @@ async fn server_side_apply_works_for_built_in_kinds() {
     apply(&api, uri, "two", &config("{b: x, c: x}")).await;
     let remaining = apply(&api, uri, "one", &config("{a: y}")).await.json();
     assert_eq!(remaining["data"], json!({"a": "y", "b": "x", "c": "x"}));
-    // An object that was never applied has no field owners.
+    // An object has no field owners until its first server-side apply.
     let plain = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "d"}, "data": {"a": "x"}});
     let created = post(&api, "/api/v1/namespaces/default/configmaps", &plain)
         .await
@@ -271,7 +274,7 @@ async fn server_side_apply_works_for_built_in_kinds() {
         &config("{a: y}").replace("name: c", "name: d"),
     )
     .await;
-    let message = refused.fails(409, "Conflict")["message"].clone();
+    let message = refused.assert_fails(409, "Conflict")["message"].clone();
     assert!(
         message.as_str().unwrap().contains("before-first-apply"),
         "{message}"
@@ -290,7 +293,7 @@ async fn cel_validation_rules_are_enforced() {
     create_crd(&api, &definition(&schema)).await;
     let refused = post(&api, CRON_TABS, &cron_tab("a", &json!({"image": "bad"})))
         .await
-        .fails(422, "Invalid");
+        .assert_fails(422, "Invalid");
     let cause = &refused["details"]["causes"][0];
     assert_eq!(
         (&cause["field"], &cause["message"]),
@@ -306,7 +309,7 @@ async fn cel_validation_rules_are_enforced() {
     let other = json!({"spec": {"cronSpec": "1 * * * *"}});
     let refused = patch(&api, &format!("{CRON_TABS}/a"), MERGE, &other)
         .await
-        .fails(422, "Invalid");
+        .assert_fails(422, "Invalid");
     let message = r#"CronTab.stable.example.com "a" is invalid: spec.cronSpec: Forbidden: it was * * * * */5"#;
     assert_eq!(refused["message"], message);
 }
@@ -389,11 +392,11 @@ async fn crd_status() {
     assert_eq!(get(&api, &scale_uri).await.json()["status"]["replicas"], 1);
     assert_eq!(get(&api, &uri).await.json()["metadata"]["generation"], 2);
     let refused = patch(&api, &scale_uri, MERGE, &json!({"spec": {"replicas": 30}})).await;
-    refused.fails(422, "Invalid");
+    refused.assert_fails(422, "Invalid");
     let strategic = "application/strategic-merge-patch+json";
     patch(&api, &uri, strategic, &json!({"spec": {}}))
         .await
-        .fails(415, "UnsupportedMediaType");
+        .assert_fails(415, "UnsupportedMediaType");
 }
 
 /// Conformance: `crd-instance-watch`.
@@ -410,9 +413,9 @@ async fn a_watch_for_one_name_gets_only_the_events_of_that_object() {
         patch(&api, &uri, MERGE, &json!({"spec": {"replicas": 2}})).await;
         send(&api, TestRequest::delete().uri(&uri)).await;
     }
-    for (lines, name) in [(&mut watch_a, "a"), (&mut watch_b, "b")] {
+    for (stream, name) in [(&mut watch_a, "a"), (&mut watch_b, "b")] {
         for event_type in ["ADDED", "MODIFIED", "DELETED"] {
-            assert_eq!(lines.event().await, event(event_type, name));
+            assert_eq!(stream.event().await, event(event_type, name));
         }
     }
 }
@@ -436,10 +439,10 @@ async fn tables_have_the_columns_of_the_definition() {
         (vec!["a".to_owned()], &json!("CronTabList"))
     );
     let unknown = get(&api, &format!("{CRON_TABS}?fieldSelector=spec.image%3Dx")).await;
-    unknown.fails(400, "BadRequest");
+    unknown.assert_fails(400, "BadRequest");
 }
 
-/// A new default appears in old objects when they are read, but is stored only in objects that are written later.
+/// A new default is shown when an old object is read, but is stored only in objects that are written later.
 #[actix_web::test]
 async fn crd_defaulting() {
     let (_backend, api) = start().await;
@@ -548,7 +551,7 @@ async fn crd_list_delete_by_label() {
 }
 
 #[actix_web::test]
-async fn an_invalid_definition_is_refused_with_its_wrong_fields() {
+async fn the_refusal_of_an_invalid_definition_lists_the_invalid_fields() {
     let (_backend, api) = start().await;
     let mut invalid = definition(&json!({"type": "object", "properties": {
         "a": {"type": "strin"}, "b": {}, "c": {"type": "array"}, "d": {"type": "string", "pattern": "("},
@@ -557,7 +560,7 @@ async fn an_invalid_definition_is_refused_with_its_wrong_fields() {
     invalid["metadata"]["name"] = json!("other");
     let refused = post(&api, DEFINITIONS, &invalid)
         .await
-        .fails(422, "Invalid");
+        .assert_fails(422, "Invalid");
     let causes = refused["details"]["causes"].as_array().unwrap();
     let fields: Vec<&str> = causes
         .iter()
@@ -590,5 +593,5 @@ async fn a_second_definition_of_the_same_kind_is_not_served() {
     assert_eq!(condition_status(&created, "Established"), "False");
     get(&api, &CRON_TABS.replace("crontabs", "tabs"))
         .await
-        .fails(404, "NotFound");
+        .assert_fails(404, "NotFound");
 }

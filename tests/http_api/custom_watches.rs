@@ -1,4 +1,4 @@
-//! Tests when a watch of a custom resource ends.
+//! Tests that a watch of a custom resource ends when its CustomResourceDefinition is changed or removed.
 
 use actix_web::test::TestRequest;
 use serde_json::json;
@@ -6,33 +6,38 @@ use serde_json::json;
 use crate::support::client::{WatchStream, event, patch, post, send, start};
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 
-const MERGE: &str = "application/merge-patch+json";
+const MERGE_PATCH: &str = "application/merge-patch+json";
 
 #[actix_web::test]
-async fn a_watch_sends_the_earlier_changes_and_ends_when_its_definition_changes() {
+async fn a_watch_sends_its_pending_events_and_ends_when_the_definition_changes() {
     let (_backend, api) = start().await;
     post(&api, DEFINITIONS, &definition(&schema())).await;
     let mut watch = WatchStream::open(&api, &format!("{CRON_TABS}?watch=true")).await;
     post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
-    let uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
+    let definition_uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
     let change = json!({"spec": {"names": {"shortNames": ["tab"]}}});
-    assert_eq!(patch(&api, &uri, MERGE, &change).await.code, 200);
+    assert_eq!(
+        patch(&api, &definition_uri, MERGE_PATCH, &change)
+            .await
+            .code,
+        200
+    );
     assert_eq!(watch.event().await, event("ADDED", "a"));
     assert_eq!(watch.next().await, None);
 }
 
 #[actix_web::test]
-async fn a_watch_sees_the_deletion_of_the_objects_before_its_definition_is_removed() {
+async fn a_watch_of_a_terminating_definition_stays_open_until_the_definition_is_removed() {
     let (_backend, api) = start().await;
     post(&api, DEFINITIONS, &definition(&schema())).await;
     let mut watch = WatchStream::open(&api, &format!("{CRON_TABS}?watch=true")).await;
     post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
-    let uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
-    send(&api, TestRequest::delete().uri(&uri)).await;
+    let definition_uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
+    send(&api, TestRequest::delete().uri(&definition_uri)).await;
     assert_eq!(watch.event().await, event("ADDED", "a"));
     send(&api, TestRequest::delete().uri(&format!("{CRON_TABS}/a"))).await;
     assert_eq!(watch.event().await, event("DELETED", "a"));
     let remove_finalizers = json!({"metadata": {"finalizers": null}});
-    patch(&api, &uri, MERGE, &remove_finalizers).await;
+    patch(&api, &definition_uri, MERGE_PATCH, &remove_finalizers).await;
     assert_eq!(watch.next().await, None);
 }

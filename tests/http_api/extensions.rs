@@ -1,4 +1,5 @@
-//! Tests APIServices: a server in a pod serves its own resources.
+//! Tests APIServices: an extension API server in a pod serves its own resources, and Kagero's API forwards requests to
+//! it. The example resource is `frogs`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use kagero::actors::leader::informer::CacheCompleted;
-use kagero::actors::leader::outside_metrics::{MetricServers, MetricsReader};
+use kagero::actors::leader::outside_metrics::{MetricsClient, MetricsReader};
 use kagero::actors::protocol::messages::{Consistency, GetView, Submit};
 use kagero::control::{Controller, Extensions, RootCa};
 use kagero::env::network::{Certificate, Network};
@@ -42,12 +43,13 @@ use crate::support::client::{Answer, Api, WatchStream, get, names, patch, post, 
 const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 const FROG_API: &str = "/apis/frogs.example.com/v1";
 const FROGS: &str = "/apis/frogs.example.com/v1/namespaces/default/frogs";
-const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+const AGGREGATED_DISCOVERY: &str =
+    "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 
 type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
-/// How the server answers requests.
+/// How [`FrogServer`] answers requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Behaviour {
     Normal,
@@ -64,7 +66,7 @@ struct FrogServer {
     behaviour: Cell<Behaviour>,
     frogs: RefCell<BTreeMap<String, Value>>,
     changes: broadcast::Sender<Bytes>,
-    /// The requests so far, each with its user.
+    /// The requests so far, each as `USER (GROUPS): METHOD URI`.
     requests: RefCell<Vec<String>>,
 }
 
@@ -72,15 +74,16 @@ impl FrogServer {
     /// Starts the server. Returns the server, its port and its CA certificate.
     async fn start(authentication: Value) -> (Rc<Self>, u16, String) {
         let mut roots = RootCertStore::empty();
-        let trusted = authentication["requestheader-client-ca-file"]
+        let trusted_cas_pem = authentication["requestheader-client-ca-file"]
             .as_str()
             .unwrap();
-        for root in CertificateDer::pem_slice_iter(trusted.as_bytes()) {
+        for root in CertificateDer::pem_slice_iter(trusted_cas_pem.as_bytes()) {
             roots.add(root.unwrap()).unwrap();
         }
         let provider = Arc::new(ring::default_provider());
-        let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-        let (tls, ca_bundle) = server_tls_config(clients.build().unwrap());
+        let client_verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
+        let (tls, ca_bundle) = server_tls_config(client_verifier.build().unwrap());
         let acceptor = TlsAcceptor::from(Arc::new(tls));
         let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -91,15 +94,15 @@ impl FrogServer {
             changes: broadcast::channel(16).0,
             requests: RefCell::default(),
         });
-        let shared = server.clone();
+        let shared_server = server.clone();
         actix_rt::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, shared) = (acceptor.clone(), shared.clone());
+                let (acceptor, shared_server) = (acceptor.clone(), shared_server.clone());
                 actix_rt::spawn(async move {
                     let stream = acceptor.accept(stream).await.unwrap();
                     let certificate_der = &stream.get_ref().1.peer_certificates().unwrap()[0];
-                    shared.assert_trusted(certificate_der);
-                    let serve = service_fn(|request| shared.answer(request));
+                    shared_server.assert_trusted(certificate_der);
+                    let serve = service_fn(|request| shared_server.answer(request));
                     let http = hyper::server::conn::http1::Builder::new();
                     let _ = http.serve_connection(TokioIo::new(stream), serve).await;
                 });
@@ -115,15 +118,15 @@ impl FrogServer {
 
     /// Panics unless the certificate belongs to a proxy that is allowed to pass on user names.
     fn assert_trusted(&self, certificate_der: &CertificateDer<'_>) {
-        let allowed = &self.configured_list("requestheader-allowed-names")[0];
-        let mut windows = certificate_der.windows(allowed.len());
-        assert!(windows.any(|bytes| bytes == allowed.as_bytes()));
+        let allowed_name = &self.configured_list("requestheader-allowed-names")[0];
+        let mut windows = certificate_der.windows(allowed_name.len());
+        assert!(windows.any(|bytes| bytes == allowed_name.as_bytes()));
     }
 
     async fn answer(&self, request: Request<Incoming>) -> hyper::Result<Response<Body>> {
         let headers = request.headers();
-        for stripped in ["authorization", "impersonate-user", "x-remote-extra-lie"] {
-            assert!(!headers.contains_key(stripped), "{headers:?}");
+        for removed_header in ["authorization", "impersonate-user", "x-remote-extra-lie"] {
+            assert!(!headers.contains_key(removed_header), "{headers:?}");
         }
         let header_values = |key: &str| {
             let name = self.configured_list(key).remove(0);
@@ -272,8 +275,9 @@ async fn start_with_frog_server() -> (Addr<Backend>, impl Api, impl Api, Rc<Frog
     let authorities = state.signer.authorities();
     let namespace = json!({"metadata": {"name": "kube-system"}});
     create(&admin, "/api/v1/namespaces", namespace).await;
-    let publisher = RootCa::new(move || authorities.clone());
-    reconcile(&backend, &publisher, "kube-system").await;
+    // This controller writes the ConfigMap that tells extension servers which clients to trust.
+    let ca_publisher = RootCa::new(move || authorities.clone());
+    reconcile(&backend, &ca_publisher, "kube-system").await;
     let config_map_uri =
         "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
     let authentication = get(&admin, config_map_uri).await.json()["data"].clone();
@@ -338,7 +342,7 @@ async fn the_api_forwards_authorized_requests_to_an_extension_server() {
 
     let requests_before = server.requests.borrow().len();
     let refused = send_as(&api, "bob", "guests", TestRequest::get().uri(FROGS)).await;
-    let message = refused.fails(403, "Forbidden")["message"].to_string();
+    let message = refused.assert_fails(403, "Forbidden")["message"].to_string();
     assert!(
         message.contains("cannot list resource \\\"frogs\\\" in API group"),
         "{message}"
@@ -346,7 +350,7 @@ async fn the_api_forwards_authorized_requests_to_an_extension_server() {
     let traversal = format!("{FROGS}/..%2f..%2f..%2fpods");
     send_as(&api, "ann", "cooks", TestRequest::get().uri(&traversal))
         .await
-        .fails(400, "BadRequest");
+        .assert_fails(400, "BadRequest");
     assert_eq!(
         server.requests.borrow().len(),
         requests_before,
@@ -358,7 +362,7 @@ async fn the_api_forwards_authorized_requests_to_an_extension_server() {
 async fn discovery_entry(api: &impl Api) -> Value {
     let request = TestRequest::get()
         .uri("/apis")
-        .insert_header(("accept", AGGREGATED));
+        .insert_header(("accept", AGGREGATED_DISCOVERY));
     let list = send_as(api, "ann", "system:masters", request).await.json();
     let items = list["items"].as_array().unwrap().clone();
     assert!(
@@ -398,7 +402,9 @@ async fn discovery_lists_the_resources_of_extension_servers() {
     );
     let service = "/api/v1/namespaces/default/services/frogs";
     send(&admin, TestRequest::delete().uri(service)).await;
-    let refused = get_as_admin(FROGS).await.fails(503, "ServiceUnavailable");
+    let refused = get_as_admin(FROGS)
+        .await
+        .assert_fails(503, "ServiceUnavailable");
     let message = refused["message"].as_str().unwrap();
     assert!(
         message.starts_with("v1.frogs.example.com: ")
@@ -408,7 +414,7 @@ async fn discovery_lists_the_resources_of_extension_servers() {
 }
 
 #[actix::test]
-async fn an_api_server_that_misbehaves_harms_only_its_own_clients() {
+async fn a_misbehaving_extension_server_harms_only_its_own_clients() {
     for behaviour in [
         Behaviour::Hangs,
         Behaviour::Redirects,
@@ -416,7 +422,7 @@ async fn an_api_server_that_misbehaves_harms_only_its_own_clients() {
     ] {
         let (_backend, admin, api, server) = start_with_frog_server().await;
         assert_eq!(discovery_entry(&api).await["freshness"], "Current");
-        // Change the APIService, so that the server is contacted again.
+        // Change the APIService, so that the API fetches the server's discovery document again.
         let uri = format!("{API_SERVICES}/v1.frogs.example.com");
         let change = json!({"spec": {"versionPriority": 11}});
         patch(&admin, &uri, "application/merge-patch+json", &change).await;
@@ -469,10 +475,10 @@ async fn autoscalers_get_metrics_from_extension_servers() {
     let spec = json!({"selector": {"matchLabels": labels}, "template": template});
     let web = json!({"metadata": {"name": "web"}, "spec": spec});
     create(&admin, "/apis/apps/v1/namespaces/default/deployments", web).await;
-    let described = json!({"apiVersion": "v1", "kind": "Service", "name": "frogs"});
+    let described_object = json!({"apiVersion": "v1", "kind": "Service", "name": "frogs"});
     let target = json!({"type": "Value", "value": "1"});
     let metrics = json!([
-        {"type": "Object", "object": {"describedObject": described, "metric": {"name": "leaps"}, "target": target}},
+        {"type": "Object", "object": {"describedObject": described_object, "metric": {"name": "leaps"}, "target": target}},
         {"type": "External", "external": {"metric": {"name": "rain"}, "target": target}},
     ]);
     let target_ref = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
@@ -482,8 +488,8 @@ async fn autoscalers_get_metrics_from_extension_servers() {
     create(&admin, scalers, scaler).await;
 
     let state = secured_state(&backend);
-    let servers = MetricServers {
-        servers: state.admission.webhooks().clone(),
+    let metrics_client = MetricsClient {
+        webhook_client: state.admission.webhooks().clone(),
         signer: state.signer.clone(),
         clock: state.clock.clone(),
         entropy: state.entropy.clone(),
@@ -491,7 +497,8 @@ async fn autoscalers_get_metrics_from_extension_servers() {
     let read = GetView(Consistency::AtLeast(0));
     let view = backend.send(read).await.unwrap().unwrap();
     let (cache, _) = Cache::fill(&view);
-    let (reader, mut metric_values) = MetricsReader::new(servers, move || Some(view.clone()));
+    let (reader, mut metric_values) =
+        MetricsReader::new(metrics_client, move || Some(view.clone()));
     let reader = reader.start();
     reader.do_send(CacheCompleted { term: 1, cache });
     let metric_values = metric_values

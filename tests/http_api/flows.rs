@@ -14,21 +14,21 @@ use kagero::store::View;
 use serde_json::{Value, json};
 
 use crate::hooks::{
-    VALIDATING, allowed_map, config_map_hook, register_hooks, start_webhook_server,
+    VALIDATING, allowed_config_map, config_map_hook, register_hooks, start_webhook_server,
 };
 use crate::support::client::{Api, CONFIG_MAPS, get, patch, post, send, start};
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 use crate::support::{Backend, state};
 
-const SCHEMAS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas";
-const LEVELS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations";
+const FLOW_SCHEMAS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas";
+const PRIORITY_LEVELS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations";
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 /// A query for an existing revision. [`StuckBackend`] never answers such a read, so the request keeps its seat.
 const PAST_REVISION: &str = "?resourceVersion=1";
 /// A query for a revision that does not exist yet.
 const FUTURE_REVISION: &str = "?resourceVersion=1000000";
 
-/// A backend that never answers a read that names a revision.
+/// Wraps the test backend. It never answers a read that asks for a specific revision.
 struct StuckBackend(Addr<Backend>);
 
 impl Actor for StuckBackend {
@@ -52,8 +52,8 @@ fn limited_level(shares: u32, limit_response: Value) -> Value {
 }
 
 /// An API whose FlowSchema sends all users to the priority level `small`. That level has one seat, because the level
-/// `large` has almost all shares. The FlowSchema is named `exempt`, like the built-in FlowSchema for administrators.
-/// This imitates an attempt to lock the administrators out.
+/// `large` has almost all shares. To imitate an attempt to lock the administrators out, the FlowSchema takes the name
+/// `exempt` of the built-in FlowSchema for administrators. The user `ann` may do everything.
 async fn api_with_one_seat(limit_response: Value) -> impl Api {
     let (backend, _) = start().await;
     let mut state = state(&backend);
@@ -61,17 +61,17 @@ async fn api_with_one_seat(limit_response: Value) -> impl Api {
     let api = init_service(kagero::http::app(state)).await;
     let allow_all = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": true});
     let rule = json!({"subjects": [{"kind": "User", "user": {"name": "*"}}], "resourceRules": [allow_all]});
-    let schema =
+    let flow_schema =
         json!({"spec": {"priorityLevelConfiguration": {"name": "small"}, "rules": [rule]}});
     let binding = json!({"roleRef": {"kind": "ClusterRole", "name": "all"}, "subjects": [{"kind": "User", "name": "ann"}]});
     for (uri, name, mut object) in [
-        (LEVELS, "small", limited_level(1, limit_response)),
+        (PRIORITY_LEVELS, "small", limited_level(1, limit_response)),
         (
-            LEVELS,
+            PRIORITY_LEVELS,
             "large",
             limited_level(999, json!({"type": "Reject"})),
         ),
-        (SCHEMAS, "exempt", schema),
+        (FLOW_SCHEMAS, "exempt", flow_schema),
         (
             &format!("{RBAC}/clusterroles"),
             "all",
@@ -110,11 +110,11 @@ async fn a_full_level_refuses_users_but_never_administrators() {
     tokio::time::pause();
     let _seat_holder = until_blocked(send(&api, list_as_ann(PAST_REVISION))).await;
     let refused = send(&api, list_as_ann("")).await;
-    refused.fails(429, "TooManyRequests");
+    refused.assert_fails(429, "TooManyRequests");
     assert_eq!(refused.header("retry-after"), "1");
-    let small_level_uri = format!("{LEVELS}/small");
+    let small_level_uri = format!("{PRIORITY_LEVELS}/small");
     for (header_part, uri) in [
-        ("flowschema", &format!("{SCHEMAS}/exempt")),
+        ("flowschema", &format!("{FLOW_SCHEMAS}/exempt")),
         ("prioritylevel", &small_level_uri),
     ] {
         let uid = refused.header(&format!("x-kubernetes-pf-{header_part}-uid"));
@@ -165,7 +165,7 @@ async fn queues_limit_the_total_size_of_waiting_bodies() {
     let large_request =
         || as_ann(TestRequest::post(), CONFIG_MAPS).set_payload(vec![b' '; 1 << 20]);
     let mut blocked_requests = vec![until_blocked(send(&api, list_as_ann(PAST_REVISION))).await];
-    // The waiting bodies may have 16 MiB in total.
+    // The bodies of queued requests may have 16 MiB in total.
     for _ in 0..16 {
         blocked_requests.push(until_blocked(send(&api, large_request())).await);
     }
@@ -179,7 +179,7 @@ async fn queues_limit_the_total_size_of_waiting_bodies() {
 }
 
 #[actix::test]
-async fn watches_slow_bodies_and_future_revisions_hold_no_seat() {
+async fn no_seat_is_held_by_a_watch_a_slow_upload_or_a_read_of_a_future_revision() {
     let api = api_with_one_seat(json!({"type": "Reject"})).await;
     tokio::time::pause();
     let watch = api
@@ -220,10 +220,11 @@ async fn slow_webhooks_hold_no_seat() {
     assert_eq!(post(&api, DEFINITIONS, &crd).await.code, 201);
     post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
     for request in [
-        as_ann(TestRequest::post(), CONFIG_MAPS).set_json(allowed_map("m")),
+        as_ann(TestRequest::post(), CONFIG_MAPS).set_json(allowed_config_map("m")),
         as_ann(TestRequest::get(), &CRON_TABS.replace("v1", "v2")),
     ] {
         let mut slow_request = pin!(send(&api, request));
+        // Run the request until it reaches the webhook, which never answers.
         while hooks.requests.take().is_empty() {
             assert!(poll!(&mut slow_request).is_pending());
             tokio::task::yield_now().await;
@@ -238,18 +239,26 @@ async fn the_refusal_of_an_invalid_schema_or_level_names_the_wrong_fields() {
     let rule = json!({"subjects": [{"kind": "User", "group": {"name": "a"}}],
         "resourceRules": [{"verbs": ["read"], "apiGroups": [""], "resources": ["pods"]}]});
     let schema = json!({"spec": {"matchingPrecedence": 10_001, "priorityLevelConfiguration": {"name": "a"}, "rules": [rule]}});
-    let few_queues = json!({"type": "Queue", "queuing": {"queues": 2}});
+    let fewer_queues_than_hand_size = json!({"type": "Queue", "queuing": {"queues": 2}});
     for (uri, mut object, fields) in [
         (
-            SCHEMAS,
+            FLOW_SCHEMAS,
             schema,
             "matchingPrecedence group user verbs[0] namespaces",
         ),
-        (LEVELS, json!({"spec": {"type": "Limited"}}), "limited"),
-        (LEVELS, limited_level(1, few_queues), "handSize"),
+        (
+            PRIORITY_LEVELS,
+            json!({"spec": {"type": "Limited"}}),
+            "limited",
+        ),
+        (
+            PRIORITY_LEVELS,
+            limited_level(1, fewer_queues_than_hand_size),
+            "handSize",
+        ),
     ] {
         object["metadata"]["name"] = json!("a");
-        let status = post(&api, uri, &object).await.fails(422, "Invalid");
+        let status = post(&api, uri, &object).await.assert_fails(422, "Invalid");
         let causes = status["details"]["causes"].as_array().unwrap().iter();
         let field_names = causes.filter_map(|cause| cause["field"].as_str()?.rsplit('.').next());
         assert_eq!(field_names.collect::<Vec<_>>().join(" "), fields);

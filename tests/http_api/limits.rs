@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::support::client::{Answer, Api, get, names, patch, post, send, start};
 
-const MERGE: &str = "application/merge-patch+json";
+const MERGE_PATCH: &str = "application/merge-patch+json";
 const DEFAULT_NAMESPACE: &str = "/api/v1/namespaces/default";
 
 async fn delete(api: &impl Api, uri: &str) -> Answer {
@@ -44,10 +44,11 @@ async fn limit_ranges_can_be_listed_and_deleted_by_label() {
     let patched = patch(
         &api,
         &format!("{DEFAULT_NAMESPACE}/limitranges/l"),
-        MERGE,
+        MERGE_PATCH,
         &change,
     )
     .await;
+    // The default limit is not set, so it is copied from `max`.
     assert_eq!(patched.json()["spec"]["limits"][0]["default"]["cpu"], "2");
     let delete_uri = format!("{DEFAULT_NAMESPACE}/limitranges?labelSelector=app%3Dx");
     assert_eq!(delete(&api, &delete_uri).await.code, 200);
@@ -69,7 +70,7 @@ async fn a_quota_can_be_created_listed_patched_and_deleted() {
     assert_eq!(names(&get(&api, list_uri).await.json()), ["q"]);
     let quota_uri = format!("{quotas}/q");
     let change = json!({"spec": {"hard": {"cpu": "2"}}});
-    let patched = patch(&api, &quota_uri, MERGE, &change).await.json();
+    let patched = patch(&api, &quota_uri, MERGE_PATCH, &change).await.json();
     assert_eq!(
         patched["spec"]["hard"],
         json!({"cpu": "2", "memory": "500Mi"})
@@ -77,7 +78,7 @@ async fn a_quota_can_be_created_listed_patched_and_deleted() {
     assert_eq!(get(&api, &quota_uri).await.json(), patched);
     let delete_uri = format!("{quotas}?labelSelector=app%3Dx");
     assert_eq!(delete(&api, &delete_uri).await.code, 200);
-    get(&api, &quota_uri).await.fails(404, "NotFound");
+    get(&api, &quota_uri).await.assert_fails(404, "NotFound");
 }
 
 #[actix_web::test]
@@ -95,7 +96,7 @@ async fn an_autoscaler_can_be_used_through_v1_and_v2() {
     assert_eq!(get(&api, &format!("{v1_uri}/web")).await.json(), created);
     assert_eq!(get(&api, v1_uri).await.json()["items"][0], created);
     let change = json!({"spec": {"targetCPUUtilizationPercentage": 70}});
-    patch(&api, &format!("{v1_uri}/web"), MERGE, &change).await;
+    patch(&api, &format!("{v1_uri}/web"), MERGE_PATCH, &change).await;
     let v2_uri = v1_uri.replace("v1", "v2");
     let stored = get(&api, &format!("{v2_uri}/web")).await.json();
     let target = &stored["spec"]["metrics"][0]["resource"]["target"];
@@ -104,7 +105,7 @@ async fn an_autoscaler_can_be_used_through_v1_and_v2() {
 }
 
 #[actix_web::test]
-async fn usage_is_reported_like_metrics_server_does() {
+async fn resource_usage_is_reported_in_the_format_of_metrics_server() {
     let (_backend, api) = start().await;
     let group = "/apis/metrics.k8s.io/v1beta1";
     let resources = get(&api, group).await.json();
@@ -151,20 +152,21 @@ async fn usage_is_reported_like_metrics_server_does() {
     assert_eq!(empty_list["items"], json!([]));
     get(&api, &format!("{group}/namespaces/default/pods/missing"))
         .await
-        .fails(404, "NotFound");
+        .assert_fails(404, "NotFound");
 }
 
 #[actix_web::test]
-async fn selfsubjectreview_responses_that_are_not_read_use_up_the_memory_budget() {
+async fn unread_responses_to_self_subject_reviews_count_against_the_memory_limit() {
     let (_backend, api) = start().await;
     let uri = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+    // The response repeats the review's fields, so each unread response holds 3 MB.
     let review = json!({"a": "a".repeat(3_000_000)}).to_string();
-    let (mut unread, mut code) = (Vec::new(), 201);
-    while code == 201 && unread.len() < 50 {
+    let (mut unread_responses, mut code) = (Vec::new(), 201);
+    while code == 201 && unread_responses.len() < 50 {
         let request = TestRequest::post().uri(uri).set_payload(review.clone());
         let response = actix_web::test::call_service(&api, request.to_request()).await;
         code = response.status().as_u16();
-        unread.push(response);
+        unread_responses.push(response);
     }
     assert_eq!(code, 429);
 }

@@ -25,6 +25,7 @@ async fn start_provider(keys: &TokenKeys) -> (WebhookServer, String, Vec<u8>) {
     let key_set = json!({"keys": [
         {"kty": "EC", "crv": "P-256", "use": "sig", "kid": key.id, "x": key.x, "y": key.y},
     ]});
+    // The responses contain the provider's URL, which is known only after the start.
     let url: Rc<RefCell<String>> = Rc::default();
     let shared_url = url.clone();
     let provider = WebhookServer::start(move |path, _| match path {
@@ -53,10 +54,10 @@ async fn users_log_in_through_a_provider_and_have_the_rights_of_their_groups() {
     let secret = ClusterSecret::parse(&"fedcba9876543210".repeat(2)).unwrap();
     let keys = TokenKeys::new(&secret);
     let (provider, url, ca_certificate) = start_provider(&keys).await;
-    let (backend, admin) = start().await;
+    let (backend, admin_api) = start().await;
     let state = secured_state(&backend);
     let issuer = Issuer::new(&url, &ca_certificate, state.clock.clone()).unwrap();
-    let now = state.clock.wall().as_second();
+    let now = state.clock.wall_time().as_second();
     let rules = LoginRules {
         issuer: url.clone(),
         client: "kagero".to_owned(),
@@ -77,10 +78,10 @@ async fn users_log_in_through_a_provider_and_have_the_rights_of_their_groups() {
     });
     let rule = json!({"verbs": ["list"], "apiGroups": [""], "resources": ["configmaps"]});
     let role = json!({"metadata": {"name": "view"}, "rules": [rule]});
-    post(&admin, &format!("{rbac}/clusterroles"), &role).await;
-    post(&admin, &format!("{rbac}/clusterrolebindings"), &binding).await;
-    let list_with_token = async |issuer: &str, groups: &str, client: &str| {
-        let claims = json!({"iss": issuer, "aud": client, "exp": now + 600, "email": "alice@example.com", "groups": [groups]});
+    post(&admin_api, &format!("{rbac}/clusterroles"), &role).await;
+    post(&admin_api, &format!("{rbac}/clusterrolebindings"), &binding).await;
+    let list_with_token = async |issuer: &str, group: &str, audience: &str| {
+        let claims = json!({"iss": issuer, "aud": audience, "exp": now + 600, "email": "alice@example.com", "groups": [group]});
         let token = keys.sign(claims.to_string().as_bytes());
         let request = TestRequest::get().uri("/api/v1/namespaces/default/configmaps");
         send(
@@ -91,12 +92,12 @@ async fn users_log_in_through_a_provider_and_have_the_rights_of_their_groups() {
     };
     assert_eq!(list_with_token(&url, "dev", "kagero").await.code, 200);
     let refused = list_with_token(&url, "sales", "kagero").await;
-    let message_text = refused.fails(403, "Forbidden")["message"].to_string();
+    let message_text = refused.assert_fails(403, "Forbidden")["message"].to_string();
     assert!(message_text.contains("alice@example.com"), "{message_text}");
     let refused = list_with_token(&url, "dev", "other").await;
-    refused.fails(401, "Unauthorized");
+    refused.assert_fails(401, "Unauthorized");
     let refused = list_with_token("https://elsewhere.example", "dev", "kagero").await;
-    refused.fails(401, "Unauthorized");
+    refused.assert_fails(401, "Unauthorized");
     assert_eq!(
         provider.paths().len(),
         2,
@@ -111,7 +112,8 @@ async fn the_keys_are_fetched_once_even_if_the_client_disconnects() {
     let (provider, url, ca_certificate) = start_provider(&keys).await;
     let issuer = Issuer::new(&url, &ca_certificate, Rc::new(SystemClock::new())).unwrap();
     let token = keys.sign(b"{}");
-    // The future is polled once and then dropped, as if the client had disconnected.
+    // `claims` verifies the token, and needs the provider's keys for that. Its future is polled once and then dropped,
+    // as if the client had disconnected.
     assert!(issuer.claims(&token).now_or_never().is_none());
     let first_request = async {
         while provider.paths().is_empty() {

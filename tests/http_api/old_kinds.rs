@@ -13,8 +13,10 @@ async fn a_binding_assigns_the_pod_with_the_same_name_to_a_node() {
     assert_eq!(post(&api, PODS, &pod).await.code, 201);
     let uri = "/api/v1/namespaces/default/bindings";
     let mut binding = json!({"target": {"kind": "Node", "name": "n1"}});
-    // The binding has no name yet, so it names no pod.
-    post(&api, uri, &binding).await.fails(400, "BadRequest");
+    // The name of a binding selects the pod, so a binding without a name is refused.
+    post(&api, uri, &binding)
+        .await
+        .assert_fails(400, "BadRequest");
     binding["metadata"]["name"] = json!("p");
     assert_eq!(post(&api, uri, &binding).await.code, 201);
     let pod = get(&api, &format!("{PODS}/p")).await.json();
@@ -22,7 +24,7 @@ async fn a_binding_assigns_the_pod_with_the_same_name_to_a_node() {
 }
 
 #[actix::test]
-async fn components_are_healthy_while_the_leader_answers() {
+async fn the_scheduler_and_the_controller_manager_are_reported_as_healthy() {
     let (_backend, api) = start().await;
     let uri = "/api/v1/componentstatuses";
     assert_eq!(
@@ -38,5 +40,5 @@ async fn components_are_healthy_while_the_leader_answers() {
     );
     get(&api, &format!("{uri}/etcd-0"))
         .await
-        .fails(404, "NotFound");
+        .assert_fails(404, "NotFound");
 }

@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use crate::support::client::{Answer, Api, patch, post, start};
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 
-const MERGE: &str = "application/merge-patch+json";
+const MERGE_PATCH: &str = "application/merge-patch+json";
 
-/// Sets `spec.extra` of the CronTab `a` with server-side apply, as this field manager.
+/// Sets `spec.extra` of the CronTab `a` with server-side apply. `manager` is the name of the field manager.
 async fn apply_extra(api: &impl Api, manager: &str, extra: Value) -> Answer {
     let uri = format!("{CRON_TABS}/a?fieldManager={manager}");
     let object = cron_tab("a", &json!({"extra": extra}));
@@ -23,12 +23,14 @@ async fn when_a_map_becomes_atomic_the_owner_of_one_key_owns_the_whole_map() {
     schema["properties"]["spec"]["properties"]["extra"]["x-kubernetes-map-type"] = json!("atomic");
     let uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
     assert_eq!(
-        patch(&api, &uri, MERGE, &definition(&schema)).await.code,
+        patch(&api, &uri, MERGE_PATCH, &definition(&schema))
+            .await
+            .code,
         200
     );
     let status = apply_extra(&api, "two", json!({"b": 1}))
         .await
-        .fails(409, "Conflict");
+        .assert_fails(409, "Conflict");
     assert_eq!(status["details"]["causes"][0]["field"], ".spec.extra");
 }
 
@@ -43,11 +45,17 @@ async fn a_manager_has_one_entry_for_each_api_version_that_it_updates() {
         .push(second_version);
     post(&api, DEFINITIONS, &crd).await;
     apply_extra(&api, "one", json!({})).await;
+    // The manager `one` has one entry in `managedFields`. Each patch adds an entry for the manager `two`.
     for (version, expected_entries) in [("v1", 2), ("v2", 3)] {
         let uri = format!("{}/a?fieldManager=two", CRON_TABS.replace("v1", version));
-        let object = patch(&api, &uri, MERGE, &json!({"spec": {"extra": {version: 1}}}))
-            .await
-            .json();
+        let object = patch(
+            &api,
+            &uri,
+            MERGE_PATCH,
+            &json!({"spec": {"extra": {version: 1}}}),
+        )
+        .await
+        .json();
         assert_eq!(
             object["metadata"]["managedFields"]
                 .as_array()
@@ -71,7 +79,8 @@ async fn a_number_is_the_same_with_and_without_a_zero_fraction() {
         .await
         .json();
     assert_eq!(created["spec"]["extra"], json!([{"key": 2, "count": 1}]));
+    // The key `2.0` selects the stored item with the key `2`, whose `count` belongs to the manager `one`.
     apply_extra(&api, "two", json!([{"key": 2.0, "count": 3}]))
         .await
-        .fails(409, "Conflict");
+        .assert_fails(409, "Conflict");
 }

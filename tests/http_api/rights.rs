@@ -1,4 +1,4 @@
-//! Tests authorization. These tests need no authentication, because an administrator impersonates the other users.
+//! Tests authorization. Most tests need no authentication, because an administrator impersonates the other users.
 
 use std::rc::Rc;
 
@@ -44,19 +44,19 @@ fn user(name: &str) -> Value {
 }
 
 #[actix_web::test]
-async fn user_without_rights_is_refused_for_every_verb() {
+async fn a_user_without_rights_is_refused_for_every_verb() {
     let (_backend, api) = start().await;
     for kind in registry::served() {
-        let root = match kind.group {
+        let group_path = match kind.group {
             "" => format!("/api/{}", kind.version),
             group => format!("/apis/{group}/{}", kind.version),
         };
-        let scope = if kind.namespaced {
+        let namespace_path = if kind.namespaced {
             "/namespaces/default"
         } else {
             ""
         };
-        let collection = format!("{root}{scope}/{}", kind.plural);
+        let collection = format!("{group_path}{namespace_path}/{}", kind.plural);
         let subresource_requests = kind.subresources.iter().flat_map(|sub| {
             let path = format!("{collection}/x/{}", sub.name);
             sub.verbs.iter().map(move |verb| (*verb, path.clone()))
@@ -75,7 +75,7 @@ async fn user_without_rights_is_refused_for_every_verb() {
                 _ => TestRequest::get(),
             };
             let answer = send_as(&api, "nobody", request.uri(&uri)).await;
-            answer.fails(403, "Forbidden");
+            answer.assert_fails(403, "Forbidden");
         }
     }
     for path in [
@@ -87,12 +87,12 @@ async fn user_without_rights_is_refused_for_every_verb() {
         "/kagero/v1/status",
     ] {
         let answer = send_as(&api, "nobody", TestRequest::get().uri(path)).await;
-        answer.fails(403, "Forbidden");
+        answer.assert_fails(403, "Forbidden");
     }
     let recover = TestRequest::post().uri("/kagero/v1/recovery");
     send_as(&api, "nobody", recover)
         .await
-        .fails(403, "Forbidden");
+        .assert_fails(403, "Forbidden");
 }
 
 #[actix_web::test]
@@ -103,11 +103,11 @@ async fn a_secured_node_requires_authentication() {
         assert_eq!(get(&api, path).await.code, 200, "{path}");
     }
     for path in ["/api", "/api/v1/pods", "/metrics", "/nowhere", "/"] {
-        get(&api, path).await.fails(401, "Unauthorized");
+        get(&api, path).await.assert_fails(401, "Unauthorized");
         let request = TestRequest::get().uri(path);
         send_as(&api, "ann", request)
             .await
-            .fails(401, "Unauthorized");
+            .assert_fails(401, "Unauthorized");
     }
 }
 
@@ -144,19 +144,20 @@ async fn a_certificate_identifies_the_user() {
         code == 401 && response_body.contains("expired on 3 May 2027"),
         "{response_body}"
     );
+    // User names that start with `system:kagero:` are reserved for Kagero's internal use.
     let (code, _) = get_nodes("system:kagero:node-link", "system:masters", None).await;
     assert_eq!(
         code, 403,
         "a client with an internal user name must get 403"
     );
     assert_eq!(get_nodes("bob", "kagero:admins", None).await.0, 200);
-    let admin = init_service(kagero::http::app(state(&backend))).await;
+    let admin_api = init_service(kagero::http::app(state(&backend))).await;
     let namespace = json!({"metadata": {"name": "kube-system"}});
-    create(&admin, "/api/v1/namespaces", &namespace).await;
+    create(&admin_api, "/api/v1/namespaces", &namespace).await;
     let revocations =
         json!({"metadata": {"name": "kagero-revoked"}, "data": {"users": "carl\nbob\n"}});
     create(
-        &admin,
+        &admin_api,
         "/api/v1/namespaces/kube-system/configmaps",
         &revocations,
     )
@@ -178,8 +179,8 @@ async fn rbac_rules_decide_which_requests_are_allowed() {
         {"verbs": ["get"], "apiGroups": [""], "resources": ["pods/exec", "namespaces"]},
         {"verbs": ["patch"], "apiGroups": [""], "resources": ["serviceaccounts"]},
     ]);
-    let denied = send_as(&api, "ann", TestRequest::get().uri(CONFIG_MAPS)).await;
-    let status = denied.fails(403, "Forbidden");
+    let refused = send_as(&api, "ann", TestRequest::get().uri(CONFIG_MAPS)).await;
+    let status = refused.assert_fails(403, "Forbidden");
     let expected = "configmaps is forbidden: User \"ann\" cannot list resource \"configmaps\" in API group \"\" in the \
                     namespace \"default\". To allow it: kubectl create role ";
     let message = status["message"].as_str().unwrap();
@@ -210,7 +211,7 @@ async fn rbac_rules_decide_which_requests_are_allowed() {
                 .set_payload("{apiVersion: v1, kind: ServiceAccount}"),
             403,
         ),
-        // WebSockets arrive as GET, but a user with only read access must not run commands.
+        // `exec` over a WebSocket is a GET request, but the right to `get` must not be enough to run commands.
         (
             TestRequest::get().uri("/api/v1/namespaces/default/pods/p/exec?command=id"),
             403,
@@ -238,7 +239,7 @@ async fn users_cannot_grant_rights_that_they_lack() {
         format!("{RBAC}/namespaces/default/roles"),
         format!("{RBAC}/namespaces/default/rolebindings"),
     );
-    let binding = |name: &str, kind: &str, role: &str| json!({"metadata": {"name": name}, "roleRef": {"kind": kind, "name": role}, "subjects": [user("ann")]});
+    let binding = |name: &str, role_kind: &str, role_name: &str| json!({"metadata": {"name": name}, "roleRef": {"kind": role_kind, "name": role_name}, "subjects": [user("ann")]});
     let get_pods = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]});
     let get_secrets = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["secrets"]});
     let role = |rule: &Value| json!({"metadata": {"name": "new"}, "rules": [rule]});
@@ -258,7 +259,9 @@ async fn users_cannot_grant_rights_that_they_lack() {
         .uri(&format!("{roles}/new"))
         .insert_header(("content-type", "application/merge-patch+json"))
         .set_payload(json!({"rules": [get_secrets]}).to_string());
-    let status = send_as(&api, "ann", patch).await.fails(403, "Forbidden");
+    let status = send_as(&api, "ann", patch)
+        .await
+        .assert_fails(403, "Forbidden");
     let message = status["message"].as_str().unwrap();
     assert!(
         message.contains("RBAC permissions not currently held"),
@@ -306,7 +309,7 @@ async fn an_access_review_agrees_with_the_real_request() {
     let review = json!({"spec": {"user": account_user, "resourceAttributes": attributes}});
     post(&api, other_namespace_uri, &review)
         .await
-        .fails(400, "BadRequest");
+        .assert_fails(400, "BadRequest");
 }
 
 #[actix_web::test]
@@ -324,8 +327,8 @@ async fn all_users_can_review_their_own_access() {
         "subjects": [{"kind": "Group", "name": "system:authenticated"}],
     });
     create(&api, &format!("{RBAC}/clusterrolebindings"), &binding).await;
-    let review = |group: &str, kind: &str, spec: Value| {
-        let uri = format!("/apis/{group}.k8s.io/v1/{kind}");
+    let review = |group: &str, plural: &str, spec: Value| {
+        let uri = format!("/apis/{group}.k8s.io/v1/{plural}");
         TestRequest::post()
             .uri(&uri)
             .set_json(json!({ "spec": spec }))
@@ -357,14 +360,14 @@ async fn impersonating_an_internal_user_or_a_group_without_a_user_is_refused() {
     let rules = json!([{"verbs": ["impersonate"], "apiGroups": [""], "resources": ["users"], "resourceNames": ["bob"]}]);
     let role = json!({"metadata": {"name": "be-bob"}, "rules": rules});
     create(&api, &format!("{RBAC}/clusterroles"), &role).await;
-    let as_system_user = send_as(
+    let as_internal_user = send_as(
         &api,
         "system:kagero:manifests",
         TestRequest::get().uri(CONFIG_MAPS),
     )
     .await;
-    as_system_user.fails(403, "Forbidden");
+    as_internal_user.assert_fails(403, "Forbidden");
     let request = TestRequest::get().uri(CONFIG_MAPS);
     let request = request.insert_header(("impersonate-group", "system:masters"));
-    send(&api, request).await.fails(400, "BadRequest");
+    send(&api, request).await.assert_fails(400, "BadRequest");
 }

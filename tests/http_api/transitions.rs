@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::support::client::{patch, post, start};
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 
-const MERGE: &str = "application/merge-patch+json";
+const MERGE_PATCH: &str = "application/merge-patch+json";
 
 #[actix_web::test]
 async fn a_transition_rule_also_applies_to_the_scale_subresource() {
@@ -14,13 +14,13 @@ async fn a_transition_rule_also_applies_to_the_scale_subresource() {
     let mut schema = schema();
     let replicas_schema = &mut schema["properties"]["spec"]["properties"]["replicas"];
     replicas_schema["x-kubernetes-validations"] = json!([{"rule": "self >= oldSelf"}]);
-    let crd_creation = post(&api, DEFINITIONS, &definition(&schema)).await;
-    assert_eq!(crd_creation.code, 201);
+    let created_crd = post(&api, DEFINITIONS, &definition(&schema)).await;
+    assert_eq!(created_crd.code, 201);
     let created = post(&api, CRON_TABS, &cron_tab("a", &json!({"replicas": 3}))).await;
     assert_eq!(created.code, 201);
     for (replicas, expected_code) in [(2, 422), (4, 200)] {
         let scale = json!({"spec": {"replicas": replicas}});
-        let answer = patch(&api, &format!("{CRON_TABS}/a/scale"), MERGE, &scale).await;
+        let answer = patch(&api, &format!("{CRON_TABS}/a/scale"), MERGE_PATCH, &scale).await;
         assert_eq!(answer.code, expected_code, "{}", answer.text());
     }
 }

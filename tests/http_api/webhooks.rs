@@ -5,15 +5,15 @@ use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
 use crate::hooks::{
-    MUTATING, SLOW_DELAY, VALIDATING, allowed_map, config_map_hook, map, register_hooks,
-    start_webhook_server,
+    MUTATING, SLOW_DELAY, VALIDATING, allowed_config_map, config_map_hook, config_map_with_data,
+    register_hooks, start_webhook_server,
 };
 use crate::support::client::{Answer, Api, get, patch, post, send, start};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const PODS: &str = "/api/v1/namespaces/default/pods";
-const MERGE: &str = "application/merge-patch+json";
+const MERGE_PATCH: &str = "application/merge-patch+json";
 
 fn assert_created(answer: &Answer) {
     assert_eq!(answer.code, 201, "{}", answer.text());
@@ -26,12 +26,13 @@ async fn delete(api: &impl Api, uri: &str) -> Answer {
 #[actix::test]
 async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
+    // These webhooks never answer, send an overlong body, redirect, and answer with the UID of another request.
     for path in ["/hang", "/endless", "/elsewhere", "/lie"] {
         let mut webhook = config_map_hook(hooks.client_config(path));
         webhook["timeoutSeconds"] = json!(1);
         register_hooks(&api, VALIDATING, "a", json!([webhook])).await;
         let secret = json!({"metadata": {"name": "s"}});
-        let object = allowed_map("m");
+        let object = allowed_config_map("m");
         let (refused, other_writes_duration) =
             futures::join!(post(&api, CONFIG_MAPS, &object), async {
                 let started = tokio::time::Instant::now();
@@ -41,7 +42,7 @@ async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
                 }
                 started.elapsed()
             });
-        refused.fails(500, "InternalError");
+        refused.assert_fails(500, "InternalError");
         assert!(
             other_writes_duration.as_millis() < 900,
             "{path}: the other writes took {other_writes_duration:?}"
@@ -53,7 +54,7 @@ async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
 #[actix::test]
 async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
-    assert_created(&post(&api, CONFIG_MAPS, &allowed_map("m")).await);
+    assert_created(&post(&api, CONFIG_MAPS, &allowed_config_map("m")).await);
     register_hooks(
         &api,
         VALIDATING,
@@ -63,14 +64,21 @@ async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
     .await;
     let uri = format!("{CONFIG_MAPS}/m");
     let change = json!({"data": {"a": "1"}});
-    let first_write = patch(&api, &uri, MERGE, &change);
+    let first_write = patch(&api, &uri, MERGE_PATCH, &change);
     let (first_write, ()) = futures::join!(first_write, async {
-        // Replace the object while the first write waits for the webhook. The webhook is removed during the
-        // replacement, so that only the first write calls it.
+        // Replace the object while the first write waits for the webhook. The webhook is unregistered while the new
+        // object is created, so that only the first write calls the webhook.
         tokio::time::sleep(SLOW_DELAY / 2).await;
         delete(&api, &uri).await;
         delete(&api, &format!("{VALIDATING}/a")).await;
-        assert_created(&post(&api, CONFIG_MAPS, &map("m", json!({"b": "2"}))).await);
+        assert_created(
+            &post(
+                &api,
+                CONFIG_MAPS,
+                &config_map_with_data("m", json!({"b": "2"})),
+            )
+            .await,
+        );
         register_hooks(
             &api,
             VALIDATING,
@@ -81,7 +89,7 @@ async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
     });
     assert_eq!(first_write.json()["data"], json!({"a": "1", "b": "2"}));
     let reviewed_data =
-        |index: usize| hooks.requests.borrow()[index].1["request"]["object"]["data"].clone();
+        |call: usize| hooks.requests.borrow()[call].1["request"]["object"]["data"].clone();
     assert_eq!(reviewed_data(0), json!({"a": "1", "mutation-start": "yes"}));
     assert_eq!(reviewed_data(1), json!({"a": "1", "b": "2"}));
 }
@@ -121,7 +129,7 @@ async fn a_webhook_behind_a_service_is_called_for_a_dry_run() {
     let dry_run = post(
         &api,
         &format!("{CONFIG_MAPS}?dryRun=All"),
-        &allowed_map("m"),
+        &allowed_config_map("m"),
     )
     .await;
     assert_eq!(
@@ -133,13 +141,13 @@ async fn a_webhook_behind_a_service_is_called_for_a_dry_run() {
     assert_eq!(hooks.requests.borrow()[0].1["request"]["dryRun"], true);
     get(&api, &format!("{CONFIG_MAPS}/m"))
         .await
-        .fails(404, "NotFound");
+        .assert_fails(404, "NotFound");
 }
 
 #[actix::test]
-async fn a_policy_warns_and_takes_parameters() {
+async fn an_admission_policy_warns_according_to_its_current_parameters() {
     let (_backend, api) = start().await;
-    let limits = json!({"metadata": {"name": "limits"}, "data": {"most": "3"}});
+    let limits = json!({"metadata": {"name": "limits"}, "data": {"maxKeys": "3"}});
     assert_created(&post(&api, CONFIG_MAPS, &limits).await);
     let group = "/apis/admissionregistration.k8s.io/v1";
     let create = async |plural: &str, spec: Value| {
@@ -149,7 +157,7 @@ async fn a_policy_warns_and_takes_parameters() {
     let rule = json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["secrets"]});
     let spec = json!({
         "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"}, "matchConstraints": {"resourceRules": [rule]},
-        "validations": [{"expression": "size(object.data) <= int(params.data.most)", "message": "too many"}],
+        "validations": [{"expression": "size(object.data) <= int(params.data.maxKeys)", "message": "too many"}],
     });
     create("validatingadmissionpolicies", spec).await;
     let param_ref = json!({"name": "limits", "parameterNotFoundAction": "Deny"});
@@ -168,8 +176,8 @@ async fn a_policy_warns_and_takes_parameters() {
     patch(
         &api,
         &format!("{CONFIG_MAPS}/limits"),
-        MERGE,
-        &json!({"data": {"most": "4"}}),
+        MERGE_PATCH,
+        &json!({"data": {"maxKeys": "4"}}),
     )
     .await;
     assert_eq!(

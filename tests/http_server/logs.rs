@@ -1,4 +1,4 @@
-//! Tests logs over a WebSocket.
+//! Tests that a client can read a container's log over a WebSocket.
 
 use bytes::Bytes;
 use serde_json::json;
@@ -32,6 +32,7 @@ async fn read_messages(mut stream: DuplexStream, path: &str, protocol: &str) -> 
     );
     let mut messages = Vec::new();
     loop {
+        // The opcode is in the low four bits of a frame's first byte. In a short frame, the second byte is the length.
         let (opcode, length) = (
             stream.read_u8().await.unwrap() & 0x0f,
             stream.read_u8().await.unwrap(),
@@ -47,8 +48,10 @@ async fn read_messages(mut stream: DuplexStream, path: &str, protocol: &str) -> 
 }
 
 /// A container's log arrives over a WebSocket, as binary messages or as Base64 text.
+///
+/// Conformance: `pod-log-websocket`.
 #[actix_web::test]
-async fn pod_log_websocket() {
+async fn a_log_can_be_read_over_a_websocket() {
     let server = Server::start();
     let pods = "/api/v1/namespaces/default/pods";
     let container = json!({"name": "a", "image": "i"});

@@ -27,7 +27,7 @@ async fn kubectl_explains_and_validates_a_custom_kind() {
             .await
             .prints("What runs.");
         let with_unknown_field = cron_tab("a", &json!({"frogs": 1}));
-        let error = kubectl.apply(&with_unknown_field).await.fails();
+        let error = kubectl.apply(&with_unknown_field).await.assert_fails();
         assert!(error.contains("spec.frogs"), "{error}");
         let error = kubectl
             .apply(
@@ -35,7 +35,7 @@ async fn kubectl_explains_and_validates_a_custom_kind() {
             "metadata": {"name": "a"}, "spec": {}}),
             )
             .await
-            .fails();
+            .assert_fails();
         assert!(error.contains("spec.cronSpec: Required value"), "{error}");
 
         kubectl
@@ -77,23 +77,23 @@ async fn kubectl_explains_and_validates_a_custom_kind() {
 /// Conformance: `crd-openapi-preserve-root`, `crd-openapi-preserve-nested`, `crd-openapi-no-schema`.
 #[actix_web::test]
 async fn unknown_fields_are_kept_where_the_schema_preserves_them() {
-    let preserve = "x-kubernetes-preserve-unknown-fields";
-    let open_root = json!({"type": "object", preserve: true, "properties": {"spec": {"type": "object", "description": "Deep."}}});
-    let open_spec = json!({"type": "object", "properties": {
-        "spec": {"type": "object", "description": "Deep.", preserve: true},
+    let preserve_key = "x-kubernetes-preserve-unknown-fields";
+    let preserving_root = json!({"type": "object", preserve_key: true, "properties": {"spec": {"type": "object", "description": "Deep."}}});
+    let preserving_spec = json!({"type": "object", "properties": {
+        "spec": {"type": "object", "description": "Deep.", preserve_key: true},
     }});
-    let no_schema = json!({"type": "object", preserve: true});
+    let no_schema = json!({"type": "object", preserve_key: true});
     let move_unknown_field_to_root = |mut object: Value| {
         object["frogs"] = json!({"a": 1});
         object["spec"] = json!({});
         object
     };
     for program in kubectl_programs() {
-        for schema in [&open_root, &open_spec, &no_schema] {
+        for schema in [&preserving_root, &preserving_spec, &no_schema] {
             let kubectl = Kubectl::new(&program).await;
             kubectl.apply(&definition(schema)).await.prints("created");
             let object = cron_tab("a", &json!({"frogs": {"a": 1}}));
-            let object = if *schema == open_root {
+            let object = if *schema == preserving_root {
                 move_unknown_field_to_root(object)
             } else {
                 object
@@ -104,12 +104,12 @@ async fn unknown_fields_are_kept_where_the_schema_preserves_them() {
                 .prints("created");
             kubectl.apply(&object).await.prints("configured");
             let stored = kubectl.get("crontab a").await;
-            let frogs = if *schema == open_root {
+            let unknown_field = if *schema == preserving_root {
                 &stored["frogs"]
             } else {
                 &stored["spec"]["frogs"]
             };
-            assert_eq!(frogs, &json!({"a": 1}));
+            assert_eq!(unknown_field, &json!({"a": 1}));
             kubectl.run("explain crontabs").await.prints("DESCRIPTION:");
             if *schema != no_schema {
                 kubectl.run("explain crontabs.spec").await.prints("Deep.");
@@ -156,29 +156,30 @@ async fn server_side_apply_takes_over_the_fields_of_client_side_apply() {
             .run_with_input(&server_side, &config_map("2").to_string())
             .await
             .prints("serverside-applied");
-        let with_fields = kubectl
+        let with_managed_fields = kubectl
             .run("get cm a -o yaml --show-managed-fields")
             .await
             .succeeds();
         assert!(
-            with_fields.contains("manager: kubectl") && with_fields.contains("f:k: {}"),
-            "{with_fields}"
+            with_managed_fields.contains("manager: kubectl")
+                && with_managed_fields.contains("f:k: {}"),
+            "{with_managed_fields}"
         );
-        let without_fields = kubectl.run("get cm a -o yaml").await.succeeds();
+        let without_managed_fields = kubectl.run("get cm a -o yaml").await.succeeds();
         assert!(
-            !without_fields.contains("managedFields"),
-            "{without_fields}"
+            !without_managed_fields.contains("managedFields"),
+            "{without_managed_fields}"
         );
         let as_other_manager = ["apply", "--server-side", "--field-manager=other", "-f", "-"];
         let error = kubectl
             .run_with_input(&as_other_manager, &config_map("3").to_string())
             .await
-            .fails();
+            .assert_fails();
         assert!(
             error.contains(r#"conflict with "kubectl": .data.k"#),
             "{error}"
         );
-        let forced = [
+        let with_force_conflicts = [
             "apply",
             "--server-side",
             "--field-manager=other",
@@ -187,14 +188,14 @@ async fn server_side_apply_takes_over_the_fields_of_client_side_apply() {
             "-",
         ];
         kubectl
-            .run_with_input(&forced, &config_map("3").to_string())
+            .run_with_input(&with_force_conflicts, &config_map("3").to_string())
             .await
             .prints("serverside-applied");
         assert_eq!(kubectl.get("cm a").await["data"]["k"], "3");
     }
 }
 
-/// Kinds that Kagero only stores are still served, and `kubectl explain` states that they have no effect.
+/// For some kinds, such as CSIDriver, Kagero stores the objects but does not act on them. `kubectl explain` says so.
 #[actix_web::test]
 async fn kubectl_approves_certificates_and_explains_kinds_that_are_only_stored() {
     let pem = k8s_openapi::ByteString(include_bytes!("../../src/trust/testdata/p256.csr").to_vec());

@@ -1,4 +1,5 @@
-//! [`Machines`]: nodes as separate processes (`kagero run`) that are not restarted. A [`Proxy`] can disconnect a node.
+//! [`Machines`] runs each node of a cluster as a separate process (`kagero run`), and never restarts a node. A
+//! [`Proxy`] can disconnect a node.
 //!
 //! This module does not use Docker. It also does not use `kagero dev`, because that command restarts killed nodes.
 
@@ -41,7 +42,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Describes the node for the helpers in `tests/dev`.
+    /// The node's name, process id and API address, in the form that the helpers in `tests/dev` take.
     pub fn node_process(&self) -> NodeProcess {
         NodeProcess {
             name: self.name.clone(),
@@ -63,10 +64,10 @@ impl Machine {
     }
 }
 
-/// The processes of a cluster, with their files and kubectl. Dropping it kills the remaining processes.
+/// The processes of a cluster, and their files. Dropping this value kills the remaining processes.
 pub struct Machines {
     /// The nodes that were started, and not yet killed or stopped.
-    pub all: Vec<Machine>,
+    pub running: Vec<Machine>,
     /// Environment variables of all nodes that are started from now on.
     pub variables: Vec<(String, String)>,
     seeds: Vec<String>,
@@ -74,24 +75,24 @@ pub struct Machines {
 }
 
 impl Machines {
-    /// A cluster without nodes; each node will get these seeds.
+    /// A cluster without nodes. `seeds` are the addresses at which each node will look for its peers.
     pub fn new(seeds: &[String]) -> Self {
         Self {
-            all: Vec::new(),
+            running: Vec::new(),
             variables: Vec::new(),
             seeds: seeds.to_vec(),
             temp_dir: tempfile::tempdir().unwrap(),
         }
     }
 
-    /// Starts a node that listens on an address.
-    pub fn start(&mut self, name: &str, listen: &str, flags: &[&str]) {
+    /// Starts a node that listens for its peers at `peer_address`.
+    pub fn start(&mut self, name: &str, peer_address: &str, flags: &[&str]) {
         let [api] = free_addresses();
-        let file = |kind: &str| self.temp_dir.path().join(format!("{name}.{kind}"));
+        let file = |extension: &str| self.temp_dir.path().join(format!("{name}.{extension}"));
         let log = fs::File::create(file("log")).unwrap();
         let child = Command::new(KAGERO)
             .args(["run", "--runtime", "process", "--die-with-parent"])
-            .args(["--name", name, "--listen", listen, "--api", &api])
+            .args(["--name", name, "--listen", peer_address, "--api", &api])
             .args(["--seeds", &self.seeds.join(",")])
             .args(["--machine-id", name, "--boot-id", name])
             .arg("--run-dir")
@@ -105,7 +106,7 @@ impl Machines {
             .stderr(log)
             .spawn()
             .unwrap();
-        self.all.push(Machine {
+        self.running.push(Machine {
             name: name.to_owned(),
             api,
             child,
@@ -114,20 +115,20 @@ impl Machines {
 
     /// The machine of this name.
     pub fn get(&self, name: &str) -> &Machine {
-        let found = self.all.iter().find(|machine| machine.name == name);
+        let found = self.running.iter().find(|machine| machine.name == name);
         found.unwrap_or_else(|| panic!("there is no machine {name}"))
     }
 
     /// Kills a node. Also kills each pod in `pods` that runs on this node.
     pub fn kill(&mut self, name: &str, pods: &[Value]) {
-        let index = self.all.iter().position(|m| m.name == name).unwrap();
-        self.all.remove(index).kill(pods);
+        let index = self.running.iter().position(|m| m.name == name).unwrap();
+        self.running.remove(index).kill(pods);
     }
 
     /// Stops a node with SIGTERM, as a service manager does; returns its exit code.
     pub fn stop(&mut self, name: &str) -> Option<i32> {
-        let index = self.all.iter().position(|m| m.name == name).unwrap();
-        let mut machine = self.all.remove(index);
+        let index = self.running.iter().position(|m| m.name == name).unwrap();
+        let mut machine = self.running.remove(index);
         signal(machine.child.id(), Signal::TERM);
         machine.child.wait().unwrap().code()
     }
@@ -192,7 +193,7 @@ impl Machines {
 
 impl Drop for Machines {
     fn drop(&mut self) {
-        for machine in &mut self.all {
+        for machine in &mut self.running {
             signal(machine.child.id(), Signal::KILL);
             // The process may have ended by itself.
             let _ = machine.child.wait();
@@ -246,7 +247,7 @@ pub fn pids_by_pod(pods: &[Value]) -> BTreeMap<String, BTreeSet<u32>> {
 )]
 type Stream = std::net::TcpStream;
 
-/// A proxy in front of a node's peer address. After `cut` is called, no peer reaches the node until `open` is called.
+/// A proxy in front of a node's peer address. Between `cut` and `restore`, no peer reaches the node.
 pub struct Proxy {
     pub address: String,
     is_cut: Arc<AtomicBool>,
@@ -299,12 +300,12 @@ impl Proxy {
     }
 
     /// Lets connections through again.
-    pub fn open(&self) {
+    pub fn restore(&self) {
         self.is_cut.store(false, Ordering::SeqCst);
     }
 }
 
-/// Copies data until either end closes, then closes both.
+/// Copies data until one of the streams closes, then closes both streams.
 fn forward(mut from: Stream, mut to: Stream) {
     let mut bytes = [0; 16 << 10];
     loop {

@@ -1,8 +1,8 @@
 //! [`Lab`]: a cluster of machines that each have their own network, connected by a router. As in a cloud, the router
 //! drops packets whose source address is not that of the sending machine.
 //!
-//! The machines are network namespaces; they share this machine's files and processes. Pods run in Kagero's own
-//! containers, from an image of this machine's programs: `curl`, `perl` and `busybox`.
+//! The machines are network namespaces; they share the host's files and processes. Pods run in Kagero's own
+//! container runtime. Their image contains the host's `curl`, `openssl`, `perl` and `busybox`.
 
 #![allow(
     dead_code,
@@ -28,12 +28,13 @@ use tempfile::TempDir;
 
 use crate::dev::{KAGERO, STEP_TIMEOUT, signal, until};
 
-/// Time between two attempts to stop a runtime's keeper (the parent process of its containers), which may still be
-/// starting.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How often the lab tries to stop a keeper.
-const ATTEMPTS_MAX: u32 = 50;
-/// The router's name among the machines. The router runs no node, and can reach every machine.
+/// Time between two attempts to stop a keeper, which is the parent process of a runtime's containers. An attempt fails
+/// while the keeper is still starting.
+const KEEPER_STOP_INTERVAL: Duration = Duration::from_millis(100);
+/// How many times the lab tries to stop a keeper.
+const KEEPER_STOP_ATTEMPTS_MAX: u32 = 50;
+/// The name of the router, for methods that take the name of a machine. The router runs no node, and can reach every
+/// machine.
 pub const ROUTER: &str = "router";
 /// The image of all pods.
 pub const IMAGE: &str = "kagero.test/network:1";
@@ -77,7 +78,7 @@ pub fn udp_request_command(address: &str) -> String {
     format!("perl -MIO::Socket::IP -e '{program}' {address}")
 }
 
-/// This machine's programs and the libraries that they need, as a tar archive.
+/// The host's programs and the libraries that they need, as a tar archive.
 fn image_files() -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());
     for applet in [
@@ -99,8 +100,9 @@ fn image_files() -> Vec<u8> {
         tar.append_path_with_name(&file, file.trim_start_matches('/'))
             .unwrap();
     }
-    let modules = run(Command::new("perl").args(["-e", "print grep { /perl-base/ } @INC"]));
-    tar.append_dir_all(modules.trim_start_matches('/'), &modules)
+    let perl_modules_dir =
+        run(Command::new("perl").args(["-e", "print grep { /perl-base/ } @INC"]));
+    tar.append_dir_all(perl_modules_dir.trim_start_matches('/'), &perl_modules_dir)
         .unwrap();
     tar.into_inner().unwrap()
 }
@@ -123,7 +125,7 @@ impl Family {
     }
 
     /// The socket address of a port of a machine.
-    pub fn at(self, machine: usize, port: u16) -> SocketAddr {
+    pub fn machine_address(self, machine: usize, port: u16) -> SocketAddr {
         SocketAddr::new(self.link_address(machine, 2), port)
     }
 
@@ -182,15 +184,20 @@ impl Lab {
         fs::write(&secret, run(Command::new(KAGERO).arg("secret"))).unwrap();
         let mut make_kubeconfig = Command::new(KAGERO);
         make_kubeconfig
-            .args(["kubeconfig", "--server", &lab.at(1, 6443), "--secret"])
+            .args([
+                "kubeconfig",
+                "--server",
+                &lab.machine_address(1, 6443),
+                "--secret",
+            ])
             .arg(&secret);
         fs::write(lab.kubeconfig(), run(&mut make_kubeconfig)).unwrap();
         Self::run_on_host(&format!("ip netns add {}", Self::namespace_name(ROUTER)));
-        lab.on(
+        lab.run_on(
             ROUTER,
             "ip link set lo up; cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding",
         );
-        lab.on(ROUTER, "nft add table inet cloud; nft add chain inet cloud c '{ type filter hook forward priority 0; }'");
+        lab.run_on(ROUTER, "nft add table inet cloud; nft add chain inet cloud c '{ type filter hook forward priority 0; }'");
         (1..=machines).for_each(|number| lab.add_machine(number));
         if setup.docker_machine.is_some() {
             let file = lab.temp_dir.path().join("image.tar");
@@ -217,13 +224,13 @@ impl Lab {
         Self::run_on_host(&format!("ip netns add {machine}"));
         // Turn off duplicate address detection, which makes a new IPv6 address unusable for a second.
         for end in [&name, ROUTER] {
-            self.on(end, "echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad");
+            self.run_on(end, "echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad");
         }
         Self::run_on_host(&format!(
             "ip link add r{number} netns {router} type veth peer name eth0 netns {machine}"
         ));
-        self.on(ROUTER, &format!("ip link set r{number} up"));
-        self.on(&name, "ip link set eth0 up; ip link set lo up");
+        self.run_on(ROUTER, &format!("ip link set r{number} up"));
+        self.run_on(&name, "ip link set eth0 up; ip link set lo up");
         for family in self.setup.machine_families {
             let [gateway, address] = [1, 2].map(|end| family.link_address(number, end));
             let (ip, bits) = if address.is_ipv4() {
@@ -232,13 +239,13 @@ impl Lab {
                 ("ip6", 64)
             };
             let rule = format!("iifname r{number} {ip} saddr != {address} counter drop");
-            self.on(
+            self.run_on(
                 ROUTER,
                 &format!(
                     "ip addr add {gateway}/{bits} dev r{number}; nft add rule inet cloud c {rule}"
                 ),
             );
-            self.on(
+            self.run_on(
                 &name,
                 &format!(
                     "ip addr add {address}/{bits} dev eth0; ip route add default via {gateway}"
@@ -248,11 +255,13 @@ impl Lab {
     }
 
     /// The address of a port on a machine, in the address family in which the nodes listen.
-    fn at(&self, number: usize, port: u16) -> String {
-        self.setup.machine_families[0].at(number, port).to_string()
+    fn machine_address(&self, number: usize, port: u16) -> String {
+        self.setup.machine_families[0]
+            .machine_address(number, port)
+            .to_string()
     }
 
-    /// The flags for the ranges of pods and Services; none if the defaults are right.
+    /// The flags that set the address ranges of pods and Services. The default setup needs none.
     fn range_flags(&self) -> Vec<String> {
         if self.setup.pod_families == Setup::IPV4.pod_families {
             return Vec::new();
@@ -283,13 +292,13 @@ impl Lab {
     }
 
     /// Runs a shell command on a machine, and returns its output. Panics if the command fails.
-    pub fn on(&self, machine: &str, command: &str) -> String {
-        let printed = self.try_on(machine, command);
+    pub fn run_on(&self, machine: &str, command: &str) -> String {
+        let printed = self.try_run_on(machine, command);
         printed.unwrap_or_else(|error| panic!("{machine}: {command}: {error}"))
     }
 
     /// Runs a script on a machine; returns its output, or its error output if it fails.
-    pub fn try_on(&self, machine: &str, script: &str) -> Result<String, String> {
+    pub fn try_run_on(&self, machine: &str, script: &str) -> Result<String, String> {
         output_of(self.command(machine, "sh").args(["-ec", script]))
     }
 
@@ -306,7 +315,7 @@ impl Lab {
         format!("/run/netns/{}", Self::namespace_name(machine))
     }
 
-    /// The kubeconfig of an administrator, for the first node.
+    /// The path of an administrator's kubeconfig. Its server is the first node.
     pub fn kubeconfig(&self) -> PathBuf {
         self.temp_dir.path().join("kubeconfig")
     }
@@ -317,7 +326,7 @@ impl Lab {
     }
 
     /// A node's log, if its process has exited with an error.
-    pub fn failure(&mut self, number: usize) -> Option<String> {
+    pub fn log_if_failed(&mut self, number: usize) -> Option<String> {
         let exit_status = self.nodes[number - 1].as_mut()?.try_wait().unwrap()?;
         self.nodes[number - 1] = None;
         let log = fs::read_to_string(self.file(&format!("n{number}"), "log"));
@@ -326,7 +335,7 @@ impl Lab {
 
     /// How many packets the router has dropped.
     pub fn dropped_packets(&self) -> u64 {
-        let rules = self.on(ROUTER, "nft list chain inet cloud c");
+        let rules = self.run_on(ROUTER, "nft list chain inet cloud c");
         let counts = rules.split("counter packets ").skip(1);
         let count = |text: &str| text.split(' ').next().unwrap().parse::<u64>().unwrap();
         counts.map(count).sum()
@@ -335,13 +344,13 @@ impl Lab {
     /// Starts the node of a machine.
     pub fn start(&mut self, number: usize) {
         let name = format!("n{number}");
-        let seeds = (1..=self.nodes.len()).map(|seed| self.at(seed, 7443));
+        let seeds = (1..=self.nodes.len()).map(|seed| self.machine_address(seed, 7443));
         let seeds = seeds.collect::<Vec<_>>().join(",");
         let log = fs::File::options()
             .create(true)
             .append(true)
             .open(self.file(&name, "log"));
-        let options = self.options(number);
+        let runtime_options = self.runtime_options(number);
         let child = self
             .command(&name, &self.program)
             .envs(self.variables.iter().cloned())
@@ -361,17 +370,17 @@ impl Lab {
             .args(["--name", &name, "--machine-id", &name, "--seeds", &seeds])
             .args([
                 "--listen",
-                &self.at(number, 7443),
+                &self.machine_address(number, 7443),
                 "--api",
-                &self.at(number, 6443),
+                &self.machine_address(number, 6443),
             ])
             .args(self.range_flags())
             .arg("--run-dir")
-            .arg(options.run_dir)
+            .arg(runtime_options.run_dir)
             .arg("--data-dir")
-            .arg(options.data_dir)
+            .arg(runtime_options.data_dir)
             .arg("--image-dir")
-            .arg(options.image_dir)
+            .arg(runtime_options.image_dir)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log.unwrap())
@@ -393,7 +402,7 @@ impl Lab {
     }
 
     fn kubectl_command(&self, number: usize) -> Command {
-        let server = format!("https://{}", self.at(number, 6443));
+        let server = format!("https://{}", self.machine_address(number, 6443));
         let mut command = self.command(ROUTER, "kubectl");
         command
             .args(["--server", &server])
@@ -465,7 +474,7 @@ impl Lab {
     /// Removes a machine's containers.
     fn remove_containers(&self, number: usize) {
         if self.setup.docker_machine == Some(number) {
-            let scope = self.options(number).run_dir;
+            let scope = self.runtime_options(number).run_dir;
             let list_containers = format!(
                 "docker ps -aq --filter label=kagero.dev/scope={}",
                 scope.display()
@@ -484,13 +493,13 @@ impl Lab {
         });
     }
 
-    fn file(&self, node: &str, kind: &str) -> PathBuf {
-        self.temp_dir.path().join(format!("{node}.{kind}"))
+    fn file(&self, node: &str, extension: &str) -> PathBuf {
+        self.temp_dir.path().join(format!("{node}.{extension}"))
     }
 
     /// The runtime options of a machine. All machines share one image directory. The number 0 belongs to no machine,
     /// and is used only to import the image.
-    fn options(&self, number: usize) -> RuntimeOptions {
+    fn runtime_options(&self, number: usize) -> RuntimeOptions {
         let name = format!("n{number}");
         RuntimeOptions {
             run_dir: self.file(&name, "run"),
@@ -505,20 +514,20 @@ impl Lab {
 
     /// Runs a closure with a machine's container runtime. The machine's node must not be running.
     fn with_runtime(&self, number: usize, work: impl AsyncFnOnce(&NativeRuntime) + Send) {
-        let options = self.options(number);
+        let runtime_options = self.runtime_options(number);
         let run_work = || {
             actix::System::new().block_on(async {
                 let clock = Rc::new(SystemClock::new());
-                let runtime = NativeRuntime::open_with(KAGERO.into(), options, clock).await;
+                let runtime = NativeRuntime::open_with(KAGERO.into(), runtime_options, clock).await;
                 let runtime = runtime.expect("the test runs as root");
                 work(&runtime).await;
                 // Retry, because the runtime's keeper process may still be starting.
                 for attempt in 1.. {
-                    match runtime.retire().await {
+                    match runtime.clean_up_after_node().await {
                         Ok(()) => break,
-                        Err(error) => assert!(attempt < ATTEMPTS_MAX, "{error}"),
+                        Err(error) => assert!(attempt < KEEPER_STOP_ATTEMPTS_MAX, "{error}"),
                     }
-                    tokio::time::sleep(POLL_INTERVAL).await;
+                    tokio::time::sleep(KEEPER_STOP_INTERVAL).await;
                 }
             });
         };
@@ -538,9 +547,9 @@ impl Drop for Lab {
                 let last = &lines[lines.len().saturating_sub(30)..];
                 eprintln!("n{number}:\n{}", last.join("\n"));
             }
-            // Without the file `pod-range`, the runtime does not try to remove the pods' network devices. It could not
-            // find them, because this code runs in another network namespace. They disappear with the machine.
-            let _ = fs::remove_file(self.options(number).run_dir.join("pod-range"));
+            // Without the file `pod-range`, the runtime does not try to remove the pods' network devices. That attempt
+            // would fail, because this code runs in another network namespace. The devices disappear with the machine.
+            let _ = fs::remove_file(self.runtime_options(number).run_dir.join("pod-range"));
             let removal = catch_unwind(AssertUnwindSafe(|| self.remove_containers(number)));
             assert!(has_panicked || removal.is_ok(), "n{number} left containers");
         }
@@ -554,7 +563,7 @@ impl Drop for Lab {
     }
 }
 
-/// Runs a command; returns its output, or its error output if it fails.
+/// Runs a command; returns its standard output. If the command fails, the error has both output streams.
 fn output_of(command: &mut Command) -> Result<String, String> {
     let output = command.output().unwrap();
     if output.status.success() {

@@ -1,4 +1,4 @@
-//! Tests lifecycle hooks with real servers.
+//! Tests the lifecycle hooks of containers (`postStart` and `preStop`). The hooks call real servers.
 
 use serde_json::{Value, json};
 
@@ -6,8 +6,8 @@ use crate::common::RuntimeDir;
 use crate::servers::Server;
 use crate::{LEADER_TERM, marked_deleted, pod, start_node};
 
-/// Runs a pod with this hook, and then deletes the pod. Asserts that the hook calls the server once, at the right time.
-/// The pod's container stops at once on SIGTERM.
+/// Runs a pod with a hook, and then deletes the pod. `hook` is `postStart` or `preStop`. Asserts that the hook calls
+/// the server once: before the pod runs, or during the deletion. The pod's container stops at once on SIGTERM.
 async fn assert_hook_calls_server(uid: &str, hook: &str, action: Value, server: &Server) {
     let dir = RuntimeDir::new();
     let mut node = start_node(dir.path());
@@ -83,8 +83,8 @@ async fn a_container_whose_poststart_hook_fails_is_restarted() {
         .unwrap();
     let has_restarted = |status: &Value| status["containerStatuses"][0]["restartCount"] == 1;
     node.await_report(|_, status| has_restarted(status)).await;
-    let note = node.events.recv().await.unwrap();
-    assert_eq!(note.message, "PostStartHook failed: no luck\n");
+    let event = node.events.recv().await.unwrap();
+    assert_eq!(event.message, "PostStartHook failed: no luck\n");
     node.assign_changes(LEADER_TERM, &[marked_deleted(pod)])
         .await
         .unwrap();

@@ -47,7 +47,8 @@ fn is_ready(status: &Value) -> bool {
     ready["status"] == "True"
 }
 
-/// Runs a pod with this liveness probe until `await_probes` returns, and asserts that the pod is not restarted.
+/// Runs a pod with this liveness probe, and asserts that the pod is not restarted. `await_probes` must wait until the
+/// probe has run several times.
 async fn assert_not_restarted(uid: &str, probe: Value, await_probes: impl AsyncFnOnce()) {
     let dir = RuntimeDir::new();
     let mut node = start_node(dir.path());
@@ -68,7 +69,8 @@ async fn assert_not_restarted(uid: &str, probe: Value, await_probes: impl AsyncF
     remove_pod(&mut node, pod).await;
 }
 
-/// Runs a pod with this liveness probe, calls `make_unhealthy`, and waits for a restart. Returns the pod's Events.
+/// Runs a pod with this liveness probe, calls `make_unhealthy`, and waits for a restart. Returns the pod's first two
+/// Events: the failed probe and the restart.
 async fn await_restart(uid: &str, probe: Value, make_unhealthy: impl AsyncFnOnce()) -> Vec<String> {
     let dir = RuntimeDir::new();
     let mut node = start_node(dir.path());
@@ -113,6 +115,7 @@ async fn a_tcp_liveness_probe_succeeds_while_the_port_is_open() {
     let server = Server::http().await;
     server.status.set(500);
     let probe = json!({"tcpSocket": {"port": server.port}});
+    // The server records each TCP probe as a request with an empty path.
     assert_not_restarted("tcp-ok", probe, async || server.await_requests(3, "").await).await;
 }
 

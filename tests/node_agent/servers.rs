@@ -1,4 +1,4 @@
-//! Test servers for pods' probes and hooks. Their responses can be changed, and they record the requests.
+//! HTTP and gRPC servers that the probes and hooks of test pods call. The servers record the requested paths.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use crate::TIMEOUT;
 #[derive(Clone, Default)]
 pub struct Server {
     pub port: u16,
-    /// The status code of its responses.
+    /// The status code of the HTTP server's responses. A test can change it at any time.
     pub status: Rc<Cell<u16>>,
     /// The paths that were requested.
     pub paths: Rc<RefCell<Vec<String>>>,
@@ -36,7 +36,7 @@ impl Server {
             ..Self::default()
         };
         server.status.set(200);
-        let shared = server.clone();
+        let task_server = server.clone();
         tokio::task::spawn_local(async move {
             loop {
                 let (mut stream, _) = listener.accept().await.unwrap();
@@ -47,8 +47,8 @@ impl Server {
                 }
                 let head = String::from_utf8(head).unwrap();
                 let path = head.split(' ').nth(1).unwrap_or("").to_owned();
-                shared.paths.borrow_mut().push(path);
-                let status = shared.status.get();
+                task_server.paths.borrow_mut().push(path);
+                let status = task_server.status.get();
                 let answer = format!(
                     "HTTP/1.1 {status} x\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
                 );
@@ -66,13 +66,13 @@ impl Server {
             port,
             ..Self::default()
         };
-        let shared = server.clone();
+        let task_server = server.clone();
         tokio::task::spawn_local(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
                 let mut connection = h2::server::handshake(stream).await.unwrap();
                 while let Some(Ok((request, mut responder))) = connection.accept().await {
-                    shared
+                    task_server
                         .paths
                         .borrow_mut()
                         .push(request.uri().path().to_owned());

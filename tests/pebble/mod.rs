@@ -1,5 +1,5 @@
-//! [`Pebble`]: Let's Encrypt's ACME server for testing clients, and a DNS server for it. Its Debian package is
-//! `pebble`.
+//! [`Pebble`] runs Pebble, an ACME server that Let's Encrypt provides for tests, and the DNS server that Pebble
+//! queries. Both programs are in the Debian package `pebble`.
 
 #![allow(
     dead_code,
@@ -24,7 +24,7 @@ pub const REFUSED_HOST: &str = "refused.example.com";
 /// The ACME server and the DNS server. Dropping this value kills both.
 pub struct Pebble {
     /// The URL of the ACME directory, for `--acme-server`.
-    pub directory: String,
+    pub directory_url: String,
     /// The address of the DNS server. That server resolves every name to the same address.
     pub dns_address: SocketAddr,
     temp_dir: TempDir,
@@ -32,27 +32,27 @@ pub struct Pebble {
 }
 
 impl Pebble {
-    /// Starts the servers. `addresses` are four free ports of one IP address: for ACME, for its management API, for
-    /// DNS, and for the DNS management API. Pebble sends the challenges for all hosts to `challenge_address`.
-    /// `new_command` builds the command that runs a program.
+    /// Starts the servers. `addresses` are four free ports of one IP address: for ACME, ACME management, DNS and DNS
+    /// management. Pebble sends the challenges for all hosts to `challenge_address`. `new_command` builds the command
+    /// that runs a program.
     pub fn start(
         addresses: [SocketAddr; 4],
         challenge_address: SocketAddr,
         new_command: impl Fn(&str) -> Command,
     ) -> Self {
-        let [acme_address, management, dns_address, dns_management] = addresses;
+        let [acme_address, acme_management, dns_address, dns_management] = addresses;
         let temp_dir = TempDir::new().unwrap();
         write_certificates(temp_dir.path(), acme_address.ip());
         let file = |name: &str| temp_dir.path().join(name).display().to_string();
         let settings = json!({"pebble": {
-            "listenAddress": acme_address, "managementListenAddress": management,
+            "listenAddress": acme_address, "managementListenAddress": acme_management,
             "certificate": file("server.crt"), "privateKey": file("server.key"),
             "httpPort": challenge_address.port(), "tlsPort": 443, "domainBlocklist": [REFUSED_HOST],
         }});
         fs::write(file("pebble.json"), settings.to_string()).unwrap();
-        let mut default_ips = [String::new(), String::new()];
-        default_ips[usize::from(challenge_address.is_ipv6())] = challenge_address.ip().to_string();
-        let [ipv4, ipv6] = &default_ips;
+        let mut resolved_ips = [String::new(), String::new()];
+        resolved_ips[usize::from(challenge_address.is_ipv6())] = challenge_address.ip().to_string();
+        let [ipv4, ipv6] = &resolved_ips;
         let mut dns_server = new_command("pebble-challtestsrv");
         dns_server
             .args(["-defaultIPv4", ipv4, "-defaultIPv6", ipv6])
@@ -77,14 +77,14 @@ impl Pebble {
             spawned.expect("the package `pebble` is installed")
         };
         let pebble = Self {
-            directory: format!("https://{acme_address}/dir"),
+            directory_url: format!("https://{acme_address}/dir"),
             dns_address,
             servers: [dns_server, acme_server].map(spawn),
             temp_dir,
         };
         // Pebble generates a new CA at each start, and serves the CA's certificate. Wait until that certificate is
         // served. An ACME order before that time would fail, and the node would retry only two minutes later.
-        let ca_url = format!("https://{management}/roots/0");
+        let ca_url = format!("https://{acme_management}/roots/0");
         until("Pebble answers", STEP_TIMEOUT, || {
             let mut curl = new_command("curl");
             curl.args(["-sS", "-m", "5", "--noproxy", "*", &ca_url]);
@@ -108,7 +108,7 @@ impl Pebble {
         self.temp_dir.path().join("ca.crt").display().to_string()
     }
 
-    /// The file with the CA certificate of the certificates that Pebble issues.
+    /// The file with the CA certificate that clients must trust to accept the certificates that Pebble issues.
     pub fn issuer_ca_file(&self) -> String {
         self.temp_dir
             .path()
@@ -128,12 +128,12 @@ impl Drop for Pebble {
     }
 }
 
-/// Writes a CA certificate, and a server certificate for this address that the CA signed.
+/// Writes a CA certificate, and a server certificate for `address`. The CA signs the server certificate.
 fn write_certificates(temp_dir: &Path, address: IpAddr) {
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    // The server's certificate has the default name. If the CA had the same name, OpenSSL would treat the server's
-    // certificate as self-signed.
+    // The server's certificate has rcgen's default common name. If the CA had the same name, OpenSSL would treat the
+    // server's certificate as self-signed.
     let name = &mut authority.distinguished_name;
     name.push(DnType::CommonName, "authority of this test");
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();

@@ -17,8 +17,8 @@ const NO_DOCKER: &str = "DOCKER_HOST=unix:///no/such/socket";
 const NODE_ARGUMENTS: &str =
     "run --seeds 127.0.0.1:1 --listen 127.0.0.1:0 --api 127.0.0.1:0 --cloud none";
 
-/// Runs `env ENV_PREFIX kagero ARGUMENTS` in a directory. When the program prints a line with `stop_text`, the program
-/// gets `stop_signal`. Returns the output up to that line.
+/// Runs `env ENV_PREFIX kagero ARGUMENTS` in a directory. Reads the program's standard error up to the first line with
+/// `stop_text`, and then sends `stop_signal`. Returns the text that was read.
 fn output_of(
     directory: &Path,
     env_prefix: &str,
@@ -67,7 +67,7 @@ fn assert_contains(printed: &str, parts: &[&str]) {
 }
 
 #[actix::test]
-async fn a_node_prefers_its_own_runtime_to_docker() {
+async fn a_node_prefers_the_kagero_runtime_to_docker() {
     on_new_node(RuntimeKind::Kagero, async |_, node| {
         let run_dir = node.path("run");
         let printed = log_of_node("", &run_dir, run_dir.parent().unwrap());
@@ -84,7 +84,8 @@ async fn a_node_stays_with_docker_while_it_has_containers_there() {
             &container_in_pod(runtime, node, "exec sleep 1000").await,
         )
         .await;
-        // The test's containers are labelled with `scope`. A node with that run directory treats them as its own.
+        // The test's containers have a label with the path `scope`. A node whose run directory is that path treats
+        // these containers as its own.
         let run_dir = node.path("run");
         let scope = run_dir.parent().unwrap();
         let printed = log_of_node("", scope, scope);
@@ -109,10 +110,10 @@ fn without_root_a_node_takes_docker_and_never_plain_processes() {
 }
 
 #[test]
-fn dev_warns_and_uses_plain_processes_if_no_other_runtime_works() {
+fn kagero_dev_warns_and_uses_plain_processes_if_no_other_runtime_works() {
     let directory = tempfile::tempdir().unwrap();
-    // Stop only after the node leads. `dev` treats a node that is stopped earlier as killed, and would wait for that
-    // node's containers.
+    // Stop `kagero dev` only after its node has become the leader. If the node is stopped earlier, `kagero dev` treats
+    // the node as killed, and waits for its containers.
     let (env_prefix, stop_text) = (format!("{NO_DOCKER} {NOT_ROOT}"), " leads");
     let printed = output_of(
         directory.path(),

@@ -13,15 +13,15 @@ use crate::{container_in_pod, next_attempt, start};
 with_each_runtime! {
     a_command_runs_in_a_container
     a_command_reads_until_its_input_is_closed
-    a_command_has_a_terminal_of_the_clients_size
+    a_command_has_a_terminal_of_the_requested_size
     a_command_blocks_while_its_output_is_unread
     a_command_does_not_wait_for_its_background_processes
     a_command_needs_a_running_container
 }
 
-fn shell_command(text: &str) -> ExecSpec {
+fn shell_command(script: &str) -> ExecSpec {
     ExecSpec {
-        command: [BUSYBOX, "sh", "-c", text].map(str::to_owned).to_vec(),
+        command: [BUSYBOX, "sh", "-c", script].map(str::to_owned).to_vec(),
         ..ExecSpec::default()
     }
 }
@@ -39,22 +39,22 @@ async fn read_to_end(exec: &mut Exec) -> (String, String, Result<i32, ExecError>
             {
                 ExecOutput::Stdout(piece) => stdout.extend(piece),
                 ExecOutput::Stderr(piece) => stderr.extend(piece),
-                ExecOutput::Ended(ended) => return ended,
+                ExecOutput::Ended(exit_code) => return exit_code,
             }
         }
     };
-    let ended = tokio::time::timeout(TIMEOUT, read).await.unwrap();
+    let exit_code = tokio::time::timeout(TIMEOUT, read).await.unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
-    (text(stdout), text(stderr), ended)
+    (text(stdout), text(stderr), exit_code)
 }
 
 /// Runs a shell script in the container `id`; returns the same as `read_to_end`.
 async fn exec_script(
     runtime: &dyn ContainerRuntime,
     id: &str,
-    text: &str,
+    script: &str,
 ) -> (String, String, Result<i32, ExecError>) {
-    read_to_end(&mut runtime.exec(id, &shell_command(text)).await.unwrap()).await
+    read_to_end(&mut runtime.exec(id, &shell_command(script)).await.unwrap()).await
 }
 
 async fn a_command_runs_in_a_container(runtime: &dyn ContainerRuntime, node: &Node) {
@@ -62,17 +62,18 @@ async fn a_command_runs_in_a_container(runtime: &dyn ContainerRuntime, node: &No
     spec.user = Some("1000:2000".to_owned());
     spec.working_dir = Some("/proc".to_owned());
     let id = start(runtime, &spec).await;
-    let text = "echo $GREETING; pwd; echo $(id -u) $(id -g); echo oh >&2; exit 7";
-    let (stdout, stderr, code) = exec_script(runtime, &id, text).await;
+    // `container_in_pod` sets `GREETING=hello`.
+    let script = "echo $GREETING; pwd; echo $(id -u) $(id -g); echo oh >&2; exit 7";
+    let (stdout, stderr, code) = exec_script(runtime, &id, script).await;
     assert_eq!(stdout, "hello\n/proc\n1000 2000\n");
     assert_eq!((stderr, code), ("oh\n".to_owned(), Ok(7)));
     let (_, _, code) = exec_script(runtime, &id, "kill -9 $$").await;
     assert_eq!(code, Ok(137), "128 + SIGKILL");
-    let missing = ExecSpec {
+    let missing_command = ExecSpec {
         command: vec!["/does/not/exist".to_owned()],
         ..ExecSpec::default()
     };
-    match runtime.exec(&id, &missing).await {
+    match runtime.exec(&id, &missing_command).await {
         // Docker reports a missing command only in the command's output.
         Ok(mut exec) if node.kind.is_docker() => {
             let (stdout, _, code) = read_to_end(&mut exec).await;
@@ -108,7 +109,10 @@ async fn a_command_reads_until_its_input_is_closed(runtime: &dyn ContainerRuntim
     assert_eq!(exec_script(runtime, &id, "cat; echo end").await.0, "end\n");
 }
 
-async fn a_command_has_a_terminal_of_the_clients_size(runtime: &dyn ContainerRuntime, node: &Node) {
+async fn a_command_has_a_terminal_of_the_requested_size(
+    runtime: &dyn ContainerRuntime,
+    node: &Node,
+) {
     let id = start(
         runtime,
         &container_in_pod(runtime, node, "exec sleep 1000").await,
@@ -155,8 +159,11 @@ async fn a_command_blocks_while_its_output_is_unread(runtime: &dyn ContainerRunt
         .unwrap();
     drop(exec);
     if node.kind == RuntimeKind::Kagero {
-        let await_exit = "while pidof yes; do sleep 0.05; done >/dev/null; echo gone";
-        assert_eq!(exec_script(runtime, &id, await_exit).await.0, "gone\n");
+        let await_exit_script = "while pidof yes; do sleep 0.05; done >/dev/null; echo gone";
+        assert_eq!(
+            exec_script(runtime, &id, await_exit_script).await.0,
+            "gone\n"
+        );
     }
 }
 

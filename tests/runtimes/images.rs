@@ -31,7 +31,7 @@ async fn an_image_that_does_not_exist_is_reported(runtime: &dyn ContainerRuntime
         runtime.pull_image(&image, &[]).await,
     );
     if node.kind == RuntimeKind::Process {
-        // For this runtime, images are only names.
+        // This runtime does not use images, so it reports every image as present.
         assert_eq!((local_image, pulled), (Ok(Some(image.clone())), Ok(image)));
         return;
     }
@@ -44,6 +44,7 @@ async fn an_image_that_does_not_exist_is_reported(runtime: &dyn ContainerRuntime
         matches!(started, Err(StartError::NoImage(_))),
         "{started:?}"
     );
+    // Now the image exists, but the sandbox does not.
     IMAGE.clone_into(&mut spec.image);
     "none.0".clone_into(&mut spec.sandbox_id);
     let started = runtime.start_container(&spec).await;
@@ -76,17 +77,19 @@ async fn the_command_of_the_image_is_the_default(runtime: &dyn ContainerRuntime,
 }
 
 async fn a_private_image_needs_credentials(runtime: &dyn ContainerRuntime, node: &Node) {
-    // The user `ann` with the password `secret`.
+    // The user `ann` with the password `pull_secret`.
     const HTPASSWD: &str = "ann:$2b$05$kagerokagerokagerokagel/yCWJY3H9E3phd8udqMAMHBeMBvlju\n";
     let htpasswd_file = node.path("users");
     std::fs::write(&htpasswd_file, HTPASSWD).unwrap();
-    let registry = DockerRegistry::start_with(&format!(
+    let registry = DockerRegistry::start_with_settings(&format!(
         ", auth: {{htpasswd: {{realm: kagero, path: '{}'}}}}",
         htpasswd_file.display()
     ));
-    let secret = |login: &str| json!({"auths": {&registry.address: {"auth": login}}}).to_string();
-    // The logins are `ann:secret` and `ann:wrong`, in Base64.
-    let (right_secret, wrong_secret) = (secret("YW5uOnNlY3JldA=="), secret("YW5uOndyb25n"));
+    let pull_secret =
+        |login: &str| json!({"auths": {&registry.address: {"auth": login}}}).to_string();
+    // The logins are `ann:pull_secret` and `ann:wrong`, in Base64.
+    let (right_secret, wrong_secret) =
+        (pull_secret("YW5uOnNlY3JldA=="), pull_secret("YW5uOndyb25n"));
     let image = format!("{}/private:1", registry.address);
     std::fs::write(node.path("config.json"), &right_secret).unwrap();
     import_image();

@@ -11,9 +11,9 @@ fn read_number(files: &[&str]) -> u64 {
 }
 
 #[actix::test]
-async fn pods_together_get_less_than_the_machine_has() {
+async fn the_total_limits_of_all_pods_are_below_the_capacity_of_the_machine() {
     on_new_node(RuntimeKind::Kagero, async |_, _| {
-        // The first path is that of cgroup v2, and the second that of cgroup v1.
+        // In each pair of paths, the first is for cgroup v2 and the second is for cgroup v1.
         let memory_limit = read_number(&[
             "/sys/fs/cgroup/kagero/memory.max",
             "/sys/fs/cgroup/memory/kagero/memory.limit_in_bytes",

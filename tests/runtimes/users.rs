@@ -16,48 +16,48 @@ async fn pods_get_no_user_namespace_with_another_oci_runtime() {
     on_new_node(RuntimeKind::Runc, check).await;
 }
 
-/// Starts a pod. Returns the host user id to which the pod's root is mapped, or the error if it does not start.
+/// Starts a pod. Returns the host user id to which the pod's root is mapped, or the error if the pod does not start.
 async fn host_uid_of_root(
     runtime: &dyn ContainerRuntime,
     node: &Node,
-    users: UserNamespaceMode,
+    mode: UserNamespaceMode,
 ) -> Result<u32, String> {
-    let pod_uid = format!("{}{users:?}", node.uid);
+    let pod_uid = format!("{}{mode:?}", node.uid);
     let spec = SandboxSpec {
-        users,
+        users: mode,
         ..pods::sandbox(&pod_uid)
     };
     let sandbox = runtime.start_sandbox(&spec).await;
     let sandbox = sandbox.map_err(|error| error.to_string())?;
-    let print_map = pods::container(&pod_uid, &sandbox.id, "cat /proc/self/uid_map");
-    let (_, map) = run(runtime, &print_map).await;
-    Ok(map.split_whitespace().nth(1).unwrap().parse().unwrap())
+    let print_uid_map = pods::container(&pod_uid, &sandbox.id, "cat /proc/self/uid_map");
+    let (_, uid_map) = run(runtime, &print_uid_map).await;
+    Ok(uid_map.split_whitespace().nth(1).unwrap().parse().unwrap())
 }
 
 async fn a_pod_that_needs_a_user_namespace_never_runs_without_one(
     runtime: &dyn ContainerRuntime,
     node: &Node,
 ) {
-    let root_uid_with = async |users| host_uid_of_root(runtime, node, users).await;
-    let own_uid = root_uid_with(UserNamespaceMode::Own).await;
+    let root_uid_with = async |mode| host_uid_of_root(runtime, node, mode).await;
+    let uid_in_own_mode = root_uid_with(UserNamespaceMode::Own).await;
     if node.kind == RuntimeKind::Kagero {
-        let (own_uid, default_uid) = (
-            own_uid.unwrap(),
+        let (uid_in_own_mode, uid_in_default_mode) = (
+            uid_in_own_mode.unwrap(),
             root_uid_with(UserNamespaceMode::default()).await.unwrap(),
         );
         // Each pod has its own range of 65,536 user ids, above the host's ids.
         assert!(
-            own_uid.min(default_uid) >= 65_536,
-            "{own_uid}, {default_uid}"
+            uid_in_own_mode.min(uid_in_default_mode) >= 65_536,
+            "{uid_in_own_mode}, {uid_in_default_mode}"
         );
         assert!(
-            own_uid.abs_diff(default_uid) >= 65_536,
-            "{own_uid}, {default_uid}"
+            uid_in_own_mode.abs_diff(uid_in_default_mode) >= 65_536,
+            "{uid_in_own_mode}, {uid_in_default_mode}"
         );
         assert_eq!(root_uid_with(UserNamespaceMode::Host).await, Ok(0));
         return;
     }
-    let error = own_uid.unwrap_err();
+    let error = uid_in_own_mode.unwrap_err();
     let expected_flag = if node.kind == RuntimeKind::Runc {
         assert_eq!(root_uid_with(UserNamespaceMode::default()).await, Ok(0));
         "--oci-runtime"

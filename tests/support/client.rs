@@ -45,7 +45,7 @@ impl Answer {
     }
 
     /// Asserts that the answer is a `Status` with this code and reason, and returns the `Status`.
-    pub fn fails(&self, code: u16, reason: &str) -> Value {
+    pub fn assert_fails(&self, code: u16, reason: &str) -> Value {
         let body = self.json();
         assert_eq!(self.code, code, "{body}");
         assert_eq!(body["kind"], "Status", "{body}");
@@ -55,7 +55,7 @@ impl Answer {
     }
 }
 
-/// A short name for the type of the API's application.
+/// The API as an actix-web service. This trait only gives the long `Service` bound a short name.
 pub trait Api: Service<HttpRequest, Response = ServiceResponse<BoxBody>, Error = Error> {}
 
 impl<T> Api for T where T: Service<HttpRequest, Response = ServiceResponse<BoxBody>, Error = Error> {}
@@ -100,7 +100,7 @@ pub fn config_map(name: &str, labels: &Value) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, "labels": labels}, "data": {"k": "v"}})
 }
 
-/// Starts a backend and its API, and creates the namespace `default`.
+/// Starts the API and a [`Backend`], the test actor that holds the objects. Also creates the namespace `default`.
 pub async fn start() -> (Addr<Backend>, impl Api) {
     let backend = Backend::start_new();
     let api = init_service(kagero::http::app(state(&backend))).await;
@@ -111,7 +111,8 @@ pub async fn start() -> (Addr<Backend>, impl Api) {
     (backend, api)
 }
 
-/// Creates this many ConfigMaps `c-00000`, `c-00001`, … without HTTP. The label `n` alternates between 0 and 1.
+/// Creates `count` ConfigMaps, named `c-00000`, `c-00001`, …, directly in the backend. The label `n` alternates between
+/// 0 and 1.
 pub async fn create_config_maps(backend: &Addr<Backend>, count: usize) {
     let request = |number: usize| Request {
         resource: ResourceName::new("", "v1", "configmaps"),
@@ -198,7 +199,7 @@ impl WatchStream {
     }
 }
 
-/// An expected result of [`WatchStream::event`].
+/// Builds the value that a test expects from [`WatchStream::event`].
 pub fn event(event_type: &str, name: &str) -> (String, String) {
     (event_type.to_owned(), name.to_owned())
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-/// The path of CustomResourceDefinitions.
+/// The API path of CustomResourceDefinitions.
 pub const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 pub const CRON_TABS: &str = "/apis/stable.example.com/v1/namespaces/default/crontabs";
 
@@ -60,11 +60,11 @@ pub fn definition(schema: &Value) -> Value {
     })
 }
 
-/// A CronTab with a valid `cronSpec`. The fields of `spec` are added to its spec.
-pub fn cron_tab(name: &str, spec: &Value) -> Value {
+/// A CronTab with a valid `cronSpec`. The `spec_fields` are added to its spec.
+pub fn cron_tab(name: &str, spec_fields: &Value) -> Value {
     let mut object = json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"name": name},
         "spec": {"cronSpec": "* * * * */5"}});
-    for (field, value) in spec.as_object().into_iter().flatten() {
+    for (field, value) in spec_fields.as_object().into_iter().flatten() {
         object["spec"][field] = value.clone();
     }
     object

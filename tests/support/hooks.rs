@@ -32,7 +32,7 @@ pub const MUTATING: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhoo
 pub const VALIDATING: &str =
     "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
 
-/// How long `/slow` takes to answer.
+/// How long the server takes to answer a request for the path `/slow`.
 pub const SLOW_DELAY: Duration = Duration::from_millis(1_200);
 
 /// The requests so far, in order: the path and the body.
@@ -40,7 +40,8 @@ type RequestLog = Rc<RefCell<Vec<(String, Value)>>>;
 /// Computes the response to a request, from its path and body.
 type Responder = Rc<dyn Fn(&str, &Value) -> Value>;
 
-/// A running server. `/hang` never answers, `/endless` sends an overlong body, and `/elsewhere` redirects.
+/// A running server. At the path `/hang` it never answers, at `/endless` it sends an overlong body, and at `/elsewhere`
+/// it redirects.
 pub struct WebhookServer {
     port: u16,
     ca_bundle: String,
@@ -124,8 +125,8 @@ async fn respond(
     Ok(Response::new(Full::new(text.into())))
 }
 
-/// A TLS configuration with a certificate for this machine and for Services, and the CA certificate that signed it.
-/// `client_verifier` verifies client certificates.
+/// Returns a TLS configuration and its CA certificate in Base64. The server certificate is valid for `127.0.0.1` and
+/// for two Services. `client_verifier` verifies client certificates.
 pub fn server_tls_config(
     client_verifier: Arc<dyn ClientCertVerifier>,
 ) -> (rustls::ServerConfig, String) {
@@ -161,8 +162,8 @@ fn add_operation(path: &str, value: Value) -> Value {
     json!({"op": "add", "path": path, "value": value})
 }
 
-/// Adds `new_key` to the data of a ConfigMap, if the data has `required_key`.
-fn add_stage_key(object: &Value, required_key: &str, new_key: &str) -> Value {
+/// Allows a ConfigMap. If its data has `required_key`, the response also has a patch that adds `new_key`.
+fn add_data_key(object: &Value, required_key: &str, new_key: &str) -> Value {
     let should_add = object["data"][required_key] == "yes" && object["data"][new_key].is_null();
     allow_with_patch(
         should_add
@@ -181,8 +182,8 @@ fn review_response(path: &str, review: &Value) -> Value {
             || object["metadata"]["labels"]["webhook-e2e-test"] == "webhook-disallow"
     };
     let mut response = match path {
-        "/stage-1" => add_stage_key(object, "mutation-start", "mutation-stage-1"),
-        "/stage-2" => add_stage_key(object, "mutation-stage-1", "mutation-stage-2"),
+        "/stage-1" => add_data_key(object, "mutation-start", "mutation-stage-1"),
+        "/stage-2" => add_data_key(object, "mutation-stage-1", "mutation-stage-2"),
         "/add-init" => allow_with_patch(vec![add_operation(
             "/spec/initContainers",
             json!([{"name": "added", "image": "i"}]),
@@ -194,7 +195,8 @@ fn review_response(path: &str, review: &Value) -> Value {
         "/never" => {
             json!({"allowed": false, "status": {"message": "attaching to pod 'p' is not allowed"}})
         }
-        "/lie" => json!({"allowed": true, "uid": "of another question"}),
+        // A wrong response: its UID is not the UID of the request.
+        "/lie" => json!({"allowed": true, "uid": "of another request"}),
         _ if is_disallowed(object) || object.is_null() && is_disallowed(old_object) => {
             json!({"allowed": false, "status": {"message": "it contains unwanted data", "code": 403}})
         }
@@ -211,7 +213,7 @@ pub async fn start_webhook_server() -> WebhookServer {
     WebhookServer::start(review_response).await
 }
 
-/// A webhook for all versions of one resource.
+/// An entry of a webhook configuration, for all versions of one resource. `config` is its `clientConfig`.
 pub fn hook(config: Value, operations: Value, group: &str, resource: &str) -> Value {
     json!({
         "name": "hook.example.com", "clientConfig": config, "sideEffects": "None", "admissionReviewVersions": ["v1"],
@@ -232,16 +234,16 @@ pub async fn register_hooks(api: &impl Api, uri: &str, name: &str, hooks: Value)
 }
 
 /// A ConfigMap with this data.
-pub fn map(name: &str, data: Value) -> Value {
+pub fn config_map_with_data(name: &str, data: Value) -> Value {
     json!({"metadata": {"name": name}, "data": data})
 }
 
-/// A ConfigMap that the test webhooks allow, and that `/stage-1` changes.
-pub fn allowed_map(name: &str) -> Value {
-    map(name, json!({"mutation-start": "yes"}))
+/// A ConfigMap that the test webhooks allow, and that the webhook at `/stage-1` changes.
+pub fn allowed_config_map(name: &str) -> Value {
+    config_map_with_data(name, json!({"mutation-start": "yes"}))
 }
 
 /// A ConfigMap that the validating test webhook denies.
-pub fn denied_map(name: &str) -> Value {
-    map(name, json!({"webhook-e2e-test": "webhook-disallow"}))
+pub fn denied_config_map(name: &str) -> Value {
+    config_map_with_data(name, json!({"webhook-e2e-test": "webhook-disallow"}))
 }

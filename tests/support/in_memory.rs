@@ -1,4 +1,4 @@
-//! [`Server`]: the API's server with in-memory streams instead of sockets.
+//! [`Server`]: the API server, with in-memory streams instead of sockets.
 
 use std::io;
 use std::net::SocketAddr;
@@ -42,9 +42,11 @@ impl Listener for ChannelListener {
     }
 }
 
-/// A running server, and the channel for new connections.
+/// A running API server.
 pub struct Server {
+    /// Passes the server's end of each new connection to the listener.
     new_connections: mpsc::Sender<DuplexStream>,
+    /// The actor that stores the API objects, in place of a Raft cluster.
     pub backend: Addr<Backend>,
 }
 
@@ -68,8 +70,8 @@ impl Server {
             clock,
             ..support::state(&backend)
         };
-        let (new_connections, connections) = mpsc::channel(8);
-        let listener = Box::new(ChannelListener(connections));
+        let (new_connections, receiver) = mpsc::channel(8);
+        let listener = Box::new(ChannelListener(receiver));
         actix_rt::spawn(kagero::http::serve(listener, state));
         Self {
             new_connections,
@@ -84,14 +86,14 @@ impl Server {
         client_end
     }
 
-    /// Waits until the server has accepted all connections.
+    /// Waits until the server has accepted all connections, that is, until the channel is empty.
     pub async fn await_accepted(&self) {
         while self.new_connections.capacity() < self.new_connections.max_capacity() {
             tokio::task::yield_now().await;
         }
     }
 
-    /// Opens a connection with an HTTP client.
+    /// Opens a connection, and returns an HTTP client that uses it.
     pub async fn client(&self) -> SendRequest<Full<Bytes>> {
         let (client, connection) = handshake(TokioIo::new(self.stream().await)).await.unwrap();
         actix_rt::spawn(async move {

@@ -1,4 +1,4 @@
-//! [`Kubectl`]: runs kubectl as a child process, with its own home directory and its own server.
+//! [`Kubectl`]: runs kubectl as a child process, with its own home directory and its own API server.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,8 @@ use super::{Backend, serve};
 /// Time limit of a command.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The paths of all kubectl versions to test with.
+/// The paths of the kubectl programs to test with. These are `kubectl.1.28` and `kubectl.1.33`, if they are installed
+/// next to the default `kubectl` from `PATH`. If neither is installed, the default is used.
 pub fn kubectl_programs() -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut path_candidates = std::env::split_paths(&path).map(|dir| dir.join("kubectl"));
@@ -24,21 +25,22 @@ pub fn kubectl_programs() -> Vec<PathBuf> {
     let default_program = default_program.expect("these tests need kubectl in PATH");
     let candidates =
         ["kubectl.1.28", "kubectl.1.33"].map(|name| default_program.with_file_name(name));
-    let versioned: Vec<PathBuf> = candidates
+    let versioned_programs: Vec<PathBuf> = candidates
         .into_iter()
         .filter(|program| program.exists())
         .collect();
-    if versioned.is_empty() {
+    if versioned_programs.is_empty() {
         vec![default_program]
     } else {
-        versioned
+        versioned_programs
     }
 }
 
-/// A kubectl with its own home directory and its own server.
+/// A kubectl with its own home directory and its own API server.
 pub struct Kubectl {
     program: PathBuf,
     home: TempDir,
+    /// The actor that stores the API objects, in place of a Raft cluster.
     pub backend: Addr<Backend>,
 }
 
@@ -59,7 +61,7 @@ impl CommandResult {
     }
 
     /// Asserts that the command failed; returns its standard error.
-    pub fn fails(self) -> String {
+    pub fn assert_fails(self) -> String {
         assert!(!self.success, "{self:#?}");
         self.stderr
     }
@@ -96,6 +98,7 @@ impl Kubectl {
         self.home.path().join(name)
     }
 
+    /// Prepares a kubectl command. To test `kubectl edit`, write a script named `editor` into the home directory.
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command
@@ -123,7 +126,7 @@ impl Kubectl {
     pub async fn run_with_input(&self, arguments: &[&str], input: &str) -> CommandResult {
         let mut child = self.command(arguments).spawn().unwrap();
         let mut stdin = child.stdin.take().unwrap();
-        // A kubectl that reads no input may have ended already.
+        // The write may fail: if kubectl reads no input, it may have exited already.
         let _ = stdin.write_all(input.as_bytes()).await;
         drop(stdin);
         let command = arguments.join(" ");
@@ -144,12 +147,13 @@ impl Kubectl {
             .await
     }
 
+    /// Returns an object as JSON. `object` is a kind and a name, such as `pod web`.
     pub async fn get(&self, object: &str) -> Value {
         let stdout = self.run(&format!("get {object} -o json")).await.succeeds();
         serde_json::from_str(&stdout).unwrap()
     }
 
-    /// Writes a status, as a controller or a node would.
+    /// Writes an object's status, as a controller or a node would.
     pub async fn set_status(&self, object: &str, status: &Value) {
         let patch = json!({"status": status}).to_string();
         let mut arguments: Vec<&str> = vec![
@@ -181,15 +185,17 @@ pub struct RunningKubectl {
 }
 
 impl RunningKubectl {
-    /// Reads until a line contains this text.
+    /// Reads the standard output until a line contains this text; returns that line.
     pub async fn await_line(&mut self, text: &str) -> String {
-        let mut skipped = Vec::new();
+        let mut skipped_lines = Vec::new();
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             match tokio::time::timeout_at(deadline, self.lines.next_line()).await {
                 Ok(Ok(Some(line))) if line.contains(text) => return line,
-                Ok(Ok(Some(line))) => skipped.push(line),
-                other => panic!("no line contains {text:?}; got {skipped:#?}, then {other:?}"),
+                Ok(Ok(Some(line))) => skipped_lines.push(line),
+                other => {
+                    panic!("no line contains {text:?}; got {skipped_lines:#?}, then {other:?}")
+                }
             }
         }
     }
@@ -211,7 +217,7 @@ fn kubeconfig(address: SocketAddr) -> String {
 }
 
 /// Writes an executable script.
-pub fn write_program(path: &Path, text: &str) {
+pub fn write_script(path: &Path, text: &str) {
     use std::os::unix::fs::PermissionsExt;
     std::fs::write(path, text).unwrap();
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();

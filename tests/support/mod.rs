@@ -1,7 +1,8 @@
-//! [`Backend`]: replaces consensus in tests of the API. It is one actor with the real store and the real write path. A
-//! test can clear the backend's watch history, and set the container logs that the backend serves.
+//! [`Backend`]: takes the place of the Raft cluster in tests of the API. It is one actor that uses the real store and
+//! the real code for writes. A test can clear the backend's watch history, and set the container logs that the backend
+//! serves.
 
-#![allow(dead_code, reason = "each suite uses a part of it")]
+#![allow(dead_code, reason = "each test suite uses only some helpers")]
 
 pub mod client;
 pub mod custom;
@@ -42,7 +43,7 @@ use tokio::sync::mpsc;
 /// A single node without consensus.
 pub struct Backend {
     store: Store,
-    /// The number of the last proposal.
+    /// The sequence number of the last command that was applied to the store.
     sequence: u64,
     clock: SystemClock,
     entropy: Entropy,
@@ -51,10 +52,10 @@ pub struct Backend {
     history_starts_after: Revision,
     /// The key prefix and the channel of each watch.
     watchers: Vec<(String, mpsc::Sender<Arc<Vec<Event>>>)>,
-    /// The pieces of each container log, by `namespace/pod/container`.
+    /// Each container's log, as the chunks in which it is sent. The key is `namespace/pod/container`.
     logs: BTreeMap<String, Vec<Bytes>>,
-    /// The senders of followed logs. If this is `Some`, followed logs stay open, without more output.
-    open_logs: Option<Vec<mpsc::Sender<Result<Bytes, Status>>>>,
+    /// `Some` after [`KeepLogsOpen`]. Holds the sender of each log stream with `follow`, so that the stream stays open.
+    open_log_senders: Option<Vec<mpsc::Sender<Result<Bytes, Status>>>>,
     saved_state: Bytes,
 }
 
@@ -63,7 +64,7 @@ pub struct Backend {
 #[rtype(result = "()")]
 pub struct SaveState;
 
-/// Restores the saved state; later writes are gone.
+/// Restores the saved state. Writes that were made after [`SaveState`] are lost.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct RestoreState;
@@ -76,14 +77,14 @@ pub struct ForgetHistory;
 /// Ends all watches, as a node does after it has installed a snapshot.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct CutWatchersOff;
+pub struct EndWatches;
 
-/// Sets the content of a container's log, in pieces; the key is `namespace/pod/container`.
+/// Sets a container's log. The fields are `namespace/pod/container` and the chunks of the log.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct SetLog(pub String, pub Vec<Bytes>);
 
-/// Keeps followed logs open from now on.
+/// From now on, a log stream with `follow` (as in `kubectl logs -f`) stays open after its last chunk.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct KeepLogsOpen;
@@ -100,7 +101,7 @@ impl Backend {
             history_starts_after: 0,
             watchers: Vec::new(),
             logs: BTreeMap::new(),
-            open_logs: None,
+            open_log_senders: None,
             saved_state: Bytes::new(),
         }
         .start()
@@ -108,7 +109,7 @@ impl Backend {
 
     fn write(&mut self, request: &Request) -> Result<Reply, Status> {
         let mut inputs = PlanInputs {
-            now: self.clock.wall(),
+            now: self.clock.wall_time(),
             entropy: &mut self.entropy,
             pod_security: PodSecurity::default(),
         };
@@ -124,7 +125,7 @@ impl Backend {
                     origin: 1,
                     sequence: self.sequence,
                 },
-                time_ms: self.clock.wall().as_millisecond(),
+                time_ms: self.clock.wall_time().as_millisecond(),
                 transaction,
             });
             self.publish(applied.events);
@@ -135,6 +136,7 @@ impl Backend {
         Ok(reply.finish(self.store.view().revision()))
     }
 
+    /// Adds the events to the history, and sends them to the watchers.
     fn publish(&mut self, events: Vec<Event>) {
         self.history.extend(events.iter().cloned());
         self.watchers.retain(|(prefix, watcher)| {
@@ -169,7 +171,7 @@ impl Handler<GetWebhookCalls> for Backend {
         _: &mut Self::Context,
     ) -> Self::Result {
         let mut inputs = PlanInputs {
-            now: self.clock.wall(),
+            now: self.clock.wall_time(),
             entropy: &mut self.entropy,
             pod_security: PodSecurity::default(),
         };
@@ -196,8 +198,8 @@ impl Handler<Watch> for Backend {
                 watch.after, self.history_starts_after
             )));
         }
-        let later = self.history.iter().filter(|e| e.revision > watch.after);
-        let backlog = later
+        let later_events = self.history.iter().filter(|e| e.revision > watch.after);
+        let backlog = later_events
             .filter(|e| e.key.starts_with(&watch.prefix))
             .cloned()
             .collect();
@@ -214,21 +216,25 @@ impl Handler<Watch> for Backend {
 impl Handler<OpenLog> for Backend {
     type Result = Result<LogStream, Status>;
 
-    fn handle(&mut self, open: OpenLog, _: &mut Self::Context) -> Self::Result {
-        let key = format!("{}/{}/{}", open.namespace, open.pod, open.container);
-        let pieces = self.logs.get(&key).cloned().unwrap_or_default();
-        let skipped = match open.options.tail_lines {
-            Some(lines) => pieces.len().saturating_sub(lines as usize),
+    fn handle(&mut self, request: OpenLog, _: &mut Self::Context) -> Self::Result {
+        let key = format!(
+            "{}/{}/{}",
+            request.namespace, request.pod, request.container
+        );
+        let chunks = self.logs.get(&key).cloned().unwrap_or_default();
+        let skip_count = match request.options.tail_lines {
+            Some(lines) => chunks.len().saturating_sub(lines as usize),
             None => 0,
         };
-        let (sender, receiver) = mpsc::channel(pieces.len().max(1));
-        for piece in pieces.into_iter().skip(skipped) {
+        let (sender, receiver) = mpsc::channel(chunks.len().max(1));
+        for chunk in chunks.into_iter().skip(skip_count) {
             sender
-                .try_send(Ok(piece))
-                .expect("the channel has room for every piece");
+                .try_send(Ok(chunk))
+                .expect("the channel has room for every chunk");
         }
-        if let Some(open_logs) = self.open_logs.as_mut().filter(|_| open.options.follow) {
-            open_logs.push(sender);
+        let follows = request.options.follow;
+        if let Some(senders) = self.open_log_senders.as_mut().filter(|_| follows) {
+            senders.push(sender);
         }
         Ok(receiver)
     }
@@ -238,20 +244,21 @@ impl Handler<KeepLogsOpen> for Backend {
     type Result = ();
 
     fn handle(&mut self, _: KeepLogsOpen, _: &mut Self::Context) {
-        self.open_logs = Some(Vec::new());
+        self.open_log_senders = Some(Vec::new());
     }
 }
 
-/// This backend has no containers (`e2e_streams` tests with real ones). Instead, each port of a pod is an HTTP server
-/// that echoes the request. Ports from [`HOST_PORTS_MIN`] on are forwarded to this machine.
+/// This backend has no containers (the suite `e2e_streams` uses real containers). Instead, each port of a pod is an
+/// HTTP server that echoes the request. The exceptions are [`CLOSED_PORT`], and the ports that are forwarded to this
+/// machine ([`HOST_PORTS_MIN`] and higher).
 impl Handler<OpenStream> for Backend {
     type Result = Result<Exec, Status>;
 
-    fn handle(&mut self, open: OpenStream, _: &mut Self::Context) -> Self::Result {
-        match open.target {
+    fn handle(&mut self, request: OpenStream, _: &mut Self::Context) -> Self::Result {
+        match request.target {
             StreamTarget::Port(port @ HOST_PORTS_MIN..) => Ok(forward_to_host_port(port)),
-            StreamTarget::Port(port) if port != CLOSED_PORT => Ok(echo_server(open.pod, port)),
-            target => Err(Status::internal(format!("{target:?} of {}", open.pod))),
+            StreamTarget::Port(port) if port != CLOSED_PORT => Ok(echo_server(request.pod, port)),
+            target => Err(Status::internal(format!("{target:?} of {}", request.pod))),
         }
     }
 }
@@ -259,26 +266,26 @@ impl Handler<OpenStream> for Backend {
 /// A port on which no pod listens.
 pub const CLOSED_PORT: u16 = 1;
 
-/// Pod ports from this number on are forwarded to the same port of this machine.
+/// Pod ports with this number or a higher one are forwarded to the same port of this machine.
 const HOST_PORTS_MIN: u16 = 10_000;
 
-/// Connects to a port of this machine.
+/// Connects to a port of this machine. The returned `Exec` carries the connection's bytes as its input and output.
 fn forward_to_host_port(port: u16) -> Exec {
     let (stdin, mut input) = mpsc::channel::<Bytes>(1);
     let (output_sender, output) = mpsc::channel(1);
     actix_rt::spawn(async move {
         let stream = Tcp.connect(&format!("127.0.0.1:{port}")).await.unwrap();
-        let (mut read, mut write) = tokio::io::split(stream);
+        let (mut reader, mut writer) = tokio::io::split(stream);
         let copy_input = async {
-            while let Some(piece) = input.recv().await {
-                write.write_all(&piece).await.unwrap();
+            while let Some(chunk) = input.recv().await {
+                writer.write_all(&chunk).await.unwrap();
             }
         };
         let copy_output = async {
-            let mut piece = vec![0; 16 << 10];
-            while let Ok(length @ 1..) = read.read(&mut piece).await {
-                let piece = Bytes::copy_from_slice(&piece[..length]);
-                if output_sender.send(ExecOutput::Stdout(piece)).await.is_err() {
+            let mut chunk = vec![0; 16 << 10];
+            while let Ok(length @ 1..) = reader.read(&mut chunk).await {
+                let chunk = Bytes::copy_from_slice(&chunk[..length]);
+                if output_sender.send(ExecOutput::Stdout(chunk)).await.is_err() {
                     return;
                 }
             }
@@ -304,14 +311,14 @@ fn echo_server(pod: String, port: u16) -> Exec {
             let Ok(text) = String::from_utf8(request.clone()) else {
                 return;
             };
-            let received_length = text.split_once("\r\n\r\n").map(|(_, body)| body.len());
+            let received_body_length = text.split_once("\r\n\r\n").map(|(_, body)| body.len());
             let lowercase = text.to_lowercase();
             let content_length = lowercase
                 .split_once("content-length: ")
                 .map_or(0, |(_, rest)| {
                     rest.split("\r\n").next().unwrap().parse().unwrap()
                 });
-            if received_length == Some(content_length) {
+            if received_body_length == Some(content_length) {
                 break text;
             }
         };
@@ -320,16 +327,16 @@ fn echo_server(pod: String, port: u16) -> Exec {
         let request_line = head.split(" HTTP/").next().unwrap();
         let page = format!("{pod}:{port} {request_line} {body}<a href=\"/next\">");
         let length = page.len();
-        let page = if request_line.starts_with("HEAD") {
+        let response_body = if request_line.starts_with("HEAD") {
             ""
         } else {
             &page
         };
-        let head =
+        let response_head =
             format!("HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: {length}");
-        let answer = Bytes::from(format!("{head}\r\n\r\n{page}"));
+        let response = Bytes::from(format!("{response_head}\r\n\r\n{response_body}"));
         output_sender
-            .send(ExecOutput::Stdout(answer))
+            .send(ExecOutput::Stdout(response))
             .await
             .unwrap();
         // Keep the connection open until the client closes it.
@@ -342,12 +349,13 @@ fn echo_server(pod: String, port: u16) -> Exec {
     }
 }
 
-/// Reports the node `n1` with all pods on it. The node and each pod use half a CPU and 64 MiB.
+/// Reports one node, `n1`, that runs all pods. Each pod has one container, `c`. The node and each container use half a
+/// CPU and 64 MiB.
 impl Handler<MeasureCluster> for Backend {
     type Result = Result<ClusterUsage, Status>;
 
     fn handle(&mut self, _: MeasureCluster, _: &mut Self::Context) -> Self::Result {
-        let used = ResourceUsage {
+        let fixed_usage = ResourceUsage {
             cpu_nanos: 500_000_000,
             memory_bytes: 64 << 20,
         };
@@ -355,18 +363,19 @@ impl Handler<MeasureCluster> for Backend {
         let pods = view.range("pods/").filter_map(|(_, record)| {
             let pod: serde_json::Value = serde_json::from_slice(&record.value).ok()?;
             let uid = pod["metadata"]["uid"].as_str()?.to_owned();
-            Some((uid, BTreeMap::from([("c".to_owned(), used)])))
+            Some((uid, BTreeMap::from([("c".to_owned(), fixed_usage)])))
         });
         let usage = NodeUsage {
             at_ms: 1_767_225_600_000, // 2026-01-01T00:00:00Z
             window_ms: 15_000,
-            machine: Some(used),
+            machine: Some(fixed_usage),
             pods: pods.collect(),
         };
         Ok([("n1".to_owned(), Arc::new(usage))].into_iter().collect())
     }
 }
 
+/// Reports a healthy cluster whose only member is `n1`.
 impl Handler<DescribeCluster> for Backend {
     type Result = Result<ClusterStatus, Status>;
 
@@ -422,7 +431,7 @@ impl Handler<RestoreState> for Backend {
             self.store =
                 Store::restore(&self.saved_state).expect("the saved state is a valid snapshot");
             self.handle(ForgetHistory, ctx);
-            self.handle(CutWatchersOff, ctx);
+            self.handle(EndWatches, ctx);
         }
     }
 }
@@ -436,10 +445,10 @@ impl Handler<ForgetHistory> for Backend {
     }
 }
 
-impl Handler<CutWatchersOff> for Backend {
+impl Handler<EndWatches> for Backend {
     type Result = ();
 
-    fn handle(&mut self, _: CutWatchersOff, _: &mut Self::Context) {
+    fn handle(&mut self, _: EndWatches, _: &mut Self::Context) {
         self.watchers.clear();
     }
 }
@@ -447,12 +456,12 @@ impl Handler<CutWatchersOff> for Backend {
 impl Handler<SetLog> for Backend {
     type Result = ();
 
-    fn handle(&mut self, SetLog(key, pieces): SetLog, _: &mut Self::Context) {
-        self.logs.insert(key, pieces);
+    fn handle(&mut self, SetLog(key, chunks): SetLog, _: &mut Self::Context) {
+        self.logs.insert(key, chunks);
     }
 }
 
-/// The state of the API's application, for this backend.
+/// Builds the state that the HTTP handlers share. It sends all their messages to this backend.
 pub fn state(backend: &Addr<Backend>) -> State {
     let (clock, workers) = (Rc::new(SystemClock::new()), WorkerThreads::with_threads());
     let streams = backend.clone().recipient();

@@ -1,9 +1,9 @@
-//! Counts the Kubernetes conformance tests that one of our tests covers, and checks that `conformance.tsv` and the
-//! READMEs agree with the result.
+//! Counts how many Kubernetes conformance tests are covered by our tests. `conformance.tsv` has one row for each
+//! Kubernetes test. Also checks that this list and the READMEs agree with the count.
 //!
 //! A test covers the rows of `conformance.tsv` that its doc comment names, in one or more lines of the form
 //! ``Conformance: `row-name`, `other-row`.`` A test also covers the row that has the test's own name, with `_` in place
-//! of `-`. Tests that a macro call generates from a table count, too.
+//! of `-`. Table tests are included: these are tests that a macro call generates from entries like `name: …;`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,19 +11,21 @@ use std::fs;
 use super::source::{Source, after_closing_brace};
 use super::{Violations, sources};
 
-const LIST: &str = "tests/conformance.tsv";
+const LIST_PATH: &str = "tests/conformance.tsv";
 const UPDATE_HINT: &str = "run tests/count-conformance";
 /// The start of a doc comment line that names the rows that a test covers.
-const CLAIM_PREFIX: &str = "/// Conformance:";
+const ANNOTATION_PREFIX: &str = "/// Conformance:";
 /// The name of the pseudo-area that sums up all areas.
 const ALL_AREAS: &str = "all";
 
 /// A line of `conformance.tsv`.
 struct Row<'a> {
+    /// The group of conformance tests, such as `api`.
     area: &'a str,
     name: &'a str,
     /// Why there is no test; empty if there is one.
     reason: &'a str,
+    /// What the Kubernetes test requires.
     requirement: &'a str,
 }
 
@@ -42,8 +44,8 @@ impl<'a> Row<'a> {
     }
 }
 
-/// A `Conformance:` line, which claims that the item below it covers some rows.
-struct Claim<'a> {
+/// A `Conformance:` line, which states that the item below it covers some rows.
+struct Annotation<'a> {
     /// The byte offset of the line in its file.
     offset: usize,
     /// The names of the rows; `None` if the line does not have the required form.
@@ -53,25 +55,25 @@ struct Claim<'a> {
 }
 
 /// All `Conformance:` lines of a file.
-fn claims(source: &Source) -> Vec<Claim<'_>> {
-    let mut claims = Vec::new();
+fn annotations(source: &Source) -> Vec<Annotation<'_>> {
+    let mut annotations = Vec::new();
     let mut offset = 0;
     for line in source.text.split_inclusive('\n') {
-        if let Some(list) = line.trim().strip_prefix(CLAIM_PREFIX) {
-            claims.push(Claim {
+        if let Some(names) = line.trim().strip_prefix(ANNOTATION_PREFIX) {
+            annotations.push(Annotation {
                 offset,
-                rows: parse_row_names(list),
+                rows: parse_row_names(names),
                 item: first_item_name(&source.code[offset..]).unwrap_or_default(),
             });
         }
         offset += line.len();
     }
-    claims
+    annotations
 }
 
 /// Parses the rest of a `Conformance:` line: names in backticks, separated by commas and followed by a full stop.
-fn parse_row_names(list: &str) -> Option<Vec<&str>> {
-    let names = list.strip_suffix('.')?.split(',');
+fn parse_row_names(text: &str) -> Option<Vec<&str>> {
+    let names = text.strip_suffix('.')?.split(',');
     names
         .map(|name| name.trim().strip_prefix('`')?.strip_suffix('`'))
         .collect()
@@ -89,10 +91,10 @@ fn first_item_name(code: &str) -> Option<&str> {
 /// The names of the functions in a file that have a test attribute. Ignored tests count, too.
 fn test_functions(source: &Source) -> Vec<&str> {
     let code = &source.code;
-    let functions = source.words("fn").filter_map(|at| {
+    let functions = source.word_offsets("fn").filter_map(|at| {
         let before = code[..at].rsplit(['}', ';', '{']).next()?;
         let name = code[at + 2..].split('(').next()?.trim();
-        // A macro's `$name` is not a test yet.
+        // Skip `fn $name` in a macro definition.
         (before.contains("test]") && !name.starts_with('$')).then_some(name)
     });
     functions.collect()
@@ -104,8 +106,8 @@ fn table_tests(source: &Source) -> Vec<&str> {
     let mut names = Vec::new();
     for (at, _) in code.match_indices("! {\n") {
         let line = code[..at].rsplit('\n').next().unwrap_or_default();
-        let name = line.trim_start();
-        if !source.in_test(at) || name.contains(|c: char| !c.is_alphanumeric() && c != '_') {
+        let macro_name = line.trim_start();
+        if !source.in_test(at) || macro_name.contains(|c: char| !c.is_alphanumeric() && c != '_') {
             continue;
         }
         let mut body = &code[at + 3..after_closing_brace(code, at + 2) - 1];
@@ -118,22 +120,24 @@ fn table_tests(source: &Source) -> Vec<&str> {
 }
 
 /// The rows that a `Conformance:` line names, or the reason why the line is wrong.
-fn claimed_rows<'a>(
-    claim: &Claim<'_>,
+fn annotated_rows<'a>(
+    annotation: &Annotation<'_>,
     row_names: &BTreeSet<&'a str>,
 ) -> Result<Vec<&'a str>, String> {
-    let Some(names) = &claim.rows else {
-        return Err(format!("write {CLAIM_PREFIX} `row-name`, `other-row`."));
+    let Some(names) = &annotation.rows else {
+        return Err(format!(
+            "write {ANNOTATION_PREFIX} `row-name`, `other-row`."
+        ));
     };
     let find_row = |name: &&str| {
         let row = row_names.get(*name).copied();
-        row.ok_or_else(|| format!("`{name}` is not a row of {LIST}"))
+        row.ok_or_else(|| format!("`{name}` is not a row of {LIST_PATH}"))
     };
     names.iter().map(find_row).collect()
 }
 
-/// Returns the rows that have tests, and the errors: wrong `Conformance:` lines, and tests in conformance suites that
-/// cover no row.
+/// Returns the names of the rows that have a test, and the errors. An error is a wrong `Conformance:` line, or a test
+/// in `tests/conformance_*` that covers no row.
 fn find_coverage<'a>(
     sources: &[Source],
     row_names: &BTreeSet<&'a str>,
@@ -144,51 +148,59 @@ fn find_coverage<'a>(
     for source in sources {
         let path = &source.path;
         let tests = [test_functions(source), table_tests(source)].concat();
-        let claims = claims(source);
-        for claim in &claims {
-            let rows = if tests.contains(&claim.item) || all_table_tests.contains(claim.item) {
-                claimed_rows(claim, row_names)
-            } else {
-                Err("this `Conformance:` line is not on a test".to_owned())
-            };
+        let annotations = annotations(source);
+        for annotation in &annotations {
+            let rows =
+                if tests.contains(&annotation.item) || all_table_tests.contains(annotation.item) {
+                    annotated_rows(annotation, row_names)
+                } else {
+                    Err("this `Conformance:` line is not on a test".to_owned())
+                };
             match rows {
                 Ok(rows) => covered_rows.extend(rows),
-                Err(error) => errors.push(format!("{path}:{}: {error}", source.line(claim.offset))),
+                Err(error) => errors.push(format!(
+                    "{path}:{}: {error}",
+                    source.line(annotation.offset)
+                )),
             }
         }
         for test in tests {
-            let has_claim = claims.iter().any(|claim| claim.item == test);
+            let is_annotated = annotations.iter().any(|annotation| annotation.item == test);
             if let Some(row) = row_names.get(test.replace('_', "-").as_str()) {
                 covered_rows.insert(*row);
-            } else if !has_claim && path.starts_with("tests/conformance_") {
-                errors.push(format!("{path}: {test} has no row in {LIST}"));
+            } else if !is_annotated && path.starts_with("tests/conformance_") {
+                errors.push(format!("{path}: {test} has no row in {LIST_PATH}"));
             }
         }
     }
     (covered_rows, errors)
 }
 
-/// The errors in the list, except those that `tests/count-conformance` fixes.
-fn list_errors(list: &str, tested: &BTreeSet<&str>) -> Violations {
+/// The errors in the text of `conformance.tsv`, except those that the script `tests/count-conformance` fixes.
+fn list_errors(list: &str, covered_rows: &BTreeSet<&str>) -> Violations {
+    // Comments of the form `# reason: explanation` define the allowed reasons.
     let comments = list.lines().filter_map(|line| line.strip_prefix("# "));
-    let reasons: BTreeSet<_> = comments
+    let allowed_reasons: BTreeSet<_> = comments
         .filter_map(|line| Some(line.split_once(": ")?.0))
         .collect();
-    let mut previous = ("", "");
+    let mut previous_key = ("", "");
     let mut errors = Violations::new();
     for line in list.lines().filter(|line| !line.starts_with('#')) {
         let Some(row) = Row::parse(line) else {
-            errors.push(format!("{LIST}: not four columns: {line}"));
+            errors.push(format!("{LIST_PATH}: not four columns: {line}"));
             continue;
         };
-        if (row.area, row.name) <= previous {
-            errors.push(format!("{LIST}: {} is not in order, or twice", row.name));
+        if (row.area, row.name) <= previous_key {
+            errors.push(format!(
+                "{LIST_PATH}: {} is misplaced or repeated",
+                row.name
+            ));
         }
-        if !tested.contains(row.name) && !reasons.contains(row.reason) {
+        if !covered_rows.contains(row.name) && !allowed_reasons.contains(row.reason) {
             let rule = "has neither a test nor one of the reasons at the top";
-            errors.push(format!("{LIST}: {} {rule}", row.name));
+            errors.push(format!("{LIST_PATH}: {} {rule}", row.name));
         }
-        previous = (row.area, row.name);
+        previous_key = (row.area, row.name);
     }
     errors
 }
@@ -196,13 +208,13 @@ fn list_errors(list: &str, tested: &BTreeSet<&str>) -> Violations {
 /// For each area: the number of rows that have a test, and the number of all rows.
 fn count_by_area<'a>(
     rows: impl Iterator<Item = Row<'a>>,
-    tested: &BTreeSet<&str>,
+    covered_rows: &BTreeSet<&str>,
 ) -> BTreeMap<&'a str, (usize, usize)> {
     let mut counts = BTreeMap::new();
     for row in rows {
         for area in [row.area, ALL_AREAS] {
             let (covered, all) = counts.entry(area).or_insert((0, 0));
-            *covered += usize::from(tested.contains(row.name));
+            *covered += usize::from(covered_rows.contains(row.name));
             *all += 1;
         }
     }
@@ -210,17 +222,18 @@ fn count_by_area<'a>(
 }
 
 /// Returns the list, with the `reason` column cleared in each row that has a test.
-fn without_stale_reasons(list: &str, tested: &BTreeSet<&str>) -> String {
-    let line = |line: &str| match Row::parse(line) {
-        Some(row) if tested.contains(row.name) => {
+fn without_stale_reasons(list: &str, covered_rows: &BTreeSet<&str>) -> String {
+    let update_line = |line: &str| match Row::parse(line) {
+        Some(row) if covered_rows.contains(row.name) => {
             format!("{}\t{}\t\t{}\n", row.area, row.name, row.requirement)
         }
         _ => format!("{line}\n"),
     };
-    resolve_equal_conflicts(&list.lines().map(line).collect::<String>())
+    resolve_equal_conflicts(&list.lines().map(update_line).collect::<String>())
 }
 
-/// Returns a README with updated counts: each `N of 464`, and each line of the table of areas.
+/// Returns a README with updated counts: each `N of TOTAL` gets the current `N`. A Markdown table row that starts with
+/// an area gets the count of that area; any other line gets the count of all areas.
 fn with_updated_counts(readme: &str, counts: &BTreeMap<&str, (usize, usize)>) -> String {
     let update_line = |line: &str| {
         let area = line
@@ -239,7 +252,7 @@ fn with_updated_counts(readme: &str, counts: &BTreeMap<&str, (usize, usize)>) ->
     resolve_equal_conflicts(&readme.lines().map(update_line).collect::<String>())
 }
 
-/// Resolves each merge conflict whose two sides have become equal.
+/// Resolves each Git merge conflict whose two sides have become equal.
 fn resolve_equal_conflicts(text: &str) -> String {
     let mut resolved = String::new();
     let mut rest = text;
@@ -266,23 +279,24 @@ fn resolve_equal_conflicts(text: &str) -> String {
 }
 
 #[test]
-fn conformance_is_counted() {
-    let list = fs::read_to_string(LIST).unwrap();
+fn the_conformance_list_and_counts_are_up_to_date() {
+    let list = fs::read_to_string(LIST_PATH).unwrap();
     let row_names = list
         .lines()
         .filter_map(Row::parse)
         .map(|row| row.name)
         .collect();
-    let (tested, mut errors) = find_coverage(&sources(), &row_names);
-    let updated_list = without_stale_reasons(&list, &tested);
+    let (covered_rows, mut errors) = find_coverage(&sources(), &row_names);
+    let updated_list = without_stale_reasons(&list, &covered_rows);
     let is_resolved = !updated_list.contains("<<<<<<< ");
     assert!(
         is_resolved,
-        "{LIST}: choose a side where reasons differ, then {UPDATE_HINT}"
+        "{LIST_PATH}: choose a side where reasons differ, then {UPDATE_HINT}"
     );
-    let counts = count_by_area(updated_list.lines().filter_map(Row::parse), &tested);
-    errors.extend(list_errors(&updated_list, &tested));
-    let mut files = vec![(LIST, list.as_str(), updated_list.clone())];
+    let counts = count_by_area(updated_list.lines().filter_map(Row::parse), &covered_rows);
+    errors.extend(list_errors(&updated_list, &covered_rows));
+    // Each entry is a file's path, its current text and its updated text.
+    let mut files = vec![(LIST_PATH, list.as_str(), updated_list.clone())];
     let readmes =
         ["README.md", "tests/README.md"].map(|path| (path, fs::read_to_string(path).unwrap()));
     files.extend(
@@ -318,72 +332,76 @@ fn a_test_covers_the_conformance_row_with_its_name() {
     assert_eq!(test_functions(&source), ["a_b"]);
     assert_eq!(table_tests(&source), ["e", "f", "e_and_f"]);
     let row_names = BTreeSet::from(["a-b", "e", "f"]);
-    let (tested, errors) = find_coverage(&[source], &row_names);
-    assert_eq!(tested, row_names);
-    let expected = format!("tests/conformance_a.rs: e_and_f has no row in {LIST}");
+    let (covered_rows, errors) = find_coverage(&[source], &row_names);
+    assert_eq!(covered_rows, row_names);
+    let expected = format!("tests/conformance_a.rs: e_and_f has no row in {LIST_PATH}");
     assert_eq!(errors, [expected]);
 }
 
 #[test]
 fn a_test_covers_the_rows_in_its_conformance_lines() {
     let row_names = BTreeSet::from(["a", "b", "c"]);
-    let coverage = |list: &str, item: &str| {
-        let text = format!("{CLAIM_PREFIX} {list}\n{item}\n");
+    let coverage = |names: &str, item: &str| {
+        let text = format!("{ANNOTATION_PREFIX} {names}\n{item}\n");
         find_coverage(&[Source::new("tests/a.rs", &text, true)], &row_names)
     };
     let test = "#[test]\nfn works() {}";
     let table = "rows! {\n    works: 1;\n}";
     for item in [
-        format!("{CLAIM_PREFIX} `c`.\n{test}"),
-        format!("{test}\nrows! {{\n    {CLAIM_PREFIX} `c`.\n    entry: 1;\n}}"),
-        format!("{CLAIM_PREFIX} `c`.\npub fn works() {{}}\n{table}"),
+        format!("{ANNOTATION_PREFIX} `c`.\n{test}"),
+        format!("{test}\nrows! {{\n    {ANNOTATION_PREFIX} `c`.\n    entry: 1;\n}}"),
+        format!("{ANNOTATION_PREFIX} `c`.\npub fn works() {{}}\n{table}"),
     ] {
-        let (tested, errors) = coverage("`a`, `b`.", &item);
+        let (covered_rows, errors) = coverage("`a`, `b`.", &item);
         assert_eq!(errors, Violations::new(), "{item}");
-        assert_eq!(tested, row_names, "{item}");
+        assert_eq!(covered_rows, row_names, "{item}");
     }
-    for (list, item, expected) in [
+    for (names, item, expected) in [
         ("`a`, `z`.", test, "`z` is not a row"),
         ("a, b", test, "write /// Conformance:"),
         ("`a`.", "fn helper() {}", "is not on a test"),
         ("`a`.", "struct A;", "is not on a test"),
     ] {
-        let (tested, errors) = coverage(list, item);
-        assert!(tested.is_empty(), "{tested:?}");
+        let (covered_rows, errors) = coverage(names, item);
+        assert!(covered_rows.is_empty(), "{covered_rows:?}");
         assert_eq!(errors.len(), 1, "{errors:?}");
         assert!(errors[0].contains(expected), "{errors:?}");
     }
 }
 
 #[test]
-fn conformance_lists_are_checked() {
+fn stale_reasons_are_cleared_and_wrong_rows_are_found() {
     let list = "# why: so\napi\ta\twhy\tdemand\napi\tb\twhy\tdemand\n";
-    let tested = BTreeSet::from(["a"]);
-    let updated_list = without_stale_reasons(list, &tested);
+    let covered_rows = BTreeSet::from(["a"]);
+    let updated_list = without_stale_reasons(list, &covered_rows);
     assert_eq!(updated_list, list.replacen("a\twhy", "a\t", 1));
-    assert_eq!(list_errors(&updated_list, &tested), Violations::new());
-    for wrong in [
+    assert_eq!(list_errors(&updated_list, &covered_rows), Violations::new());
+    for wrong_rows in [
         "api\tb\t\tdemand\n",
         "api\tb\tother\tdemand\n",
         "api\tb\n",
         "api\tb\twhy\tx\napi\tb\twhy\tx\n",
     ] {
-        let found_violations = list_errors(&format!("# why: so\n{wrong}"), &tested);
-        assert_eq!(found_violations.len(), 1, "{wrong:?}: {found_violations:?}");
+        let found_violations = list_errors(&format!("# why: so\n{wrong_rows}"), &covered_rows);
+        assert_eq!(
+            found_violations.len(),
+            1,
+            "{wrong_rows:?}: {found_violations:?}"
+        );
     }
 }
 
 #[test]
 fn updating_the_conformance_counts_resolves_merge_conflicts() {
     let counts = BTreeMap::from([("api", (1, 2)), (ALL_AREAS, (3, 4))]);
-    let table =
+    let count_conflict =
         "<<<<<<< ours\n| api | 0 of 2 |\n=======\n| api | 2 of 2 |\n>>>>>>> theirs\nand 9 of 4.\n";
     assert_eq!(
-        with_updated_counts(table, &counts),
+        with_updated_counts(count_conflict, &counts),
         "| api | 1 of 2 |\nand 3 of 4.\n"
     );
-    let other = "<<<<<<< ours\na\n=======\nb\n>>>>>>> theirs\n";
-    let both = [other, table].concat();
-    let resolved = [other, "| api | 1 of 2 |\nand 3 of 4.\n"].concat();
+    let other_conflict = "<<<<<<< ours\na\n=======\nb\n>>>>>>> theirs\n";
+    let both = [other_conflict, count_conflict].concat();
+    let resolved = [other_conflict, "| api | 1 of 2 |\nand 3 of 4.\n"].concat();
     assert_eq!(with_updated_counts(&both, &counts), resolved);
 }

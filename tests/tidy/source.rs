@@ -1,6 +1,7 @@
-//! [`Source`]: a Rust file for the style rules. It has the complete text, and a copy without comments and literals.
+//! [`Source`]: a Rust file, prepared for the style checks in `tests/tidy.rs`. It holds the complete text, and a copy
+//! without comments and literals.
 //!
-//! This is not a parser: the rules look only for words and braces.
+//! This is not a parser: the checks look only for words and braces.
 
 use std::ops::Range;
 
@@ -11,8 +12,8 @@ pub struct Source {
     pub path: String,
     /// The text as written.
     pub text: String,
-    /// The text with every byte of a comment, string or character literal replaced by a space; length and lines are the
-    /// same.
+    /// A copy of `text` in which comments, strings and character literals are replaced by spaces. Byte offsets and line
+    /// numbers are the same as in `text`.
     pub code: String,
     /// Byte ranges of items under `#[cfg(test)]`.
     test_ranges: Vec<Range<usize>>,
@@ -21,7 +22,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// Prepares a file's text for the rules. `is_test` is true if another file declares this module under
+    /// Prepares a file's text for the checks. `is_test` is true if another file declares this module under
     /// `#[cfg(test)]`.
     pub fn new(path: &str, text: &str, is_test: bool) -> Self {
         let code = blank_non_code(text);
@@ -34,7 +35,7 @@ impl Source {
         }
     }
 
-    /// The line of a byte, counted from 1.
+    /// The number of the line that contains the byte at `offset`, counted from 1.
     pub fn line(&self, offset: usize) -> usize {
         self.code[..offset].matches('\n').count() + 1
     }
@@ -46,20 +47,22 @@ impl Source {
 
     /// The offsets at which `word` occurs in the code, except as part of a longer word. `word` may also be a path or
     /// other text.
-    pub fn words<'a>(&'a self, word: &'a str) -> impl Iterator<Item = usize> + 'a {
+    pub fn word_offsets<'a>(&'a self, word: &'a str) -> impl Iterator<Item = usize> + 'a {
         let found = self.code.match_indices(word).map(|(at, _)| at);
         found.filter(move |at| is_whole_word(&self.code, *at, word))
     }
 
-    /// Paths, without `.rs`, of the modules that the file declares under `#[cfg(test)]` without a body.
+    /// The modules that the file declares as `#[cfg(test)] mod name;`. Returns their file paths without `.rs`.
     pub fn test_modules(&self) -> Vec<String> {
-        let declared = self.test_ranges.iter().filter_map(|range| {
+        let module_names = self.test_ranges.iter().filter_map(|range| {
             let item = &self.code[range.clone()];
             let name = item.split("mod ").nth(1)?.trim_end().strip_suffix(';')?;
             Some(name.trim().to_owned())
         });
         let directory = self.module_directory();
-        declared.map(|name| format!("{directory}/{name}")).collect()
+        module_names
+            .map(|name| format!("{directory}/{name}"))
+            .collect()
     }
 
     /// The directory of the file's child modules: `a/b` for `a/b.rs`, and `a` for `a/mod.rs`.
@@ -82,12 +85,12 @@ fn is_whole_word(code: &str, at: usize, word: &str) -> bool {
         .chars()
         .next()
         .is_some_and(is_word_char);
-    let part_of_longer =
+    let is_part_of_longer_word =
         (starts_with_word_char && word_char_before) || (ends_with_word_char && word_char_after);
-    !part_of_longer
+    !is_part_of_longer_word
 }
 
-/// The position after the brace that closes the one at `open`; the end of the code if there is none.
+/// The offset after the `}` that matches the `{` at the offset `open`. Returns the end of the code if no `}` matches.
 pub fn after_closing_brace(code: &str, open: usize) -> usize {
     let mut depth = 0_usize;
     for (at, byte) in code.bytes().enumerate().skip(open) {
@@ -118,12 +121,12 @@ pub fn next_brace_or_semicolon(code: &str, from: usize) -> Option<(usize, u8)> {
 /// The byte range of each item under `#[cfg(test)]`.
 fn test_item_ranges(code: &str) -> Vec<Range<usize>> {
     const CFG_TEST: &str = "#[cfg(test)]";
-    let item = |(at, _): (usize, &str)| match next_brace_or_semicolon(code, at + CFG_TEST.len()) {
+    let range = |(at, _): (usize, &str)| match next_brace_or_semicolon(code, at + CFG_TEST.len()) {
         Some((open, b'{')) => at..after_closing_brace(code, open),
         Some((end, _)) => at..end + 1,
         None => at..code.len(),
     };
-    code.match_indices(CFG_TEST).map(item).collect()
+    code.match_indices(CFG_TEST).map(range).collect()
 }
 
 /// Replaces comments and literals by spaces.
@@ -153,12 +156,13 @@ fn non_code_end(text: &str, at: usize) -> usize {
         b'/' if rest.starts_with("/*") => at + block_comment_length(rest),
         b'"' => at + string_length(rest),
         b'r' if !continues_word(text, at) => at + raw_string_length(rest),
-        b'\'' => at + character_length(rest),
+        b'\'' => at + char_literal_length(rest),
         _ => at,
     }
 }
 
-/// Whether the byte at `at` continues a word. The `r` of `br"…"` does not count as continuing one.
+/// Whether the byte at `at` is preceded by a word character. Returns false for the `r` in `br"…"`, because this `r`
+/// starts a raw string.
 fn continues_word(text: &str, at: usize) -> bool {
     let mut before = text[..at].chars().rev();
     let Some(previous) = before.next() else {
@@ -201,21 +205,22 @@ fn string_length(rest: &str) -> usize {
 
 /// Length of a raw string such as `r"…"` or `r#"…"#`; 0 if there is none.
 fn raw_string_length(rest: &str) -> usize {
-    let hashes = rest[1..].bytes().take_while(|byte| *byte == b'#').count();
-    if rest.as_bytes().get(1 + hashes) != Some(&b'"') {
+    let hash_count = rest[1..].bytes().take_while(|byte| *byte == b'#').count();
+    if rest.as_bytes().get(1 + hash_count) != Some(&b'"') {
         return 0;
     }
-    let end = format!("\"{}", "#".repeat(hashes));
-    let body_start = 2 + hashes;
+    let terminator = format!("\"{}", "#".repeat(hash_count));
+    let body_start = 2 + hash_count;
     rest[body_start..]
-        .find(&end)
-        .map_or(rest.len(), |at| body_start + at + end.len())
+        .find(&terminator)
+        .map_or(rest.len(), |at| body_start + at + terminator.len())
 }
 
-/// Length of a character such as `'x'` or `'\n'`; 0 for a lifetime.
-fn character_length(rest: &str) -> usize {
+/// Length of a character literal such as `'x'` or `'\n'`; 0 for a lifetime.
+fn char_literal_length(rest: &str) -> usize {
     let mut inside = rest[1..].chars();
     match inside.next() {
+        // The first 3 bytes are the quote, the backslash and the escaped character.
         Some('\\') => 3 + rest[3..].find('\'').map_or(0, |at| at + 1),
         Some(literal) if inside.next() == Some('\'') => 2 + literal.len_utf8(),
         _ => 0,
@@ -249,7 +254,7 @@ mod tests {
     fn items_under_cfg_test_are_recognised() {
         let text = "fn a() {}\n#[cfg(test)]\nmod tests { fn b() { 1 } }\nfn c() {}\n#[cfg(test)]\nmod checks;\n";
         let source = Source::new("src/raft/log.rs", text, false);
-        let at = |word: &str| source.words(word).next().unwrap();
+        let at = |word: &str| source.word_offsets(word).next().unwrap();
         assert!(!source.in_test(at("a")));
         assert!(source.in_test(at("b")));
         assert!(!source.in_test(at("c")));
@@ -259,7 +264,7 @@ mod tests {
     #[test]
     fn only_whole_words_match() {
         let source = Source::new("src/a.rs", "tokio my_tokio tokio::x tokios", false);
-        assert_eq!(source.words("tokio").count(), 2);
-        assert_eq!(source.words(".unwrap()").count(), 0);
+        assert_eq!(source.word_offsets("tokio").count(), 2);
+        assert_eq!(source.word_offsets(".unwrap()").count(), 0);
     }
 }

@@ -1,9 +1,9 @@
-//! [`Vms`]: machines for nodes, and one more machine for the operator. Each machine is a network namespace, and a
-//! bridge connects them.
+//! [`Vms`]: simulated machines for a cluster's nodes, and one more machine for the human operator. Each machine is a
+//! network namespace, and a bridge connects the machines.
 //!
-//! Nodes start with the command of `deploy/kagero.service` and with `deploy/config.yaml`, but without systemd;
-//! `tests/three-machines` tests with systemd. Pods are plain processes (`--runtime process`), so the kernel's settings
-//! are not changed. This module needs root.
+//! Nodes start with the command of `deploy/kagero.service` and with `deploy/config.yaml`, but without systemd; the
+//! script `tests/three-machines` covers systemd. Pods are plain processes (`--runtime process`), so the kernel's
+//! settings are not changed. This module needs root privileges.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -24,12 +24,15 @@ const CONFIG: &str = include_str!("../../deploy/config.yaml");
 /// Killed processes must be gone within this time.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The number of machines that have the cluster's secret.
+/// The number of members. A member is a node that has the cluster's secret and a replica of the cluster's state.
 pub const MEMBER_COUNT: usize = 3;
-/// The machine number of the worker. This machine never gets the secret, only a join token.
+/// The machine number of the worker, a node that only runs pods. It never gets the secret, only a join token.
 pub const WORKER: usize = MEMBER_COUNT + 1;
 
-/// The machines, numbered from 1. Dropping them ends all their processes.
+/// The machine number of the operator.
+const OPERATOR: usize = 0;
+
+/// The machines. Those that run nodes are numbered from 1. Dropping this value kills all their processes.
 pub struct Vms {
     temp_dir: TempDir,
     nodes: Vec<Child>,
@@ -47,7 +50,7 @@ impl Vms {
             temp_dir: tempfile::tempdir().unwrap(),
             nodes: Vec::new(),
         };
-        let operator = Self::namespace(0);
+        let operator = Self::namespace(OPERATOR);
         let ip = |arguments: &str| run("ip", arguments);
         ip(&format!("netns add {operator}"));
         ip(&format!("-n {operator} link add hub type bridge"));
@@ -67,7 +70,7 @@ impl Vms {
         vms
     }
 
-    /// The network namespace of a machine, or of the operator (0). The names differ between test runs.
+    /// The network namespace of a machine. The names differ between test runs.
     fn namespace(machine: usize) -> String {
         let test_pid = std::process::id();
         format!("kagero-{test_pid}-{machine}")
@@ -81,7 +84,7 @@ impl Vms {
     /// Runs a program on the operator's machine, with this kubeconfig.
     pub fn run_as_operator(&self, kubeconfig: &Path, program: &str, arguments: &[&str]) -> Output {
         Command::new("ip")
-            .args(["netns", "exec", &Self::namespace(0), program])
+            .args(["netns", "exec", &Self::namespace(OPERATOR), program])
             .args(arguments)
             .env("HOME", self.temp_dir.path())
             .env("KUBECONFIG", kubeconfig)
@@ -90,13 +93,13 @@ impl Vms {
     }
 
     /// Starts a node on each machine except the worker. The nodes get only this secret and the basic settings.
-    pub fn start_all(&mut self, secret: &Path) {
+    pub fn start_members(&mut self, secret: &Path) {
         for machine in 1..=MEMBER_COUNT {
             self.start(machine, Some(secret));
         }
     }
 
-    /// Starts a node on the machine that has no secret. It gets the token as systemd's `LoadCredential` would pass it.
+    /// Starts the worker's node. The join token is passed in the same way as with systemd's `LoadCredential`.
     pub fn start_worker(&mut self, token: &Path) {
         let credentials = self.machine_file(WORKER, "credentials");
         fs::create_dir_all(&credentials).unwrap();
@@ -104,12 +107,12 @@ impl Vms {
         self.start(WORKER, None);
     }
 
-    /// A file or folder of a machine.
+    /// The path of a machine's file or folder.
     fn machine_file(&self, machine: usize, name: &str) -> PathBuf {
         self.file(&format!("n{machine}.{name}"))
     }
 
-    /// Writes `deploy/config.yaml` with this machine's settings.
+    /// Writes a copy of `deploy/config.yaml` with this machine's settings; returns the path of the copy.
     fn write_config(&self, machine: usize, secret: Option<&Path>) -> PathBuf {
         let seeds = (1..=MEMBER_COUNT).map(|seed| format!("{}:7443", address(seed)));
         let mut config: Value = serde_yaml_ng::from_str(CONFIG).unwrap();
@@ -169,8 +172,8 @@ impl Vms {
         }
     }
 
-    /// Kills the processes of the machine that was started last, and starts its node again without its files. Must not
-    /// be called after a worker has started.
+    /// Kills the processes of the last member's machine, removes its files, and starts its node again. Must not be
+    /// called after the worker has started.
     pub fn replace_last_member(&mut self, secret: &Path) {
         assert_eq!(self.nodes.len(), MEMBER_COUNT);
         let mut node = self.nodes.pop().unwrap();
@@ -180,8 +183,8 @@ impl Vms {
         self.start(MEMBER_COUNT, Some(secret));
     }
 
-    /// Kills the processes that outlive a machine's node: the pods and their parent process, the keeper. Then removes
-    /// the machine's files.
+    /// Kills the processes that outlive a machine's node: the pods, and the helper process that is their parent. Then
+    /// removes the machine's files.
     fn wipe_machine(&self, machine: usize) {
         until("the machine has no processes", EXIT_TIMEOUT, || {
             let pids = run("ip", &format!("netns pids {}", Self::namespace(machine)));
@@ -190,8 +193,8 @@ impl Vms {
             }
             pids.is_empty().then_some(()).ok_or(pids)
         });
-        for kind in ["run", "data", "credentials"] {
-            let _ = fs::remove_dir_all(self.machine_file(machine, kind));
+        for folder in ["run", "data", "credentials"] {
+            let _ = fs::remove_dir_all(self.machine_file(machine, folder));
         }
     }
 
@@ -204,7 +207,7 @@ impl Vms {
 impl Drop for Vms {
     fn drop(&mut self) {
         self.kill_all();
-        for machine in 0..=WORKER {
+        for machine in OPERATOR..=WORKER {
             run("ip", &format!("netns delete {}", Self::namespace(machine)));
         }
     }

@@ -1,5 +1,5 @@
 //! Kills the leader (SIGKILL) again and again. Before each kill, waits until the cluster is complete: all nodes are
-//! Ready, and all voters and standbys exist.
+//! Ready, and all voters and standbys exist. (A standby is a member that has the state and can become a voter at once.)
 //!
 //! The run measures two durations: from the kill until a new leader serves writes, and from the restart of the killed
 //! process until the cluster has replaced the lost voter.
@@ -17,7 +17,7 @@ use crate::world::faults::Target;
 
 /// The minimum and maximum time for which the cluster runs with all its members before the next kill.
 const KILL_INTERVAL_MS: (u64, u64) = (300, 1_300);
-/// The run fails if writes are not served again within this time, which is enough for many elections.
+/// The run fails if writes are not served again within this time after a kill. The time is enough for many elections.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -32,12 +32,15 @@ pub(super) async fn kill_leaders(
         testbed
             .sleep_random(KILL_INTERVAL_MS.0..=KILL_INTERVAL_MS.1)
             .await;
-        testbed.restart_exited()?;
-        let faulty_machines = BTreeSet::new();
-        let survey = status_probe.take_survey(testbed, &faulty_machines).await?;
+        testbed.restart_exited_processes()?;
+        let no_faulty_machines = BTreeSet::new();
+        // Ask all machines which of them is the leader.
+        let survey = status_probe
+            .take_survey(testbed, &no_faulty_machines)
+            .await?;
         let leader = survey.and_then(|survey| survey.find_machine(Target::Leader));
         let Some(leader) = leader else {
-            // The leader has stepped down meanwhile; the next round finds the new one.
+            // The leader has stepped down meanwhile; the next iteration finds the new leader.
             continue;
         };
         let machines = testbed.machines();

@@ -13,14 +13,15 @@ use crate::measure::figures::{Figure, Figures};
 ///
 /// An outage lasts from the leader's death until a write is served again.
 ///
-/// Invariant: at most one outage and one loss of a voter are being measured.
+/// The meter measures at most one outage and one loss of a voter at a time.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
+    /// The measured times. A [`Figure`] is one kind of measurement, such as the duration of a failover.
     figures: Figures,
     outage_count: u64,
     /// When the leader died; `None` once a write has been served again.
     outage_began_at: Option<Duration>,
-    /// The voter that died, and when.
+    /// The name of the voter that died, and the time of its death. All times count from the start of the run.
     lost_voter: Option<(String, Duration)>,
     /// When a new process started on the lost voter's machine. The new process proves that the old voter is dead.
     restarted_at: Option<Duration>,
@@ -58,8 +59,8 @@ impl Meter {
             let time_since = |from: Duration| now.saturating_sub(from);
             self.figures
                 .add_time(Figure::FullRedundancy, time_since(lost_at));
-            // If the machine was not restarted, the voter was replaced after a timeout. Such a replacement is not
-            // measured.
+            // If the machine was not restarted, the voter was replaced after a timeout. `Figure::Replacement` does not
+            // include such replacements.
             if let Some(restarted_at) = self.restarted_at.take() {
                 self.figures
                     .add_time(Figure::Replacement, time_since(restarted_at));
@@ -104,10 +105,14 @@ impl Meter {
         }
     }
 
-    /// Records the acknowledgement of a write that was sent during the outage with the number `outage`. If this write
+    /// Records the acknowledgement of a write that was sent during the outage with this number. If this write
     /// ends the outage, returns the outage's duration.
-    pub(super) fn on_write_served(&mut self, outage: u64, now: Duration) -> Option<Duration> {
-        if outage != self.outage_count {
+    pub(super) fn on_write_served(
+        &mut self,
+        outage_number: u64,
+        now: Duration,
+    ) -> Option<Duration> {
+        if outage_number != self.outage_count {
             return None;
         }
         let elapsed = now.saturating_sub(self.outage_began_at.take()?);
@@ -168,6 +173,7 @@ mod tests {
         assert_eq!(longest_times(&meter), expected);
         meter.on_kill("n4", ms(3_000));
         meter.on_all_voters_running("n1", names(&["n1", "n2", "n3"]), ms(14_000));
+        // The machine of n4 was not restarted, so the second loss adds no `Replacement` sample.
         let redundancy = (Figure::FullRedundancy, 11_000);
         assert_eq!(longest_times(&meter), [redundancy, expected[1]]);
     }

@@ -3,11 +3,11 @@
 //! Meanwhile the simulation's clients send requests over real TCP. The simulation's checkers then check the responses.
 //!
 //! Runs are not repeatable: a seed determines the schedule and the clients' choices, but not the timing. A checker can
-//! be used here only if it needs nothing except the clients' histories.
+//! be used here only if it needs nothing except the clients' histories, that is, their recorded requests and responses.
 //!
-//! Each run is a separate process, which is PID 1 of a new PID namespace (`unshare --pid --kill-child`), and has its
-//! own network and mounts. When this process ends, for any reason, the kernel kills its child processes and removes its
-//! network and mounts. So no clean-up is needed.
+//! Each run is a separate process with its own network and mounts. That process is PID 1 of a new PID namespace
+//! (`unshare --pid --kill-child`). When the process ends, for any reason, the kernel kills its child processes and
+//! removes its network and mounts. So no clean-up is needed.
 
 mod kills;
 mod meter;
@@ -90,7 +90,9 @@ struct RunResult {
     failure: Option<String>,
     /// The tools that were used to slow down links and drop packets.
     fault_tools: String,
+    /// How often each fault and each check happened.
     coverage: Coverage,
+    /// The measured recovery times.
     figures: Figures,
     took: Duration,
 }
@@ -175,7 +177,7 @@ fn run_in_new_namespaces(args: &ChaosArgs, seed: u64, kagero: &Path) -> Result<R
         .stdout(Stdio::piped())
         .spawn()
         .context("cannot run unshare")?;
-    // Take the pipe, because `wait_with_output` would close it.
+    // Keep the child's stdin open: `wait_with_output` would close the pipe if `child` still owned it.
     let stdin_pipe = child.stdin.take();
     let output = child.wait_with_output()?;
     drop(stdin_pipe);

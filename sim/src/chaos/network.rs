@@ -1,8 +1,8 @@
 //! [`Network`]: connects the machines and injects network faults. Each machine is a network namespace, with a veth pair
 //! to a shared bridge.
 //!
-//! The network exists only in the namespaces of the run's first process (`mod.rs`). So it is invisible to the host, and
-//! it disappears with that process.
+//! Each test run is a process with its own namespaces (`mod.rs`), and the network exists only inside them. So the
+//! network is invisible to the host, and disappears when the run ends.
 //!
 //! Partitions are nftables rules inside a machine. Slow and lossy links use `tc netem` at both ends of the veth pair.
 //!
@@ -34,9 +34,9 @@ pub(super) struct LinkFaults {
     /// The link is down, so all packets are dropped, including those of clients.
     pub(super) down: bool,
     /// Packets of this machine do not reach other machines.
-    pub(super) mute: bool,
+    pub(super) drops_outgoing: bool,
     /// Packets of other machines do not reach this one.
-    pub(super) deaf: bool,
+    pub(super) drops_incoming: bool,
     /// Added latency in milliseconds; 0 for none.
     pub(super) latency_ms: u32,
     /// Percentage of lost packets; 0 for none.
@@ -59,12 +59,13 @@ pub(super) fn machine_name(number: usize) -> String {
     format!("n{number}")
 }
 
+/// The name of the machine's veth interface on the side of the bridge.
 fn veth_name(number: usize) -> String {
     format!("cable{number}")
 }
 
 impl Network {
-    /// Creates the network for this many machines.
+    /// Creates a bridge with the name `hub`, and connects `machine_count` machines to it.
     pub(super) async fn create(machine_count: usize) -> Result<Self> {
         let ip = |arguments: String| async move { run_command("ip", &arguments).await };
         ip("link set lo up".to_owned()).await?;
@@ -84,8 +85,8 @@ impl Network {
             ip(format!("-n {netns} link set eth0 up")).await?;
             ip(format!("-n {netns} link set lo up")).await?;
         }
-        let netem_test = "qdisc add dev lo root netem delay 1ms";
-        let has_netem = run_command("tc", netem_test).await.is_ok();
+        let trial_netem_command = "qdisc add dev lo root netem delay 1ms";
+        let has_netem = run_command("tc", trial_netem_command).await.is_ok();
         if has_netem {
             run_command("tc", "qdisc del dev lo root").await?;
         }
@@ -156,8 +157,8 @@ impl Network {
 fn nft_rules(faults: LinkFaults, loss_percent: u32) -> String {
     let mut rules = String::from("flush ruleset\ntable inet chaos {\n");
     for (hook, interface_match, address_match, blocks_other_machines) in [
-        ("input", "iifname", "ip saddr", faults.deaf),
-        ("output", "oifname", "ip daddr", faults.mute),
+        ("input", "iifname", "ip saddr", faults.drops_incoming),
+        ("output", "oifname", "ip daddr", faults.drops_outgoing),
     ] {
         let mut chain = format!("type filter hook {hook} priority 0; {interface_match} lo accept;");
         if blocks_other_machines {
@@ -204,9 +205,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mute_machine_drops_only_outgoing_packets_to_other_machines() {
+    fn blocking_outgoing_packets_does_not_block_incoming_packets() {
         let faults = LinkFaults {
-            mute: true,
+            drops_outgoing: true,
             ..LinkFaults::default()
         };
         let rules = nft_rules(faults, 0);
@@ -222,13 +223,16 @@ mod tests {
             loss_percent: 7,
             ..LinkFaults::default()
         };
-        let qdisc_with = |has_netem| Network { has_netem }.qdisc(faults).unwrap();
-        assert_eq!(qdisc_with(true), "netem delay 100ms 25ms loss 7%");
+        let with_netem = Network { has_netem: true };
+        let without_netem = Network { has_netem: false };
+        assert_eq!(
+            with_netem.qdisc(faults).unwrap(),
+            "netem delay 100ms 25ms loss 7%"
+        );
         assert!(
-            qdisc_with(false).starts_with("tbf "),
+            without_netem.qdisc(faults).unwrap().starts_with("tbf "),
             "without netem, a slow link should use tbf"
         );
-        let with_netem = Network { has_netem: true };
         assert_eq!(with_netem.qdisc(LinkFaults::default()), None);
     }
 }

@@ -1,5 +1,5 @@
-//! [`Process`]: the `kagero run` process of one machine. It can be started, killed and signalled; its log contains its
-//! Raft identity.
+//! [`Process`]: the `kagero run` process of one machine. It can be started, killed and signalled. Each process is a new
+//! "incarnation" of its node: it has a Raft identity of its own, which it writes to its log.
 //!
 //! There is no supervisor, because `testbed.rs` decides when a process is restarted.
 
@@ -14,7 +14,7 @@ use super::network::{address, machine_name};
 use crate::world::API_PORT;
 
 const PEER_PORT: u16 = 7443;
-/// This many machines, counted from the first, are the cluster's seed nodes.
+/// The number of seed nodes, which a starting node contacts to find the cluster. The first machines are the seed nodes.
 const SEED_NODE_COUNT: usize = 3;
 /// The name of the file with the cluster's secret, in the run's directory.
 pub(super) const SECRET_FILE: &str = "secret";
@@ -26,6 +26,7 @@ const INCARNATION_LOG_MESSAGE: &str = "incarnation starts";
 pub(super) struct Process {
     child: Child,
     log_path: PathBuf,
+    /// The Raft identity, once it has been found in the log.
     incarnation: Option<String>,
 }
 
@@ -143,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_contains_the_raft_identity() {
+    fn the_raft_identity_is_parsed_from_the_log() {
         let log = "2026-11-22T05:56:53Z  INFO kagero::cli::run: starting name=n1 runtime=\"process\"\n\
                    2026-11-22T05:56:53Z  INFO kagero::node: incarnation starts name=\"n1\" id=f4cf09d8ca0b6127 address=\"x\"\n";
         assert_eq!(parse_incarnation(log).as_deref(), Some("f4cf09d8ca0b6127"));

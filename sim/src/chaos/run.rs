@@ -1,5 +1,5 @@
-//! One run: creates the machines, starts the clients, injects faults and checks the result. This code runs as the first
-//! process in new PID, network and mount namespaces.
+//! One run of `sim chaos`: creates the machines, starts the clients, injects faults and checks the result. This code
+//! runs as the first process in new PID, network and mount namespaces.
 //!
 //! The run does not clean up: the kernel removes everything when this process ends.
 
@@ -13,7 +13,7 @@ use tokio::task::LocalSet;
 
 use super::kills::kill_leaders;
 use super::network::Network;
-use super::schedule::{KIND_NAMES, generate_schedule};
+use super::schedule::{FAULT_KIND_NAMES, generate_schedule};
 use super::settle::{Clients, settle, wait_until_complete};
 use super::status_probe::{StatusProbe, poll_status};
 use super::storm::Storm;
@@ -22,12 +22,13 @@ use super::witness::Witnesses;
 use super::{ChaosArgs, RunResult, Scenario};
 use crate::clients::{self, Environment};
 
-/// Number of machines: three voters and two standbys.
+/// Number of machines: three voters and two standbys (members that can become voters at once).
 const MACHINE_COUNT: usize = 5;
 /// Directory for the processes' files, in memory and visible only to this run.
 const RUN_DIRECTORY: &str = "/run/chaos";
 
-/// Runs one seed. An error means that the test setup failed. A failure of the cluster is reported in the [`RunResult`].
+/// Runs the test for one random seed. An error means that the test setup failed. A failure of the cluster is reported
+/// in the [`RunResult`].
 pub(super) fn run(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
     ensure!(
         std::process::id() == 1,
@@ -92,6 +93,8 @@ async fn set_up_and_run(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
 }
 
 /// Starts the cluster and the clients, injects the faults, and checks the result. An error fails the run.
+///
+/// The cluster is "complete" when all nodes are Ready, and all voters and standbys exist.
 async fn run_scenario(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
     let mut status_probe = StatusProbe::default();
     for number in 1..=MACHINE_COUNT {
@@ -101,11 +104,13 @@ async fn run_scenario(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
         .await
         .context("the cluster did not start")?;
     testbed.add_to_timeline("the cluster is complete");
+    // Witnesses are watchers that record every change, so they must start before the writers.
     let clients = Clients {
         witnesses: Witnesses::start(testbed).await?,
         writers: clients::start_writing(testbed),
         watchers: clients::watchers::start(testbed),
     };
+    // These tasks measure how soon the cluster serves writes again, and how soon it replaces a lost voter.
     tokio::task::spawn_local(clients::probe::probe(testbed.clone()));
     for name in testbed.machines() {
         tokio::task::spawn_local(poll_status(testbed.clone(), name));
@@ -123,8 +128,9 @@ async fn run_scenario(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
     }
     testbed.add_to_timeline("all faults are over");
     settle(testbed, &mut status_probe, clients).await?;
+    // A storm must have injected every kind of fault at least once.
     if args.scenario == Scenario::Storm {
-        let required_counters: Vec<String> = KIND_NAMES
+        let required_counters: Vec<String> = FAULT_KIND_NAMES
             .iter()
             .map(|kind| format!("fault: {kind}"))
             .collect();

@@ -1,10 +1,11 @@
-//! Generates a random schedule of faults from a seed: which fault happens, when, and on which machine.
+//! Generates a random schedule of faults from a seed: which fault happens, when, and on which machine. The period in
+//! which these faults are injected is called a storm.
 //!
 //! The schedule consists of rounds. A round contains each kind of fault once, so the first round covers all kinds.
 //!
-//! The simulation's `faults::Schedule` is not used, for two reasons. First, it skips a fault if the fault has to wait
-//! too long until it is safe for the majority, but the first round must skip no fault. Second, it has no packet loss,
-//! because the simulated network (turmoil) loses no packets.
+//! The simulation's `faults::Schedule` is not used, for two reasons. First, that schedule may skip a fault in order to
+//! keep a majority of voters working. Here, no fault of the first round may be skipped. Second, that schedule has no
+//! packet loss, because the simulated network (turmoil) loses no packets.
 
 use std::fmt;
 
@@ -38,8 +39,8 @@ pub(super) enum FaultKind {
     Stop,
     /// The process is suspended (SIGSTOP) and continued.
     Pause,
-    /// Each packet from or to the machine is delayed by this many milliseconds. If the kernel has no netem, the
-    /// bandwidth is limited instead (`network.rs`).
+    /// Each packet from or to the machine is delayed by this many milliseconds. If the kernel cannot delay packets (`tc
+    /// netem`), the bandwidth is limited instead (`network.rs`).
     Slow(u32),
     /// This percentage of packets from and to the machine is lost.
     Lossy(u32),
@@ -69,13 +70,13 @@ impl FaultKind {
 }
 
 /// The names of all kinds of faults. A run must inject each kind at least once.
-pub(super) const KIND_NAMES: [&str; 9] = [
+pub(super) const FAULT_KIND_NAMES: [&str; 9] = [
     "lose", "restart", "stop", "pause", "slow", "lossy", "cut-off", "mute", "deaf",
 ];
 
 /// The shortest storm, in seconds, that always has time for the first round.
 pub(super) const STORM_SECONDS_MIN: u64 =
-    (KIND_NAMES.len() as u64 * FAULT_INTERVAL_MS.1).div_ceil(1_000);
+    (FAULT_KIND_NAMES.len() as u64 * FAULT_INTERVAL_MS.1).div_ceil(1_000);
 
 /// A single fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,12 +85,13 @@ pub(super) struct PlannedFault {
     pub(super) at_ms: u64,
     /// What happens.
     pub(super) kind: FaultKind,
-    /// The machine or role that the fault hits. A role is resolved to a machine when the fault begins.
+    /// The machine that the fault hits, given by its number or by its Raft role. The machine that has the role is
+    /// looked up when the fault begins.
     pub(super) target: Target,
     /// Duration in milliseconds; 0 for a restart, which has no duration.
     pub(super) duration_ms: u64,
-    /// Whether the fault belongs to the first round. Faults of the first round are never skipped.
-    pub(super) is_in_first_round: bool,
+    /// Whether this is the schedule's first fault of its kind. Such a fault is never skipped.
+    pub(super) is_first_of_its_kind: bool,
 }
 
 impl fmt::Display for PlannedFault {
@@ -103,7 +105,7 @@ impl fmt::Display for PlannedFault {
         } = self;
         write!(f, "{at_ms} {}", kind.name())?;
         match kind {
-            FaultKind::Slow(number) | FaultKind::Lossy(number) => write!(f, ":{number}")?,
+            FaultKind::Slow(amount) | FaultKind::Lossy(amount) => write!(f, ":{amount}")?,
             _ => {}
         }
         write!(f, " {target} {duration_ms}")
@@ -116,7 +118,7 @@ pub(super) fn generate_schedule(seed: u64, machine_count: u8, seconds: u64) -> V
     let mut faults = Vec::new();
     let mut at_ms = 0;
     loop {
-        let is_in_first_round = faults.is_empty();
+        let is_first_round = faults.is_empty();
         for kind in random_round(&mut rng) {
             at_ms += rng.random_range(FAULT_INTERVAL_MS.0..=FAULT_INTERVAL_MS.1);
             if at_ms > seconds * 1_000 {
@@ -135,14 +137,14 @@ pub(super) fn generate_schedule(seed: u64, machine_count: u8, seconds: u64) -> V
                 } else {
                     random_duration_ms
                 },
-                is_in_first_round,
+                is_first_of_its_kind: is_first_round,
             });
         }
     }
 }
 
 /// Each kind once, in random order.
-fn random_round(rng: &mut StdRng) -> [FaultKind; KIND_NAMES.len()] {
+fn random_round(rng: &mut StdRng) -> [FaultKind; FAULT_KIND_NAMES.len()] {
     let mut kinds = [
         FaultKind::LoseMachine,
         FaultKind::Restart,
@@ -179,9 +181,9 @@ mod tests {
     fn the_shortest_storm_of_any_seed_has_every_kind() {
         for seed in 0..200 {
             let faults = generate_schedule(seed, 5, STORM_SECONDS_MIN);
-            let first_round = faults.iter().filter(|planned| planned.is_in_first_round);
+            let first_round = faults.iter().filter(|planned| planned.is_first_of_its_kind);
             let kinds: BTreeSet<&str> = first_round.map(|planned| planned.kind.name()).collect();
-            assert_eq!(kinds, BTreeSet::from(KIND_NAMES), "seed {seed}");
+            assert_eq!(kinds, BTreeSet::from(FAULT_KIND_NAMES), "seed {seed}");
             assert!(faults.is_sorted_by_key(|planned| planned.at_ms));
         }
     }

@@ -1,5 +1,6 @@
-//! The end of every run with real processes: the cluster must become complete in time (see [`wait_until_complete`]),
-//! all acknowledged writes must exist, and the clients' histories must be correct.
+//! The end of every run with real processes: the cluster must become complete in time, all acknowledged writes must
+//! exist, and the clients' histories must be correct. The cluster is complete when all nodes are Ready, and all voters
+//! and standbys exist. (A standby is a member that can become a voter at once.)
 //!
 //! This module corresponds to the simulation's `run/settle.rs`, but checks only what is visible from outside the
 //! processes.
@@ -23,11 +24,11 @@ use crate::run::scenarios::steps::ready_nodes;
 /// The number of members in a complete cluster of five machines: three voters and two standbys (`raft::MembershipLimits`).
 const MEMBER_COUNT: usize = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Watchers and witnesses (`witness.rs`) must receive the last change within this time. They reconnect every few
-/// seconds.
+/// Watchers and witnesses (the special watchers that record every change) must receive the last change within this
+/// time. They reconnect every few seconds.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(40);
-/// How many times the last write is tried. An attempt can fail even in a complete cluster, because the client may still
-/// have a broken connection.
+/// The number of attempts for the last write, which marks the end of the history. An
+/// attempt can fail even in a complete cluster, because the client may still have a broken connection.
 const LAST_WRITE_ATTEMPTS: usize = 10;
 
 /// Waits until all nodes are Ready and all voters and standbys exist.
@@ -36,15 +37,16 @@ pub(super) async fn wait_until_complete(
     status_probe: &mut StatusProbe,
 ) -> Result<()> {
     let waiting_since = testbed.elapsed();
-    let mut last_description = String::from("no leader answers");
+    let mut last_seen_state = String::from("no leader answers");
     loop {
-        testbed.restart_exited()?;
+        testbed.restart_exited_processes()?;
         if let Some(violation) = testbed.first_violation() {
             bail!("{violation}");
         }
         if let Some(survey) = status_probe.take_survey(testbed, &BTreeSet::new()).await? {
-            let ready = ready_nodes(&testbed.client(&survey.status.leader)).await;
-            if survey.is_complete(MEMBER_COUNT) && ready.len() == testbed.machine_count() {
+            let ready_node_names = ready_nodes(&testbed.client(&survey.status.leader)).await;
+            if survey.is_complete(MEMBER_COUNT) && ready_node_names.len() == testbed.machine_count()
+            {
                 let (leader, voters) = (&survey.status.leader, survey.voters());
                 testbed
                     .meter()
@@ -55,10 +57,13 @@ pub(super) async fn wait_until_complete(
             let members = members
                 .map(|member| format!("{} {} {}", member.name, member.incarnation, member.role));
             let members: Vec<String> = members.collect();
-            last_description = format!("members: {}; Ready: {ready:?}", members.join(", "));
+            last_seen_state = format!(
+                "members: {}; Ready: {ready_node_names:?}",
+                members.join(", ")
+            );
         }
         if testbed.elapsed() > waiting_since + COMPLETE_TIMEOUT {
-            bail!("the cluster is not complete after {COMPLETE_TIMEOUT:?}: {last_description}");
+            bail!("the cluster is not complete after {COMPLETE_TIMEOUT:?}: {last_seen_state}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -91,9 +96,9 @@ pub(super) async fn settle(
     let last_revision = make_last_write(testbed).await?;
     testbed.applied_history().note_revision(last_revision);
     let waiting_since = testbed.elapsed();
-    while !(clients.witnesses.have_seen(last_revision) && watchers_have_caught_up(testbed)) {
+    while !(clients.witnesses.any_has_reached(last_revision) && watchers_have_caught_up(testbed)) {
         if testbed.elapsed() > waiting_since + CATCH_UP_TIMEOUT {
-            let problem = if clients.witnesses.have_seen(last_revision) {
+            let problem = if clients.witnesses.any_has_reached(last_revision) {
                 "a watcher did not catch up"
             } else {
                 "no witness saw everything, so nothing can be judged"
@@ -168,17 +173,17 @@ async fn check_all_machines(testbed: &Testbed) -> Result<()> {
         let witnessed_objects = witnessed_objects_at_end(testbed);
         let is_different =
             |(key, state): &(&String, &ObjectState)| witnessed_objects.get(*key) != Some(*state);
-        let not_witnessed = objects.iter().find(is_different);
+        let unwitnessed_object = objects.iter().find(is_different);
         ensure!(
-            not_witnessed.is_none(),
-            "{name} lists an object that no witness saw: {not_witnessed:?}"
+            unwitnessed_object.is_none(),
+            "{name} lists an object that no witness saw: {unwitnessed_object:?}"
         );
-        let not_listed = witnessed_objects
+        let unlisted_key = witnessed_objects
             .keys()
             .find(|key| !objects.contains_key(*key));
         ensure!(
-            not_listed.is_none(),
-            "{name} does not list {not_listed:?}, which no witness saw deleted"
+            unlisted_key.is_none(),
+            "{name} does not list {unlisted_key:?}, which no witness saw deleted"
         );
         testbed.applied_history().note_revision(revision);
     }

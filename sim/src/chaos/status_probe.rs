@@ -13,7 +13,7 @@ use kagero::cli::client::Client;
 use kagero::raft::PeerId;
 
 use super::testbed::Testbed;
-use crate::checkers::leaders::Leaders;
+use crate::checkers::leaders::LeaderChecker;
 use crate::clients::Environment;
 use crate::world::faults::Target;
 
@@ -24,15 +24,15 @@ const STATUS_PATH: &str = "/kagero/v1/status";
 /// Requests the status from the machines. Remembers the cluster id and the leader of each term, to check later answers.
 #[derive(Default)]
 pub(super) struct StatusProbe {
-    cluster: Option<String>,
-    leaders: Leaders,
+    cluster_id: Option<String>,
+    leaders: LeaderChecker,
 }
 
 /// The cluster's status as its newest leader reports it, and the running processes.
 pub(super) struct ClusterSurvey {
     /// The leader's report.
     pub(super) status: ClusterStatus,
-    /// The Raft identities of the running processes, by machine name.
+    /// The incarnation of each running process, by machine name. An incarnation is the Raft identity of one process.
     running: BTreeMap<String, String>,
 }
 
@@ -78,9 +78,10 @@ impl StatusProbe {
         Ok(survey)
     }
 
-    /// Checks that there is only one cluster, that it never needed a recovery, and that each term has one leader.
+    /// Checks that there is only one cluster, and that each term has one leader. Also checks that the epoch is still 0:
+    /// the epoch increases only when the cluster recovers from the loss of a majority.
     fn check(&mut self, status: &ClusterStatus) -> Result<()> {
-        let cluster = self.cluster.get_or_insert(status.cluster_id.clone());
+        let cluster = self.cluster_id.get_or_insert(status.cluster_id.clone());
         ensure!(
             *cluster == status.cluster_id,
             "a second cluster {} exists in addition to {cluster}",
@@ -117,7 +118,7 @@ impl ClusterSurvey {
         voters.map(|member| member.name.clone()).collect()
     }
 
-    /// Whether there are as many voters as wanted, and all of them run.
+    /// Whether the cluster has its target number of voters, and the processes of all voters are running.
     pub(super) fn has_all_voters(&self) -> bool {
         let members = &self.status.members;
         let voters: Vec<_> = members.iter().filter(|member| is_voter(member)).collect();
@@ -125,7 +126,7 @@ impl ClusterSurvey {
             && voters.iter().all(|member| self.is_running(member))
     }
 
-    /// Whether the cluster has all its voters and `member_count` members in total, and all members run.
+    /// Whether the cluster has all its voters and `member_count` members in total, and all members are running.
     pub(super) fn is_complete(&self, member_count: usize) -> bool {
         let members = &self.status.members;
         self.has_all_voters()
@@ -170,13 +171,15 @@ impl ClusterSurvey {
             // Each fault of `sim chaos` hits one machine.
             Target::Machines(_) => return None,
         };
+        // The target's number selects one of the machines that have the role.
         let index = usize::from(number).checked_rem(candidates.len())?;
         Some(candidates[index].clone())
     }
 }
 
-/// Polls a machine's status and reports it to the meter, which detects when a lost voter has been replaced. Never
-/// returns. Each machine has its own task, so that a machine that does not answer does not delay the others.
+/// Polls a machine's status and reports it to the `Meter`, which measures how long the cluster takes to replace a lost
+/// voter. Never returns. Each machine has its own task, so that a machine that does not answer does not delay the
+/// others.
 pub(super) async fn poll_status(testbed: Testbed, name: String) {
     const POLL_INTERVAL: Duration = Duration::from_millis(50);
     let client = testbed.client(&name);
@@ -265,8 +268,8 @@ mod tests {
 
     #[test]
     fn a_voter_with_a_new_process_counts_as_dead() {
-        let restarted = [("n1", "a"), ("n2", "b2"), ("n3", "c"), ("n4", "d")];
-        let survey = survey(&MEMBERS, &restarted);
+        let after_restart_of_n2 = [("n1", "a"), ("n2", "b2"), ("n3", "c"), ("n4", "d")];
+        let survey = survey(&MEMBERS, &after_restart_of_n2);
         assert!(!survey.has_all_voters());
         assert!(!survey.is_fault_safe("n3", &names(&[])));
         assert!(

@@ -1,8 +1,8 @@
-//! [`Storm`]: injects the faults of a schedule into real machines, and ends them.
+//! [`Storm`]: injects the faults of a schedule into real machines, and ends each fault after its planned duration.
 //!
 //! A fault is safe if it leaves at most one voter unable to work, according to a leader's recent status
 //! (`status_probe.rs`). A fault that is not safe yet is delayed. The first fault of each kind waits until it is safe.
-//! Later faults wait a few seconds at most, and are then skipped. A machine has at most one fault at a time.
+//! Any other fault is skipped if it is not safe within a few seconds. A machine has at most one fault at a time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(super) struct Storm<'a> {
     testbed: &'a Testbed,
     status_probe: &'a mut StatusProbe,
     /// When the storm began, as time since the start of the run.
-    began: Duration,
+    began_at: Duration,
     planned_seconds: u64,
     /// Faults that are not due yet, latest first.
     upcoming: Vec<PlannedFault>,
@@ -56,7 +56,7 @@ impl<'a> Storm<'a> {
         Self {
             testbed,
             status_probe,
-            began: testbed.elapsed(),
+            began_at: testbed.elapsed(),
             planned_seconds,
             upcoming: schedule.into_iter().rev().collect(),
             waiting: Vec::new(),
@@ -64,11 +64,11 @@ impl<'a> Storm<'a> {
         }
     }
 
-    /// Injects faults until all of them have ended.
+    /// Injects the faults of the schedule. Returns when all of them have ended or were skipped.
     pub(super) async fn inject_all(mut self) -> Result<()> {
         let planned_end = Duration::from_secs(self.planned_seconds);
         loop {
-            self.testbed.restart_exited()?;
+            self.testbed.restart_exited_processes()?;
             if let Some(violation) = self.testbed.first_violation() {
                 bail!("{violation}");
             }
@@ -91,7 +91,7 @@ impl<'a> Storm<'a> {
 
     /// The time since the storm began.
     fn elapsed(&self) -> Duration {
-        self.testbed.elapsed().saturating_sub(self.began)
+        self.testbed.elapsed().saturating_sub(self.began_at)
     }
 
     fn faulty_machines(&self) -> BTreeSet<String> {
@@ -102,16 +102,16 @@ impl<'a> Storm<'a> {
     /// Moves due faults to `waiting`, and skips the faults that have waited too long.
     fn queue_due_faults(&mut self) {
         let elapsed = self.elapsed();
-        let due_at = |planned: &PlannedFault| Duration::from_millis(planned.at_ms);
+        let due_at = |fault: &PlannedFault| Duration::from_millis(fault.at_ms);
         while let Some(next) = self.upcoming.pop_if(|next| due_at(next) <= elapsed) {
             self.waiting.push(next);
         }
         let testbed = self.testbed;
-        self.waiting.retain(|planned| {
-            let should_keep = planned.is_in_first_round || elapsed < due_at(planned) + SKIP_TIMEOUT;
+        self.waiting.retain(|fault| {
+            let should_keep = fault.is_first_of_its_kind || elapsed < due_at(fault) + SKIP_TIMEOUT;
             if !should_keep {
-                testbed.count(&format!("left out: {}", planned.kind.name()), 1);
-                testbed.add_to_timeline(&format!("left out: {planned}"));
+                testbed.count(&format!("left out: {}", fault.kind.name()), 1);
+                testbed.add_to_timeline(&format!("left out: {fault}"));
             }
             should_keep
         });
@@ -127,30 +127,30 @@ impl<'a> Storm<'a> {
         else {
             return Ok(());
         };
-        let find_victim = |planned: &PlannedFault, survey: &ClusterSurvey| {
-            let name = survey.find_machine(planned.target)?;
+        let find_safe_target = |fault: &PlannedFault, survey: &ClusterSurvey| {
+            let name = survey.find_machine(fault.target)?;
             let can_inject =
                 !faulty_machines.contains(&name) && survey.is_fault_safe(&name, &faulty_machines);
             can_inject.then_some(name)
         };
         let mut waiting = self.waiting.iter().enumerate();
         let first_safe =
-            waiting.find_map(|(index, planned)| Some((index, find_victim(planned, &survey)?)));
+            waiting.find_map(|(index, fault)| Some((index, find_safe_target(fault, &survey)?)));
         let Some((index, name)) = first_safe else {
             return Ok(());
         };
-        let planned = self.waiting.remove(index);
-        self.begin_fault(&planned, &name).await
+        let fault = self.waiting.remove(index);
+        self.begin_fault(&fault, &name).await
     }
 
-    async fn begin_fault(&mut self, planned: &PlannedFault, name: &str) -> Result<()> {
+    async fn begin_fault(&mut self, fault: &PlannedFault, name: &str) -> Result<()> {
         let testbed = self.testbed;
         let machines = testbed.machines();
         let index = machines.iter().position(|machine| machine == name);
         let machine_number = index.context("the target is not a machine of this run")? + 1;
-        testbed.count(&format!("fault: {}", planned.kind.name()), 1);
-        testbed.add_to_timeline(&format!("planned {planned} hits {name}"));
-        match planned.kind {
+        testbed.count(&format!("fault: {}", fault.kind.name()), 1);
+        testbed.add_to_timeline(&format!("planned {fault} hits {name}"));
+        match fault.kind {
             FaultKind::LoseMachine => testbed.lose_machine(machine_number).await?,
             FaultKind::Restart => {
                 testbed.kill(machine_number)?;
@@ -169,27 +169,30 @@ impl<'a> Storm<'a> {
                     .await?;
             }
             FaultKind::CutOff => {
-                let cut_off = testbed
-                    .set_link_faults(machine_number, |link| (link.mute, link.deaf) = (true, true));
-                cut_off.await?;
+                testbed
+                    .set_link_faults(machine_number, |link| {
+                        link.drops_outgoing = true;
+                        link.drops_incoming = true;
+                    })
+                    .await?;
             }
             FaultKind::Mute => {
                 testbed
-                    .set_link_faults(machine_number, |link| link.mute = true)
+                    .set_link_faults(machine_number, |link| link.drops_outgoing = true)
                     .await?;
             }
             FaultKind::Deaf => {
                 testbed
-                    .set_link_faults(machine_number, |link| link.deaf = true)
+                    .set_link_faults(machine_number, |link| link.drops_incoming = true)
                     .await?;
             }
         }
-        if planned.kind != FaultKind::Restart {
+        if fault.kind != FaultKind::Restart {
             self.active.push(ActiveFault {
-                kind: planned.kind,
+                kind: fault.kind,
                 machine_number,
                 machine_name: name.to_owned(),
-                ends_at: self.elapsed() + Duration::from_millis(planned.duration_ms),
+                ends_at: self.elapsed() + Duration::from_millis(fault.duration_ms),
             });
         }
         Ok(())

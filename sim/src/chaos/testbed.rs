@@ -1,5 +1,5 @@
-//! [`Testbed`]: the shared state of a run with real machines, i.e. their processes, network links, histories and
-//! counters. The clients and the code that injects faults use this state.
+//! [`Testbed`]: the shared state of a `sim chaos` run: the machines' processes and network links, the clients'
+//! histories, and the counters. The clients and the code that injects faults use this state.
 //!
 //! The testbed corresponds to the simulation's `world.rs`. `storm.rs` decides which faults are safe.
 
@@ -47,7 +47,7 @@ pub(super) struct Testbed {
 }
 
 struct Inner {
-    began: Instant,
+    began_at: Instant,
     network: Network,
     /// The network through which clients reach the machines' APIs.
     client_network: Rc<dyn ClientNetwork>,
@@ -57,12 +57,13 @@ struct Inner {
     machines: RefCell<BTreeMap<usize, Machine>>,
     rng: RefCell<StdRng>,
     coverage: RefCell<Coverage>,
+    /// The clients' requests and the responses.
     history: RefCell<History>,
     applied_history: RefCell<AppliedHistory>,
     acknowledged: RefCell<Acknowledged>,
     meter: RefCell<Meter>,
-    writing: Cell<bool>,
-    watching: Cell<bool>,
+    should_keep_writing: Cell<bool>,
+    should_keep_watching: Cell<bool>,
     first_violation: RefCell<Option<String>>,
     timeline: RefCell<String>,
 }
@@ -89,7 +90,7 @@ impl Testbed {
         let credentials = Credentials::administrator(&read_secret(&secret)?)?;
         let numbers = 1..=machine_count;
         let inner = Inner {
-            began: Instant::now(),
+            began_at: Instant::now(),
             network,
             client_network: credentials.network("")?,
             kagero: kagero.to_owned(),
@@ -101,8 +102,8 @@ impl Testbed {
             applied_history: RefCell::default(),
             acknowledged: RefCell::default(),
             meter: RefCell::default(),
-            writing: Cell::new(true),
-            watching: Cell::new(true),
+            should_keep_writing: Cell::new(true),
+            should_keep_watching: Cell::new(true),
             first_violation: RefCell::default(),
             timeline: RefCell::default(),
         };
@@ -118,7 +119,7 @@ impl Testbed {
 
     /// Time since the run began.
     pub(super) fn elapsed(&self) -> Duration {
-        self.inner.began.elapsed()
+        self.inner.began_at.elapsed()
     }
 
     /// Adds a line with the current time to the timeline, a log of the run's events that is saved if the run fails.
@@ -128,17 +129,17 @@ impl Testbed {
         self.inner.timeline.borrow_mut().push_str(&line);
     }
 
-    /// The measurements.
+    /// The meter, which measures how long the cluster takes to recover from faults.
     pub(super) fn meter(&self) -> RefMut<'_, Meter> {
         self.inner.meter.borrow_mut()
     }
 
-    /// The changes that the witnesses (`witness.rs`) received.
+    /// The changes that the cluster applied, as recorded by special watchers (`witness.rs`).
     pub(super) fn applied_history(&self) -> RefMut<'_, AppliedHistory> {
         self.inner.applied_history.borrow_mut()
     }
 
-    /// The coverage counters so far.
+    /// The coverage counters: how often each fault and each check has happened so far.
     pub(super) fn coverage(&self) -> Coverage {
         self.inner.coverage.borrow().clone()
     }
@@ -150,12 +151,12 @@ impl Testbed {
 
     /// Tells the writing clients to stop.
     pub(super) fn stop_writing(&self) {
-        self.inner.writing.set(false);
+        self.inner.should_keep_writing.set(false);
     }
 
     /// Tells the watchers to stop.
     pub(super) fn stop_watching(&self) {
-        self.inner.watching.set(false);
+        self.inner.should_keep_watching.set(false);
     }
 
     /// Starts a machine's process.
@@ -278,7 +279,7 @@ impl Testbed {
 
     /// Restarts processes that ended by themselves, as a service manager does. Returns an error if a process panicked
     /// or was ended by a signal.
-    pub(super) fn restart_exited(&self) -> Result<()> {
+    pub(super) fn restart_exited_processes(&self) -> Result<()> {
         let mut exited = Vec::new();
         for (machine_number, machine) in self.inner.machines.borrow_mut().iter_mut() {
             let Some(process) = &mut machine.process else {
@@ -337,8 +338,8 @@ impl Testbed {
         Ok(log_paths)
     }
 
-    /// The Raft identity of each running process, by machine name. A process that has not logged its identity yet is
-    /// omitted.
+    /// The incarnation (Raft identity) of each running process, by machine name. A process that has not logged its
+    /// identity yet is omitted.
     pub(super) fn incarnations(&self) -> Result<BTreeMap<String, String>> {
         let mut incarnations = BTreeMap::new();
         for (machine_number, machine) in self.inner.machines.borrow_mut().iter_mut() {
@@ -411,11 +412,11 @@ impl Environment for Testbed {
     }
 
     fn should_keep_writing(&self) -> bool {
-        self.inner.writing.get()
+        self.inner.should_keep_writing.get()
     }
 
     fn should_keep_watching(&self) -> bool {
-        self.inner.watching.get()
+        self.inner.should_keep_watching.get()
     }
 
     fn history(&self) -> RefMut<'_, History> {
@@ -436,8 +437,8 @@ impl Environment for Testbed {
     }
 
     fn measure_write(&self, _revision: u64) {
-        // This write cannot show that an outage has ended, because it may have been sent before the leader died. Only
-        // the probe client (`clients/probe.rs`) records during which outage it sent a request.
+        // Ordinary writes are ignored. Such a write may have been sent before the leader died, so it does not prove
+        // that the outage has ended. Only the writes of the probe client (`clients/probe.rs`) prove that.
     }
 
     fn outage(&self) -> Option<u64> {

@@ -5,7 +5,7 @@
 //! with real processes. A witness could receive wrong events, so the witnesses are checked in four ways:
 //!
 //! - All witnesses must receive the same changes, whichever machine they ask (`AppliedHistory` compares them).
-//! - The watch checker checks witnesses like any other watcher.
+//! - The events of each witness must pass the same checks as those of any other watcher (`checkers/watches.rs`).
 //! - At least one witness must receive all changes up to the last write, without a gap.
 //! - At the end of the run, each machine must list exactly the objects that result from the history.
 //!
@@ -32,9 +32,9 @@ use crate::history::{Connection, Watch, WatchEvent};
 
 /// Number of witnesses. Each witness first connects to a different machine.
 const WITNESS_COUNT: usize = 3;
-/// The watcher number of the first witness. It is high so that witnesses and other watchers have different numbers.
+/// Each watcher has a number in the recorded history. The witnesses' numbers start here, above those of other watchers.
 const FIRST_WATCHER_NUMBER: usize = 100;
-/// How often to check whether witnesses should end.
+/// How often a witness checks whether it should stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A connection that was silent for this long may be dead; the witness then asks another machine.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -72,7 +72,7 @@ impl Witnesses {
     }
 
     /// Whether at least one witness has received all changes up to `revision`.
-    pub(super) fn have_seen(&self, revision: Revision) -> bool {
+    pub(super) fn any_has_reached(&self, revision: Revision) -> bool {
         let mut positions = self.positions.iter();
         positions.any(|position| position.get() >= revision)
     }
@@ -91,6 +91,7 @@ struct Witness {
     number: usize,
     /// The last known state of each object.
     known_objects: BTreeMap<String, ObjectState>,
+    /// The revision up to which this witness has received all changes.
     position: Rc<Cell<Revision>>,
 }
 
@@ -100,14 +101,17 @@ pub(super) fn parse_list(list: &Value) -> Option<(Revision, BTreeMap<String, Obj
         let text = object["metadata"]["resourceVersion"].as_str()?;
         text.parse::<Revision>().ok()
     };
-    let state = |item: &Value| {
+    let parse_item = |item: &Value| {
         let name = item["metadata"]["name"].as_str()?.to_owned();
         let content = Rc::new(Content::of(item));
         let revision = revision(item)?;
         Some((name, ObjectState { revision, content }))
     };
     let items = list["items"].as_array()?.iter();
-    Some((revision(list)?, items.map(state).collect::<Option<_>>()?))
+    Some((
+        revision(list)?,
+        items.map(parse_item).collect::<Option<_>>()?,
+    ))
 }
 
 impl Witness {
@@ -167,24 +171,24 @@ impl Witness {
             compacted_up_to: None,
         };
         match client.watch(&path).await {
-            Ok(lines) => self.read_events(lines, &mut connection).await,
+            Ok(stream) => self.read_events(stream, &mut connection).await,
             Err(error) => self.count_if_gone(error.code()),
         }
         connection
     }
 
-    /// Counts a rejected watch if the status is 410 Gone. In that case the machine no longer has the requested changes,
-    /// but another machine may still have them.
+    /// Increments a coverage counter if a watch was rejected with 410 Gone. This status is not a failure: the machine
+    /// no longer has the requested changes, but another machine may still have them.
     fn count_if_gone(&self, code: Option<u16>) {
         if code == Some(410) {
             self.testbed.count("witness: 410 Gone", 1);
         }
     }
 
-    async fn read_events(&mut self, mut lines: WatchStream, connection: &mut Connection) {
+    async fn read_events(&mut self, mut stream: WatchStream, connection: &mut Connection) {
         let mut last_received = Instant::now();
         while self.testbed.should_keep_watching() {
-            match lines.next(POLL_INTERVAL).await {
+            match stream.next(POLL_INTERVAL).await {
                 Ok(Some(event)) => {
                     last_received = Instant::now();
                     if event["type"] == "ERROR" {
@@ -273,15 +277,17 @@ mod tests {
     }
 
     #[test]
-    fn witnesses_that_contradict_each_other_are_found() {
+    fn a_contradiction_between_witnesses_is_detected() {
         let mut applied_history = AppliedHistory::default();
         assert_eq!(
             applied_history.add_watched_change("0", creation(4, "x")),
-            Ok(true)
+            Ok(true),
+            "the change should be new"
         );
         assert_eq!(
             applied_history.add_watched_change("1", creation(4, "x")),
-            Ok(false)
+            Ok(false),
+            "the change should be known already"
         );
         assert!(
             applied_history
@@ -291,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledged_write_that_no_witness_saw_is_found() {
+    fn an_acknowledged_write_that_no_witness_saw_is_a_violation() {
         let create = |revision, mark: &str| Operation {
             client: 0,
             node: "n1".to_owned(),

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use kagero::store::Revision;
 use serde_json::Value;
 
-/// The objects whose creation was acknowledged.
+/// The acknowledged writes. Each of these writes created one object.
 #[derive(Debug, Default)]
 pub struct Acknowledged {
     /// The objects that must still exist.
     required: NamesByRevision,
-    /// The objects that may be lost, because the cluster was restored or recovered to an older state.
+    /// The objects that are allowed to be missing, because the cluster went back to an older state after a disaster.
     may_be_lost: NamesByRevision,
 }
 
@@ -36,7 +36,7 @@ pub enum DurabilityError {
         /// The write that was acknowledged later.
         second: String,
     },
-    /// An acknowledgement names no revision.
+    /// A write was acknowledged without a revision.
     #[error("{name} was acknowledged without a resourceVersion")]
     NoRevision {
         /// The object's name.
@@ -61,8 +61,8 @@ impl Acknowledged {
         }
     }
 
-    /// Allows the writes between the revisions `after` and `before` (both exclusive) to be lost. Used when the cluster
-    /// was restored or recovered to an older state. Returns the number of these writes.
+    /// Allows the writes between the revisions `after` and `before` (both exclusive) to be lost. Returns the number of
+    /// these writes. This is needed when the cluster has gone back to an older state.
     pub fn allow_loss_between(&mut self, after: Revision, before: Revision) -> usize {
         let is_in_range = |revision: &Revision| *revision > after && *revision < before;
         let (in_range, kept): (NamesByRevision, NamesByRevision) =
@@ -75,7 +75,8 @@ impl Acknowledged {
         count
     }
 
-    /// The revisions of all acknowledged writes that are not in `list`, including writes that are allowed to be lost.
+    /// The revisions of all acknowledged writes whose objects are not in `list`, a list response from the API. The
+    /// result includes writes that are allowed to be lost.
     pub fn missing(&self, list: &Value) -> Vec<Revision> {
         let items = list["items"].as_array().map(Vec::as_slice);
         let items = items.unwrap_or_default().iter();
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_write_and_a_duplicate_revision_are_found() {
+    fn lost_writes_and_duplicate_revisions_are_violations() {
         let mut acknowledged = Acknowledged::default();
         assert_eq!(acknowledged.add("a", Some(4)), Ok(()));
         assert_eq!(acknowledged.add("b", Some(5)), Ok(()));
@@ -129,6 +130,7 @@ mod tests {
             Err(DurabilityError::Lost { names })
         );
         assert!(acknowledged.add("c", Some(5)).is_err());
+        // Despite the error, `c` has replaced `b` as the write at revision 5.
         assert_eq!(
             acknowledged.allow_loss_between(3, 5),
             1,

@@ -1,8 +1,8 @@
 //! No two pods have the same address, on the same machine or on different ones.
 //!
-//! This is checked only in the cluster's first epoch, which ends with the first recovery. After a recovery, the cluster
-//! may have lost the newest node registrations. The cluster can then assign an address range to a second node, before
-//! the node that still uses the range has reconnected.
+//! This is checked only in the cluster's first epoch, that is, until the cluster first recovers from the loss of a
+//! majority. Such a recovery may lose the newest node registrations. The cluster may then give a forgotten node's
+//! address range to a second node, before the forgotten node has reconnected.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use crate::world::World;
 
 /// The checker's state. The checker runs after every step, so it saves time by doing nothing if no pods have changed.
 #[derive(Debug, Default)]
-pub struct Addresses {
+pub struct AddressChecker {
     /// The pod addresses of each machine at the previous call.
     last_addresses: BTreeMap<String, Vec<IpAddr>>,
 }
@@ -28,9 +28,9 @@ pub struct SharedAddress {
     pub second: String,
 }
 
-impl Addresses {
-    /// Checks all running pods. Returns the number of pods, for a coverage counter. Returns 0 if the addresses are
-    /// unchanged, if all pods are on one machine, or after the first epoch.
+impl AddressChecker {
+    /// Checks all running pods. Returns the number of compared pods, for the run's statistics. That number is 0 if the
+    /// addresses are unchanged, if all pods are on one machine, or if the first epoch is over.
     pub fn observe(&mut self, world: &World) -> Result<u64, SharedAddress> {
         let machines = world.machines();
         let current = machines.map(|name| (name.to_owned(), world.machine(name).addresses()));
@@ -49,6 +49,7 @@ impl Addresses {
     }
 }
 
+/// Checks the pod addresses of each machine. Returns the number of pods, or 0 if all pods are on one machine.
 fn check(machines: &BTreeMap<String, Vec<IpAddr>>) -> Result<u64, SharedAddress> {
     let mut machine_by_address = BTreeMap::new();
     for (machine, addresses) in machines {
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_pods_with_the_same_address_are_found() {
+    fn two_pods_with_the_same_address_are_a_violation() {
         let address = |last_octet: u8| IpAddr::from([10, 42, 0, last_octet]);
         let machine_with = |name: &str, addresses: &[u8]| {
             let addresses: Vec<_> = addresses.iter().copied().map(address).collect();
@@ -89,7 +90,7 @@ mod tests {
             check(&[machine_with("a", &[2, 3]), machine_with("b", &[4])].into()),
             Ok(3)
         );
-        let shared_error = |first: &str, second: &str| {
+        let shared_address_error = |first: &str, second: &str| {
             let (first, second) = (first.to_owned(), second.to_owned());
             let address = address(2);
             Err(SharedAddress {
@@ -100,11 +101,11 @@ mod tests {
         };
         assert_eq!(
             check(&[machine_with("a", &[2, 3]), machine_with("b", &[2])].into()),
-            shared_error("a", "b")
+            shared_address_error("a", "b")
         );
         assert_eq!(
             check(&[machine_with("a", &[2, 2])].into()),
-            shared_error("a", "a")
+            shared_address_error("a", "a")
         );
     }
 }

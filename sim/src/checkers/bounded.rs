@@ -8,16 +8,17 @@ use kagero::store::HistoryBounds;
 
 use crate::world::Plan;
 
-/// While a member lags behind, the leader may keep this many times the normal amount of log.
+/// While a member lags behind, the leader's log may be larger than normal by this factor.
 const LAGGING_MEMBER_LOG_FACTOR: usize = 4;
-/// Size that the log adds to each entry's payload; the limit for uncommitted entries counts only payloads.
+/// The size of a log entry without its payload. The configured limit for uncommitted entries does not include this
+/// size.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// Smallest payload that clients and controllers of the simulation propose.
 const PAYLOAD_BYTES_MIN: usize = 256;
 /// Size of an object in a snapshot, without its value: the key and three numbers.
 const RECORD_OVERHEAD_BYTES: u64 = 256;
-/// The snapshot size allowed per revision for the outcomes of recent proposals. An outcome consists of a few numbers.
-/// This size allows two outcomes per revision: one for the proposal that made the revision, and one for a proposal that
+/// A snapshot also contains the outcomes of recent proposals; each outcome is a few numbers. This many bytes per
+/// revision are enough for two outcomes: one for the proposal that made the revision, and one for a proposal that
 /// changed nothing.
 const OUTCOME_BYTES_PER_REVISION: u64 = 128;
 
@@ -37,7 +38,7 @@ impl Bounds {
         let record_overhead = view.len() as u64 * RECORD_OVERHEAD_BYTES;
         let snapshot_bytes =
             view.value_bytes() + record_overhead + view.revision() * OUTCOME_BYTES_PER_REVISION;
-        let leader_snapshot_bytes = cluster_view.soft_state.leads.then_some(snapshot_bytes);
+        let leader_snapshot_bytes = cluster_view.soft_state.is_leading.then_some(snapshot_bytes);
         Self::from_config(&plan.consensus, plan.watch_history, leader_snapshot_bytes)
     }
 
@@ -77,13 +78,20 @@ pub struct BoundExceeded {
     pub max: u64,
 }
 
-/// Checks the sizes of a node's watch history and log, in bytes.
-pub fn check(node: &str, (history, log): (u64, u64), bounds: &Bounds) -> Result<(), BoundExceeded> {
-    let bounds = [
-        ("watch history", history, bounds.history),
-        ("log", log, bounds.log),
+/// Checks the sizes of a node's watch history and Raft log.
+pub fn check(
+    node: &str,
+    (history_bytes, log_bytes): (u64, u64),
+    bounds: &Bounds,
+) -> Result<(), BoundExceeded> {
+    let sizes_and_bounds = [
+        ("watch history", history_bytes, bounds.history),
+        ("log", log_bytes, bounds.log),
     ];
-    match bounds.into_iter().find(|(_, bytes, max)| bytes > max) {
+    match sizes_and_bounds
+        .into_iter()
+        .find(|(_, bytes, max)| bytes > max)
+    {
         None => Ok(()),
         Some((what, bytes, max)) => Err(BoundExceeded {
             node: node.to_owned(),
@@ -101,7 +109,7 @@ mod tests {
     fn bounds(leader_snapshot_bytes: Option<u64>) -> Bounds {
         let config = Config {
             log_bytes_kept: 1_000,
-            uncommitted_bytes_max: 512 + 128,
+            uncommitted_bytes_max: 640,
             ..Config::default()
         };
         let history = HistoryBounds {
@@ -114,17 +122,17 @@ mod tests {
     #[test]
     fn a_size_above_its_bound_is_found() {
         // The log's bound is 1768 bytes: 1000 kept, 640 of uncommitted payloads, and 2 * 64 of entry overhead.
-        let follower = bounds(None);
-        assert_eq!(check("n1", (2_000, 1_768), &follower), Ok(()));
-        assert!(check("n1", (2_001, 0), &follower).is_err());
-        assert!(check("n1", (0, 1_769), &follower).is_err());
+        let follower_bounds = bounds(None);
+        assert_eq!(check("n1", (2_000, 1_768), &follower_bounds), Ok(()));
+        assert!(check("n1", (2_001, 0), &follower_bounds).is_err());
+        assert!(check("n1", (0, 1_769), &follower_bounds).is_err());
     }
 
     #[test]
     fn a_leader_keeps_more_log_for_lagging_members() {
         // The log's bound is 5268 bytes: 4 * 1000 kept, 500 for the snapshot, and 768 of uncommitted entries.
-        let leader = bounds(Some(500));
-        assert_eq!(check("n1", (0, 5_268), &leader), Ok(()));
-        assert!(check("n1", (0, 5_269), &leader).is_err());
+        let leader_bounds = bounds(Some(500));
+        assert_eq!(check("n1", (0, 5_268), &leader_bounds), Ok(()));
+        assert!(check("n1", (0, 5_269), &leader_bounds).is_err());
     }
 }

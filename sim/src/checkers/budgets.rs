@@ -1,17 +1,17 @@
 //! Disruption budgets: each eviction of a ready pod was within the pod's PodDisruptionBudget. The check replays the
-//! applied history, so stale reads do not affect the check. The history also includes evictions whose response was
-//! lost.
+//! changes that the replicas applied. So it is not affected by stale reads, and it also sees evictions whose response
+//! was lost.
 //!
 //! As in Kubernetes, an eviction relies on the disruption controller's last count of ready pods. A pod may be lost or
 //! preempted after that count. So an eviction may correctly leave fewer than `minAvailable` ready pods. The guarantee
 //! has two parts:
 //!
-//! - The controller counts the ready pods at some revision since the previous change of the budget's status.
-//! - Until the next count, at most that number minus `minAvailable` ready pods are evicted.
+//! - The controller's count was correct at some revision after the previous change of the budget's status.
+//! - Until the next count, the number of evicted ready pods is at most `count - minAvailable`.
 //!
-//! Only the first epoch is checked. A recovery from a lost majority, or a restore, may lose the last evictions together
-//! with their updates of the budget. The evicted pods are then back in the store, although their containers may have
-//! ended, and the same disruptions may be granted again.
+//! Only the first epoch is checked, that is, the time until the first restore or recovery from a lost majority. Such an
+//! event may lose the last evictions together with their updates of the budget. The evicted pods are then back in the
+//! store, although their containers may have ended, and the same disruptions may be granted again.
 //!
 //! Only budgets in the default namespace with `matchLabels` and a number as `minAvailable` are supported.
 
@@ -40,7 +40,7 @@ pub struct BudgetExceeded {
     pub revision: Revision,
 }
 
-/// Checks a history without gaps. Returns how many evictions were checked.
+/// Checks a history in which no revision is missing. Returns how many evictions were checked.
 pub fn check(history: &AppliedHistory) -> Result<u64, BudgetExceeded> {
     let mut replay = Replay::default();
     for (revision, events) in history.pod_and_budget_events() {
@@ -87,7 +87,8 @@ impl Replay {
             self.on_pod(event)?;
         }
         for event in budget_events {
-            // An eviction changes the budget together with its pod; the controller changes only the budget.
+            // An eviction changes the budget and the evicted pod in one revision. The controller changes only the
+            // budget.
             let is_recount = pod_events.is_empty();
             self.on_budget(event, is_recount);
         }
@@ -187,7 +188,7 @@ mod tests {
         pod(name, json!({ "type": "Ready", "status": "True" }))
     }
 
-    fn lost(name: &str) -> Writes {
+    fn not_ready(name: &str) -> Writes {
         pod(name, json!({ "type": "Ready", "status": "False" }))
     }
 
@@ -205,13 +206,14 @@ mod tests {
         [pod(name, condition), budget(0)].concat()
     }
 
-    /// Checks a history in which revisions 1 to 4 create the budget and three ready pods. `later_writes` follow, and
-    /// begin at the revision `next_revision`. The error is the revision of the violation.
+    /// Checks a history in which revisions 1 to 4 create the budget and three ready pods. The history continues with
+    /// `later_writes`, from `next_revision` on. Returns the number of checked evictions, or the revision of the
+    /// violation.
     fn check_writes(next_revision: Revision, later_writes: &[Writes]) -> Result<u64, Revision> {
-        let start = [budget(0), ready("a"), ready("b"), ready("c")];
+        let initial_writes = [budget(0), ready("a"), ready("b"), ready("c")];
         let mut history = AppliedHistory::default();
         for (revision, writes) in (1..=4)
-            .zip(&start)
+            .zip(&initial_writes)
             .chain((next_revision..).zip(later_writes))
         {
             let event = |(key, object): &(String, Value)| Event {
@@ -233,15 +235,21 @@ mod tests {
 
     #[test]
     fn evictions_within_the_budget_pass() {
-        let replaced = [budget(1), evict("a"), ready("d"), budget(1), evict("b")];
-        assert_eq!(check_writes(5, &replaced), Ok(2));
-        assert_eq!(check_writes(5, &[lost("a"), evict("a")]), Ok(0));
+        let with_replacement_pod = [budget(1), evict("a"), ready("d"), budget(1), evict("b")];
+        assert_eq!(check_writes(5, &with_replacement_pod), Ok(2));
+        assert_eq!(check_writes(5, &[not_ready("a"), evict("a")]), Ok(0));
     }
 
     #[test]
     fn a_pod_may_be_lost_after_the_count() {
-        assert_eq!(check_writes(5, &[budget(1), lost("a"), evict("b")]), Ok(1));
-        assert_eq!(check_writes(5, &[lost("a"), budget(1), evict("b")]), Ok(1));
+        assert_eq!(
+            check_writes(5, &[budget(1), not_ready("a"), evict("b")]),
+            Ok(1)
+        );
+        assert_eq!(
+            check_writes(5, &[not_ready("a"), budget(1), evict("b")]),
+            Ok(1)
+        );
     }
 
     #[test]
@@ -255,13 +263,13 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_count_and_an_ignored_count_are_found() {
+    fn an_eviction_must_be_allowed_by_both_the_ready_pods_and_the_status() {
         assert_eq!(
             check_writes(5, &[budget(2), evict("a"), evict("b")]),
             Err(7)
         );
-        let ignored = [budget(1), lost("a"), budget(0), evict("b")];
-        assert_eq!(check_writes(5, &ignored), Err(8));
+        let ignored_count = [budget(1), not_ready("a"), budget(0), evict("b")];
+        assert_eq!(check_writes(5, &ignored_count), Err(8));
     }
 
     #[test]

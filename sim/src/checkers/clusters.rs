@@ -1,11 +1,11 @@
-//! There is only one cluster. Seed nodes that restart without their state must not bootstrap a second cluster while the
-//! first cluster is running.
+//! There is only one cluster. Seed nodes are the nodes that may bootstrap a cluster. When they restart without their
+//! state, they must not bootstrap a second cluster while the first cluster is running.
 
 use kagero::actors::raft::cluster_view::ClusterView;
 
 /// The checker's state: the id of the first cluster that was seen.
 #[derive(Debug, Default)]
-pub struct Clusters {
+pub struct ClusterIdChecker {
     first_id: Option<u64>,
 }
 
@@ -21,13 +21,13 @@ pub struct SecondCluster {
     pub second: u64,
 }
 
-impl Clusters {
+impl ClusterIdChecker {
     /// Checks that a node belongs to the first cluster.
     pub fn observe(&mut self, node: &str, cluster_view: &ClusterView) -> Result<(), SecondCluster> {
-        self.add(node, cluster_view.soft_state.cluster.id)
+        self.check_id(node, cluster_view.soft_state.cluster.id)
     }
 
-    fn add(&mut self, node: &str, cluster_id: u64) -> Result<(), SecondCluster> {
+    fn check_id(&mut self, node: &str, cluster_id: u64) -> Result<(), SecondCluster> {
         let first = *self.first_id.get_or_insert(cluster_id);
         if first == cluster_id {
             return Ok(());
@@ -46,10 +46,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_cluster_is_found() {
-        let mut clusters = Clusters::default();
-        assert_eq!(clusters.add("n1", 7), Ok(()));
-        assert_eq!(clusters.add("n2", 7), Ok(()));
-        assert!(clusters.add("n3", 8).is_err());
+    fn a_second_cluster_id_is_a_violation() {
+        let mut checker = ClusterIdChecker::default();
+        assert_eq!(checker.check_id("n1", 7), Ok(()));
+        assert_eq!(checker.check_id("n2", 7), Ok(()));
+        assert!(checker.check_id("n3", 8).is_err());
     }
 }

@@ -1,9 +1,10 @@
 //! A server may answer a watch with 410 Gone only if it no longer has some changes after the requested revision. There
-//! are three valid reasons for that: a later epoch has begun, the replica received a snapshot, or the changes exceed
-//! the limits of the watch history (`HistoryBounds`).
+//! are three valid reasons for that: a later epoch has begun (the cluster recovered from a disaster), the replica
+//! received a snapshot, or the changes exceed the limits of the watch history (`HistoryBounds`).
 //!
 //! The response contains the `floor`: the revision after which the server has every change. One of the three reasons
-//! must explain the floor. The floor may come from another node, because a node without a replica forwards requests.
+//! must explain the floor. The floor of any replica is accepted, because a node without a replica forwards the watch to
+//! another node.
 
 use kagero::store::{HistoryBounds, Revision};
 
@@ -24,7 +25,7 @@ pub struct WrongRefusal {
     pub node: String,
     /// The revision after which the watch should begin.
     pub after: Option<Revision>,
-    /// The oldest revision from which the server said that a watch can start.
+    /// The oldest revision from which a watch can start, according to the server.
     pub floor: Revision,
     /// Why the refusal is wrong.
     pub why: &'static str,
@@ -113,12 +114,15 @@ mod tests {
     use super::super::fixtures::{history_with_changes, initial_state};
     use super::*;
 
+    /// The first revision of epoch 1.
     const EPOCH_1_START: Revision = 1 << 40;
     const BOUNDS: HistoryBounds = HistoryBounds {
         events_max: 1_000,
         bytes_max: 1 << 20,
     };
 
+    /// Three changes, each given as (revision, name, previous revision and content, new content). One replica has
+    /// received a snapshot at revision 3.
     fn applied_history() -> AppliedHistory {
         let mut applied_history = history_with_changes(&[
             (2, "a", None, Some("1")),
@@ -196,14 +200,15 @@ mod tests {
 
     #[test]
     fn a_410_is_valid_when_the_history_is_full() {
-        let bytes = BOUNDS.bytes_max * MUST_KEEP_PERCENT / 100;
-        // Each object contains the text `mark` twice: in a label and in its data. So two such objects exceed `bytes`.
-        let mark = "x".repeat(bytes / 4);
-        let mark = mark.as_str();
+        let must_keep_bytes = BOUNDS.bytes_max * MUST_KEEP_PERCENT / 100;
+        // Each object contains `large_text` twice: in a label and in its data. So two such objects exceed
+        // `must_keep_bytes`.
+        let large_text = "x".repeat(must_keep_bytes / 4);
+        let large_text = large_text.as_str();
         let applied_history = history_with_changes(&[
-            (2, "a", None, Some(mark)),
-            (3, "a", Some((2, mark)), Some(mark)),
-            (4, "a", Some((3, mark)), Some("small")),
+            (2, "a", None, Some(large_text)),
+            (3, "a", Some((2, large_text)), Some(large_text)),
+            (4, "a", Some((3, large_text)), Some("small")),
             (5, "a", Some((4, "small")), None),
         ]);
         let history_full = ValidRefusals {

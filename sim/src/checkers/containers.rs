@@ -22,8 +22,8 @@ pub struct UnjustifiedStop {
     pub why: &'static str,
 }
 
-/// Checks a stopped container. `has_reason_to_stop` is true if a fault or a client's action explains why this machine
-/// stops containers. `views` are the states that the nodes have published.
+/// Checks a stopped container. `has_reason_to_stop` is true if this machine was affected by a fault or by a client's
+/// action that can stop containers. `views` are the states that the nodes have published.
 pub fn check(
     machine: &str,
     stop: &ContainerStop,
@@ -46,11 +46,12 @@ pub fn check(
 }
 
 /// Whether the container's pod should still run, according to the leader of the newest term. False if that term has no
-/// leader, because a deposed or paused leader of an earlier term may not know what its successor decided.
+/// leader. Leaders of earlier terms are ignored, because they may not know what their successors decided.
 pub fn is_wanted_by_leader(stop: &ContainerStop, views: &BTreeMap<String, ClusterView>) -> bool {
+    // The epoch increases with each recovery from a lost majority, and each epoch has its own terms.
     let epoch_and_term = |view: &ClusterView| (view.soft_state.cluster.epoch, view.soft_state.term);
     let newest_term = views.values().map(epoch_and_term).max();
-    let mut leaders = views.values().filter(|view| view.soft_state.leads);
+    let mut leaders = views.values().filter(|view| view.soft_state.is_leading);
     let leader = leaders.find(|view| Some(epoch_and_term(view)) == newest_term);
     let leader_store = leader.map(|leader| &leader.view);
     leader_store.is_some_and(|store| is_wanted(store, stop))
@@ -81,8 +82,12 @@ mod tests {
     use super::super::fixtures::{cluster_view, store};
     use super::*;
 
+    // Values for the argument `has_reason_to_stop`.
+    const WITH_FAULT: bool = true;
+    const WITHOUT_FAULT: bool = false;
+
     /// A stopped container of the pod `web` that has this UID.
-    fn stop(uid: &str) -> ContainerStop {
+    fn stop_with_pod_uid(uid: &str) -> ContainerStop {
         ContainerStop {
             container: "c1".to_owned(),
             pod: PodRef {
@@ -95,8 +100,8 @@ mod tests {
         }
     }
 
-    /// The published states of two nodes. n2 leads the old term 6. n1 leads the current term 7, and has a pod with this
-    /// phase and deletion time.
+    /// The published states of two nodes. n2 leads the old term 6. n1 leads the current term 7, and has the pod `web`
+    /// with the UID "1" and with this phase and deletion time.
     fn views_with_pod(phase: &str, deletion_timestamp: Value) -> BTreeMap<String, ClusterView> {
         let pod = json!({
             "metadata": { "uid": "1", "deletionTimestamp": deletion_timestamp },
@@ -132,20 +137,28 @@ mod tests {
         let views_with_running_pod = views_with_pod("Running", Value::Null);
         let no_fault = "although that machine had no fault";
         assert_eq!(
-            violation_reason(&stop("1"), false, &views_with_running_pod),
+            violation_reason(
+                &stop_with_pod_uid("1"),
+                WITHOUT_FAULT,
+                &views_with_running_pod
+            ),
             no_fault
         );
         assert_eq!(
-            violation_reason(&stop("1"), true, &views_with_running_pod),
+            violation_reason(&stop_with_pod_uid("1"), WITH_FAULT, &views_with_running_pod),
             "which the leader still wants"
         );
         assert_eq!(
-            violation_reason(&stop("2"), true, &views_with_running_pod),
+            violation_reason(&stop_with_pod_uid("2"), WITH_FAULT, &views_with_running_pod),
             "",
-            "a container of an earlier pod may stop"
+            "a container of an earlier pod with the same name may stop"
         );
         assert_eq!(
-            violation_reason(&stop("2"), false, &views_with_running_pod),
+            violation_reason(
+                &stop_with_pod_uid("2"),
+                WITHOUT_FAULT,
+                &views_with_running_pod
+            ),
             no_fault
         );
     }
@@ -156,7 +169,7 @@ mod tests {
         let follower = cluster_view(3, 8, Role::Follower, &store(&[]));
         views_with_running_pod.insert("n3".to_owned(), follower);
         assert_eq!(
-            violation_reason(&stop("1"), true, &views_with_running_pod),
+            violation_reason(&stop_with_pod_uid("1"), WITH_FAULT, &views_with_running_pod),
             ""
         );
     }
@@ -166,7 +179,10 @@ mod tests {
         let deleted = views_with_pod("Running", json!("2026-11-22T00:00:00Z"));
         let failed = views_with_pod("Failed", Value::Null);
         for views in [deleted, failed, BTreeMap::new()] {
-            assert_eq!(violation_reason(&stop("1"), true, &views), "");
+            assert_eq!(
+                violation_reason(&stop_with_pod_uid("1"), WITH_FAULT, &views),
+                ""
+            );
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Checks why processes exit by themselves. Without this check, an unjustified exit would not be noticed, because the
 //! supervisor restarts the process.
 //!
-//! A process may exit in three cases: its epoch can never elect a leader; the cluster continued in a later epoch
-//! without the process; or the process promised during a recovery to leave its epoch. (An epoch is the period between
-//! two recoveries.)
+//! An epoch is a generation of the cluster. A new epoch begins when the cluster recovers from the loss of a majority. A
+//! process may exit in three cases: its epoch can never elect a leader; the cluster continued in a later epoch without
+//! the process; or the process promised during a recovery to leave its epoch.
 //!
 //! The process must report one of the known reasons, and the reason must be true.
 
@@ -27,8 +27,8 @@ pub struct ExitChecker {
 pub enum ExitReason {
     /// The first voters of the process's cluster died before there was a leader (`joiner/bootstrap.rs`).
     NeverHadLeader,
-    /// The process promised to join a later epoch, but a different epoch began, or its old epoch continues
-    /// (`joiner.rs`).
+    /// The process promised to join a certain later epoch, but that epoch did not begin. Either a different epoch
+    /// began, or the old epoch continues (`joiner.rs`).
     PromiseObsolete,
     /// A later process took over the node name of this process (`admission.rs`).
     Superseded,
@@ -48,7 +48,7 @@ impl ExitReason {
         matching.map(|(_, reason)| *reason)
     }
 
-    /// The name of the coverage counter.
+    /// The name of the coverage counter that counts exits with this reason.
     pub fn name(self) -> &'static str {
         match self {
             Self::NeverHadLeader => "ended itself: in a cluster that was never led",
@@ -58,7 +58,7 @@ impl ExitReason {
     }
 }
 
-/// A process exited by itself although its cluster is running.
+/// A process exited by itself without a valid reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the process on {node} ended itself in epoch {epoch}, {why}: {reason}")]
 pub struct UnjustifiedExit {
@@ -76,17 +76,21 @@ impl ExitChecker {
     /// Records a node's epoch, and whether it leads.
     pub fn observe(&mut self, cluster_view: &ClusterView) {
         let soft_state = &cluster_view.soft_state;
-        self.add(soft_state.id, soft_state.cluster.epoch, soft_state.leads);
+        self.record_epoch(
+            soft_state.id,
+            soft_state.cluster.epoch,
+            soft_state.is_leading,
+        );
     }
 
-    fn add(&mut self, id: PeerId, epoch: u64, leads: bool) {
+    fn record_epoch(&mut self, id: PeerId, epoch: u64, is_leading: bool) {
         self.epoch_by_process.insert(id, epoch);
-        if leads {
+        if is_leading {
             self.epochs_with_leader.insert(epoch);
         }
     }
 
-    /// Records a running process, which may have no replica.
+    /// Records a running process. This is needed for processes without a replica, which [`Self::observe`] never sees.
     pub fn observe_process(&mut self, id: PeerId) {
         let newest_epoch = self.newest_epoch().unwrap_or_default();
         self.epoch_by_process.entry(id).or_insert(newest_epoch);
@@ -131,21 +135,28 @@ impl ExitChecker {
 mod tests {
     use super::*;
 
-    const SUPERSEDED: &str = "node name \"n1\" was taken over: this one is superseded";
-    const NEVER_HAD_LEADER: &str = "its first voters died before it had a leader";
+    // Values for the argument `is_leading`.
+    const LEADER: bool = true;
+    const FOLLOWER: bool = false;
+    const SUPERSEDED_MESSAGE: &str = "node name \"n1\" was taken over: this one is superseded";
+    const NEVER_HAD_LEADER_MESSAGE: &str = "its first voters died before it had a leader";
     const PROCESS_1: PeerId = PeerId(1);
     const PROCESS_2: PeerId = PeerId(2);
 
     #[test]
     fn an_exit_from_a_running_cluster_is_a_violation() {
         let mut checker = ExitChecker::default();
-        checker.add(PROCESS_1, 0, false);
+        checker.record_epoch(PROCESS_1, 0, FOLLOWER);
         assert_eq!(
-            checker.check("n1", PROCESS_1, NEVER_HAD_LEADER),
+            checker.check("n1", PROCESS_1, NEVER_HAD_LEADER_MESSAGE),
             Ok(ExitReason::NeverHadLeader)
         );
-        checker.add(PROCESS_1, 0, true);
-        for message in ["an unknown message", NEVER_HAD_LEADER, SUPERSEDED] {
+        checker.record_epoch(PROCESS_1, 0, LEADER);
+        for message in [
+            "an unknown message",
+            NEVER_HAD_LEADER_MESSAGE,
+            SUPERSEDED_MESSAGE,
+        ] {
             assert!(
                 checker.check("n1", PROCESS_1, message).is_err(),
                 "{message}"
@@ -156,37 +167,39 @@ mod tests {
     #[test]
     fn an_exit_is_checked_against_the_epoch_of_its_process() {
         let mut checker = ExitChecker::default();
-        checker.add(PROCESS_1, 0, true);
+        checker.record_epoch(PROCESS_1, 0, LEADER);
         checker.observe_process(PROCESS_2);
-        checker.add(PeerId(3), 1, false);
+        checker.record_epoch(PeerId(3), 1, FOLLOWER);
         assert!(
-            checker.check("n1", PROCESS_1, SUPERSEDED).is_err(),
+            checker.check("n1", PROCESS_1, SUPERSEDED_MESSAGE).is_err(),
             "epoch 1 had no leader yet"
         );
-        checker.add(PeerId(3), 1, true);
+        checker.record_epoch(PeerId(3), 1, LEADER);
         assert_eq!(
-            checker.check("n1", PROCESS_1, SUPERSEDED),
+            checker.check("n1", PROCESS_1, SUPERSEDED_MESSAGE),
             Ok(ExitReason::Superseded)
         );
         assert_eq!(
-            checker.check("n2", PROCESS_2, SUPERSEDED),
+            checker.check("n2", PROCESS_2, SUPERSEDED_MESSAGE),
             Ok(ExitReason::Superseded)
         );
         assert!(
-            checker.check("n1", PROCESS_1, NEVER_HAD_LEADER).is_err(),
+            checker
+                .check("n1", PROCESS_1, NEVER_HAD_LEADER_MESSAGE)
+                .is_err(),
             "epoch 0 had a leader"
         );
-        checker.add(PROCESS_1, 1, false);
+        checker.record_epoch(PROCESS_1, 1, FOLLOWER);
         assert!(
-            checker.check("n1", PROCESS_1, SUPERSEDED).is_err(),
+            checker.check("n1", PROCESS_1, SUPERSEDED_MESSAGE).is_err(),
             "the process belongs to the newest epoch"
         );
         checker.observe_process(PeerId(4));
-        assert!(checker.check("n4", PeerId(4), SUPERSEDED).is_err());
+        assert!(checker.check("n4", PeerId(4), SUPERSEDED_MESSAGE).is_err());
         checker.observe_process(PROCESS_2);
         assert!(
-            checker.check("n2", PROCESS_2, SUPERSEDED).is_ok(),
-            "a process should keep its first epoch"
+            checker.check("n2", PROCESS_2, SUPERSEDED_MESSAGE).is_ok(),
+            "observing a process again should not change its recorded epoch"
         );
     }
 }

@@ -26,7 +26,8 @@ pub(super) type TestChange<'a> = (
     Option<&'a str>,
 );
 
-/// The content of an object with this mark.
+/// The content of an object with this mark. The mark appears in the object's data, and as the value of the label
+/// `side`.
 pub(super) fn content(mark: &str) -> Content {
     let pair = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
     Content {
@@ -56,8 +57,8 @@ pub(super) fn history_with_changes(changes: &[TestChange<'_>]) -> AppliedHistory
         previous: previous.map(|(previous_revision, mark)| record(previous_revision, mark)),
         current: current.map(|mark| record(*revision, mark)),
     };
-    for changes in changes.chunk_by(|one, next| one.0 == next.0) {
-        let events: Vec<Event> = changes.iter().map(event).collect();
+    for changes_of_one_revision in changes.chunk_by(|one, next| one.0 == next.0) {
+        let events: Vec<Event> = changes_of_one_revision.iter().map(event).collect();
         applied_history
             .add("n1", &events)
             .expect("each revision is added once");
@@ -65,7 +66,8 @@ pub(super) fn history_with_changes(changes: &[TestChange<'_>]) -> AppliedHistory
     applied_history
 }
 
-/// The initial state of an epoch. Each object is given as (name, revision of its last change, mark).
+/// The state with which the cluster begins a new epoch, after a recovery or a restore. Each object is given as (name,
+/// revision of its last change, mark).
 pub(super) fn initial_state(objects: &[(&str, Revision, &str)]) -> InitialState {
     let object = |(name, revision, mark): &(&str, Revision, &str)| {
         let state = ObjectState {
@@ -121,7 +123,7 @@ pub(super) fn store(objects: &[(&str, &str)]) -> Store {
     store
 }
 
-/// The published state of a node with this Raft id, term, role and store.
+/// The state that a node would publish if it had this Raft id, term, role and store.
 pub(super) fn cluster_view(id: u64, term: Term, role: Role, store: &Store) -> ClusterView {
     let soft_state = SoftState {
         cluster: ClusterId { id: 7, epoch: 0 },
@@ -130,7 +132,7 @@ pub(super) fn cluster_view(id: u64, term: Term, role: Role, store: &Store) -> Cl
         term,
         leader: None,
         configuration: Arc::default(),
-        leads: role == Role::Leader,
+        is_leading: role == Role::Leader,
     };
     let view = store.view();
     ClusterView { view, soft_state }

@@ -1,5 +1,6 @@
-//! A worker cannot change another node's pod. `world/edges/forger.rs` sends forged pod statuses and Events, and the
-//! cluster must never store them.
+//! A worker (a node that only runs pods) must not be able to change another node's pod. To test this,
+//! `world/edges/forger.rs` makes a worker send forged pod statuses and Events. The cluster must never store
+//! them.
 
 use kagero::store::View;
 
@@ -10,8 +11,8 @@ use crate::world::edges::FORGED_REASON;
 #[error("{0} contains data that a worker forged for another node's pod")]
 pub struct ForgeryStored(String);
 
-/// Checks the objects that have changed between two states. Every forged message contains the text of the constant
-/// `FORGED_REASON`.
+/// Checks that no object that changed between `before` and `after` contains forged data. Forged data can be recognized
+/// because it always contains the text `FORGED_REASON`.
 pub fn check(before: &View, after: &View) -> Result<(), ForgeryStored> {
     for (key, record) in after.changes_since(before) {
         if record

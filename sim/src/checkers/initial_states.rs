@@ -1,18 +1,18 @@
-//! Checks the state with which an epoch begins. A new epoch begins with each restore from a snapshot, and with each
-//! recovery from the logs of surviving nodes. The cluster then writes a record that describes the epoch's initial
-//! state. This checker compares the whole store with that description, key by key.
+//! Checks the state with which an epoch begins. An epoch is a generation of the cluster. A new epoch begins with each
+//! restore from a snapshot, and with each recovery from the logs of surviving nodes. The cluster then writes a record
+//! that describes the epoch's initial state. This checker compares the whole store with that description, key by key.
 //!
 //! After **a restore**, the store must have the state at the record's revision.
 //!
 //! After **a recovery**, the store must have the state that results from the winner's log. The winner is the survivor
 //! whose log was chosen. That log has up to three parts:
 //!
-//! 1. Every change that a replica was seen applying, up to the record's last entry. (The log contains such a change if
-//!    the log's last term is at least the term of the change.)
+//! 1. Changes that the simulation saw a replica apply. The log must contain such a change if the log's last index and
+//!    last term are at least those of the change.
 //! 2. Changes that other nodes committed, in order, although the winner did not know yet that they were committed.
 //! 3. Changes that were never committed and take effect now. If such a change writes one of the clients' objects, a
-//!    client must have requested that content. For other keys the history has no requests, so the checker only limits
-//!    the number of changes to the number of log entries.
+//!    client must have requested that content. For other keys no requests are recorded. There, the checker only requires
+//!    that the log has enough entries for the changes.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ pub struct WrongInitialState {
     pub base: Option<Base>,
 }
 
-/// The state from which an epoch continues.
+/// The state of the previous epoch from which a new epoch continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Base {
     /// All changes up to this revision are certainly included.
@@ -53,7 +53,7 @@ pub struct Base {
 /// How an epoch began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartKind {
-    /// With the state of a snapshot, or empty.
+    /// By a restore, with the state of a snapshot or with an empty store.
     Restored,
     /// By a recovery, with exactly the state at a committed revision.
     Recovered,
@@ -66,14 +66,14 @@ pub fn check(
     applied_history: &AppliedHistory,
     operations: &[Operation],
 ) -> Result<Vec<StartKind>, WrongInitialState> {
-    let beginnings = applied_history.beginnings().iter();
-    let results = beginnings.map(|(epoch_start, beginning)| {
+    let epoch_starts = applied_history.epoch_starts().iter();
+    let results = epoch_starts.map(|(start_revision, beginning)| {
         let checker = EpochChecker {
             applied_history,
             operations,
-            epoch: epoch_of(*epoch_start),
+            epoch: epoch_of(*start_revision),
             beginning,
-            base: find_base(applied_history, *epoch_start, beginning)?,
+            base: find_base(applied_history, *start_revision, beginning)?,
         };
         checker.check()
     });
@@ -84,18 +84,18 @@ pub fn check(
 pub fn last_kept_revision(
     applied_history: &AppliedHistory,
 ) -> Option<Result<Revision, WrongInitialState>> {
-    let (epoch_start, beginning) = applied_history.beginnings().last_key_value()?;
-    Some(find_base(applied_history, *epoch_start, beginning).map(|base| base.revision))
+    let (start_revision, beginning) = applied_history.epoch_starts().last_key_value()?;
+    Some(find_base(applied_history, *start_revision, beginning).map(|base| base.revision))
 }
 
 /// Finds the state from which an epoch must continue, according to the epoch's restore or recovery record.
 fn find_base(
     applied_history: &AppliedHistory,
-    epoch_start: Revision,
+    start_revision: Revision,
     beginning: &EpochStart,
 ) -> Result<Base, WrongInitialState> {
     let violation = |why| WrongInitialState {
-        epoch: epoch_of(epoch_start),
+        epoch: epoch_of(start_revision),
         why,
         key: String::new(),
         base: None,
@@ -112,23 +112,25 @@ fn find_base(
             )
         }
         [Origin::Recovery(record)] => {
-            let committed = beginning.committed;
-            let committed =
-                committed.ok_or_else(|| violation("its record does not say what was committed"))?;
+            let committed_revision = beginning.committed;
+            let committed_revision = committed_revision
+                .ok_or_else(|| violation("its record does not say what was committed"))?;
             let from_epoch = record.from_epoch;
-            if committed < applied_history.newest_revision(from_epoch, winner_incarnation(record)) {
+            if committed_revision
+                < applied_history.newest_revision(from_epoch, winner_incarnation(record))
+            {
                 return Err(violation(
                     "its winner had applied more than the record says",
                 ));
             }
             (
-                recovery_base(applied_history, record, committed),
+                recovery_base(applied_history, record, committed_revision),
                 from_epoch,
             )
         }
         _ => return Err(violation("it must have exactly one record")),
     };
-    if base.revision >= epoch_start || epoch_of(base.revision) != from_epoch {
+    if base.revision >= start_revision || epoch_of(base.revision) != from_epoch {
         return Err(violation(
             "its record's revision does not belong to the previous epoch",
         ));
@@ -136,8 +138,8 @@ fn find_base(
     Ok(base)
 }
 
-/// The incarnation of the survivor whose log was chosen; empty if the record has no such survivor. (For a survivor,
-/// the field `dead` is empty.)
+/// The incarnation (the Raft id of the process) of the winner; empty if the record lists no surviving winner. A member
+/// is a survivor if its `dead_reason` is empty.
 fn winner_incarnation(record: &RecoveryRecord) -> &str {
     let mut members = record.members.iter();
     let found =
@@ -145,10 +147,11 @@ fn winner_incarnation(record: &RecoveryRecord) -> &str {
     found.map_or("", |winner| winner.incarnation.as_str())
 }
 
+/// The state from which an epoch must continue after this recovery.
 fn recovery_base(
     applied_history: &AppliedHistory,
     record: &RecoveryRecord,
-    committed: Revision,
+    committed_revision: Revision,
 ) -> Base {
     let (from_epoch, last_index) = (record.from_epoch, record.last_index);
     let last_applied_entry = applied_history.last_applied(from_epoch, record.last_term, last_index);
@@ -163,7 +166,7 @@ fn recovery_base(
     let known_commit_index = has_one_survivor.then_some(record.commit_index);
     let tail_entries = last_index.saturating_sub(index.max(known_commit_index.unwrap_or_default()));
     Base {
-        revision: committed.max(revision),
+        revision: committed_revision.max(revision),
         tail_entries,
     }
 }
@@ -191,9 +194,9 @@ impl EpochChecker<'_> {
             revision,
             tail_entries,
         } = self.base;
-        let epoch_start = first_revision(self.epoch);
+        let start_revision = first_revision(self.epoch);
         for (key, fingerprint) in &self.beginning.store {
-            if fingerprint.mod_revision == epoch_start
+            if fingerprint.mod_revision == start_revision
                 && !is_written_at_epoch_start(key, self.epoch)
             {
                 return Err(self.violation("this key must not change when an epoch begins", key));
@@ -220,12 +223,13 @@ impl EpochChecker<'_> {
         verdict.expect("the loop compares at least one state")
     }
 
-    /// All keys except those that the epoch itself wrote when it began.
+    /// All keys except those that the epoch itself wrote when it began. A key's fingerprint identifies its revision and
+    /// value.
     fn inherited_keys(&self) -> impl Iterator<Item = (&str, &Fingerprint)> {
-        let epoch_start = first_revision(self.epoch);
+        let start_revision = first_revision(self.epoch);
         let store = self.beginning.store.iter();
         let store = store.map(|(key, fingerprint)| (&**key, fingerprint));
-        store.filter(move |(_, fingerprint)| fingerprint.mod_revision != epoch_start)
+        store.filter(move |(_, fingerprint)| fingerprint.mod_revision != start_revision)
     }
 
     /// Whether the epoch began with exactly this state.
@@ -265,15 +269,16 @@ impl EpochChecker<'_> {
             }
             uncommitted_revisions.insert(fingerprint.mod_revision);
         }
-        let mut entries_left = last_possible_revision - up_to - uncommitted_revisions.len() as u64;
+        let mut unused_entries =
+            last_possible_revision - up_to - uncommitted_revisions.len() as u64;
         for key in expected.keys() {
             if self.beginning.store.contains_key(key) {
                 continue;
             }
-            if entries_left == 0 || !self.was_deletion_requested(key, up_to) {
+            if unused_entries == 0 || !self.was_deletion_requested(key, up_to) {
                 return Err(self.violation("this key is lost", key));
             }
-            entries_left -= 1;
+            unused_entries -= 1;
         }
         Ok(())
     }
@@ -290,10 +295,12 @@ impl EpochChecker<'_> {
         let Some(name) = key.strip_prefix(WATCHED_PREFIX) else {
             return true;
         };
+        // The "watched" objects are the clients' ConfigMaps.
         let Some(state) = self.beginning.watched.get(name) else {
             return false;
         };
-        // `clients/writers.rs` writes these objects. The name of each object ends with the number in the object's data.
+        // `clients/writers.rs` creates the objects `ack-*`. The name of such an object ends with the number in its
+        // data.
         if name.starts_with("ack-") {
             let number = name.rsplit('-').next();
             return state.content.data.get("number").map(String::as_str) == number;
@@ -349,7 +356,7 @@ impl EpochChecker<'_> {
             }
             _ => false,
         };
-        // A successful response counts too, because it may have come from the new epoch.
+        // A deletion without a response may have happened. A successful response may have come from the new epoch.
         let may_have_succeeded =
             |operation: &Operation| matches!(operation.answer, Answer::Unknown | Answer::Deleted);
         self.requests_for(name)

@@ -1,4 +1,5 @@
-//! Correct and wrong initial states, compared with a handmade history.
+//! Tests of the checker for the state with which an epoch begins. A new epoch begins when the cluster is restored from
+//! a snapshot, or recovers from the log of one surviving node (the "winner").
 
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use super::super::fixtures::{content, history_with_changes, initial_state, opera
 use super::*;
 use crate::history::epochs::AppliedProgress;
 
+/// The first revision of epoch 1.
 const EPOCH_1_START: Revision = 1 << 40;
 /// The log index of revision 0. Each later revision adds one log entry.
 const INDEX_OF_REVISION_0: u64 = 10;
@@ -35,6 +37,7 @@ fn applied_history() -> AppliedHistory {
     applied_history
 }
 
+/// The record of a restore from a snapshot at this revision.
 fn restore(revision: Revision) -> Origin {
     Origin::Restore(RestoreRecord {
         epoch: 1,
@@ -52,13 +55,14 @@ fn restore(revision: Revision) -> Origin {
     })
 }
 
-/// A recovery from the log of the only survivor, which knows that everything up to revision 4 is committed.
+/// The record of a recovery from the log of the only survivor, n1. That node knows that everything up to revision 4 is
+/// committed.
 fn recovery(last_term: u64, last_index: u64) -> Origin {
-    let member = |name: &str, incarnation: PeerId, dead: &str| RecoveryMember {
+    let member = |name: &str, incarnation: PeerId, dead_reason: &str| RecoveryMember {
         name: name.to_owned(),
         incarnation: incarnation.to_string(),
         role: "voter".to_owned(),
-        dead_reason: dead.to_owned(),
+        dead_reason: dead_reason.to_owned(),
         last_term,
         last_index,
     };
@@ -74,11 +78,12 @@ fn recovery(last_term: u64, last_index: u64) -> Origin {
         may_be_lost: String::new(),
         members: vec![
             member("n1", PeerId(1), ""),
-            member("n2", PeerId(2), "the operator's word"),
+            member("n2", PeerId(2), "declared dead by the operator"),
         ],
     })
 }
 
+/// The start of epoch 1, with this restore or recovery record and these objects.
 fn beginning(origin: Origin, objects: Objects<'_>) -> EpochStart {
     let key = |name: &str| -> Arc<str> { Arc::from(format!("{WATCHED_PREFIX}{name}")) };
     let fingerprint = |revision, mark| Fingerprint::of(&record(revision, mark));
@@ -86,7 +91,7 @@ fn beginning(origin: Origin, objects: Objects<'_>) -> EpochStart {
         .iter()
         .map(|(name, revision, mark)| (key(name), fingerprint(*revision, mark)))
         .collect();
-    // Every epoch writes such a key when it begins.
+    // Every epoch writes a key with its number when it begins.
     let epoch_key = Arc::from("kagero-generation-began/1");
     store.insert(epoch_key, fingerprint(EPOCH_1_START, "own"));
     EpochStart {
@@ -104,7 +109,7 @@ fn check_epoch_start(
 ) -> Result<StartKind, String> {
     let mut applied_history = applied_history;
     applied_history
-        .begin("n1", EPOCH_1_START, beginning)
+        .add_epoch_start("n1", EPOCH_1_START, beginning)
         .expect("the epoch begins only once");
     let result =
         check(&applied_history, operations).map_err(|violation| violation.why.to_owned())?;
@@ -174,14 +179,15 @@ fn an_epoch_must_have_exactly_one_correct_record() {
         check_epoch_start(applied_history(), &[], without_record),
         expected_error
     );
-    let from_own_epoch = check_restore(EPOCH_1_START + 4, &[]);
+    let restored_from_own_epoch = check_restore(EPOCH_1_START + 4, &[]);
     let expected_reason = "its record's revision does not belong to the previous epoch";
-    assert_eq!(from_own_epoch, error_with(expected_reason));
-    let mut without_commit = beginning(recovery(2, INDEX_OF_REVISION_0 + 5), &[("a", 4, "3")]);
-    without_commit.committed = None;
+    assert_eq!(restored_from_own_epoch, error_with(expected_reason));
+    let mut without_committed_revision =
+        beginning(recovery(2, INDEX_OF_REVISION_0 + 5), &[("a", 4, "3")]);
+    without_committed_revision.committed = None;
     let expected_error = error_with("its record does not say what was committed");
     assert_eq!(
-        check_epoch_start(applied_history(), &[], without_commit),
+        check_epoch_start(applied_history(), &[], without_committed_revision),
         expected_error
     );
     let mut history = applied_history();
@@ -246,7 +252,7 @@ fn a_recovery_must_keep_all_committed_entries_of_its_log() {
 }
 
 #[test]
-fn uncommitted_changes_must_be_requested_and_must_fit_into_the_log() {
+fn each_uncommitted_change_needs_a_client_request_and_a_log_entry() {
     let a = ("a", 4, "3");
     let log_with_uncommitted = (2, INDEX_OF_REVISION_0 + 7);
     let create = |name| {
@@ -256,8 +262,11 @@ fn uncommitted_changes_must_be_requested_and_must_fit_into_the_log() {
         operation(name, 1, 2, request, Answer::Unknown)
     };
     let with_c = [a, ("c", 6, "9")];
-    let took_effect = check_recovery(log_with_uncommitted, &[create("c")], &with_c);
-    assert_eq!(took_effect, Ok(StartKind::RecoveredWithUncommitted));
+    let result_with_creation = check_recovery(log_with_uncommitted, &[create("c")], &with_c);
+    assert_eq!(
+        result_with_creation,
+        Ok(StartKind::RecoveredWithUncommitted)
+    );
     let not_requested = error_with("no client asked for this write");
     assert_eq!(
         check_recovery(log_with_uncommitted, &[], &with_c),
@@ -273,8 +282,12 @@ fn uncommitted_changes_must_be_requested_and_must_fit_into_the_log() {
         error_with("this key is newer than the log")
     );
     let delete = |answer| operation("a", 1, 2, Request::Delete, answer);
-    let deleted = check_recovery(log_with_uncommitted, &[delete(Answer::Unknown)], &[]);
-    assert_eq!(deleted, Ok(StartKind::RecoveredWithUncommitted));
+    let result_with_deletion =
+        check_recovery(log_with_uncommitted, &[delete(Answer::Unknown)], &[]);
+    assert_eq!(
+        result_with_deletion,
+        Ok(StartKind::RecoveredWithUncommitted)
+    );
     assert_eq!(
         check_recovery(log_with_uncommitted, &[delete(Answer::Missing)], &[]),
         error_with("this key is lost")

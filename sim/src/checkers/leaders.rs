@@ -1,4 +1,5 @@
-//! Election safety as seen from outside: during the whole run, each term of an epoch has at most one leader.
+//! Election safety as seen from outside: during the whole run, each term of an epoch has at most one leader. (A new
+//! epoch begins when the cluster recovers from the loss of a majority. Each epoch has its own terms.)
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use kagero::raft::{PeerId, Role, Term};
 
 /// The checker's state: the leader of each term, by (epoch, term).
 #[derive(Debug, Default)]
-pub struct Leaders(BTreeMap<(u64, Term), PeerId>);
+pub struct LeaderChecker(BTreeMap<(u64, Term), PeerId>);
 
 /// Two peers led in the same term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,7 +24,7 @@ pub struct TwoLeaders {
     pub second: PeerId,
 }
 
-impl Leaders {
+impl LeaderChecker {
     /// If the node is a leader, checks that no other node has led in the same term.
     pub fn observe(&mut self, cluster_view: &ClusterView) -> Result<(), TwoLeaders> {
         let soft_state = &cluster_view.soft_state;
@@ -54,7 +55,7 @@ mod tests {
 
     #[test]
     fn a_second_leader_of_a_term_is_found_even_much_later() {
-        let mut leaders = Leaders::default();
+        let mut leaders = LeaderChecker::default();
         assert_eq!(leaders.add(0, 1, PeerId(1)), Ok(()));
         assert_eq!(leaders.add(0, 2, PeerId(2)), Ok(()));
         assert_eq!(

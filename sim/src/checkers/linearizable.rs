@@ -1,12 +1,12 @@
 //! Linearizability of the store as HTTP clients see it, checked over the whole history with the help of revisions.
 //!
-//! Every answer names or implies the revision at which the request took effect, and [`AppliedHistory`] has the store at
-//! each revision. So the checker need not search for an order of the requests.
+//! Every answer tells, directly or indirectly, at which revision the request took effect, and [`AppliedHistory`] has
+//! the store at each revision. So the checker need not search for an order of the requests.
 //!
 //! Each request must take effect between two revisions. The `floor` is the newest revision that any client knew before
-//! the request was sent. The `ceiling` is the last revision before any write that was sent after the answer arrived.
-//! The answer must match the store at a revision in this range. Requests without an answer are not checked, and do not
-//! limit the range of other requests.
+//! the request was sent. The `ceiling` is the revision just before the earliest write that was sent after the answer
+//! arrived. The answer must match the store at a revision in this range. Requests without an answer are not checked,
+//! and do not limit the range of other requests.
 //!
 //! Definition: Herlihy and Wing, Linearizability: a correctness condition for concurrent objects, 1990.
 
@@ -39,8 +39,8 @@ pub struct NotLinearizable {
 struct ObjectVersion {
     valid_from: Revision,
     /// The revision of the object's last change. It equals `valid_from`, except for the state with which an epoch
-    /// began.
-    changed: Revision,
+    /// began. (A new epoch begins when the cluster recovers from a disaster. Its objects keep their old revisions.)
+    mod_revision: Revision,
     /// `None` if the object does not exist.
     content: Option<Rc<Content>>,
 }
@@ -98,7 +98,7 @@ fn state_histories(applied_history: &AppliedHistory) -> BTreeMap<String, StateHi
         let states = state_histories.entry(change.name.clone()).or_default();
         states.push(ObjectVersion {
             valid_from: change.revision,
-            changed: change.revision,
+            mod_revision: change.revision,
             content,
         });
     }
@@ -117,7 +117,7 @@ fn state_histories(applied_history: &AppliedHistory) -> BTreeMap<String, StateHi
             }
             let version = ObjectVersion {
                 valid_from: *epoch_start,
-                changed: state.map_or(*epoch_start, |state| state.revision),
+                mod_revision: state.map_or(*epoch_start, |state| state.revision),
                 content: state.map(|state| state.content.clone()),
             };
             states.insert(next, version);
@@ -128,9 +128,11 @@ fn state_histories(applied_history: &AppliedHistory) -> BTreeMap<String, StateHi
 
 /// The revisions between which each request took effect.
 struct RevisionBounds {
-    /// For each time of an answer, in order: the newest revision that any client knew by then.
+    /// One entry per answer, sorted by time: when the answer arrived, and the newest revision that any client knew
+    /// then.
     newest_known: Vec<(Moment, Revision)>,
-    /// For each time at which a write was sent, in order: the oldest revision of all writes sent then or later.
+    /// One entry per write, sorted by time: when the write was sent, and the oldest revision of all writes sent then or
+    /// later.
     oldest_later_write: Vec<(Moment, Revision)>,
 }
 
@@ -205,14 +207,15 @@ impl RequestChecker<'_> {
         let after = states.partition_point(|version| version.valid_from <= revision);
         let last = after.checked_sub(1).map(|last| &states[last]);
         last.map_or((0, None), |version| {
-            (version.changed, version.content.as_deref())
+            (version.mod_revision, version.content.as_deref())
         })
     }
 
-    /// Whether an epoch began with this state of an object. It is possible that no replica was seen applying this
-    /// state: a survivor's log can have entries beyond those known to be committed, and they take effect too.
-    fn is_initial_state(&self, name: &str, changed: Revision, content: &Content) -> bool {
-        let is_same = |state: &ObjectState| state.revision == changed && *state.content == *content;
+    /// Whether an epoch began with this state of an object. Such a state may be missing from the applied changes: an
+    /// epoch continues from the log of a surviving node, and the uncommitted entries of that log take effect too.
+    fn is_initial_state(&self, name: &str, mod_revision: Revision, content: &Content) -> bool {
+        let is_same =
+            |state: &ObjectState| state.revision == mod_revision && *state.content == *content;
         let mut initial_states = self.applied_history.initial_states().values();
         initial_states.any(|initial_state| initial_state.get(name).is_some_and(is_same))
     }
@@ -225,13 +228,14 @@ impl RequestChecker<'_> {
         ceiling: Revision,
         condition: impl Fn(Revision, Option<&Content>) -> bool,
     ) -> bool {
-        let (changed, content) = self.state_at(name, floor);
+        let (mod_revision, content) = self.state_at(name, floor);
         let mut later_versions = self
             .states_of(name)
             .iter()
             .filter(|version| version.valid_from > floor && version.valid_from <= ceiling);
-        condition(changed, content)
-            || later_versions.any(|version| condition(version.changed, version.content.as_deref()))
+        condition(mod_revision, content)
+            || later_versions
+                .any(|version| condition(version.mod_revision, version.content.as_deref()))
     }
 
     fn check(
@@ -252,16 +256,17 @@ impl RequestChecker<'_> {
                 self.check_written(name, *revision, content, request)
             }
             (Answer::Found(revision, content), _) => {
-                let (changed, stored) = self.state_at(name, *revision);
-                let was_stored = changed == *revision && stored == Some(content);
+                let (mod_revision, stored) = self.state_at(name, *revision);
+                let was_stored = mod_revision == *revision && stored == Some(content);
                 if !was_stored && !self.is_initial_state(name, *revision, content) {
                     return Err("the object never had the content that was read");
                 }
                 if *revision > ceiling {
                     return Err("the object was read before it was written");
                 }
-                let is_version_read = |changed, _: Option<&Content>| changed == *revision;
-                let is_fresh = self.was_ever_true(name, floor, ceiling, is_version_read);
+                let is_the_returned_version =
+                    |mod_revision, _: Option<&Content>| mod_revision == *revision;
+                let is_fresh = self.was_ever_true(name, floor, ceiling, is_the_returned_version);
                 is_fresh.then_some(()).ok_or("a stale read")
             }
             (Answer::Listed(revision, items), _) => {
@@ -291,8 +296,9 @@ impl RequestChecker<'_> {
                     base: Some(base), ..
                 },
             ) => {
-                let has_changed =
-                    |changed, content: Option<&Content>| content.is_none() || changed != *base;
+                let has_changed = |mod_revision, content: Option<&Content>| {
+                    content.is_none() || mod_revision != *base
+                };
                 let is_possible = self.was_ever_true(name, floor, ceiling, has_changed);
                 is_possible
                     .then_some(())
@@ -309,8 +315,8 @@ impl RequestChecker<'_> {
         content: &Content,
         request: &Request,
     ) -> Result<(), &'static str> {
-        let (changed, stored) = self.state_at(name, revision);
-        if changed != revision || stored != Some(content) {
+        let (mod_revision, stored) = self.state_at(name, revision);
+        if mod_revision != revision || stored != Some(content) {
             return Err("an acknowledged write is not in the replicas' history");
         }
         let (previous_revision, previous_content) = self.state_at(name, revision - 1);
@@ -345,6 +351,7 @@ impl RequestChecker<'_> {
         }
     }
 
+    /// Compares a list with the store at the list's revision. Clients list only the objects that have `POOL_LABEL`.
     fn check_list(
         &self,
         revision: Revision,
@@ -352,14 +359,14 @@ impl RequestChecker<'_> {
     ) -> Result<(), &'static str> {
         let listed: BTreeMap<&str, (Revision, &Content)> = items
             .iter()
-            .map(|(name, changed, content)| (name.as_str(), (*changed, content)))
+            .map(|(name, mod_revision, content)| (name.as_str(), (*mod_revision, content)))
             .collect();
         let stored: BTreeMap<&str, (Revision, &Content)> = self
             .state_histories
             .keys()
             .filter_map(|name| {
-                let (changed, content) = self.state_at(name, revision);
-                Some((name.as_str(), (changed, content?)))
+                let (mod_revision, content) = self.state_at(name, revision);
+                Some((name.as_str(), (mod_revision, content?)))
             })
             .filter(|(_, (_, content))| {
                 content
@@ -373,9 +380,9 @@ impl RequestChecker<'_> {
             .ok_or("a list differs from the store at its revision")
     }
 
-    /// Checks that each acknowledged deletion matches a separate removal from the store. The removal must happen
-    /// between the deletion's request and its response. Deletions that were answered first are matched with the
-    /// earliest removals.
+    /// Checks that each acknowledged delete request has its own removal of the object from the store. The removal must
+    /// happen between the request and its answer. The requests that were answered first are matched with the earliest
+    /// removals. Each request is given as (ceiling, floor, operation).
     fn check_deletions(
         &self,
         name: &str,
@@ -410,7 +417,8 @@ impl RequestChecker<'_> {
         Ok(())
     }
 
-    /// Checks that no refused write took effect.
+    /// Checks that no refused write took effect. A write is recognized by its mark, a text that no other request
+    /// writes.
     fn check_refused_writes(&self, operations: &[Operation]) -> Result<(), NotLinearizable> {
         let contents = self
             .applied_history

@@ -1,4 +1,7 @@
-//! Correct and wrong histories of clients, compared with a handmade history of the store.
+//! Tests of the linearizability checker. They compare the clients' operations with a handmade history of the store.
+//!
+//! The arguments of `operation` are: the object's name, the time of the request, the time of the answer, the request,
+//! and the answer. A "mark" is a short text that identifies an object's content.
 
 use super::super::fixtures::{content, history_with_changes, initial_state, operation};
 use super::*;
@@ -17,7 +20,7 @@ fn applied_history() -> AppliedHistory {
 fn violation(operations: &[Operation]) -> &'static str {
     match check(operations, &applied_history()) {
         Ok(()) => "",
-        Err(wrong) => wrong.why,
+        Err(error) => error.why,
     }
 }
 
@@ -115,23 +118,23 @@ fn a_correct_history_is_accepted() {
 
 #[test]
 fn a_stale_read_is_found() {
-    let stale = operation("a", 11, 12, Request::Get, found(2, "1"));
-    assert_eq!(violation(&history_with(stale)), "a stale read");
-    let overlapping = operation("a", 2, 3, Request::Get, Answer::Missing);
+    let stale_read = operation("a", 11, 12, Request::Get, found(2, "1"));
+    assert_eq!(violation(&history_with(stale_read)), "a stale read");
+    let overlapping_read = operation("a", 2, 3, Request::Get, Answer::Missing);
     assert_eq!(
-        violation(&history_with(overlapping)),
+        violation(&history_with(overlapping_read)),
         "",
         "the read overlapped the creation"
     );
-    let missing = operation("b", 11, 12, Request::Get, Answer::Missing);
+    let wrongly_missing = operation("b", 11, 12, Request::Get, Answer::Missing);
     assert_eq!(
-        violation(&history_with(missing)),
+        violation(&history_with(wrongly_missing)),
         "not found, but the object existed the whole time"
     );
 }
 
 #[test]
-fn reads_of_later_and_of_invented_contents_are_found() {
+fn reading_a_future_or_invented_content_is_a_violation() {
     let read_from_future = operation("a", 2, 3, Request::Get, found(4, "3"));
     // This read must be checked first. Otherwise the checker would report one of the later writes instead.
     let mut history = history();
@@ -140,9 +143,9 @@ fn reads_of_later_and_of_invented_contents_are_found() {
         violation(&history),
         "the object was read before it was written"
     );
-    let invented = operation("a", 8, 9, Request::Get, found(2, "7"));
+    let read_of_invented_content = operation("a", 8, 9, Request::Get, found(2, "7"));
     assert_eq!(
-        violation(&history_with(invented)),
+        violation(&history_with(read_of_invented_content)),
         "the object never had the content that was read"
     );
 }
@@ -168,12 +171,12 @@ fn a_lost_update_is_found() {
 
 #[test]
 fn writes_out_of_real_time_order_are_found() {
-    let swapped = vec![
+    let swapped_writes = vec![
         operation("b", 1, 2, create("2"), written(3, "2")),
         operation("a", 3, 4, create("1"), written(2, "1")),
     ];
     assert_eq!(
-        violation(&swapped),
+        violation(&swapped_writes),
         "a write did not take effect between request and answer"
     );
 }
@@ -183,8 +186,8 @@ fn a_list_that_mixes_two_revisions_is_found() {
     let item = |name: &str, revision, mark| (name.to_owned(), revision, content(mark));
     let list =
         |revision, items| operation("", 8, 9, Request::List, Answer::Listed(revision, items));
-    let good = list(3, vec![item("a", 2, "1"), item("b", 3, "2")]);
-    assert_eq!(violation(&history_with(good)), "");
+    let correct = list(3, vec![item("a", 2, "1"), item("b", 3, "2")]);
+    assert_eq!(violation(&history_with(correct)), "");
     let mixed_revisions = list(3, vec![item("a", 4, "3"), item("b", 3, "2")]);
     assert_eq!(
         violation(&history_with(mixed_revisions)),
@@ -217,7 +220,7 @@ fn refusals_must_have_a_reason_and_no_effect() {
 }
 
 #[test]
-fn two_deletions_need_two_removals() {
+fn two_acknowledged_deletions_need_two_removals_from_the_store() {
     let two_deletions = vec![
         operation("a", 1, 2, Request::Delete, Answer::Deleted),
         operation("a", 3, 4, Request::Delete, Answer::Deleted),
@@ -229,8 +232,8 @@ fn two_deletions_need_two_removals() {
     );
 }
 
-/// Like `violation`, but with a second epoch. Epoch 1 began without the writes at revisions 3 and 4, and with a write
-/// to `c` that no replica was seen applying.
+/// Like `violation`, but the cluster has recovered from a disaster, and so has begun a new epoch. That epoch began
+/// without the writes at revisions 3 and 4, and with a write to `c` that is not among the applied changes.
 fn violation_with_later_epoch(operations: &[Operation]) -> &'static str {
     const EPOCH_1_START: Revision = 1 << 40;
     let mut applied_history = history_with_changes(&[
@@ -239,6 +242,7 @@ fn violation_with_later_epoch(operations: &[Operation]) -> &'static str {
         (4, "a", Some((2, "1")), Some("3")),
         (EPOCH_1_START + 1, "d", None, Some("5")),
     ]);
+    // Until the epoch's initial state is added, the jump in the revisions counts as a gap in the history.
     assert!(!applied_history.gaps().is_empty());
     let objects = initial_state(&[("a", 2, "1"), ("c", 3, "4")]);
     assert_eq!(
@@ -250,11 +254,11 @@ fn violation_with_later_epoch(operations: &[Operation]) -> &'static str {
         [(0, 2)],
         "only the gap before the first revision remains"
     );
-    check(operations, &applied_history).map_or_else(|wrong| wrong.why, |()| "")
+    check(operations, &applied_history).map_or_else(|error| error.why, |()| "")
 }
 
 #[test]
-fn an_object_that_a_later_epoch_lost_does_not_return() {
+fn reading_a_lost_write_in_the_new_epoch_is_a_stale_read() {
     const FIRST_NEW_REVISION: Revision = (1 << 40) + 1;
     let violation_with = |later: &[Operation]| {
         let mut all = history();
@@ -262,28 +266,28 @@ fn an_object_that_a_later_epoch_lost_does_not_return() {
         violation_with_later_epoch(&all)
     };
     let read = |name, called, answer| operation(name, called, called + 1, Request::Get, answer);
-    let acknowledged = operation("d", 11, 12, create("5"), written(FIRST_NEW_REVISION, "5"));
+    let write_in_new_epoch = operation("d", 11, 12, create("5"), written(FIRST_NEW_REVISION, "5"));
     assert_eq!(
         violation_with(&[]),
         "",
         "the lost writes were valid in their epoch"
     );
-    let good = [
-        acknowledged.clone(),
+    let correct = [
+        write_in_new_epoch.clone(),
         read("a", 13, found(2, "1")),
         read("b", 13, Answer::Missing),
         read("c", 13, found(3, "4")),
     ];
-    assert_eq!(violation_with(&good), "");
-    let read_of_lost_update = [acknowledged.clone(), read("a", 13, found(4, "3"))];
+    assert_eq!(violation_with(&correct), "");
+    let read_of_lost_update = [write_in_new_epoch.clone(), read("a", 13, found(4, "3"))];
     assert_eq!(violation_with(&read_of_lost_update), "a stale read");
-    let early_read = [read("b", 9, Answer::Missing), acknowledged.clone()];
+    let early_read = [read("b", 9, Answer::Missing), write_in_new_epoch.clone()];
     assert_eq!(
         violation_with(&early_read),
         "",
         "the later epoch may have answered the read"
     );
-    let read_of_lost_object = [acknowledged, read("b", 13, found(3, "2"))];
+    let read_of_lost_object = [write_in_new_epoch, read("b", 13, found(3, "2"))];
     assert_eq!(violation_with(&read_of_lost_object), "a stale read");
     assert_eq!(
         violation_with_later_epoch(&[read("c", 1, found(3, "5"))]),

@@ -1,14 +1,18 @@
 //! Liveness: after the last fault, clients must be served again, and the cluster must be complete, within the times
-//! below. The cluster is complete when all nodes are Ready and all voters and standbys exist.
+//! below. The cluster is complete when all nodes are Ready and all voters and standbys exist. (A standby is a member
+//! that can become a voter at once.)
 //!
 //! The same limits apply to all faults. They are chosen for the fault with the slowest recovery.
 
 use std::time::Duration;
 
-/// Maximum time from the end of the last fault until the cluster is complete. A returning
-/// machine needs up to 10 s to join. A silent member is replaced after 10 s. A member that was removed without being
-/// told notices the removal after 5 s and joins again. Each membership change takes a round trip, plus one second in
-/// which the member shows that it keeps up. The limit is twice the sum of these times.
+/// Maximum time from the end of the last fault until the cluster is complete. The limit is twice the sum of these
+/// times:
+///
+/// - A returning machine needs up to 10 s to join.
+/// - A silent member is replaced after 10 s.
+/// - If a member is not told about its removal, it notices the removal after 5 s and joins again.
+/// - Each membership change takes a round trip, plus one second in which the member shows that it keeps up.
 pub const COMPLETE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The cluster took too long to become complete.
@@ -30,13 +34,15 @@ pub fn check(faults_ended_at: Option<Duration>, complete_at: Duration) -> Result
     Err(TooSlow { took })
 }
 
-/// Maximum time from the end of the last fault, or an operator's last command, until a client's write is acknowledged.
+/// Maximum time until a client's write is acknowledged. The time counts from the end of the last fault, or from an
+/// operator's last command.
 ///
-/// The time was measured in 60 runs of storm scenarios (seeds from 330000). It was 250 ms in 44 runs and one second in
-/// 9 runs. In the other runs, the cluster was complete before any client sent a request. After a recovery from the loss
-/// of a majority, the time is up to 3 s. A restore from the archive takes longest: 1 to 10 s in 12 runs of the scenario
-/// `everything_lost`. A restore waits for the nodes that it is configured to join, loads a snapshot, and claims an
-/// epoch in an object store that sometimes fails.
+/// The time was measured in 60 runs with random faults (the storm scenarios, seeds from 330000). It was 250 ms in 44
+/// runs and one second in 9 runs. In the other runs, the cluster was complete before any client sent a request. After a
+/// recovery from the loss of a majority, the time is up to 3 s. A restore from a snapshot in the object store takes
+/// longest: 1 to 10 s in 12 runs of the scenario `everything_lost`. The restoring node first waits for the nodes that
+/// it is configured to join. It then loads the snapshot, and reserves the cluster's next epoch (generation number) in
+/// the object store, which sometimes fails.
 pub const SERVED_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// No write was acknowledged in time.
@@ -66,7 +72,7 @@ pub fn check_served(
     Err(NotServed { took })
 }
 
-/// The name of the coverage counter for the time until clients were served again.
+/// The name of the counter in which a run is counted if its clients were served again after the time `took`.
 pub fn latency_counter(took: Duration) -> &'static str {
     // Each bucket has an upper limit in milliseconds, and a name.
     const BUCKETS: [(u64, &str); 5] = [
@@ -92,9 +98,12 @@ mod tests {
         assert_eq!(check_served(Some(at(40)), Some(at(55)), at(99)), Ok(()));
         assert_eq!(check_served(Some(at(40)), None, at(55)), Ok(()));
         let took = at(16);
-        let late = Err(NotServed { took });
-        assert_eq!(check_served(Some(at(40)), Some(at(56)), at(99)), late);
-        assert_eq!(check_served(Some(at(40)), None, at(56)), late);
+        let too_late_error = Err(NotServed { took });
+        assert_eq!(
+            check_served(Some(at(40)), Some(at(56)), at(99)),
+            too_late_error
+        );
+        assert_eq!(check_served(Some(at(40)), None, at(56)), too_late_error);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Quorums must overlap. Every quorum of a leader's configuration must share a voter with every quorum of the previous
 //! configuration. Otherwise, two separate groups of voters could both make decisions.
 //!
-//! The checker also returns a name for each change, for the coverage counters.
+//! The checker also returns a name for each membership change, so that a run can count which kinds of changes happened.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use kagero::raft::{Configuration, PeerId, Role, Term};
 /// Compares each configuration of a leader with the previous one.
 #[derive(Debug, Default)]
 pub struct MembershipChecker {
-    /// The newest leader's epoch and term, and its configuration at the last check.
+    /// The newest leader's epoch and term, and its configuration at the last check. The epoch increases with each
+    /// recovery from a lost majority, and each epoch has its own terms.
     last: Option<(u64, Term, Arc<Configuration>)>,
 }
 
@@ -59,9 +60,9 @@ impl MembershipChecker {
     }
 }
 
-/// Checks two observed configurations of one leader, and returns the names of the changes between them. There may be
-/// several changes between two checks, but at most one joint change. The reason is that leaving a joint configuration
-/// takes a round trip, which is longer than a simulation step.
+/// Checks two observed configurations of one leader, and returns the names of the changes between them. Several changes
+/// may have happened in between, but at most one of them used a joint configuration. The reason is that leaving a joint
+/// configuration takes a round trip, which is longer than a simulation step.
 fn check_changes(
     term: Term,
     before: &Configuration,
@@ -130,17 +131,20 @@ mod tests {
     }
 
     #[test]
-    fn a_swap_without_a_joint_configuration_is_found() {
+    fn replacing_a_voter_without_a_joint_configuration_is_a_violation() {
         let three_voters = configuration(&[1, 2, 3], &[], &[4]);
-        let swapped = configuration(&[1, 2, 4], &[], &[]);
+        let with_replaced_voter = configuration(&[1, 2, 4], &[], &[]);
         let joint = configuration(&[1, 2, 4], &[1, 2, 3], &[]);
-        assert!(check_changes(1, &three_voters, &swapped).is_err());
+        assert!(check_changes(1, &three_voters, &with_replaced_voter).is_err());
         let change_names = ["membership: joint change", "membership: promotion"];
         assert_eq!(
             check_changes(1, &three_voters, &joint).unwrap(),
             change_names
         );
-        assert_eq!(check_changes(1, &joint, &swapped).unwrap(), [""; 0]);
+        assert_eq!(
+            check_changes(1, &joint, &with_replaced_voter),
+            Ok(Vec::new())
+        );
     }
 
     #[test]

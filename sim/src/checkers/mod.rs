@@ -2,7 +2,7 @@
 //! simulated world or the recorded history.
 //!
 //! The driver (`run/driver.rs`) calls [`Checks::observe`] after every step, so that a run stops at the step that
-//! violates a property. When the cluster has settled, `run/settle.rs` calls the checks that need the whole history.
+//! violates a property. At the end of the run, `run/settle.rs` calls the checks that need the whole history.
 
 pub mod acknowledged;
 pub mod addresses;
@@ -37,7 +37,7 @@ use crate::history::applied::AppliedHistory;
 use crate::history::epochs::AppliedProgress;
 use crate::world::{Process, World};
 
-/// Replicas are compared only once in this many steps and at the end, because a digest reads the whole store. The
+/// Replicas are compared only once in this many steps and at the end, because a comparison reads the whole store. The
 /// changes that replicas apply are compared continuously (`history/applied.rs`).
 const STEPS_PER_COMPARISON: u64 = 500;
 /// The nodes' memory is checked once in this many steps.
@@ -47,14 +47,14 @@ const STEPS_PER_MEMORY_CHECK: u64 = 100;
 #[derive(Default)]
 pub struct Checks {
     steps: u64,
-    clusters: clusters::Clusters,
-    leaders: leaders::Leaders,
+    clusters: clusters::ClusterIdChecker,
+    leaders: leaders::LeaderChecker,
     revisions: revisions::RevisionChecker,
     membership: membership::MembershipChecker,
     exits: exits::ExitChecker,
     unique: unique::UniquePodChecker,
     services: services::ServiceChecker,
-    addresses: addresses::Addresses,
+    addresses: addresses::AddressChecker,
 }
 
 /// A property was violated.
@@ -98,8 +98,8 @@ pub enum Violation {
     Membership(#[from] membership::UnsafeChange),
 }
 
-/// Checks what all clients saw against the changes that replicas applied, and reports to the coverage counters
-/// (`count`) how much was checked.
+/// Compares the responses that the clients received (`history`) with the changes that the replicas applied. Calls
+/// `count` with the name of a counter and an amount, to report how much was checked.
 pub(crate) fn judge_history(
     history: &History,
     applied_history: &AppliedHistory,
@@ -109,13 +109,15 @@ pub(crate) fn judge_history(
     let searches = if applied_history.initial_states().is_empty() {
         order_search::check(&history.operations, applied_history)?
     } else {
-        // `order_search` assumes that no write is ever lost. A new epoch may lose writes, so that check is skipped.
+        // The cluster has begun a new epoch: it recovered from a disaster, and may have lost writes. `order_search`
+        // assumes that no write is ever lost, so that check is skipped.
         count("judged: over a change of epochs", 1);
         order_search::SearchCounts::default()
     };
     let event_count = watches::check(&history.watches, applied_history)?;
     count("judged: requests", history.operations.len() as u64);
     count("judged: watch lines", event_count as u64);
+    // The "second opinion" is `order_search`, which checks linearizability with a different method.
     count(
         "judged: objects with a second opinion",
         searches.orders_found,
@@ -139,6 +141,7 @@ impl Checks {
             }
         });
         result?;
+        // The running processes are recorded as often as the memory is checked.
         self.check_exits(world, should_check_memory)?;
         for counter in self.unique.observe(world)? {
             world.count(counter, 1);
@@ -156,17 +159,18 @@ impl Checks {
         if denied_pairs > 0 {
             world.count("policies: pairs of pods kept apart", denied_pairs);
         }
-        let stops = world.take_stops();
-        let should_compare = self.steps.is_multiple_of(STEPS_PER_COMPARISON);
-        if stops.is_empty() && !should_compare {
+        let container_stops = world.take_container_stops();
+        let should_compare_replicas = self.steps.is_multiple_of(STEPS_PER_COMPARISON);
+        if container_stops.is_empty() && !should_compare_replicas {
             return Ok(());
         }
         let views = world.cluster_views();
-        for (machine, stop) in stops {
-            // A node stops even a healthy unique pod (see `unique.rs`) when the node's lease from the leader ends. If
-            // the leader no longer wants the pod, the stop has another cause and is not counted.
+        for (machine, stop) in container_stops {
+            // A unique pod must never run on two machines. So a node stops such a pod, even if it is healthy, when the
+            // node's lease from the leader ends. Only these stops are counted here. If the leader no longer wants the
+            // pod, the stop has another cause.
             if stop.pod.unique {
-                let has_leader = views.values().any(|view| view.soft_state.leads);
+                let has_leader = views.values().any(|view| view.soft_state.is_leading);
                 if !has_leader || containers::is_wanted_by_leader(&stop, &views) {
                     self.unique.on_stop(&stop.pod);
                     world.count("unique: stopped for want of a lease", 1);
@@ -176,7 +180,7 @@ impl Checks {
             let has_reason_to_stop = world.may_stop(&machine, stop.started_at);
             containers::check(&machine, &stop, has_reason_to_stop, &views)?;
         }
-        if should_compare {
+        if should_compare_replicas {
             replicas::check(&views)?;
         }
         Ok(())
@@ -216,18 +220,23 @@ impl Checks {
         Ok(())
     }
 
-    /// Checks processes that exited by themselves. In steps with a memory check, it also records the running processes.
-    fn check_exits(&mut self, world: &World, should_check_memory: bool) -> Result<(), Violation> {
+    /// Checks processes that exited by themselves. Also tells the exit checker which processes exist, if a process has
+    /// exited or `should_record_processes` is true.
+    fn check_exits(
+        &mut self,
+        world: &World,
+        should_record_processes: bool,
+    ) -> Result<(), Violation> {
         let exits = world.take_self_exits();
-        if exits.is_empty() && !should_check_memory {
+        if exits.is_empty() && !should_record_processes {
             return Ok(());
         }
-        let incarnations = world.incarnations();
-        for id in incarnations.values() {
+        let raft_id_by_machine = world.incarnations();
+        for id in raft_id_by_machine.values() {
             self.exits.observe_process(*id);
         }
         for (machine, message) in exits {
-            let id = incarnations.get(&machine);
+            let id = raft_id_by_machine.get(&machine);
             let id =
                 id.expect("an exited process stays listed until the driver starts its successor");
             let reason = self.exits.check(&machine, *id, &message)?;

@@ -1,5 +1,6 @@
-//! A second check of linearizability that does not rely on the order of revisions: `porcupine-rs` searches for an order
-//! of each object's requests that explains all answers (Wing and Gong's search with Lowe's memoization).
+//! A second check of linearizability that does not rely on the order of revisions. For each object, the crate
+//! `porcupine-rs` searches for an order of the requests that explains all answers. (The algorithm is Wing and Gong's
+//! search with Lowe's memoization.)
 //!
 //! This check is weaker than `linearizable.rs`. It ignores lists, treats objects separately, and gives up on an object
 //! if the search takes too long.
@@ -69,6 +70,7 @@ fn next_state(previous: &ObjectState, request: &Request, answer: &Answer) -> Opt
             .is_some_and(|(revision, _)| *revision == base)
     };
     let content = previous.as_ref().map(|(_, content)| content);
+    // Each arm gives: whether the answer is possible in the state `previous`, and the state after the request.
     let (is_possible, next) = match (request, answer) {
         (Request::DeleteAll { label, value }, _) => {
             let has_label = |content: &Content| content.labels.get(label) == Some(value);
@@ -161,8 +163,9 @@ fn concerns_all_objects(operation: &Operation) -> bool {
     matches!(operation.request, Request::DeleteAll { .. })
 }
 
-/// Prepares a request for the search. A request without an answer is treated as if it never ended. For an unanswered
-/// write, the answer is looked up in the replicas' history. If the write is not in that history, the result is `None`.
+/// Prepares a request for the search. A request without an answer may have taken effect at any later time, so it gets
+/// the latest possible end time. For an unanswered write, the answer is looked up in the replicas' history. If the
+/// write is not in that history, the result is `None`, and the search omits the request.
 fn to_search_operation(
     operation: &Operation,
     applied_history: &AppliedHistory,
@@ -174,6 +177,7 @@ fn to_search_operation(
         match &operation.request {
             Request::Delete | Request::DeleteAll { .. } => {}
             request => {
+                // A request's mark is a text that no other request writes.
                 answer = find_write_answer(&operation.name, mark(request)?, applied_history)?;
             }
         }

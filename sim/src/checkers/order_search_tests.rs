@@ -3,7 +3,7 @@
 use super::super::fixtures::{content, history_with_changes, operation};
 use super::*;
 
-/// The result when the search found an order for the only object.
+/// The result for a linearizable history with one object: the search found a valid order of that object's requests.
 const ONE_ORDER_FOUND: SearchCounts = SearchCounts {
     orders_found: 1,
     timed_out: 0,
@@ -25,8 +25,8 @@ fn create() -> Operation {
     operation("a", 1, 8, request, Answer::Written(2, content("1")))
 }
 
-/// A request that changes `a` to "2" if it is at revision 2. `called` and `returned` are the moments of request and
-/// answer.
+/// A request that changes `a` to "2" if it is at revision 2. The request is sent at the moment `called`, and answered
+/// at the moment `returned`.
 fn update(called: u64, returned: u64, answer: Answer) -> Operation {
     let request = Request::Update {
         content: content("2"),
@@ -35,6 +35,7 @@ fn update(called: u64, returned: u64, answer: Answer) -> Operation {
     operation("a", called, returned, request, answer)
 }
 
+/// A read of `a`.
 fn get(called: u64, returned: u64, answer: Answer) -> Operation {
     operation("a", called, returned, Request::Get, answer)
 }

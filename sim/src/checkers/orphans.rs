@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use kagero::store::View;
 use serde_json::Value;
 
-/// All owners of the object with this key are gone.
+/// All owners of an object are gone. The field is the object's key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is orphaned: none of its owners exists")]
 pub struct Orphaned(pub String);
 
-/// Checks the state of a cluster that has settled. Returns how many objects have owners.
+/// Checks the store at the end of a run. Returns how many objects have owners.
 pub fn check(view: &View) -> Result<u64, Orphaned> {
     let objects = view.range("").map(|(key, record)| {
         let object = serde_json::from_slice(&record.value).unwrap_or(Value::Null);
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_without_any_existing_owner_is_found() {
+    fn an_object_whose_owners_are_all_gone_is_a_violation() {
         let object = |name: &str, owners: &[&str]| {
             let owners: Vec<Value> = owners.iter().map(|uid| json!({ "uid": uid })).collect();
             let metadata = json!({ "uid": name, "ownerReferences": owners });

@@ -1,7 +1,7 @@
 //! Two pods can never connect if a NetworkPolicy denies it. This must also hold while a pod starts, just after a
 //! machine has booted, and while a node's process is replaced.
 //!
-//! If the simulation's plan has a pod network, one policy denies connections between all pods. That policy is created
+//! In runs that simulate a pod network, one NetworkPolicy denies all connections between pods. That policy is created
 //! before any pod.
 
 use std::collections::BTreeSet;
@@ -15,9 +15,9 @@ use crate::world::World;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("pod {from} can connect to pod {to} on {machine}, although a NetworkPolicy denies it")]
 pub struct NotIsolated {
-    /// The client.
+    /// The address of the client pod.
     pub from: IpAddr,
-    /// The server.
+    /// The address of the server pod.
     pub to: IpAddr,
     /// The server's machine.
     pub machine: String,
@@ -53,19 +53,20 @@ pub fn check(world: &World) -> Result<u64, NotIsolated> {
 }
 
 /// Whether the rules allow `from` to connect to at least one port of `to`. This imitates the kernel rules of
-/// `pod_network/policies.rs`. `rules` is `None` if the machine has no rules; then every connection is allowed.
+/// `pod_network/policies.rs`. If the machine has no rules (`None`), every connection is allowed. If it has rules but
+/// none for `to`, no connection is allowed.
 fn is_allowed(rules: Option<&PodPolicies>, from: IpAddr, to: IpAddr) -> bool {
-    let matches_client = |allowed: &AllowRule| match &allowed.peers {
+    let matches_client = |rule: &AllowRule| match &rule.peers {
         Peers::All => true,
         Peers::Pods(pods) => pods.contains(&from),
         Peers::Block { range, except } => {
             range.contains(from) && !except.iter().any(|part| part.contains(from))
         }
     };
-    let allows = |ingress: &BTreeSet<AllowRule>| ingress.iter().any(matches_client);
+    let allows_client = |ingress: &BTreeSet<AllowRule>| ingress.iter().any(matches_client);
     rules.is_none_or(|rules| {
         let policy = rules.get(&to);
-        policy.is_some_and(|policy| policy.ingress.as_ref().is_none_or(allows))
+        policy.is_some_and(|policy| policy.ingress.as_ref().is_none_or(allows_client))
     })
 }
 
@@ -80,7 +81,7 @@ mod tests {
     #[test]
     fn a_pod_accepts_all_clients_unless_rules_list_the_allowed_clients() {
         let [server, allowed_client, other_client] =
-            [2, 3, 4].map(|last| IpAddr::from([10, 42, 0, last]));
+            [2, 3, 4].map(|last_octet| IpAddr::from([10, 42, 0, last_octet]));
         assert!(is_allowed(None, other_client, server));
         assert!(!is_allowed(Some(&PodPolicies::new()), other_client, server));
         let mut rules = PodPolicies::from([(server, PodPolicy::default())]);

@@ -18,16 +18,17 @@ pub struct Diverged {
 /// Compares all replicas that are at the same revision.
 pub fn check(replicas: &BTreeMap<String, ClusterView>) -> Result<(), Diverged> {
     let mut digests_by_revision: BTreeMap<Revision, BTreeMap<String, u64>> = BTreeMap::new();
-    let mut count_by_revision: BTreeMap<Revision, usize> = BTreeMap::new();
+    let mut replica_count_by_revision: BTreeMap<Revision, usize> = BTreeMap::new();
     for replica in replicas.values() {
-        *count_by_revision
+        *replica_count_by_revision
             .entry(replica.view.revision())
             .or_default() += 1;
     }
-    let shares_revision = |replica: &ClusterView| count_by_revision[&replica.view.revision()] > 1;
+    let has_peer_at_same_revision =
+        |replica: &ClusterView| replica_count_by_revision[&replica.view.revision()] > 1;
     for (name, replica) in replicas
         .iter()
-        .filter(|(_, replica)| shares_revision(replica))
+        .filter(|(_, replica)| has_peer_at_same_revision(replica))
     {
         let digests = digests_by_revision
             .entry(replica.view.revision())
@@ -53,23 +54,23 @@ mod tests {
     #[test]
     fn replicas_that_differ_at_one_revision_are_found() {
         let follower = |id, objects| cluster_view(id, 1, Role::Follower, &store(objects));
-        let views_with = |third| {
+        let views_with_n3 = |n3_view| {
             BTreeMap::from([
                 ("n1".to_owned(), follower(1, &[("a", "1"), ("b", "2")])),
                 ("n2".to_owned(), follower(2, &[("a", "1")])),
-                ("n3".to_owned(), third),
+                ("n3".to_owned(), n3_view),
             ])
         };
-        let consistent = views_with(follower(3, &[("a", "1"), ("b", "2")]));
+        let consistent = views_with_n3(follower(3, &[("a", "1"), ("b", "2")]));
         assert_eq!(
             check(&consistent),
             Ok(()),
             "a lagging replica should not be compared"
         );
-        let different_value = check(&views_with(follower(3, &[("a", "1"), ("b", "3")])));
-        let different_key = check(&views_with(follower(3, &[("a", "1"), ("c", "2")])));
-        for diverged in [different_value, different_key] {
-            let Diverged { revision, digests } = diverged.expect_err("the replicas should differ");
+        let different_value = check(&views_with_n3(follower(3, &[("a", "1"), ("b", "3")])));
+        let different_key = check(&views_with_n3(follower(3, &[("a", "1"), ("c", "2")])));
+        for result in [different_value, different_key] {
+            let Diverged { revision, digests } = result.expect_err("the replicas should differ");
             assert_eq!(revision, 2);
             let names: Vec<&str> = digests.keys().map(String::as_str).collect();
             assert_eq!(names, ["n1", "n3"]);

@@ -57,7 +57,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_decrease_is_found_but_a_new_process_may_start_lower() {
+    fn a_decrease_is_a_violation_only_within_the_same_process() {
+        // Each process has its own `PeerId`. The pairs are (revision, term).
         let mut checker = RevisionChecker::default();
         assert_eq!(checker.record_and_check("n1", PeerId(1), (7, 2)), Ok(()));
         assert_eq!(checker.record_and_check("n1", PeerId(2), (0, 0)), Ok(()));

@@ -1,8 +1,8 @@
-//! Services forward to running pods. No node sends connections to a pod that has been gone for a long time. When a pod
-//! becomes ready, every node soon sends connections to it and has a route to it.
+//! Checks that Services forward connections to the running pods. No node sends connections to a pod that has been gone
+//! for a long time. When a pod becomes ready, every node soon sends connections to it and has a route to it.
 //!
-//! A forwarding rule may be wrong for a limited time. That time counts only while the node follows the same leader, can
-//! answer the leader, and is not paused. The reason is that a node without a leader keeps its old rules.
+//! A forwarding rule may be wrong for a limited time. A node needs a leader to update its rules. So the time counts
+//! only while the node follows the same leader, can answer that leader, and is not paused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,11 +14,11 @@ use serde_json::Value;
 
 use crate::world::World;
 
-/// How long a node may forward to a dead pod. The leader notices after 15 s that a machine has vanished, and all nodes
-/// must update their rules within the remaining 5 s.
+/// How long a node may forward to a dead pod. The leader needs 15 s to notice that a machine has vanished. All nodes
+/// then have 5 s to update their rules.
 const STALE_ENDPOINT_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a node may omit a ready pod. The leader's updates reach a node within milliseconds, unless the connection
-/// is slow or has to be reopened.
+/// How long a ready pod may be missing from a node's rules. The leader's updates reach a node within milliseconds,
+/// unless the connection is slow or has to be reopened.
 const MISSING_ENDPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The checker runs once in this many steps.
 const STEPS_PER_CHECK: u64 = 20;
@@ -71,7 +71,7 @@ impl ServiceChecker {
             return Ok(0);
         }
         let views = world.cluster_views();
-        let leaders = views.values().filter(|view| view.soft_state.leads);
+        let leaders = views.values().filter(|view| view.soft_state.is_leading);
         let Some(leader) = leaders.max_by_key(|view| view.soft_state.term) else {
             self.wrong_since.clear();
             return Ok(0);
@@ -89,8 +89,8 @@ impl ServiceChecker {
         for (node, view) in &views {
             let machine = world.machine(node);
             let state = &view.soft_state;
-            // A node that cannot answer may still receive heartbeats and know its leader. But it gets no entries, so it
-            // cannot update its rules.
+            // A "silenced" node cannot answer the leader. It may still receive heartbeats and know its leader. But it
+            // gets no log entries, so it cannot update its rules.
             let is_unreachable =
                 machine.pause_switch().is_paused() || world.quiet_period().is_silenced(node);
             if state.leader.is_none() || state.term != term || is_unreachable {
@@ -107,9 +107,9 @@ impl ServiceChecker {
                 pod: *pod,
                 problem,
             };
-            let count_before = wrong_rules.len();
+            let wrong_count_before = wrong_rules.len();
             wrong_rules.extend(stale.map(|pod| wrong_rule(pod, Problem::Stale)));
-            let stale_count = wrong_rules.len() - count_before;
+            let stale_count = wrong_rules.len() - wrong_count_before;
             correct_count += (endpoints.len() - stale_count) as u64;
             wrong_rules.extend(missing.map(|pod| wrong_rule(pod, Problem::Missing)));
         }
@@ -145,7 +145,7 @@ impl ServiceChecker {
     }
 }
 
-/// Whether packets from a node arrive at the machine that has this pod. In runs whose machines have no IP addresses, no
+/// Whether packets from `node` arrive at the machine that has this pod. In runs whose machines have no IP addresses, no
 /// route is needed.
 pub fn has_route(world: &World, node: &str, pod: IpAddr) -> bool {
     let has_pod = |name: &&str| world.machine(name).addresses().contains(&pod);

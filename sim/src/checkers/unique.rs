@@ -1,8 +1,9 @@
-//! A unique pod must have at most one instance. So containers of unique pods with the same namespace and name must
-//! never run on two machines at the same time.
+//! A unique pod, such as a StatefulSet's pod, must have at most one instance. So containers of unique pods with the
+//! same namespace and name must never run on two machines at the same time.
 //!
 //! The checker looks directly at the simulated machines after every step, so it does not depend on any clock or
-//! process. It also counts why pods ended, because a run in which no unique pod had to end proves nothing.
+//! process. It also counts the restarts of unique pods, by cause. A run without such restarts would not test the
+//! property.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,9 +20,9 @@ pub struct UniquePodChecker {
     /// The machine on which each pod was last seen running.
     last_machine: BTreeMap<PodName, String>,
     /// Pods that were stopped by their node although the leader still wanted them, and that have not started again.
-    stopped: BTreeSet<PodName>,
+    stopped_pods: BTreeSet<PodName>,
     /// Pods that ended because their machine was lost.
-    lost: BTreeSet<PodName>,
+    lost_pods: BTreeSet<PodName>,
 }
 
 /// A unique pod runs on two machines.
@@ -53,15 +54,16 @@ impl UniquePodChecker {
     /// Records that a node stopped a unique pod that the leader still wanted.
     pub fn on_stop(&mut self, pod: &PodRef) {
         let name = (pod.namespace.clone(), pod.name.clone());
-        self.stopped.insert(name);
+        self.stopped_pods.insert(name);
     }
 
     /// Records the unique pods that were lost with their machine.
     pub fn on_loss(&mut self, pods: Vec<PodName>) {
-        self.lost.extend(pods);
+        self.lost_pods.extend(pods);
     }
 
-    /// `running` lists machines, each with the unique pod of every container that runs there.
+    /// Like [`Self::observe`]. `running` contains each machine's name and its running unique pods. A pod is listed once
+    /// for each of its containers.
     fn check_running(
         &mut self,
         running: &[(&str, Vec<PodName>)],
@@ -70,14 +72,14 @@ impl UniquePodChecker {
         let mut counters = Vec::new();
         for (machine, pods) in running {
             for pod in pods {
-                let first = machine_by_pod
+                let other_machine = machine_by_pod
                     .insert(pod, machine)
-                    .filter(|first| first != machine);
-                if let Some(first) = first {
+                    .filter(|other| other != machine);
+                if let Some(other_machine) = other_machine {
                     return Err(RunsTwice {
                         namespace: pod.0.clone(),
                         name: pod.1.clone(),
-                        first: first.to_owned(),
+                        first: other_machine.to_owned(),
                         second: (*machine).to_owned(),
                     });
                 }
@@ -86,13 +88,14 @@ impl UniquePodChecker {
         for (pod, machine) in machine_by_pod {
             let previous_machine = self.last_machine.get(pod);
             if previous_machine.is_some_and(|previous_machine| previous_machine == machine)
-                && !self.stopped.contains(pod)
+                && !self.stopped_pods.contains(pod)
             {
                 continue;
             }
             let has_moved =
                 previous_machine.is_some_and(|previous_machine| previous_machine != machine);
-            let (was_stopped, was_lost) = (self.stopped.remove(pod), self.lost.remove(pod));
+            let (was_stopped, was_lost) =
+                (self.stopped_pods.remove(pod), self.lost_pods.remove(pod));
             match (has_moved, was_stopped, was_lost) {
                 (true, true, _) => counters.push("unique: replaced after its node had stopped it"),
                 (true, false, true) => counters.push("unique: replaced after its machine was lost"),
@@ -156,15 +159,21 @@ mod tests {
         let restarted = "unique: started again where it was stopped";
         assert_eq!(unique.check_running(&running_on("n1")), Ok(vec![restarted]));
         unique.on_stop(&pod_ref);
-        let replaced = "unique: replaced after its node had stopped it";
-        assert_eq!(unique.check_running(&running_on("n2")), Ok(vec![replaced]));
+        let replaced_after_stop = "unique: replaced after its node had stopped it";
+        assert_eq!(
+            unique.check_running(&running_on("n2")),
+            Ok(vec![replaced_after_stop])
+        );
         assert_eq!(
             unique.check_running(&running_on("n3")),
             Ok(Vec::new()),
             "a move without a stop or a loss should not be counted"
         );
         unique.on_loss(vec![pod("db-0")]);
-        let lost = "unique: replaced after its machine was lost";
-        assert_eq!(unique.check_running(&running_on("n1")), Ok(vec![lost]));
+        let replaced_after_loss = "unique: replaced after its machine was lost";
+        assert_eq!(
+            unique.check_running(&running_on("n1")),
+            Ok(vec![replaced_after_loss])
+        );
     }
 }

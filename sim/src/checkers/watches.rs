@@ -1,20 +1,22 @@
 //! Checks all events that watchers received against etcd's guarantees for watches, as far as the Kubernetes protocol
 //! can express these guarantees.
 //!
-//! A [`Watch`] may continue over several [`Connection`]s. Together, the connections must deliver exactly the selected
-//! changes since the watch began, each once and in order. This must hold even if leaders change, nodes die and old
-//! changes are compacted. A violation is reported under etcd's name for the guarantee (etcd.io/docs, KV API guarantees,
-//! watch APIs):
+//! A [`Watch`] may continue over several [`Connection`]s. Together, the connections must deliver all changes that match
+//! the watch's selector and happened after the watch began, each once and in order. This must hold even if leaders
+//! change, nodes die and old changes are compacted. A violation is reported under etcd's name for the guarantee
+//! (etcd.io/docs, KV API guarantees, watch APIs):
 //!
-//! - Ordered, Unique, Atomic, Reliable: changes come in order of revision; none comes twice; those of one revision come
-//!   together; none is missing.
-//! - Resumable: a connection that begins after a revision continues without a gap, at any node. 410 Gone is a correct
-//!   answer too: it ends the watch and the watcher starts a new one, so compaction during a run is checked as well.
+//! - Ordered: changes come in order of revision.
+//! - Unique: no change comes twice.
+//! - Atomic: the changes of one revision come together.
+//! - Reliable: no change is missing.
+//! - Resumable: a connection that begins after a revision continues without a gap, at any node. After a compaction,
+//!   410 Gone is a correct answer too. That answer ends the watch, and the watcher starts a new watch.
 //! - Bookmarkable: after a bookmark for a revision, no change of that revision or an earlier one is sent.
 //! - Filter: only selected objects are sent. An object that starts to match the selector is ADDED. An object that
 //!   stops matching is DELETED.
 //! - IsCreate: ADDED is sent only for objects that did not exist, or did not match, before.
-//! - PrevKV: can be checked only for DELETED, because Kubernetes sends the previous object only there.
+//! - PrevKV: a DELETED event contains the object's previous state. Other Kubernetes events do not contain that state.
 
 use kagero::store::Revision;
 
@@ -75,7 +77,8 @@ pub fn check(
     Ok(event_count)
 }
 
-/// Whether each watcher has received the last change that it selects.
+/// Whether each watcher has received the last change that matches its selector. The key of `positions` is the watcher's
+/// number.
 pub fn have_caught_up(
     applied_history: &AppliedHistory,
     positions: &BTreeMap<usize, WatcherPosition>,
@@ -94,9 +97,9 @@ fn selects(selector: Option<&(String, String)>, content: &Content) -> bool {
 
 /// The event that a watcher should receive for a change, if any.
 fn expected_event(change: &Change, selector: Option<&(String, String)>) -> Option<WatchEvent> {
-    let selected = |state: &&ObjectState| selects(selector, &state.content);
-    let previous = change.previous.as_ref().filter(selected);
-    let current = change.current.as_ref().filter(selected);
+    let is_selected = |state: &&ObjectState| selects(selector, &state.content);
+    let previous = change.previous.as_ref().filter(is_selected);
+    let current = change.current.as_ref().filter(is_selected);
     let make_event = |kind: fn(String, Revision, Content) -> WatchEvent, state: &ObjectState| {
         kind(
             change.name.clone(),
@@ -153,6 +156,8 @@ impl<'a> WatchChecker<'a> {
                 event_count += 1;
                 let violation =
                     |guarantee, expected| self.violation(connection, index, guarantee, expected);
+                // A watch begins either after a given revision, or with one ADDED event for each existing object.
+                // In the second case, `InitialEnd` follows these events and gives the revision.
                 match (connection.after, event) {
                     (Some(after), _) if !has_begun => {
                         self.begin(after);
@@ -252,12 +257,9 @@ impl<'a> WatchChecker<'a> {
         if revision < self.position {
             return Guarantee::Ordered;
         }
-        match (
-            self.expected[self.received_count..]
-                .iter()
-                .find(is_same_change),
-            self.expected.get(self.received_count),
-        ) {
+        let outstanding_events = &self.expected[self.received_count..];
+        let expected_for_same_change = outstanding_events.iter().find(is_same_change);
+        match (expected_for_same_change, outstanding_events.first()) {
             (None, _) => Guarantee::Filter,
             (Some(expected), Some(next)) if expected == next => match (expected, event) {
                 (WatchEvent::Deleted(..), WatchEvent::Deleted(..)) => Guarantee::PrevKv,

@@ -1,4 +1,5 @@
-//! Tests of the watch checker: it must accept correct watches, and name the guarantee that a wrong watch violates.
+//! Tests of the watch checker: it must accept correct watches, and name the guarantee that a wrong watch violates. The
+//! guarantees have etcd's names.
 
 use super::super::fixtures::{content, history_with_changes};
 use super::*;
@@ -40,6 +41,7 @@ fn all_events() -> Vec<WatchEvent> {
     ]
 }
 
+/// A connection that began after the revision `after`. With `None`, it began with the initial objects.
 fn connection(after: Option<Revision>, events: Vec<WatchEvent>) -> Connection {
     let node = "n1".to_owned();
     Connection {
@@ -50,6 +52,7 @@ fn connection(after: Option<Revision>, events: Vec<WatchEvent>) -> Connection {
     }
 }
 
+/// The guarantee that a watch over these connections violates, if any. `selector` is a value of the label `side`.
 fn violated_by_connections(
     selector: Option<&str>,
     connections: Vec<Connection>,
@@ -64,6 +67,7 @@ fn violated_by_connections(
         .map(|broken| broken.guarantee)
 }
 
+/// The guarantee that these events violate, in a watch without a selector that began after revision 1.
 fn violated_by_events(events: Vec<WatchEvent>) -> Option<Guarantee> {
     violated_by_connections(None, vec![connection(Some(1), events)])
 }
@@ -99,9 +103,12 @@ fn a_correct_watch_is_accepted_across_connections_and_with_selectors() {
         added("a", 2, "left"),
         WatchEvent::InitialEnd(3),
     ];
-    let rest = connection(Some(3), all_events()[2..].to_vec());
+    let second_connection = connection(Some(3), all_events()[2..].to_vec());
     assert_eq!(
-        violated_by_connections(None, vec![connection(None, initial_events), rest]),
+        violated_by_connections(
+            None,
+            vec![connection(None, initial_events), second_connection]
+        ),
         None
     );
 }
@@ -117,12 +124,12 @@ fn each_violated_guarantee_is_reported_by_name() {
     assert_eq!(violated_by_events(events), Some(Guarantee::Unique));
 
     let events = vec![added("b", 3, "right")];
-    let backwards = vec![
+    let out_of_order_connections = vec![
         connection(Some(2), events),
         connection(Some(3), vec![added("a", 2, "left")]),
     ];
     assert_eq!(
-        violated_by_connections(None, backwards),
+        violated_by_connections(None, out_of_order_connections),
         Some(Guarantee::Ordered)
     );
 
@@ -130,21 +137,24 @@ fn each_violated_guarantee_is_reported_by_name() {
     events.remove(3);
     assert_eq!(violated_by_events(events), Some(Guarantee::Atomic));
 
-    let gap = vec![
+    let connections_with_gap = vec![
         connection(Some(1), all_events()[..1].to_vec()),
         connection(Some(2), all_events()[2..].to_vec()),
     ];
     assert_eq!(
-        violated_by_connections(None, gap),
+        violated_by_connections(None, connections_with_gap),
         Some(Guarantee::Resumable)
     );
 
     let events = vec![added("a", 2, "left"), WatchEvent::Bookmark(3)];
     assert_eq!(violated_by_events(events), Some(Guarantee::Bookmarkable));
 
-    let unselected = vec![added("a", 2, "left"), added("b", 3, "right")];
+    let with_unselected_object = vec![added("a", 2, "left"), added("b", 3, "right")];
     assert_eq!(
-        violated_by_connections(Some("left"), vec![connection(Some(1), unselected)]),
+        violated_by_connections(
+            Some("left"),
+            vec![connection(Some(1), with_unselected_object)]
+        ),
         Some(Guarantee::Filter)
     );
 
@@ -158,15 +168,15 @@ fn each_violated_guarantee_is_reported_by_name() {
 }
 
 #[test]
-fn initial_objects_that_match_no_revision_are_found() {
-    let missing = vec![added("a", 2, "left"), WatchEvent::InitialEnd(3)];
+fn initial_events_must_match_the_store_at_their_end_revision() {
+    let without_b = vec![added("a", 2, "left"), WatchEvent::InitialEnd(3)];
     assert_eq!(
-        violated_by_connections(None, vec![connection(None, missing)]),
+        violated_by_connections(None, vec![connection(None, without_b)]),
         Some(Guarantee::Reliable)
     );
-    let already_deleted = vec![added("a", 2, "left"), WatchEvent::InitialEnd(4)];
+    let with_deleted_object = vec![added("a", 2, "left"), WatchEvent::InitialEnd(4)];
     assert_eq!(
-        violated_by_connections(None, vec![connection(None, already_deleted)]),
+        violated_by_connections(None, vec![connection(None, with_deleted_object)]),
         Some(Guarantee::Filter)
     );
 }

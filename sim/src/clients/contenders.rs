@@ -15,23 +15,23 @@ use crate::history::applied::Content;
 use crate::history::{Answer, Operation, Request};
 
 /// Number of contenders.
-const CONTENDERS: usize = 5;
-/// Number of objects that they share.
-const OBJECTS: u64 = 6;
+const CONTENDER_COUNT: usize = 5;
+/// Number of ConfigMaps that the contenders share.
+const OBJECT_COUNT: u64 = 6;
 /// Shortest and longest pause between two requests of one contender.
 const REQUEST_INTERVAL_MS: (u64, u64) = (20, 300);
 /// The key and value of the label that all the shared objects have.
 pub const POOL_LABEL: (&str, &str) = ("pool", "contended");
-/// The key of the label by which some watchers select.
+/// The key of a label that divides the objects into two groups. Some watchers select one group by this label.
 pub const SIDE_KEY: &str = "side";
 /// The values of the label [`SIDE_KEY`].
 pub const SIDES: [&str; 2] = ["left", "right"];
-/// The key in `data` whose value identifies the request that wrote the object.
+/// The key in `data` whose value is the "mark": a unique text that identifies the request that wrote the object.
 pub const MARK_KEY: &str = "mark";
 
 /// Starts the contenders.
 pub(super) fn start(world: &impl Environment) -> Vec<JoinHandle<()>> {
-    (0..CONTENDERS)
+    (0..CONTENDER_COUNT)
         .map(|number| {
             let contender = Contender {
                 world: world.clone(),
@@ -47,6 +47,7 @@ pub(super) fn start(world: &impl Environment) -> Vec<JoinHandle<()>> {
 struct Contender<W> {
     world: W,
     number: usize,
+    /// How many marks this contender has generated.
     mark_count: u64,
     /// The revision and content of each object, as this contender last saw them.
     last_seen: BTreeMap<String, (Revision, Content)>,
@@ -55,7 +56,7 @@ struct Contender<W> {
 impl<W: Environment> Contender<W> {
     async fn run(mut self) {
         while self.world.should_keep_writing() {
-            let (name, request) = self.draw_request();
+            let (name, request) = self.random_request();
             self.send_and_record(name, request).await;
             self.world
                 .sleep_random(REQUEST_INTERVAL_MS.0..=REQUEST_INTERVAL_MS.1)
@@ -63,7 +64,7 @@ impl<W: Environment> Contender<W> {
         }
     }
 
-    fn draw_content(&mut self) -> Content {
+    fn random_content(&mut self) -> Content {
         let side = usize::from(self.world.random_in(0..=1) == 1);
         let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         let mark = self.next_mark();
@@ -76,29 +77,29 @@ impl<W: Environment> Contender<W> {
         }
     }
 
-    /// A unique text for the `MARK_KEY` key: no other request writes the same text.
+    /// Generates a new mark. No other request writes the same text.
     fn next_mark(&mut self) -> String {
         self.mark_count += 1;
         format!("{}-{}", self.number, self.mark_count)
     }
 
-    /// Draws an object's name and a request. The name is empty if the request concerns many objects.
-    fn draw_request(&mut self) -> (String, Request) {
-        let name = format!("pool-{}", self.world.random_in(0..=OBJECTS - 1));
-        let last_seen = self.last_seen.get(&name).map(|(revision, _)| *revision);
+    /// Chooses an object's name and a request at random. The name is empty if the request concerns many objects.
+    fn random_request(&mut self) -> (String, Request) {
+        let name = format!("pool-{}", self.world.random_in(0..=OBJECT_COUNT - 1));
+        let last_revision = self.last_seen.get(&name).map(|(revision, _)| *revision);
         let percentile = self.world.random_in(0..=99);
-        let request = match (percentile, last_seen) {
+        let request = match (percentile, last_revision) {
             (0..15, _) => Request::Create {
-                content: self.draw_content(),
+                content: self.random_content(),
             },
             (15..35, Some(base)) => Request::Update {
-                content: self.draw_content(),
+                content: self.random_content(),
                 base,
             },
             (35..55, _) => Request::Patch {
                 key: format!("m{}", self.world.random_in(0..=2)),
                 value: self.next_mark(),
-                base: last_seen.filter(|_| self.world.random_in(0..=1) == 1),
+                base: last_revision.filter(|_| self.world.random_in(0..=1) == 1),
             },
             (55..62, _) => Request::Delete,
             (62, _) => {
@@ -117,6 +118,7 @@ impl<W: Environment> Contender<W> {
 
     async fn send_and_record(&mut self, name: String, request: Request) {
         let (client, node) = random_client(&self.world);
+        // The moments `called` and `returned` tell the checkers which requests overlapped in time.
         let called = self.world.history().next_moment();
         let result = send(&client, &name, &request).await;
         let answer = result.unwrap_or_else(|error| answer_from_error(&request, &error));
@@ -213,6 +215,7 @@ fn answer_from_error(request: &Request, error: &ClientError) -> Answer {
     }
 }
 
+/// Builds a ConfigMap. `base` is the resourceVersion that the stored object must have for an update to succeed.
 fn config_map(name: &str, content: &Content, base: Option<Revision>) -> Value {
     let mut object = json!({
         "apiVersion": "v1",

@@ -32,22 +32,22 @@ pub(crate) trait Environment: Clone + 'static {
     fn history(&self) -> RefMut<'_, History>;
     /// The record of acknowledged writes.
     fn acknowledged(&self) -> RefMut<'_, Acknowledged>;
-    /// Adds `times` to a coverage counter.
+    /// Adds `times` to a coverage counter. These counters show which situations a run has tested.
     fn count(&self, counter: &str, times: u64);
-    /// Reports that a client saw a property violated.
+    /// Reports that a client saw the cluster violate one of its guarantees.
     fn report_violation(&self, text: String);
-    /// Records that a write was acknowledged, for the measurement of outages.
+    /// Records that a write was acknowledged. This may end an outage, that is, a period in which no write is served.
     fn measure_write(&self, revision: u64);
-    /// The id of the outage that is being measured, if there is one. An outage is a time in which no write is served.
+    /// The id of the outage that is being measured, if there is one.
     fn outage(&self) -> Option<u64>;
 
-    /// Records the acknowledgement of a write that the probe client (`probe.rs`) sent during the given outage.
+    /// Like [`Self::measure_write`], for a write that was sent during the given outage. Such writes come from the
+    /// probe, a client that writes only during outages (`probe.rs`).
     fn measure_probe(&self, _outage: u64, revision: u64) {
         self.measure_write(revision);
     }
 
-    /// Whether this machine's process got all its state from applied changes, and none from a snapshot; false if
-    /// unknown.
+    /// True if it is known that this machine's process has never restored its state from a snapshot.
     fn was_never_restored(&self, _node: &str) -> bool {
         false
     }

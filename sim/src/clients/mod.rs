@@ -1,4 +1,5 @@
-//! Clients that use the cluster over HTTP during the whole run, whatever faults happen, and record what they see.
+//! The simulation's clients. They send HTTP requests to the cluster during the whole run, also during faults, and
+//! record the responses for the checkers.
 
 pub mod contenders;
 mod environment;

@@ -1,8 +1,9 @@
-//! The probe is a client that writes continually during outages, so that a measured run (`sim measure`, `sim chaos`)
-//! shows exactly when writes are served again.
+//! The probe is a client that writes continually during outages, that is, while the cluster serves no writes. So a
+//! measured run (`sim measure`, `sim chaos`) shows exactly when writes are served again.
 //!
-//! The other clients cannot show that moment, because most of them are still waiting for the dead machine. Runs that
-//! are not measured do not use the probe, because it would change their traffic. The probe draws no random numbers.
+//! The other clients cannot show that moment, because most of them are still waiting for a response from the failed
+//! machine. Runs that are not measured do not use the probe, because the probe would add traffic to them. The probe
+//! draws no random numbers, so it does not change the random choices of the other clients.
 
 use std::time::Duration;
 

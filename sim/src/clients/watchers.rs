@@ -1,6 +1,6 @@
-//! Clients that watch ConfigMaps over HTTP. A watcher watches all ConfigMaps, or only those with a label. It begins
-//! with a list or with the initial events. It reconnects to other nodes and continues from its last revision, or
-//! sometimes from a much older revision.
+//! Clients that watch ConfigMaps over HTTP. A watcher watches all ConfigMaps, or only those with a label. A watch
+//! begins at the revision of a list, or with the initial events, or sometimes at a much older revision. The watcher
+//! often reconnects to another node, and then continues from its last revision.
 //!
 //! Watchers record the events that they receive, and `checkers/watches.rs` checks these events. A watcher has no cache:
 //! it remembers only its revision.
@@ -21,7 +21,7 @@ use crate::history::applied::Content;
 use crate::history::{Connection, Watch, WatchEvent, WatcherPosition};
 
 /// Number of watchers; those with an odd number select by label.
-const WATCHERS: usize = 4;
+const WATCHER_COUNT: usize = 4;
 /// Shortest and longest time that a watcher stays connected to one node.
 const CONNECTION_DURATION_MS: (u64, u64) = (500, 15_000);
 /// Shortest and longest pause between two connections.
@@ -33,13 +33,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// One in this many watches begins at an old revision.
 const OLD_START_ONE_IN: u64 = 5;
-/// Such a watch begins at most this many revisions in the past.
+/// The maximum age of that old revision, counted in revisions.
 const OLD_START_REVISIONS_MAX: u64 = 400;
 
 /// Starts the watchers; they stop when [`Environment::should_keep_watching`] becomes false.
 pub(crate) fn start(world: &impl Environment) -> Vec<JoinHandle<()>> {
-    (0..WATCHERS)
+    (0..WATCHER_COUNT)
         .map(|number| {
+            // The label has two values, the `SIDES`. Watcher 1 selects the first value, and watcher 3 the second.
             let side = SIDES[number / 2 % 2].to_owned();
             let watcher = Watcher {
                 world: world.clone(),
@@ -55,6 +56,7 @@ pub(crate) fn start(world: &impl Environment) -> Vec<JoinHandle<()>> {
 struct Watcher<W> {
     world: W,
     number: usize,
+    /// The key and value of the label that this watcher selects.
     selector: Option<(String, String)>,
     /// The watcher has received all changes up to this revision. `None` until it has all initial objects.
     position: Option<Revision>,
@@ -65,7 +67,8 @@ struct Watcher<W> {
 enum ConnectionEnd {
     /// The watcher can continue at another node.
     Resumable,
-    /// The server's history begins after the watcher's revision, or the initial objects were incomplete.
+    /// The watcher must begin a new watch: the server no longer has the needed changes, or the connection ended before
+    /// all initial objects had arrived.
     MustRestart,
 }
 
@@ -149,9 +152,9 @@ impl<W: Environment> Watcher<W> {
             "{CONFIG_MAPS}?watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&{start_query}&{selector_query}"
         );
         let end = match client.watch(&path).await {
-            Ok(lines) => self.read_events(lines, &mut connection).await,
+            Ok(stream) => self.read_events(stream, &mut connection).await,
             Err(error) if error.code() == Some(410) => {
-                self.on_gone(&error.to_string(), &mut connection)
+                self.handle_410_gone(&error.to_string(), &mut connection)
             }
             Err(_) => ConnectionEnd::Resumable,
         };
@@ -165,8 +168,9 @@ impl<W: Environment> Watcher<W> {
         (connection, end)
     }
 
-    /// Handles a 410 Gone. Its message ends with the oldest revision from which a watch can continue, in brackets.
-    fn on_gone(&self, message: &str, connection: &mut Connection) -> ConnectionEnd {
+    /// Handles a 410 Gone. Its message ends with a revision in parentheses: the oldest revision from which a watch can
+    /// continue.
+    fn handle_410_gone(&self, message: &str, connection: &mut Connection) -> ConnectionEnd {
         self.world.count("watch: 410 Gone", 1);
         // A server that never restored a snapshot lacks old changes only because the size of its history is limited.
         let is_due_to_history_limit = self.world.was_never_restored(&connection.node);
@@ -180,7 +184,7 @@ impl<W: Environment> Watcher<W> {
 
     async fn read_events(
         &mut self,
-        mut lines: WatchStream,
+        mut stream: WatchStream,
         connection: &mut Connection,
     ) -> ConnectionEnd {
         let duration = Duration::from_millis(
@@ -190,7 +194,7 @@ impl<W: Environment> Watcher<W> {
         let disconnect_at = Instant::now() + duration;
         let mut last_received = Instant::now();
         while self.world.should_keep_watching() && Instant::now() < disconnect_at {
-            match lines.next(POLL_INTERVAL).await {
+            match stream.next(POLL_INTERVAL).await {
                 Ok(Some(event)) => {
                     last_received = Instant::now();
                     if event["type"] == "ERROR" {
@@ -199,7 +203,7 @@ impl<W: Environment> Watcher<W> {
                             return ConnectionEnd::Resumable;
                         }
                         let message = status["message"].as_str().unwrap_or_default();
-                        return self.on_gone(message, connection);
+                        return self.handle_410_gone(message, connection);
                     }
                     self.record_event(&event, connection);
                 }

@@ -1,7 +1,7 @@
 //! Clients that write during the whole run. Each acknowledged write must be readable from any node at once, and must
 //! still be there at the end.
 //!
-//! They never retry: a write that got an error or no answer may or may not have happened.
+//! The clients never retry a write, because a write that got an error or no answer may still have happened.
 
 use serde_json::json;
 use tokio::task::JoinHandle;
@@ -40,6 +40,7 @@ async fn run_writer(world: impl Environment, writer: usize) {
             if let Some(revision) = revision {
                 world.measure_write(revision);
             }
+            // Recording the write also checks it against the writes that were acknowledged earlier.
             let verdict = world.acknowledged().add(&name, revision);
             if let Err(error) = verdict {
                 world.report_violation(error.to_string());

@@ -1,7 +1,7 @@
 //! `sim bench-core`: measures how many entries per second the consensus core commits, with three members on one thread.
 //!
-//! It includes only the core: no sockets, no encoding, no state machine, no disk. Messages are delivered at once, in
-//! order.
+//! The benchmark includes only the core: no sockets, no encoding, no state machine, no disk. Messages are delivered at
+//! once, in order.
 
 use std::collections::VecDeque;
 use std::io::Write as _;
@@ -46,13 +46,13 @@ impl Cluster {
             ..Configuration::default()
         };
         let cluster = ClusterId { id: 1, epoch: 0 };
-        let peer = |id: &PeerId| {
+        let new_peer = |id: &PeerId| {
             let start = Start::Bootstrap(configuration.clone());
             let rng = StdRng::seed_from_u64(id.0);
             Raft::new(Config::default(), *id, cluster, start, Duration::ZERO, rng)
         };
         Self {
-            peers: members.iter().map(peer).collect(),
+            peers: members.iter().map(new_peer).collect(),
             in_flight: VecDeque::new(),
             now: Duration::ZERO,
             committed: 0,
@@ -80,17 +80,17 @@ impl Cluster {
     }
 
     /// Lets time pass until there is a leader. Returns the leader's index in `peers`.
-    fn elect(&mut self) -> usize {
+    fn run_until_leader_elected(&mut self) -> usize {
         loop {
             self.now += Duration::from_millis(1);
-            self.tick();
+            self.tick_due_peers();
             if let Some(leader) = self.peers.iter().position(|p| p.role() == Role::Leader) {
                 return leader;
             }
         }
     }
 
-    fn tick(&mut self) {
+    fn tick_due_peers(&mut self) {
         for index in 0..self.peers.len() {
             if self.peers[index].deadline() <= self.now {
                 self.step(index, Input::Tick);
@@ -107,7 +107,7 @@ impl Cluster {
 )]
 fn measure(batch_size: usize, seconds: u64) -> f64 {
     let mut cluster = Cluster::new();
-    let leader = cluster.elect();
+    let leader = cluster.run_until_leader_elected();
     let payload = Bytes::from(vec![7; PAYLOAD_BYTES]);
     let began = Instant::now();
     let committed_before = cluster.committed;
@@ -120,7 +120,7 @@ fn measure(batch_size: usize, seconds: u64) -> f64 {
             Input::Propose(proposal_number, vec![payload.clone(); batch_size]),
         );
         cluster.deliver_all();
-        cluster.tick();
+        cluster.tick_due_peers();
     }
     let commits = cluster.committed - committed_before;
     assert_eq!(
@@ -131,7 +131,7 @@ fn measure(batch_size: usize, seconds: u64) -> f64 {
     commits as f64 / began.elapsed().as_secs_f64()
 }
 
-/// Measures all batch sizes and prints the results.
+/// Measures all batch sizes and prints the results. Returns `true` ("passed"), because a benchmark has no pass mark.
 pub fn run(args: &BenchArgs) -> Result<bool> {
     let mut out = std::io::stdout().lock();
     writeln!(

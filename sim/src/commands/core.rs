@@ -1,5 +1,5 @@
-//! `sim core`: simulates only the consensus core and the store. Prints the coverage of many seeds, or the timeline of
-//! one seed.
+//! `sim core`: simulates only the consensus core and the store. Prints either the timeline of one seed, or the coverage
+//! of many seeds: how often each fault and each branch of the protocol happened.
 //!
 //! This file reads the wall clock to show the speed. The runs themselves never read that clock.
 
@@ -45,15 +45,15 @@ pub fn run(args: &CoreArgs) -> Result<bool> {
     let began = wall_clock_now();
     let last_printed_at = Mutex::new(began);
     let is_terminal = std::io::stderr().is_terminal();
-    let print_progress = |done: u64| {
+    let print_progress = |finished_runs: u64| {
         let mut last_printed_at = last_printed_at
             .lock()
             .expect("no holder of the lock panics");
         if is_terminal && last_printed_at.elapsed() >= PROGRESS_INTERVAL {
             *last_printed_at = wall_clock_now();
-            let runs_per_minute = per_minute(done, began.elapsed());
+            let runs_per_minute = per_minute(finished_runs, began.elapsed());
             eprint!(
-                "\r{done} of {} runs, {runs_per_minute:.0} per minute ",
+                "\r{finished_runs} of {} runs, {runs_per_minute:.0} per minute ",
                 args.runs
             );
         }
@@ -64,20 +64,20 @@ pub fn run(args: &CoreArgs) -> Result<bool> {
         // Erases the progress line.
         eprint!("\r\x1b[K");
     }
-    report(args, &batch, began.elapsed())
+    print_report(args, &batch, began.elapsed())
 }
 
 fn per_minute(runs: u64, took: Duration) -> f64 {
     runs as f64 * 60.0 / took.as_secs_f64().max(1e-9)
 }
 
-fn report(args: &CoreArgs, batch: &Batch, took: Duration) -> Result<bool> {
+fn print_report(args: &CoreArgs, batch: &Batch, took: Duration) -> Result<bool> {
     let mut out = std::io::stdout().lock();
     for (kind, title) in [(Kind::Fault, "faults"), (Kind::Branch, "branches")] {
         writeln!(out, "{title}")?;
         let rows = batch.coverage.rows();
-        for (_, _, text, count) in rows.filter(|(_, row_kind, ..)| *row_kind == kind) {
-            writeln!(out, "{count:>14}  {text}")?;
+        for (_, _, description, count) in rows.filter(|(_, row_kind, ..)| *row_kind == kind) {
+            writeln!(out, "{count:>14}  {description}")?;
         }
     }
     writeln!(

@@ -34,9 +34,10 @@ pub struct MeasureArgs {
     json: bool,
 }
 
-/// The samples of one scenario.
+/// The result of all runs of one scenario.
 struct ScenarioResult {
     scenario: &'static Scenario,
+    /// The samples of each figure. A figure is a measured quantity, such as the failover time.
     figures: Figures,
     failed_seeds: Vec<u64>,
 }
@@ -74,13 +75,13 @@ fn measure_scenario(
     bar: Option<&indicatif::ProgressBar>,
 ) -> ScenarioResult {
     let seeds = args.seed..args.seed.saturating_add(args.seeds);
-    let job = |seed| Job {
+    let job_for_seed = |seed| Job {
         scenario,
         seed,
         schedule: None,
-        probes_outages: true,
+        measures_outages: true,
     };
-    let jobs: Vec<Job<'_>> = seeds.map(job).collect();
+    let jobs: Vec<Job<'_>> = seeds.map(job_for_seed).collect();
     let mut result = ScenarioResult {
         scenario,
         figures: Figures::default(),
@@ -135,9 +136,10 @@ fn table(results: &[ScenarioResult]) -> String {
 }
 
 fn to_json(args: &MeasureArgs, result: &ScenarioResult) -> Value {
-    let figure = |(figure, distribution): (Figure, Distribution)| {
+    let figure_to_json = |(figure, distribution): (Figure, Distribution)| {
         let unit = match figure.unit() {
             Unit::Milliseconds => "ms",
+            // By convention, "1" is the unit of a plain number.
             Unit::Count => "1",
         };
         json!({
@@ -154,7 +156,7 @@ fn to_json(args: &MeasureArgs, result: &ScenarioResult) -> Value {
         "firstSeed": args.seed,
         "seeds": args.seeds,
         "failed": result.failed_seeds,
-        "figures": result.figures.distributions().map(figure).collect::<Vec<_>>(),
+        "figures": result.figures.distributions().map(figure_to_json).collect::<Vec<_>>(),
     })
 }
 

@@ -38,7 +38,7 @@ fn progress_bar(length: usize) -> ProgressBar {
     bar
 }
 
-/// Prints the name and description of each scenario.
+/// Prints the name and description of each scenario. Returns `true`, which `main` turns into the exit code 0.
 pub fn list() -> Result<bool> {
     let mut out = std::io::stdout().lock();
     for scenario in ALL {

@@ -1,4 +1,5 @@
-//! `sim repeat`: shows that a run depends only on its seed, by running it in two processes and comparing the traces.
+//! `sim repeat`: shows that a run depends only on its seed. It runs each seed in two processes and compares their
+//! traces (the logs of the runs).
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -31,6 +32,7 @@ pub struct RepeatArgs {
 /// seed were identical.
 pub fn repeat(args: &RepeatArgs) -> Result<bool> {
     if args.once {
+        // This is one of the two child processes that `spawn_traced_run` starts.
         let run_result = play(args.scenario, args.seed);
         let mut out = std::io::BufWriter::new(std::io::stdout().lock());
         for line in &run_result.lines {
@@ -56,7 +58,7 @@ pub fn repeat(args: &RepeatArgs) -> Result<bool> {
 }
 
 fn is_seed_repeatable(scenario: &Scenario, seed: u64) -> Result<bool> {
-    let (first, second) = (
+    let (first_process, second_process) = (
         spawn_traced_run(scenario, seed)?,
         spawn_traced_run(scenario, seed)?,
     );
@@ -70,18 +72,19 @@ fn is_seed_repeatable(scenario: &Scenario, seed: u64) -> Result<bool> {
         let text = String::from_utf8(output.stdout).context("the trace is not UTF-8")?;
         Ok(text.lines().map(str::to_owned).collect())
     };
-    let (first, second) = (read_trace(first)?, read_trace(second)?);
+    let (first_trace, second_trace) = (read_trace(first_process)?, read_trace(second_process)?);
     let mut out = std::io::stdout().lock();
     let name = scenario.name;
-    let Some((line_number, first_line, second_line)) = divergence(&first, &second) else {
-        let lines = first.len();
+    let Some((line_number, first_line, second_line)) = divergence(&first_trace, &second_trace)
+    else {
+        let line_count = first_trace.len();
         writeln!(
             out,
-            "{name} {seed}: two processes gave the same {lines} lines"
+            "{name} {seed}: two processes gave the same {line_count} lines"
         )?;
-        return Ok(lines > 0);
+        return Ok(line_count > 0);
     };
-    for common_line in &first[line_number.saturating_sub(TAIL_LINES)..line_number - 1] {
+    for common_line in &first_trace[line_number.saturating_sub(TAIL_LINES)..line_number - 1] {
         writeln!(out, "  {common_line}")?;
     }
     let end_marker = "(the trace has ended)".to_owned();

@@ -19,12 +19,12 @@ use sim::world::faults::Schedule;
 
 use super::{TAIL_LINES, parallel_jobs, parse_scenario, progress_bar};
 
-/// Without a progress bar, batches of more than [`LISTED_RUNS_MAX`] runs print their progress in steps of this many
-/// percent.
+/// A batch is all runs of one `sim run`. If a batch has more than [`LISTED_RUNS_MAX`] runs and no progress bar, it
+/// prints a progress line each time that this percentage of its runs has finished.
 const PROGRESS_STEP_PERCENT: usize = 5;
 /// Batches of at most this size print one line per run.
 const LISTED_RUNS_MAX: usize = 50;
-/// A batch ends after this many failures, because more of them show nothing new.
+/// A batch ends after this many failures, because further failures show nothing new.
 const FAILURES_MAX: usize = 10;
 /// Makes [`play_with`] record a trace.
 const WITH_TRACE: bool = true;
@@ -68,7 +68,8 @@ struct Totals {
     took: Duration,
     /// The scenario, seed and failure message of each failed run.
     failed: Vec<(&'static Scenario, u64, String)>,
-    /// Coverage by scenario, because each scenario has its own required coverage counters.
+    /// How often each fault and each noteworthy event happened. The counters are kept by scenario, because each
+    /// scenario requires different counters to be above zero.
     coverage: BTreeMap<&'static str, Coverage>,
 }
 
@@ -84,6 +85,7 @@ impl RunArgs {
     /// Checks combinations of options, which the parsers of single options cannot check.
     pub fn check(&self) -> Result<(), String> {
         if self.schedule.is_some() {
+            // The schedule (the list of random faults) is empty if a scenario injects only fixed faults.
             let has_fixed_faults =
                 |scenario: &&Scenario| scenario.plan(self.seed).schedule.is_empty();
             if let Some(scenario) = self.scenarios().into_iter().find(has_fixed_faults) {
@@ -114,7 +116,7 @@ pub fn run(args: &RunArgs) -> Result<bool> {
                 scenario,
                 seed,
                 schedule,
-                probes_outages: false,
+                measures_outages: false,
             })
         })
         .collect();
@@ -131,14 +133,14 @@ pub fn run(args: &RunArgs) -> Result<bool> {
         write_trace(args, &play_with(scenario, seed, schedule, WITH_TRACE))?;
     }
     print_summary(args, &scenarios, &totals)?;
-    // With an explicit schedule, a scenario is not required to reach its coverage counters.
+    // With `--schedule`, a scenario's required coverage counters may stay at zero.
     if args.schedule.is_none() && args.seeds >= FULL_COVERAGE_SEEDS_MIN {
         has_passed &= check_coverage(args, &scenarios, &totals);
     }
     Ok(has_passed)
 }
 
-/// Prints the required coverage counters that each scenario did not reach. Returns true if none is missing.
+/// Prints each scenario's required coverage counters that stayed at zero. Returns true if there are none.
 fn check_coverage(args: &RunArgs, scenarios: &[&'static Scenario], totals: &Totals) -> bool {
     let mut is_covered = true;
     for scenario in scenarios {
@@ -166,8 +168,9 @@ fn play_and_report(args: &RunArgs, jobs: &[Job<'_>]) -> Result<Totals> {
     let mut print_error = None;
     play_all(jobs, parallel_jobs(args.jobs), |job, run_result| {
         totals.add(job, &run_result);
-        let result = report(args, job, &run_result, jobs.len(), &totals, bar.as_ref());
+        let result = print_run_result(args, job, &run_result, jobs.len(), &totals, bar.as_ref());
         print_error = result.err();
+        // The batch continues while this is true.
         print_error.is_none() && totals.failed.len() < FAILURES_MAX
     });
     if let Some(bar) = bar {
@@ -221,7 +224,7 @@ impl Totals {
 }
 
 /// Prints the result of one run.
-fn report(
+fn print_run_result(
     args: &RunArgs,
     job: &Job<'_>,
     run_result: &RunResult,
@@ -236,8 +239,8 @@ fn report(
     );
     let mut text = Vec::new();
     if args.verbose {
-        let traced = play_with(job.scenario, seed, job.schedule, WITH_TRACE);
-        for line in &traced.lines {
+        let traced_run = play_with(job.scenario, seed, job.schedule, WITH_TRACE);
+        for line in &traced_run.lines {
             writeln!(text, "{line}")?;
         }
     }
@@ -265,8 +268,10 @@ fn report(
         bar.inc(1);
     } else {
         print!("{text}");
-        let step = |runs: usize| runs * 100 / PROGRESS_STEP_PERCENT / total_runs.max(1);
-        if total_runs > LISTED_RUNS_MAX && step(totals.runs) != step(totals.runs - 1) {
+        let progress_step = |runs: usize| runs * 100 / PROGRESS_STEP_PERCENT / total_runs.max(1);
+        if total_runs > LISTED_RUNS_MAX
+            && progress_step(totals.runs) != progress_step(totals.runs - 1)
+        {
             eprintln!(
                 "{}/{total_runs}: {}",
                 totals.runs,
@@ -284,15 +289,15 @@ fn schedule_option(schedule: Option<&Schedule>) -> String {
 /// Runs a failed seed again with a trace, prints the trace's end, and shrinks the schedule if requested.
 fn explain_failure(args: &RunArgs, scenario: &'static Scenario, seed: u64) -> Result<()> {
     let schedule = args.schedule.as_ref();
-    let traced = play_with(scenario, seed, schedule, WITH_TRACE);
+    let traced_run = play_with(scenario, seed, schedule, WITH_TRACE);
     ensure!(
-        traced.failure.is_some(),
+        traced_run.failure.is_some(),
         "{} {seed} failed, and does not when it is traced: the simulation is not deterministic",
         scenario.name
     );
-    write_trace(args, &traced)?;
+    write_trace(args, &traced_run)?;
     if !args.verbose {
-        for line in &traced.lines[traced.lines.len().saturating_sub(TAIL_LINES)..] {
+        for line in &traced_run.lines[traced_run.lines.len().saturating_sub(TAIL_LINES)..] {
             println!("{line}");
         }
     }
@@ -301,32 +306,32 @@ fn explain_failure(args: &RunArgs, scenario: &'static Scenario, seed: u64) -> Re
     }
     let full_schedule = schedule.map_or_else(|| scenario.plan(seed).schedule, Clone::clone);
     let mut tries = 0_u64;
-    let smallest = minimise(&full_schedule, |smaller| {
+    let smallest_schedule = minimise(&full_schedule, |smaller_schedule| {
         tries += 1;
-        let fails = play_with(scenario, seed, Some(smaller), WITHOUT_TRACE)
+        let fails = play_with(scenario, seed, Some(smaller_schedule), WITHOUT_TRACE)
             .failure
             .is_some();
         eprintln!(
             "try {tries}: {} faults, {}",
-            smaller.len(),
+            smaller_schedule.len(),
             if fails { "fails" } else { "holds" }
         );
         fails
     });
-    let failure = play_with(scenario, seed, Some(&smallest), WITHOUT_TRACE).failure;
+    let failure = play_with(scenario, seed, Some(&smallest_schedule), WITHOUT_TRACE).failure;
     println!(
         "{} of {} faults are needed:",
-        smallest.len(),
+        smallest_schedule.len(),
         full_schedule.len()
     );
-    for planned in smallest.faults() {
-        println!("  {planned}");
+    for fault in smallest_schedule.faults() {
+        println!("  {fault}");
     }
     println!("with them: {}", failure.unwrap_or_default());
     println!(
         "repeat it with: {}{}",
         repeat_command(scenario, seed),
-        schedule_option(Some(&smallest))
+        schedule_option(Some(&smallest_schedule))
     );
     Ok(())
 }
@@ -362,7 +367,8 @@ fn print_summary(args: &RunArgs, scenarios: &[&'static Scenario], totals: &Total
     Ok(())
 }
 
-/// The faults of a scenario in one line: `leader_lost: 20 faults: lose 20`.
+/// A line with a scenario's name, its number of faults, and the number of each kind of fault. For example,
+/// `leader_lost: 20 faults: lose 20` counts 20 faults of the kind `lose`.
 fn fault_summary(scenario: &Scenario, totals: &Totals) -> String {
     let coverage = totals.coverage_of(scenario);
     let counters = coverage.iter();

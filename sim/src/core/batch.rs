@@ -1,4 +1,5 @@
-//! Runs many seeds on several threads, and collects their coverage and the first failure.
+//! Runs many seeds on several threads, and collects the first failure and the coverage (how often each fault and each
+//! branch of the protocol happened).
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -54,8 +55,9 @@ impl Batch {
     }
 }
 
-/// Runs the seeds until one fails. `progress` gets the number of finished runs, from any thread.
-pub fn run(seeds: Range<u64>, threads: usize, progress: &(dyn Fn(u64) + Sync)) -> Batch {
+/// Runs the seeds until one fails. After each run, one of the threads calls `on_progress` with the number of finished
+/// runs.
+pub fn run(seeds: Range<u64>, threads: usize, on_progress: &(dyn Fn(u64) + Sync)) -> Batch {
     let next_seed = AtomicU64::new(seeds.start);
     let has_failed = AtomicBool::new(false);
     let total = Mutex::new(Batch::default());
@@ -71,7 +73,7 @@ pub fn run(seeds: Range<u64>, threads: usize, progress: &(dyn Fn(u64) + Sync)) -
                     has_failed.fetch_or(outcome.failure.is_some(), Ordering::Relaxed);
                     let mut total = total.lock().expect("no holder of the lock panics");
                     total.add(outcome);
-                    progress(total.runs);
+                    on_progress(total.runs);
                 }
             });
         }

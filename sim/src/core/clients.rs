@@ -1,8 +1,9 @@
 //! [`Clients`]: the simulated clients. They write through the peer that seems to be the leader, and retry with the same
-//! proposal id. They read from any peer, and they watch.
+//! proposal id. They also read and watch at any peer.
 //!
-//! A write is acknowledged only when the peer that accepted the write applies an entry with the write's index and term.
-//! The checkers compare the cluster's later state with the responses that clients received.
+//! The peer that accepts a write gives it an index and a term. The write is acknowledged only when that peer applies an
+//! entry with this index and term. The checkers compare the cluster's later state with the responses that clients
+//! received.
 
 use std::collections::BTreeMap;
 
@@ -33,15 +34,17 @@ struct Write {
 /// Pending requests.
 #[derive(Debug, Default)]
 pub struct Clients {
-    /// The last number that was given to a write, or used as the tag of a request.
+    /// One counter numbers both the writes and the tags that identify requests to a peer. This is its last value.
     last_number: u64,
     /// Writes that are not acknowledged, by their number.
     unacknowledged: BTreeMap<u64, Write>,
     /// The numbers of the writes in each proposal that the core has not answered yet.
     proposed: BTreeMap<Tag, Vec<u64>>,
-    /// The term and number of the accepted writes that wait for a peer to apply an index.
+    /// Accepted writes that wait to be applied. Maps (peer, log index) to the (term, number) of each such write.
     waiting: BTreeMap<(PeerId, Index), Vec<(Term, u64)>>,
+    /// Checks that reads are linearizable.
     pub(super) reads: Reads,
+    /// Checks that no acknowledged write is lost.
     pub(super) acknowledged: Acknowledged,
 }
 
@@ -67,7 +70,7 @@ impl World {
         };
         match self.rng.random_range(0..100) {
             0..40 => {
-                let likely_leader = self.self_declared_leader().unwrap_or(peer);
+                let likely_leader = self.random_self_declared_leader().unwrap_or(peer);
                 let to = if self.chance_per_mille(800) {
                     likely_leader
                 } else {
@@ -80,7 +83,7 @@ impl World {
                 };
                 self.write(to, count);
             }
-            40..50 => self.retry(peer),
+            40..50 => self.retry_random_write(peer),
             50..75 => self.read(peer),
             75..92 => {
                 // A peer that wrongly believes that it is the leader must notice its mistake when it gets a read.
@@ -94,11 +97,11 @@ impl World {
 
     /// Proposes new commands to a peer.
     pub(super) fn write(&mut self, to: PeerId, count: usize) {
-        let numbers: Vec<u64> = (0..count).map(|_| self.new_command()).collect();
-        self.propose(to, numbers);
+        let write_numbers: Vec<u64> = (0..count).map(|_| self.new_command()).collect();
+        self.propose(to, write_numbers);
     }
 
-    fn propose(&mut self, to: PeerId, numbers: Vec<u64>) {
+    fn propose(&mut self, to: PeerId, write_numbers: Vec<u64>) {
         let is_leader = self
             .peers
             .get(&to)
@@ -107,12 +110,12 @@ impl World {
             .increment_if(Counter::ProposedToFollower, !is_leader);
         let tag = self.clients.next_number();
         let unacknowledged = &self.clients.unacknowledged;
-        let payloads = numbers
+        let payloads = write_numbers
             .iter()
             .filter_map(|number| unacknowledged.get(number));
         let payloads: Vec<Bytes> = payloads.map(|write| write.command.clone()).collect();
         let count = payloads.len();
-        self.clients.proposed.insert(tag, numbers);
+        self.clients.proposed.insert(tag, write_numbers);
         self.step(
             to,
             Input::Propose(tag, payloads),
@@ -120,7 +123,7 @@ impl World {
         );
     }
 
-    fn retry(&mut self, peer: PeerId) {
+    fn retry_random_write(&mut self, peer: PeerId) {
         let Some(number) = self
             .clients
             .unacknowledged
@@ -130,7 +133,7 @@ impl World {
         else {
             return;
         };
-        let to = self.self_declared_leader().unwrap_or(peer);
+        let to = self.random_self_declared_leader().unwrap_or(peer);
         self.coverage.increment(Counter::Retried);
         self.propose(to, vec![number]);
     }
@@ -140,10 +143,10 @@ impl World {
     fn new_command(&mut self) -> u64 {
         let number = self.clients.next_number();
         let mut keys = KEYS.choose_multiple(&mut self.rng, 2).copied();
-        let (first, second) = (keys.next().unwrap_or("a"), keys.next());
-        let second = second.filter(|_| self.rng.random_ratio(1, 4));
+        let (first_key, second_key) = (keys.next().unwrap_or("a"), keys.next());
+        let second_key = second_key.filter(|_| self.rng.random_ratio(1, 4));
         let mut operations = Vec::new();
-        for key in std::iter::once(first).chain(second) {
+        for key in std::iter::once(first_key).chain(second_key) {
             let key = key.to_owned();
             operations.push(if self.rng.random_ratio(1, 6) {
                 Operation::Delete { key }
@@ -158,12 +161,12 @@ impl World {
                 .state_checker
                 .model
                 .rows
-                .get(first)
+                .get(first_key)
                 .map_or(0, |row| row.mod_revision);
             // An offset of 1 makes the comparison fail, unless the key changes in the meantime.
             let revision_offset = u64::from(self.rng.random_ratio(1, 3));
             compare.push(Compare {
-                key: first.to_owned(),
+                key: first_key.to_owned(),
                 mod_revision: current_revision + revision_offset,
             });
         }
@@ -199,10 +202,10 @@ impl World {
     }
 
     fn watch(&mut self, peer: PeerId) {
-        let Some(node) = self.peers.get(&peer) else {
+        let Some(peer_state) = self.peers.get(&peer) else {
             return;
         };
-        let machine = &node.machine;
+        let machine = &peer_state.machine;
         let after = self.rng.random_range(0..=machine.store.revision());
         let prefix = *["", "a", "a/", "b/"].choose(&mut self.rng).unwrap_or(&"");
         match watches::check(peer, machine, &self.state_checker.changes, (after, prefix)) {
@@ -217,11 +220,11 @@ impl World {
         if let Err(refusal) = &answer {
             self.count_refusal(refusal);
         }
-        let Some(numbers) = self.clients.proposed.remove(&tag) else {
+        let Some(write_numbers) = self.clients.proposed.remove(&tag) else {
             return;
         };
-        if let Ok((first, term)) = answer {
-            for (index, number) in (first..).zip(numbers) {
+        if let Ok((first_index, term)) = answer {
+            for (index, number) in (first_index..).zip(write_numbers) {
                 let waiting = self.clients.waiting.entry((peer, index)).or_default();
                 waiting.push((term, number));
             }
@@ -249,6 +252,7 @@ impl World {
         if let Some(Applied { outcome, events }) = applied {
             let is_conflict = matches!(outcome, Outcome::Conflict { .. });
             self.coverage.increment_if(Counter::Conflicted, is_conflict);
+            // A repeated proposal yields no events, and gets the revision of its first execution.
             let is_earlier_revision = matches!(outcome, Outcome::Committed { revision } if *revision < self.state_checker.model.revision);
             self.coverage
                 .increment_if(Counter::Repeated, events.is_empty() && is_earlier_revision);
@@ -261,7 +265,7 @@ impl World {
                 self.coverage.increment(Counter::ProposalLost);
                 continue;
             }
-            // If the write is missing here, another peer has already acknowledged it, and this entry is a retry.
+            // If the write is not in `unacknowledged`, it was acknowledged earlier, and this entry is a retry.
             if let Some(write) = self.clients.unacknowledged.remove(&number) {
                 self.coverage.increment(Counter::Acknowledged);
                 let position = (index, term);

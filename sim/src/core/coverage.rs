@@ -27,6 +27,8 @@ pub enum Kind {
     Branch,
 }
 
+// In these texts, an incarnation is one process of a node, and an epoch is a generation of the cluster. "The plan" is
+// the product's `plan_membership`. To "stand" means to become a candidate.
 counters! {
     Fault Lost "messages lost"
     Fault Duplicated "messages doubled"
@@ -119,7 +121,7 @@ impl Coverage {
         self.add(counter, u64::from(condition));
     }
 
-    /// Counts how much the core's own counters grew in a step. `before` has their values before the step.
+    /// Adds the growth of the consensus core's own counters during one step. `before` has their values before the step.
     pub fn count_step(&mut self, before: &Counters, raft: &Raft) {
         let after = raft.counters();
         for (counter, before, after) in [

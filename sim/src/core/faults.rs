@@ -1,8 +1,9 @@
-//! Injects random faults every few milliseconds: crashes, pauses, cut network links, wrong clocks, wrong reports of
-//! dead peers, and foreign messages.
+//! Injects random faults every few milliseconds: crashes, pauses, cut network links, wrong clocks, false reports that a
+//! peer is unreachable, and foreign messages (those meant for another peer or cluster).
 //!
 //! Any fault may happen at any time, with one exception: a crash must leave a living quorum in every configuration that
-//! any peer knows. Only a new epoch could recover from a lost quorum, and `sim core` does not test new epochs.
+//! any peer knows. Only a new epoch (a new generation of the cluster) could recover from a lost quorum, and `sim core`
+//! does not test new epochs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use super::parameters::ELECTION_TIMEOUT;
 use super::peer::{CORRECT_RATE, Clock};
 use super::world::{CLUSTER, World};
 
-/// The furthest that a clock jumps.
+/// The largest jump of a clock.
 const JUMP_MAX: Duration = Duration::from_millis(400);
 /// Maximum number of peers in one run, dead ones included.
 pub const PEERS_MAX: u64 = 9;
@@ -38,12 +39,13 @@ impl World {
         if self.chance_per_mille(self.parameters.membership_change_chance) {
             self.change_membership();
         }
-        if self.parameters.follows_plan {
-            self.maybe_follow_plan();
+        if self.parameters.follows_membership_plan {
+            self.maybe_follow_membership_plan();
         }
         if self.chance_per_mille(self.parameters.transfer_chance) {
             self.request_transfer();
         }
+        // These reports have no chance of their own; they share the chance of transfers.
         if self.chance_per_mille(self.parameters.transfer_chance) {
             self.report_unreachable();
         }
@@ -52,7 +54,7 @@ impl World {
         }
         if self.chance_per_mille(self.parameters.repair_chance) && !self.cut_links.is_empty() {
             self.coverage.increment(Counter::CutsRepaired);
-            self.note(|_| "mend".into());
+            self.trace_event(|_| "mend".into());
             self.cut_links.clear();
         }
         if self.chance_per_mille(self.parameters.clock_jump_chance) {
@@ -67,7 +69,10 @@ impl World {
     }
 
     fn request_transfer(&mut self) {
-        if let (Some(from), Some(to)) = (self.self_declared_leader(), self.random_running_peer()) {
+        if let (Some(from), Some(to)) = (
+            self.random_self_declared_leader(),
+            self.random_running_peer(),
+        ) {
             self.coverage.increment(Counter::TransferAsked);
             self.step(from, Input::Transfer(to), Cause::new(CauseKind::Other));
         }
@@ -96,7 +101,7 @@ impl World {
             let pair: Vec<PeerId> = pair.collect();
             if let [from, to] = pair[..] {
                 self.coverage.increment(Counter::CutOneWay);
-                self.note(|_| format!("cut n{}→n{}", from.0, to.0));
+                self.trace_event(|_| format!("cut n{}→n{}", from.0, to.0));
                 self.cut_links.insert((from, to));
             }
             return;
@@ -106,22 +111,25 @@ impl World {
             .choose_multiple(&mut self.rng, isolated_count)
             .copied();
         let mut isolated: BTreeSet<PeerId> = isolated.collect();
-        // An isolated leader writes entries that others must replace later.
+        // Often isolate the leader, because it then writes entries that the next leader must replace.
         if self.chance_per_mille(500)
-            && let Some(leader) = self.self_declared_leader()
+            && let Some(leader) = self.random_self_declared_leader()
         {
             isolated = [leader].into();
         }
         self.coverage.increment(Counter::CutOff);
-        self.note(|_| format!("cut off {isolated:?}"));
-        let is_reported = self.chance_per_mille(300);
+        self.trace_event(|_| format!("cut off {isolated:?}"));
+        let should_report_unreachable = self.chance_per_mille(300);
         for from in &peers {
             for to in &peers {
                 if isolated.contains(from) == isolated.contains(to) {
                     continue;
                 }
                 self.cut_links.insert((*from, *to));
-                if is_reported && self.chance_per_mille(500) && !self.peers[from].paused {
+                if should_report_unreachable
+                    && self.chance_per_mille(500)
+                    && !self.peers[from].paused
+                {
                     self.coverage.increment(Counter::FalseUnreachableReport);
                     self.step(*from, Input::Unreachable(*to), Cause::new(CauseKind::Other));
                 }
@@ -134,14 +142,14 @@ impl World {
         let Some(victim) = self.peers.keys().copied().choose(&mut self.rng) else {
             return;
         };
-        if !self.survives_without(victim) {
+        if !self.has_quorums_without(victim) {
             return;
         }
         let is_leader = self.peers[&victim].raft.role() == Role::Leader;
         self.coverage.increment(Counter::Crashed);
         self.coverage
             .increment_if(Counter::CrashedLeader, is_leader);
-        self.note(|_| format!("n{} dies", victim.0));
+        self.trace_event(|_| format!("n{} dies", victim.0));
         self.peers.remove(&victim);
         self.dead.insert(victim);
         self.clients.forget(victim);
@@ -155,7 +163,7 @@ impl World {
                 );
             }
         }
-        if self.parameters.follows_plan && self.next_peer_id <= PEERS_MAX {
+        if self.parameters.follows_membership_plan && self.next_peer_id <= PEERS_MAX {
             self.add_peer();
         }
     }
@@ -168,8 +176,9 @@ impl World {
         peer
     }
 
-    /// Whether every configuration in a log, or in a message in flight, keeps a living quorum without this peer.
-    fn survives_without(&self, victim: PeerId) -> bool {
+    /// Whether every configuration still has a living quorum without `victim`. This covers the configurations in logs
+    /// and in undelivered messages.
+    fn has_quorums_without(&self, victim: PeerId) -> bool {
         let is_alive = |peer: PeerId| peer != victim && self.peers.contains_key(&peer);
         let keeps_quorum = |configuration: &Configuration| {
             configuration.voters.is_empty() || is_quorum(configuration, is_alive)
@@ -189,7 +198,7 @@ impl World {
             return;
         };
         let pause = self.random_up_to(ELECTION_TIMEOUT * 4);
-        self.note(|_| format!("n{} pauses for {} ms", id.0, pause.as_millis()));
+        self.trace_event(|_| format!("n{} pauses for {} ms", id.0, pause.as_millis()));
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
@@ -209,7 +218,7 @@ impl World {
         peer.paused = false;
         let inbox = std::mem::take(&mut peer.inbox);
         self.coverage.increment(Counter::Resumed);
-        self.note(|_| format!("n{} goes on", id.0));
+        self.trace_event(|_| format!("n{} goes on", id.0));
         let should_tick_first = self.chance_per_mille(500);
         if should_tick_first {
             self.step(id, Input::Tick, Cause::new(CauseKind::Tick));
@@ -222,7 +231,7 @@ impl World {
 
     fn jump_clock(&mut self) {
         let distance = self.random_up_to(JUMP_MAX);
-        let is_ahead = self.chance_per_mille(600);
+        let jumps_ahead = self.chance_per_mille(600);
         let Some(id) = self.random_running_peer() else {
             return;
         };
@@ -232,20 +241,20 @@ impl World {
         };
         let (reading, rate_per_mille) =
             (peer.clock.local_time_at(now), peer.clock.rate_per_mille());
-        let new_reading = if is_ahead {
+        let new_reading = if jumps_ahead {
             reading + distance
         } else {
             reading.saturating_sub(distance.min(jump_back_max))
         };
         peer.clock.set(now, new_reading, rate_per_mille);
         peer.next_tick_at = peer.clock.true_time_of(peer.raft.deadline()).max(now);
-        let counter = if is_ahead {
+        let counter = if jumps_ahead {
             Counter::ClockAhead
         } else {
             Counter::ClockBack
         };
         self.coverage.increment(counter);
-        self.note(|_| {
+        self.trace_event(|_| {
             format!(
                 "n{}'s clock jumps from {reading:?} to {new_reading:?}",
                 id.0
@@ -300,7 +309,7 @@ impl World {
                 ..CLUSTER
             }
         } else {
-            // The previous epoch, or the next one, which this peer does not know.
+            // Chooses the previous or the next epoch at random.
             let epoch = CLUSTER.epoch + 1 - 2 * u64::from(self.rng.random::<bool>());
             ClusterId { epoch, ..CLUSTER }
         };
@@ -329,7 +338,7 @@ impl World {
 
     /// Ends every fault: repairs the network, resumes all paused peers, and corrects all clocks.
     pub(super) fn end_faults(&mut self) {
-        self.note(|_| "calm".into());
+        self.trace_event(|_| "calm".into());
         self.parameters = self.parameters.without_faults();
         self.cut_links.clear();
         for id in self.peers.keys().copied().collect::<Vec<_>>() {

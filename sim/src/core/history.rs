@@ -1,7 +1,8 @@
-//! [`History`]: remembers all peers, dead ones included: their log entries, votes and configurations. It also remembers
-//! the committed entries.
+//! [`History`]: remembers the log entries, votes and configurations of all peers, including dead peers. It also
+//! remembers the committed entries.
 //!
-//! `History` only records; the checkers judge. After a step it reads only the part of the log that may have changed.
+//! `History` only records; the checkers judge. After a step (one input to one peer), `History` reads only the part of
+//! the log that may have changed.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use kagero::raft::{
 
 use super::checkers::{Cause, StateBefore};
 
-/// The log of one peer, as the terms of its entries. It keeps entries that the peer has compacted.
+/// The term of each entry in one peer's log. Entries stay here after the peer has compacted them.
 #[derive(Clone, Debug)]
 pub struct PeerLog {
     /// Everything up to this index came with a snapshot or with the bootstrap.
@@ -69,6 +70,7 @@ pub struct History {
     logs: BTreeMap<PeerId, PeerLog>,
     /// The candidate that got a peer's vote, by peer and term.
     pub votes: BTreeMap<(PeerId, Term), PeerId>,
+    /// Every configuration that was ever written, by the index and term of its entry.
     configurations: BTreeMap<(Index, Term), Configuration>,
     committed_configurations: Vec<(Index, Configuration)>,
     /// The committed entries, from [`BOOTSTRAP_INDEX`] + 1 on.
@@ -102,7 +104,7 @@ impl History {
         self.logs.get(&peer)
     }
 
-    /// The highest index that any peer has returned as committed.
+    /// The highest index that any peer has reported as committed.
     pub fn committed_up_to(&self) -> Index {
         BOOTSTRAP_INDEX + self.committed.len() as Index
     }
@@ -161,7 +163,7 @@ impl History {
         }
         for index in from..=log.last() {
             let Some(entry) = log.get(index) else {
-                // The entry is already compacted. If it arrived in this step, it is in `ready`.
+                // The peer has already compacted the entry. If the entry arrived in this step, it is in `ready`.
                 let entry = ready.committed.iter().find(|entry| entry.index == index);
                 if let Some(entry) = entry {
                     peer_log.write(index, entry.term);
@@ -195,8 +197,8 @@ impl History {
         }
     }
 
-    /// Records an entry that a peer in `term` returned as committed. If the entry is already recorded, only its
-    /// `commit_term` may be lowered.
+    /// Records an entry that a peer reported as committed; `term` is that peer's current term. If the entry is already
+    /// recorded, only its `commit_term` may be lowered.
     pub fn commit(&mut self, entry: &Entry, term: Term) {
         let next = self.committed_up_to() + 1;
         if entry.index == next {

@@ -10,18 +10,18 @@ use super::world::World;
 /// Maximum time from the last fault until everything works: thirty election timeouts.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often to check whether everything works.
-const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// A client writes once in this many checks.
-const CHECKS_PER_WRITE: u64 = 5;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// While the simulation waits, a client writes once in this many polls.
+const POLLS_PER_WRITE: u64 = 5;
 
 impl World {
-    /// Waits until everything works; returns how long that took.
+    /// Ends the faults, waits until the cluster is healthy, and checks the final state. Returns how long the wait took.
     pub(super) fn wait_until_healthy(&mut self) -> Duration {
         let began = self.now;
         self.end_faults();
-        self.end_requests();
+        self.stop_requests_and_faults();
         let committed_before = self.history.committed_up_to();
-        let mut check_count = 0;
+        let mut poll_count = 0;
         while self.failure.is_none() && !self.has_reached_step_limit() {
             if self.history.committed_up_to() > committed_before && self.is_healthy() {
                 break;
@@ -34,14 +34,14 @@ impl World {
                 );
                 break;
             }
-            check_count += 1;
-            if check_count % CHECKS_PER_WRITE == 0
+            poll_count += 1;
+            if poll_count % POLLS_PER_WRITE == 0
                 && let Some(leader) = self.leader()
             {
                 let command_count = 1;
                 self.write(leader, command_count);
             }
-            let until = self.now + CHECK_INTERVAL;
+            let until = self.now + POLL_INTERVAL;
             self.run_until(until);
         }
         self.audit_logs();
@@ -53,24 +53,24 @@ impl World {
     fn leader(&self) -> Option<PeerId> {
         let leaders = self.peers.iter();
         let leaders = leaders.filter(|(id, peer)| peer.raft.leader() == Some(**id));
-        let highest = leaders.max_by_key(|(_, peer)| peer.raft.term());
-        highest.map(|(id, _)| *id)
+        let newest_leader = leaders.max_by_key(|(_, peer)| peer.raft.term());
+        newest_leader.map(|(id, _)| *id)
     }
 
-    /// Whether a leader has committed its whole log, including an entry of its own term, and every living member
-    /// follows it and has applied the same entries. No member may have an unanswered read.
+    /// Whether the cluster is healthy. The leader must have committed its whole log, including an entry of its own
+    /// term. Every living member must follow the leader, have applied the same entries, and have no pending read.
     fn is_healthy(&self) -> bool {
         let Some(leader) = self.leader().and_then(|id| self.peers.get(&id)) else {
             return false;
         };
         let log = leader.raft.log();
         let configuration = log.configuration();
-        let is_settled = log.commit() == log.last()
+        let is_leader_settled = log.commit() == log.last()
             && log.last_term() == leader.raft.term()
             && !configuration.is_joint()
             && configuration.is_voter(leader.raft.id());
         let members = configuration.members().filter_map(|id| self.peers.get(&id));
-        is_settled
+        is_leader_settled
             && self
                 .clients
                 .reads
@@ -82,7 +82,8 @@ impl World {
             })
     }
 
-    /// Checks that no acknowledged write is lost, and that the leader's store equals the model.
+    /// Checks that no acknowledged write is lost, and that the leader's store equals the model (a simple reference
+    /// store).
     fn check_final_state(&mut self) {
         let Some((id, leader)) = self
             .leader()
@@ -90,12 +91,13 @@ impl World {
         else {
             return;
         };
-        let applied = (leader.machine.applied, &leader.machine.store);
+        let index_and_store = (leader.machine.applied, &leader.machine.store);
         let state_verdict = self.state_checker.compare(id, &leader.machine.store);
-        let durability_verdict =
-            self.clients
-                .acknowledged
-                .check(&self.state_checker.model, &self.history, applied);
+        let durability_verdict = self.clients.acknowledged.check(
+            &self.state_checker.model,
+            &self.history,
+            index_and_store,
+        );
         for (property, verdict) in [
             ("state_machine", state_verdict),
             ("acknowledged", durability_verdict),

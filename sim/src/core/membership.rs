@@ -1,5 +1,5 @@
 //! Changes the membership. A run makes either random changes, or only the changes that the product's `plan_membership`
-//! asks for.
+//! (the "membership plan") asks for.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,33 +11,34 @@ use rand::seq::IteratorRandom;
 use super::checkers::{Cause, CauseKind};
 use super::coverage::Counter;
 use super::faults::PEERS_MAX;
-use super::world::{World, contact};
+use super::world::{World, fake_address};
 
 // Limits for the membership plan. They are lower than the product's defaults.
 const MEMBER_SILENT_MAX: Duration = Duration::from_millis(400);
+/// A standby is a member that does not vote, but has the state and can become a voter at once.
 const STANDBYS_MAX: usize = 1;
 const VOTERS_WANTED: usize = 3;
-/// The tag of all requests for a change. No client waits for the answer.
+/// A tag matches an answer to its request. Nobody waits for the answer to a change, so all changes use this tag.
 const UNUSED_TAG: u64 = 0;
 /// The chance, per mille, that the membership plan is consulted each time that faults are injected.
 const PLAN_PER_MILLE: u32 = 200;
 
 impl World {
-    /// Requests a random change from a peer that believes it is the leader. All properties must hold, whichever change
-    /// is requested.
+    /// Requests a random change from a peer that believes it is the leader. No change may make a checker fail, even if
+    /// the change is unwise.
     pub(super) fn change_membership(&mut self) {
-        let Some(leader) = self.self_declared_leader() else {
+        let Some(leader) = self.random_self_declared_leader() else {
             return;
         };
-        let Some(node) = self.peers.get(&leader) else {
+        let Some(leader_peer) = self.peers.get(&leader) else {
             return;
         };
-        let configuration = node.raft.log().configuration().clone();
+        let configuration = leader_peer.raft.log().configuration().clone();
         let change = match self.rng.random_range(0..8) {
             0..4 if self.next_peer_id <= PEERS_MAX => {
                 let peer = self.add_peer();
                 self.coverage.increment(Counter::LearnerAdded);
-                Change::AddLearner(peer, contact(peer))
+                Change::AddLearner(peer, fake_address(peer))
             }
             4 => {
                 self.coverage.increment(Counter::LearnersRemoved);
@@ -63,20 +64,21 @@ impl World {
     }
 
     /// Sometimes asks the product's membership plan for a change, as a real leader does.
-    pub(super) fn maybe_follow_plan(&mut self) {
+    pub(super) fn maybe_follow_membership_plan(&mut self) {
         if !self.chance_per_mille(PLAN_PER_MILLE) {
             return;
         }
         if self.peers.len() < VOTERS_WANTED + STANDBYS_MAX && self.next_peer_id <= PEERS_MAX {
             self.add_peer();
         }
-        let Some(leader) = self.self_declared_leader() else {
+        let Some(leader) = self.random_self_declared_leader() else {
             return;
         };
-        let Some(node) = self.peers.get(&leader) else {
+        let Some(leader_peer) = self.peers.get(&leader) else {
             return;
         };
-        let status = node.raft.status(node.local_time);
+        let status = leader_peer.raft.status(leader_peer.local_time);
+        // Each item is (peer, proven_dead).
         let living = self.peers.keys().map(|peer| (*peer, false));
         let dead = self.dead.iter().map(|peer| (*peer, true));
         let candidates: BTreeMap<PeerId, MemberCandidate> = living
@@ -86,7 +88,7 @@ impl World {
                     proven_dead,
                     may_vote: true,
                     name: format!("n{}", peer.0),
-                    contact: contact(peer),
+                    contact: fake_address(peer),
                     ..MemberCandidate::default()
                 };
                 (peer, candidate)

@@ -1,13 +1,13 @@
-//! The core tier of the simulation tests clusters that consist only of the consensus core and the real store. It uses
-//! no async code, and runs thousands of clusters per minute.
+//! `sim core`, also called the core tier: simulates clusters that consist only of the consensus core and the real
+//! store. It uses no async code, and runs thousands of clusters per minute.
 //!
-//! A run is a function of its seed, which determines the voters, clocks, network, faults and clients (`parameters.rs`).
+//! A run depends only on its seed, which determines the voters, clocks, network, faults and clients (`parameters.rs`).
 //! In the first phase, faults are injected. Messages are lost, duplicated or late, and links are cut. Peers
 //! die, pause and join. Clocks are wrong, and voters change. Then the faults end, and the cluster must work again
-//! within a time limit. The checkers, one per file, run after every step of every peer.
+//! within a time limit. The checkers (`checkers/`) run after every step of every peer.
 //!
-//! This tier does not test recovery from the loss of a majority, or the layers between the core and a client. The
-//! simulation of whole clusters tests those.
+//! This tier does not test recovery from the loss of a majority, or the layers between the core and a client. Those are
+//! tested by the simulation of whole clusters (`sim run`).
 
 pub mod batch;
 pub mod checkers;
@@ -24,4 +24,4 @@ pub mod run;
 pub mod trace;
 mod world;
 
-pub use run::{Failure, Outcome, command, describe, play, play_to_end};
+pub use run::{Failure, Outcome, describe, play, play_to_end, repeat_command};

@@ -1,6 +1,7 @@
 //! [`Queue`]: messages in flight and the simulation's own events, ordered by the time at which they happen.
 //!
-//! It makes no random choices and loses nothing. Events of the same time keep the order in which they were added.
+//! The queue makes no random choices and loses nothing. Events that are due at the same time keep the order in which
+//! they were added.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -11,9 +12,9 @@ use kagero::raft::{Envelope, PeerId};
 /// A future event.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// A message arrives. The number is the message's position among all sent messages.
+    /// A message arrives. The `u64` numbers the messages in the order in which they were sent.
     Arrive(Box<Envelope>, u64),
-    /// A state machine has encoded the snapshot that its core requested.
+    /// This peer's state machine has finished encoding the snapshot that the peer's Raft core asked for.
     SnapshotEncoded(PeerId),
     /// A paused peer continues.
     Resume(PeerId),
@@ -22,6 +23,7 @@ pub enum Event {
 #[derive(Debug)]
 struct ScheduledEvent {
     at: Duration,
+    /// Unique, and rising in the order in which events were added.
     sequence: u64,
     event: Event,
 }

@@ -1,8 +1,8 @@
-//! [`Parameters`]: the parameters of a run, drawn from its seed. They describe the network, the clocks, the faults and
-//! how long the faults last. This file also draws the core's settings ([`Config`]).
+//! [`Parameters`]: the parameters of a run, drawn at random from its seed. They describe the network, the clocks, the
+//! faults and how long the faults last. This file also draws the settings of the consensus core ([`Config`]).
 //!
-//! Most runs are short, because most bugs need few simultaneous faults. Some are long, because some events need several
-//! elections, and a promotion needs one second without faults.
+//! Most runs are short, because most bugs need few simultaneous faults. A few runs are long, because some situations
+//! take several elections to arise, and because a learner becomes a voter only after one second without faults.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(100);
 /// How many uncommitted bytes a leader accepts: about thirty of the clients' commands.
 const UNCOMMITTED_BYTES_MAX: usize = 4_000;
 
-/// The parameters of a run. Chances are per mille. They apply to each message, or to each opportunity for a fault,
-/// which comes every few milliseconds.
+/// The parameters of a run. Chances are in thousandths. The chances of message faults apply to each message. The other
+/// chances apply to each opportunity for a fault; there is one every few milliseconds.
 #[derive(Clone, Debug)]
 pub struct Parameters {
     /// Number of initial voters.
@@ -48,14 +48,14 @@ pub struct Parameters {
     pub repair_chance: u32,
     /// Chance that a clock jumps.
     pub clock_jump_chance: u32,
-    /// Chance of a leadership transfer. The same chance applies to a report that a peer is unreachable.
+    /// Chance of a leadership transfer. It is also the chance that a peer is told that another peer is unreachable.
     pub transfer_chance: u32,
-    /// Chance of a foreign or misdelivered message.
+    /// Chance that a peer gets a message that is meant for another cluster or another peer.
     pub foreign_message_chance: u32,
-    /// Whether clocks run at 700 to 1,400 thousandths of true time.
+    /// Whether clocks run at wrong speeds, between 0.7 and 1.4 times the correct speed.
     pub has_clock_skew: bool,
-    /// Whether only the membership plan changes the membership.
-    pub follows_plan: bool,
+    /// Whether Kagero's own `plan_membership` chooses all membership changes. If not, the changes are random.
+    pub follows_membership_plan: bool,
     /// Maximum time between two client requests.
     pub request_gap_max: Duration,
     /// Maximum time between two opportunities for faults.
@@ -69,9 +69,9 @@ fn millis(millis: u64) -> Duration {
 impl Parameters {
     /// Draws the parameters of a run.
     pub fn draw(rng: &mut StdRng) -> Self {
-        let follows_plan = rng.random_ratio(3, 100);
+        let follows_membership_plan = rng.random_ratio(3, 100);
         let fault_duration_ms = match rng.random_range(0..100) {
-            _ if follows_plan => rng.random_range(1_500..3_000),
+            _ if follows_membership_plan => rng.random_range(1_500..3_000),
             0..80 => rng.random_range(60..200),
             80..98 => rng.random_range(200..600),
             _ => rng.random_range(1_000..2_500),
@@ -90,24 +90,24 @@ impl Parameters {
             has_constant_latency: rng.random_ratio(1, 4),
             crash_chance: pick(rng, &[0, 5, 30]),
             pause_chance: pick(rng, &[0, 0, 10, 40]),
-            membership_change_chance: if follows_plan {
+            membership_change_chance: if follows_membership_plan {
                 0
             } else {
                 pick(rng, &[0, 30, 150])
             },
             cut_chance: pick(rng, &[0, 20, 100]),
             repair_chance: pick(rng, &[20, 60]),
-            // Runs that follow the membership plan have no clock jumps. Before a promotion the plan waits one second on
-            // the leader's clock, and a checker relies on that second being exact.
-            clock_jump_chance: if follows_plan {
+            // Runs that follow the membership plan have no clock jumps. The plan promotes a learner after one second on
+            // the leader's clock, and a checker compares that delay with true time.
+            clock_jump_chance: if follows_membership_plan {
                 0
             } else {
                 pick(rng, &[0, 0, 10])
             },
             transfer_chance: pick(rng, &[0, 10, 40, 250]),
             foreign_message_chance: pick(rng, &[0, 5, 20]),
-            has_clock_skew: !follows_plan && rng.random_ratio(1, 4),
-            follows_plan,
+            has_clock_skew: !follows_membership_plan && rng.random_ratio(1, 4),
+            follows_membership_plan,
             request_gap_max: millis(*[4, 12, 30].choose(rng).expect("the list is not empty")),
             fault_gap_max: millis(10),
         }
@@ -131,7 +131,7 @@ impl Parameters {
             transfer_chance: 0,
             foreign_message_chance: 0,
             has_clock_skew: false,
-            follows_plan: false,
+            follows_membership_plan: false,
             ..self.clone()
         }
     }
@@ -142,6 +142,7 @@ pub fn config(rng: &mut StdRng) -> Config {
     let snapshot_chunk_bytes = *[64, 256, 1_024].choose(rng).expect("the list is not empty");
     let log_entries_kept = rng.random_range(0..20);
     // In a quarter of the runs a leader becomes idle whenever no request arrives for one heartbeat interval.
+    // The random value of `log_entries_kept` is reused to choose those runs. It has no other link to idling.
     let may_idle = log_entries_kept % 4 == 0;
     Config {
         heartbeat: HEARTBEAT,

@@ -7,10 +7,11 @@ use std::time::Duration;
 use kagero::raft::{Envelope, Index, Raft};
 use kagero::store::{Revision, Store};
 
-/// The rate of a correct clock, in thousandths of true time.
+/// The rate of a correct clock. A rate is the speed of a clock in thousandths of the correct speed.
 pub const CORRECT_RATE: u32 = 1_000;
 
-/// A clock that may run at a wrong rate and jump.
+/// A clock that may jump, and may run at a wrong rate. "True time" is the simulation's own time, which is always
+/// correct.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     /// The true time at which the clock was last set.
@@ -21,7 +22,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that shows `reading` now and runs at `rate_per_mille` thousandths of true time.
+    /// A clock that shows `reading` now and runs at the given rate.
     pub fn new(now: Duration, reading: Duration, rate_per_mille: u32) -> Self {
         Self {
             set_at: now,
@@ -48,14 +49,15 @@ impl Clock {
         *self = Self::new(now, reading, rate_per_mille);
     }
 
-    /// The clock's rate, in thousandths of true time.
+    /// The clock's speed, in thousandths of the correct speed.
     pub fn rate_per_mille(&self) -> u32 {
         self.rate_per_mille
     }
 }
 
 fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).expect("no run lasts 500 years")
+    u64::try_from(duration.as_nanos())
+        .expect("a u64 holds 500 years in nanoseconds, and no run lasts that long")
 }
 
 /// The state machine of one peer.
@@ -76,7 +78,7 @@ pub struct Peer {
     pub raft: Raft,
     /// Its clock.
     pub clock: Clock,
-    /// The latest time that the core was given; it never goes back.
+    /// The time that was last passed to the core. Unlike `clock`, this time never goes back.
     pub local_time: Duration,
     /// Its state machine.
     pub machine: StateMachine,

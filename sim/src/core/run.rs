@@ -1,4 +1,5 @@
-//! Runs one seed: first with faults, then without.
+//! Runs the simulation of the consensus core for one seed. A run has a phase with faults, and then a phase in which the
+//! cluster must recover.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,7 +11,7 @@ use super::coverage::Coverage;
 use super::trace::Sink;
 use super::world::World;
 
-/// A run that violated a property.
+/// A run that violated a property, i.e. a rule that a checker enforces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// Its seed.
@@ -26,7 +27,7 @@ pub struct Failure {
 pub struct Outcome {
     /// Why it failed, if it did.
     pub failure: Option<Failure>,
-    /// The run's coverage.
+    /// How often each fault and each branch of the protocol happened.
     pub coverage: Coverage,
     /// Simulated time.
     pub simulated: Duration,
@@ -36,7 +37,7 @@ pub struct Outcome {
     pub steps: u64,
 }
 
-/// A failed assertion of the core is reported as a violation of a property with this name.
+/// If an assertion in the consensus core fails, the run reports a violation under this property name.
 pub const ASSERTION_PROPERTY: &str = "assertion";
 
 thread_local! {
@@ -44,7 +45,7 @@ thread_local! {
     static PANIC_MESSAGE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Runs the simulation for one seed. If there is a `sink`, it gets the timeline line by line.
+/// Runs the simulation for one seed. If there is a `sink`, it gets one line of text for each event of the run.
 pub fn play(seed: u64, sink: Option<Sink>) -> Outcome {
     run(&mut World::new(seed, sink), seed)
 }
@@ -52,7 +53,7 @@ pub fn play(seed: u64, sink: Option<Sink>) -> Outcome {
 /// Like [`play`], but the run continues after violations. Returns the first violation of each property, independently
 /// of the other properties.
 ///
-/// Checkers change nothing, so the run itself is the same. Only a failed assertion ends the run early.
+/// Checkers change nothing, so the same events happen as in [`play`]. Only a failed assertion ends the run early.
 pub fn play_to_end(seed: u64) -> Vec<Violation> {
     let mut world = World::new(seed, None);
     world.verdicts.should_continue = true;
@@ -89,12 +90,12 @@ fn run(world: &mut World, seed: u64) -> Outcome {
 }
 
 /// The command that repeats a run.
-pub fn command(seed: u64) -> String {
+pub fn repeat_command(seed: u64) -> String {
     format!("cargo run --release -p sim -- core --seed {seed} --runs 1 --trace")
 }
 
-/// Saves the message of a panic, such as a failed assertion of the core, so that the run can report it. If a panic ends
-/// the process, as in a release build, the seed is printed first.
+/// Saves the message of a panic, such as a failed assertion of the core, so that the run can report it. If panics abort
+/// the process, as in a release build, the hook also prints the seed.
 fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -107,7 +108,7 @@ fn install_panic_hook() {
             if cfg!(panic = "abort") {
                 eprintln!(
                     "core seed {seed} FAILED: {panic}\nrepeat it with: {}",
-                    command(seed)
+                    repeat_command(seed)
                 );
             }
         }));
@@ -121,7 +122,7 @@ pub fn describe(failure: &Failure) -> String {
         violation,
         at,
     } = failure;
-    let command = command(*seed);
+    let command = repeat_command(*seed);
     format!(
         "core seed {seed} FAILED after {:.3} simulated seconds: {}: {}\nrepeat it with: {command}",
         at.as_secs_f64(),

@@ -1,7 +1,10 @@
 //! Writes the timeline of a run: one line per event. The columns are time, peer, role, term, log and the event.
 //!
-//! `n2 L   t5   12‥30‥33  ← n1→n2 t5 Appended 33` means: peer 2 received that message. It leads term 5; its log begins
-//! after index 12, is committed up to 30 and ends at 33. Lines are written only on request.
+//! An example, without the time: `n2 L   t5   12‥30‥33  ← n1→n2 t5 Appended 33`. Peer 2 is the leader in term 5. Its
+//! log begins after index 12, is committed up to 30 and ends at 33. The peer received (`←`) the message `Appended 33`
+//! from peer 1.
+//!
+//! The timeline is written only if the run has a [`Sink`].
 
 use std::time::Duration;
 
@@ -12,7 +15,7 @@ use super::checkers::StateBefore;
 /// Receives the lines of the timeline.
 pub type Sink = Box<dyn FnMut(&str)>;
 
-/// Describes the input of a step; `None` for a tick.
+/// Describes the input of a step (one call of `Raft::step`). Returns `None` for a tick.
 pub fn describe_input(input: &Input) -> Option<String> {
     Some(match input {
         Input::Tick => return None,
@@ -26,7 +29,7 @@ pub fn describe_input(input: &Input) -> Option<String> {
     })
 }
 
-/// A line that does not belong to a step.
+/// Formats the line for an event that is not a step, such as a fault.
 pub fn note_line(now: Duration, text: &str) -> String {
     format!("{:>10.3}  ── {text}", now.as_secs_f64() * 1_000.0)
 }

@@ -1,6 +1,8 @@
-//! [`World`]: the state of one run, i.e. peers with their clocks, messages in flight, clients and histories.
+//! [`World`]: the state of one run, i.e. peers with their clocks, messages in flight, clients, and the history that the
+//! checkers read.
 //!
-//! This file advances time and runs the peers' steps. `faults.rs` draws the faults, and `clients.rs` the requests.
+//! This file advances time and runs the peers' steps. A step gives one input to the consensus core of one peer.
+//! `faults.rs` chooses the random faults, and `clients.rs` chooses the random requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,11 +32,11 @@ use super::trace::{self, Sink};
 pub const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 3 };
 /// Minimum time between two ticks of a peer.
 const TICK_GAP_MIN: Duration = Duration::from_micros(500);
-/// A whole log is checked once in this many steps.
+/// An audit, which checks a peer's whole log, happens once in this many steps.
 const STEPS_PER_AUDIT: u64 = 64;
 /// Maximum number of steps; a run that needs more steps is taken to be in an endless loop.
 const STEPS_MAX: u64 = 400_000;
-/// Maximum number of steps of a run that continues after violations; about twenty times the usual number.
+/// Maximum number of steps of a run that continues after violations. A typical run needs about a twentieth of this.
 const STEPS_AFTER_VIOLATION_MAX: u64 = 10_000;
 
 /// The state of one run.
@@ -56,7 +58,9 @@ pub struct World {
     pub(super) failure: Option<Violation>,
     pub(super) verdicts: Verdicts,
     checkers: Checkers,
+    /// Receives the run's timeline, one line per event.
     sink: Option<Sink>,
+    /// Messages are numbered in the order of sending. This is the last number.
     sent_count: u64,
     /// For each link, the highest number of a message that has arrived. It is used to count reordered messages.
     newest_arrival: BTreeMap<(PeerId, PeerId), u64>,
@@ -76,7 +80,7 @@ impl World {
             voters: initial_voters.iter().copied().collect(),
             contacts: initial_voters
                 .iter()
-                .map(|peer| (*peer, contact(*peer)))
+                .map(|peer| (*peer, fake_address(*peer)))
                 .collect(),
             ..Configuration::default()
         };
@@ -104,7 +108,7 @@ impl World {
             next_fault_at: Duration::ZERO,
             steps: 0,
         };
-        world.note(|world| format!("{:?}", world.parameters));
+        world.trace_event(|world| format!("{:?}", world.parameters));
         for voter in initial_voters {
             world.start(voter, Start::Bootstrap(bootstrap_configuration.clone()));
         }
@@ -113,17 +117,17 @@ impl World {
 
     /// Starts a new peer.
     pub(super) fn start(&mut self, id: PeerId, start: Start) {
-        let per_mille = if self.parameters.has_clock_skew {
+        let rate_per_mille = if self.parameters.has_clock_skew {
             self.coverage.increment(Counter::ClockWrong);
             self.rng.random_range(700..1_400)
         } else {
             CORRECT_RATE
         };
         let reading = Duration::from_micros(self.rng.random_range(0..1_000_000));
-        let clock = Clock::new(self.now, reading, per_mille);
+        let clock = Clock::new(self.now, reading, rate_per_mille);
         let raft_rng = StdRng::seed_from_u64(self.rng.random());
         let raft = Raft::new(self.config.clone(), id, CLUSTER, start, reading, raft_rng);
-        self.note(|_| format!("n{} starts", id.0));
+        self.trace_event(|_| format!("n{} starts", id.0));
         self.history.add_peer(id, &raft);
         let machine = StateMachine {
             applied: raft.log().commit(),
@@ -142,10 +146,10 @@ impl World {
         self.peers.insert(id, peer);
     }
 
-    /// Lets time pass until `end` or a failure, with requests and faults.
+    /// Advances time until `end` or until a failure. Meanwhile, requests are sent and faults are injected.
     pub(super) fn run_until(&mut self, end: Duration) {
         while self.failure.is_none() {
-            let next = self.next_at().min(end);
+            let next = self.next_event_at().min(end);
             self.now = self.now.max(next);
             if self.now >= end {
                 return;
@@ -166,12 +170,12 @@ impl World {
     }
 
     /// Stops random requests and faults; only `wait_until_healthy` writes from now on.
-    pub(super) fn end_requests(&mut self) {
+    pub(super) fn stop_requests_and_faults(&mut self) {
         self.next_request_at = Duration::MAX;
         self.next_fault_at = Duration::MAX;
     }
 
-    fn next_at(&self) -> Duration {
+    fn next_event_at(&self) -> Duration {
         let running = self.peers.values().filter(|peer| !peer.paused);
         let next_tick = running.map(|peer| peer.next_tick_at).min();
         let times = [
@@ -246,7 +250,7 @@ impl World {
         self.step(envelope.to, Input::Message(envelope), cause);
     }
 
-    /// Makes one step of one peer, and handles its results as the core's caller must.
+    /// Makes one step of one peer, then checks and carries out the step's results.
     pub(super) fn step(&mut self, id: PeerId, input: Input, cause: Cause) {
         if self.failure.is_some() {
             return;
@@ -355,21 +359,25 @@ impl World {
         coverage.increment_if(Counter::Truncated, written.replaced.is_some());
         coverage.increment_if(Counter::Compacted, log.base() > before.base);
         let configuration = log.configuration();
-        let has_changed = log.configuration_index() != before.configuration.0;
+        let is_new_configuration = log.configuration_index() != before.configuration.0;
         let was_joint = self.history.configuration_before(before).is_joint();
         let is_leader = peer.raft.role() == Role::Leader;
         coverage.increment_if(
             Counter::JointEntered,
-            has_changed && is_leader && configuration.is_joint(),
+            is_new_configuration && is_leader && configuration.is_joint(),
         );
-        coverage.increment_if(Counter::JointLeft, has_changed && is_leader && was_joint);
+        coverage.increment_if(
+            Counter::JointLeft,
+            is_new_configuration && is_leader && was_joint,
+        );
         let was_leader = before.role == Role::Leader;
         let is_deposed = was_leader && !is_leader && peer.raft.term() > before.term;
         coverage.increment_if(Counter::Deposed, is_deposed);
-        let has_retired = was_leader && !is_leader && !is_deposed && !configuration.is_voter(id);
+        let has_left_voters =
+            was_leader && !is_leader && !is_deposed && !configuration.is_voter(id);
         coverage.increment_if(
             Counter::LeaderRetired,
-            has_retired && log.configuration_index() <= log.commit(),
+            has_left_voters && log.configuration_index() <= log.commit(),
         );
         if is_leader && log.commit() == before.commit && log.commit() < log.last() {
             let last_index_of = |peer| self.history.peer_log(peer).map_or(0, PeerLog::last);
@@ -405,10 +413,10 @@ impl World {
             self.random_up_to(self.parameters.latency_max)
         };
         // A late TimeoutNow does more harm than other late messages, so TimeoutNow is delayed more often.
-        let may_delay_timeout_now =
+        let has_extra_delay_chance =
             self.parameters.long_delay_chance > 0 && envelope.message == Message::TimeoutNow;
         if self.chance_per_mille(self.parameters.long_delay_chance)
-            || may_delay_timeout_now && self.chance_per_mille(300)
+            || has_extra_delay_chance && self.chance_per_mille(300)
         {
             self.coverage.increment(Counter::VeryLate);
             latency += parameters::ELECTION_TIMEOUT.mul_f64(self.rng.random_range(0.5..4.0));
@@ -454,13 +462,16 @@ impl World {
 
     /// All running peers that believe they are the leader.
     pub(super) fn self_declared_leaders(&self) -> Vec<PeerId> {
-        let leads = |id: PeerId, peer: &Peer| !peer.paused && peer.raft.leader() == Some(id);
-        let leaders = self.peers.iter().filter(|(id, peer)| leads(**id, peer));
+        let is_leading = |id: PeerId, peer: &Peer| !peer.paused && peer.raft.leader() == Some(id);
+        let leaders = self
+            .peers
+            .iter()
+            .filter(|(id, peer)| is_leading(**id, peer));
         leaders.map(|(id, _)| *id).collect()
     }
 
     /// A random running peer that believes it is the leader.
-    pub(super) fn self_declared_leader(&mut self) -> Option<PeerId> {
+    pub(super) fn random_self_declared_leader(&mut self) -> Option<PeerId> {
         self.self_declared_leaders()
             .into_iter()
             .choose(&mut self.rng)
@@ -468,7 +479,7 @@ impl World {
 
     /// Records a violation. The run ends, unless [`Verdicts::should_continue`] is set.
     pub(super) fn fail(&mut self, property: &'static str, text: String) {
-        self.note(|_| format!("VIOLATED {property}: {text}"));
+        self.trace_event(|_| format!("VIOLATED {property}: {text}"));
         if let Err(violation) = self.verdicts.record(property, Err(text)) {
             self.failure.get_or_insert(violation);
         }
@@ -477,15 +488,15 @@ impl World {
     /// Checks every log completely.
     pub(super) fn audit_logs(&mut self) {
         for (id, peer) in &self.peers {
-            let audited = self.checkers.audit(*id, &peer.raft, &mut self.verdicts);
-            if let Err(violation) = audited {
+            let audit_result = self.checkers.audit(*id, &peer.raft, &mut self.verdicts);
+            if let Err(violation) = audit_result {
                 self.failure.get_or_insert(violation);
             }
         }
     }
 
     /// Adds a line to the timeline for an event that is not a step, such as a fault.
-    pub(super) fn note(&mut self, text: impl FnOnce(&Self) -> String) {
+    pub(super) fn trace_event(&mut self, text: impl FnOnce(&Self) -> String) {
         if self.sink.is_some() {
             let line = trace::note_line(self.now, &text(self));
             self.write_trace(&line);
@@ -515,6 +526,6 @@ impl World {
 }
 
 /// An invented address of a peer.
-pub(super) fn contact(peer: PeerId) -> Bytes {
+pub(super) fn fake_address(peer: PeerId) -> Bytes {
     Bytes::from(format!("c{}", peer.0))
 }

@@ -1,11 +1,11 @@
-//! [`AppliedHistory`]: every change that the replicas applied. The checkers compare what clients saw with it.
+//! [`AppliedHistory`]: every change that the replicas applied. The checkers compare it with what clients saw.
 //!
-//! Each node's changes are read directly from the actor that feeds its API's watches. Every committed entry is applied
-//! individually by some replica, so all replicas together leave no gap. If there is a gap anyway,
+//! Each node's changes are read directly from the actor that feeds its API's watches. A replica may skip entries by
+//! loading a snapshot, but some replica applies each entry, so no revision is missing. If there is a gap,
 //! [`AppliedHistory::gaps`] returns it and the run fails, because requests in the gap cannot be checked.
 //!
-//! A recovery or a restore starts a new epoch. The new epoch begins with a survivor's state or with a snapshot, so the
-//! last changes of the previous epoch may be missing. The initial state is part of the history
+//! A recovery or a restore starts a new epoch (a generation of the cluster). It begins with a survivor's state or with
+//! a snapshot, so the last changes of the previous epoch may be missing. The initial state is part of the history
 //! ([`AppliedHistory::initial_states`]), as if every object had changed at once.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ use crate::history::epochs::{
 };
 use crate::world::World;
 
-/// Key prefix of the objects that clients write and watch.
+/// Key prefix of the "watched objects": the ConfigMaps that clients write and watch.
 pub const WATCHED_PREFIX: &str = "configmaps/default/";
 /// Key prefix of the scenarios' pods.
 pub const POD_PREFIX: &str = "pods/default/";
@@ -102,15 +102,15 @@ pub struct AppliedHistory {
     revisions: BTreeMap<Revision, AppliedRevision>,
     initial_states: BTreeMap<Revision, InitialState>,
     /// Like `initial_states`, but with the whole store, as replicas showed it.
-    beginnings: BTreeMap<Revision, EpochStart>,
-    /// By epoch and log index: the lowest term of a replica that had applied that entry, and the revision after it.
+    epoch_starts: BTreeMap<Revision, EpochStart>,
+    /// Maps (epoch, log index) to (lowest term of a replica that had applied that entry, revision after the entry).
     revision_by_entry: BTreeMap<(u64, Index), (Term, Revision)>,
     /// The newest revision that each process was seen at, by epoch.
     newest_by_process: BTreeMap<(u64, PeerId), Revision>,
     /// A floor is the revision after which a replica's watch history begins, because the replica loaded a snapshot.
     floors: BTreeSet<Revision>,
     /// The newest revision in any response to a client, even if no watched object changed at that revision.
-    newest_answered: Revision,
+    newest_in_responses: Revision,
 }
 
 /// The watched objects with which a later epoch begins, by name.
@@ -247,14 +247,14 @@ impl AppliedHistory {
     }
 
     /// Adds the whole state with which an epoch began, as one replica has it. Returns whether it is new.
-    pub fn begin(
+    pub fn add_epoch_start(
         &mut self,
         node: &str,
         revision: Revision,
-        beginning: EpochStart,
+        epoch_start: EpochStart,
     ) -> Result<bool, ChangesDiffer> {
-        if let Some(first) = self.beginnings.get(&revision)
-            && *first != beginning
+        if let Some(first) = self.epoch_starts.get(&revision)
+            && *first != epoch_start
         {
             return Err(ChangesDiffer {
                 revision,
@@ -262,14 +262,14 @@ impl AppliedHistory {
                 node: node.to_owned(),
             });
         }
-        let is_new = self.add_initial_state(node, revision, beginning.watched.clone())?;
-        self.beginnings.insert(revision, beginning);
+        let is_new = self.add_initial_state(node, revision, epoch_start.watched.clone())?;
+        self.epoch_starts.insert(revision, epoch_start);
         Ok(is_new)
     }
 
     /// The whole state with which each later epoch began, by its first revision.
-    pub fn beginnings(&self) -> &BTreeMap<Revision, EpochStart> {
-        &self.beginnings
+    pub fn epoch_starts(&self) -> &BTreeMap<Revision, EpochStart> {
+        &self.epoch_starts
     }
 
     /// Records how far a replica had applied its log.
@@ -289,7 +289,7 @@ impl AppliedHistory {
             .map(|((_, index), (_, revision))| (*index, *revision))
     }
 
-    /// Records that a process showed this revision.
+    /// Records that a process was seen at this revision.
     pub fn record_process_revision(&mut self, id: PeerId, revision: Revision) {
         let newest = self
             .newest_by_process
@@ -298,7 +298,7 @@ impl AppliedHistory {
         *newest = revision.max(*newest);
     }
 
-    /// The newest revision of an epoch that a process showed; 0 if it showed none.
+    /// The newest revision of `epoch` that a process was seen at, or 0. `incarnation` is the process's Raft id as text.
     pub fn newest_revision(&self, epoch: u64, incarnation: &str) -> Revision {
         let range = (epoch, PeerId(u64::MIN))..=(epoch, PeerId(u64::MAX));
         let mut processes = self.newest_by_process.range(range);
@@ -328,12 +328,12 @@ impl AppliedHistory {
 
     /// The whole store at a revision.
     pub fn store_at(&self, revision: Revision) -> StoreFingerprints {
-        let epoch_start = self.beginnings.range(..=revision).next_back();
-        let (epoch_start, mut store) = epoch_start
-            .map_or_else(Default::default, |(epoch_start, beginning)| {
-                (*epoch_start, beginning.store.clone())
+        let latest_start = self.epoch_starts.range(..=revision).next_back();
+        let (start_revision, mut store) = latest_start
+            .map_or_else(Default::default, |(start_revision, epoch_start)| {
+                (*start_revision, epoch_start.store.clone())
             });
-        for (_, applied) in self.revisions.range(epoch_start..=revision) {
+        for (_, applied) in self.revisions.range(start_revision..=revision) {
             apply_key_changes(&mut store, &applied.key_changes);
         }
         store
@@ -355,12 +355,12 @@ impl AppliedHistory {
     /// The watched objects at a revision, by name.
     pub fn objects_at(&self, revision: Revision) -> BTreeMap<&str, &ObjectState> {
         let initial_state = self.initial_states.range(..=revision).next_back();
-        let (epoch_start, initial_state) = initial_state.unzip();
+        let (start_revision, initial_state) = initial_state.unzip();
         let initial_state = initial_state.into_iter().flatten();
         let mut objects: BTreeMap<&str, &ObjectState> = initial_state
             .map(|(name, state)| (name.as_str(), state))
             .collect();
-        for change in self.changes(epoch_start.copied().unwrap_or_default(), revision) {
+        for change in self.changes(start_revision.copied().unwrap_or_default(), revision) {
             match &change.current {
                 Some(state) => objects.insert(&change.name, state),
                 None => objects.remove(change.name.as_str()),
@@ -397,9 +397,9 @@ impl AppliedHistory {
         let mut gaps = Vec::new();
         let mut last = 0;
         for revision in self.revisions.keys() {
-            let epoch_start = revision - 1;
+            let start_revision = revision - 1;
             let is_epoch_start =
-                epoch_start > last && self.initial_states.contains_key(&epoch_start);
+                start_revision > last && self.initial_states.contains_key(&start_revision);
             if *revision != last + 1 && !is_epoch_start {
                 gaps.push((last, *revision));
             }
@@ -410,13 +410,15 @@ impl AppliedHistory {
 
     /// Records that this revision exists, even if no watched object changed at it.
     pub fn note_revision(&mut self, revision: Revision) {
-        self.newest_answered = self.newest_answered.max(revision);
+        self.newest_in_responses = self.newest_in_responses.max(revision);
     }
 
     /// The newest revision seen.
     pub fn newest(&self) -> Revision {
         let last = self.revisions.keys().next_back();
-        last.copied().unwrap_or_default().max(self.newest_answered)
+        last.copied()
+            .unwrap_or_default()
+            .max(self.newest_in_responses)
     }
 }
 
@@ -491,10 +493,13 @@ async fn record_initial_states(
         }) = &*cluster_view.borrow_and_update()
         {
             let epoch = soft_state.cluster.epoch;
-            let epoch_start = first_revision(epoch);
-            if epoch_start > 0 && view.revision() == epoch_start {
-                let beginning = EpochStart::of(view, epoch);
-                match world.applied_history().begin(node, epoch_start, beginning) {
+            let start_revision = first_revision(epoch);
+            if start_revision > 0 && view.revision() == start_revision {
+                let epoch_start = EpochStart::of(view, epoch);
+                match world
+                    .applied_history()
+                    .add_epoch_start(node, start_revision, epoch_start)
+                {
                     Ok(true) => world.count("cluster: epoch begun", 1),
                     Ok(false) => {}
                     Err(error) => world.report_violation(error.to_string()),
@@ -514,27 +519,27 @@ async fn record_changes(
     mut cluster_view: watch::Receiver<Option<ClusterView>>,
 ) {
     loop {
-        let start_revisions = |cluster_view: &Option<ClusterView>| {
+        let revisions_to_try = |cluster_view: &Option<ClusterView>| {
             let cluster_view = cluster_view.as_ref()?;
-            let epoch_start = first_revision(cluster_view.soft_state.cluster.epoch);
-            Some([epoch_start, cluster_view.view.revision()])
+            let start_revision = first_revision(cluster_view.soft_state.cluster.epoch);
+            Some([start_revision, cluster_view.view.revision()])
         };
-        let Ok(Some(starts)) = cluster_view
+        let Ok(Some(watch_starts)) = cluster_view
             .wait_for(Option::is_some)
             .await
-            .map(|cluster_view| start_revisions(&cluster_view))
+            .map(|cluster_view| revisions_to_try(&cluster_view))
         else {
             return;
         };
-        // The history of a replica that was there from the start reaches back to the epoch's beginning. A replica that
-        // received a snapshot refuses the first watch, so send the second watch without a pause. Otherwise the process
-        // could end before its floor (the start of its history) is recorded, while a client already knows that floor.
-        let mut is_opened = false;
-        for after in starts {
+        // Watch from the epoch's first revision. A replica that loaded a snapshot refuses that, so then watch from its
+        // current revision. Do not pause between the two: the process could end before its floor (the start of its
+        // watch history) is recorded, although a client already knows that floor.
+        let mut has_opened_watch = false;
+        for after in watch_starts {
             let prefix = String::new();
             match watch.send(Watch { prefix, after }).await {
                 Ok(Ok(mut subscription)) => {
-                    is_opened = true;
+                    has_opened_watch = true;
                     record_events(world, node, &subscription.backlog);
                     while let Some(batch) = subscription.events.recv().await {
                         record_events(world, node, &batch);
@@ -549,7 +554,7 @@ async fn record_changes(
                 Err(_) => return,
             }
         }
-        if !is_opened {
+        if !has_opened_watch {
             tokio::time::sleep(std::time::Duration::from_millis(WATCH_RETRY_DELAY_MS)).await;
         }
     }
@@ -567,9 +572,9 @@ fn record_events(world: &World, node: &str, events: &[Event]) {
     }
 }
 
-/// Counts created, deleted and changed pods and nodes in the coverage.
+/// Adds to the coverage counters if a pod was created or deleted, or if a node's readiness changed.
 fn count_event(world: &World, event: &Event) {
-    let ready = |record: &Option<Record>| {
+    let is_ready = |record: &Option<Record>| {
         let node: Value = serde_json::from_slice(&record.as_ref()?.value).ok()?;
         let conditions = node["status"]["conditions"].as_array()?;
         let ready = conditions
@@ -580,7 +585,7 @@ fn count_event(world: &World, event: &Event) {
     match event.key.split('/').next() {
         Some("pods") if event.previous.is_none() => world.count("cluster: pod created", 1),
         Some("pods") if event.current.is_none() => world.count("cluster: pod removed", 1),
-        Some("nodes") => match (ready(&event.previous), ready(&event.current)) {
+        Some("nodes") => match (is_ready(&event.previous), is_ready(&event.current)) {
             (Some(true), Some(false)) => world.count("cluster: node NotReady", 1),
             (Some(false), Some(true)) => world.count("cluster: node Ready again", 1),
             _ => {}

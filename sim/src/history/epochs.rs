@@ -1,6 +1,6 @@
-//! [`EpochStart`]: the state with which an epoch began after a recovery or a restore. It holds fingerprints of the
-//! whole store, and the ConfigMap in which the product describes the recovery or restore (the "origin record").
-//! `checkers/initial_states.rs` checks this state.
+//! [`EpochStart`]: the state with which an epoch began. An epoch is a generation of the cluster; each recovery or
+//! restore starts a new one. The state consists of fingerprints of the whole store, plus the "origin record": the
+//! ConfigMap in which the product describes the recovery or restore. `checkers/initial_states.rs` checks this state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::history::applied::{InitialState, WATCHED_PREFIX, to_state};
 
-/// A revision has its epoch in the high bits, above this many low bits, as in the product's store.
+/// As in the product's store, the low 40 bits of a revision count changes, and the higher bits hold the epoch.
 const EPOCH_SHIFT: u32 = 40;
 /// Key prefix, followed by an epoch. The value is the last revision that is certainly in the epoch's initial state.
 const EPOCH_BEGAN_PREFIX: &str = "kagero-generation-began/";
@@ -68,7 +68,7 @@ pub enum Origin {
     Recovery(RecoveryRecord),
 }
 
-/// The state with which a later epoch began.
+/// The state with which an epoch began, for every epoch except the first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EpochStart {
     /// The whole store.
@@ -77,7 +77,7 @@ pub struct EpochStart {
     pub watched: InitialState,
     /// The epoch's restore and recovery records. A correct epoch has one record.
     pub origins: Vec<Origin>,
-    /// The last revision of the previous epoch that the new epoch claims to contain for certain.
+    /// The product promises that the new epoch contains all changes of the previous epoch up to this revision.
     pub committed: Option<Revision>,
 }
 
@@ -86,20 +86,23 @@ impl EpochStart {
     pub fn of(view: &View, epoch: u64) -> Self {
         let restore = read_origin_record(view, "restore", epoch).map(Origin::Restore);
         let recovery = read_origin_record(view, "recovery", epoch).map(Origin::Recovery);
-        let began_record = view.get(&format!("{EPOCH_BEGAN_PREFIX}{epoch}"));
+        let committed_revision_record = view.get(&format!("{EPOCH_BEGAN_PREFIX}{epoch}"));
         let watched = view.range(WATCHED_PREFIX);
-        let name = |key: &str| key.strip_prefix(WATCHED_PREFIX).map(str::to_owned);
+        let object_name = |key: &str| key.strip_prefix(WATCHED_PREFIX).map(str::to_owned);
         Self {
             store: view
                 .range("")
                 .map(|(key, record)| (Arc::from(key), Fingerprint::of(record)))
                 .collect(),
             watched: watched
-                .filter_map(|(key, record)| Some((name(key)?, to_state(record))))
+                .filter_map(|(key, record)| Some((object_name(key)?, to_state(record))))
                 .collect(),
             origins: restore.into_iter().chain(recovery).collect(),
-            committed: began_record.and_then(|began_record| {
-                std::str::from_utf8(&began_record.value).ok()?.parse().ok()
+            committed: committed_revision_record.and_then(|committed_revision_record| {
+                std::str::from_utf8(&committed_revision_record.value)
+                    .ok()?
+                    .parse()
+                    .ok()
             }),
         }
     }
@@ -126,7 +129,7 @@ pub fn is_written_at_epoch_start(key: &str, epoch: u64) -> bool {
 pub struct AppliedProgress {
     /// The replica's epoch.
     pub epoch: u64,
-    /// An upper bound for the term of the last applied entry.
+    /// The last applied entry has this term or a lower one.
     pub term: Term,
     /// Index of the last entry that it had applied.
     pub applied: Index,
@@ -146,7 +149,7 @@ impl Default for Fnv {
 impl Fnv {
     const PRIME: u64 = 0x0100_0000_01b3;
 
-    /// Hashes these bytes and a separator.
+    /// Hashes these bytes and then a zero byte, which separates them from the bytes of the next call.
     pub(crate) fn feed(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(Self::PRIME);

@@ -1,4 +1,5 @@
-//! [`Coverage`]: counts how often each fault and each noteworthy branch of the product happened, in one run or in many.
+//! [`Coverage`]: counts how often each fault was injected, and how often Kagero's code took each important branch. The
+//! counts cover one simulation run or many.
 //!
 //! This is not line coverage: it counts the events that matter in the Raft paper and in Kagero's design.
 
@@ -7,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Counts by name. The part of a name before its colon is its group.
+/// A count for each event name. The text before the colon is the name's group: `fault: pause` is in the group `fault`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage(BTreeMap<String, u64>);
 
@@ -32,7 +33,7 @@ impl Coverage {
     }
 
     /// Resets all counts of a group.
-    pub fn forget(&mut self, group: &str) {
+    pub fn reset_group(&mut self, group: &str) {
         self.0.retain(|name, _| !is_in_group(name, group));
     }
 
@@ -70,8 +71,8 @@ fn is_in_group(name: &str, group: &str) -> bool {
         .is_some_and(|(prefix, _)| prefix == group)
 }
 
-/// Counts the events of all processes from a chosen moment on. Each process counts from its own start, so the total at
-/// that moment is subtracted.
+/// Counts the events of all processes since a chosen moment. Each process counts from its own start, so `EventCounter`
+/// remembers the total at the chosen moment (the baseline) and subtracts it later.
 #[derive(Clone, Debug, Default)]
 pub struct EventCounter {
     ended_processes: Coverage,
@@ -92,13 +93,13 @@ impl EventCounter {
         &self.ended_processes
     }
 
-    /// Starts counting now. `total`, the counts of all processes so far, is subtracted from later totals.
+    /// Starts counting now. `total` must hold the counts of all processes so far.
     pub fn set_baseline(&mut self, total: Coverage) {
         self.baseline = total;
     }
 
     /// The part of `total` that was counted since [`Self::set_baseline`].
-    pub fn counts(&self, total: &Coverage) -> Vec<(String, u64)> {
+    pub fn since_baseline(&self, total: &Coverage) -> Vec<(String, u64)> {
         let subtract_baseline = |(name, times): (&str, u64)| {
             let baseline = self.baseline.of(name);
             (name.to_owned(), times.saturating_sub(baseline))
@@ -122,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn coverage_of_runs_is_added_up_without_zeros() {
+    fn merging_adds_counts_and_a_zero_count_is_missing() {
         let (mut one, mut other) = (Coverage::default(), Coverage::default());
         one.add("fault: lose", 2);
         other.add("fault: lose", 1);
@@ -136,12 +137,13 @@ mod tests {
     }
 
     #[test]
-    fn forgetting_a_group_keeps_the_other_groups() {
+    fn resetting_a_group_keeps_the_other_groups() {
         let mut coverage = Coverage::default();
-        coverage.add_all([("raft: election_won", 3), ("raft-like: else", 1)]);
-        coverage.forget("raft");
+        // The text before the colon is the group. The name of the second group only starts with "raft".
+        coverage.add_all([("raft: election_won", 3), ("raft-like: event", 1)]);
+        coverage.reset_group("raft");
         let remaining: Vec<_> = coverage.iter().collect();
-        assert_eq!(remaining, [("raft-like: else", 1)]);
+        assert_eq!(remaining, [("raft-like: event", 1)]);
     }
 
     #[test]
@@ -154,10 +156,11 @@ mod tests {
             total
         };
         counter.set_baseline(total_with_living_process(counter.ended_processes(), 2));
-        let counts = counter.counts(&total_with_living_process(counter.ended_processes(), 2));
+        let counts =
+            counter.since_baseline(&total_with_living_process(counter.ended_processes(), 2));
         assert_eq!(counts, [("election_won".to_owned(), 0)]);
         counter.add_ended_process([("election_won", 3)]);
-        let counts = counter.counts(counter.ended_processes());
+        let counts = counter.since_baseline(counter.ended_processes());
         assert_eq!(counts, [("election_won".to_owned(), 1)]);
     }
 }

@@ -13,16 +13,17 @@ pub enum Figure {
     Failover,
     /// From a voter's death until the wanted number of voters is alive again. Further deaths prolong this time.
     FullRedundancy,
-    /// Like `FullRedundancy`, but the time starts when the newest voter's process started, if that was after the death.
-    /// So this figure excludes the wait for a new machine.
+    /// Like `FullRedundancy`, but without the wait for a new machine. If the newest voter's process started after the
+    /// death, the time is measured from that start.
     Replacement,
-    /// From the operator's confirmation of a recovery, or from the return of the last necessary process, until a
-    /// client's write is acknowledged in the new epoch.
+    /// From the moment when a cluster can recover from the loss of a majority or of all nodes, until it acknowledges a
+    /// client's write. The cluster can recover once the operator has confirmed, or once the last process that it needs
+    /// is back.
     RecoveryTime,
-    /// Age of the oldest lost acknowledged write at the moment when the majority or all nodes were lost; 0 if no write
-    /// is lost.
+    /// How far back the data loss reaches when a majority or all nodes are lost. This is the age, at that moment, of
+    /// the oldest acknowledged write that was lost; 0 if no write was lost.
     RecoveryPoint,
-    /// Number of acknowledged writes that were lost with a majority or with all nodes.
+    /// Number of acknowledged writes that were lost because a majority or all nodes were lost.
     LostWrites,
     /// From the moment when the leader's process learns that its machine will be taken away, until another node leads.
     HandOver,
@@ -130,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_samples_by_rank() {
+    fn a_percentile_is_the_sample_with_the_nearest_rank() {
         let samples: Vec<u64> = (1..=200).rev().collect();
         let many = distribution(&samples).unwrap();
         assert_eq!((many.p50, many.p99, many.max), (100, 198, 200));

@@ -1,5 +1,6 @@
-//! [`Meter`]: measures in every run how long the cluster takes to recover. The world reports deaths, starts and
-//! acknowledged writes, and after each step the meter checks whether an outage is over.
+//! [`Meter`]: measures in every run how long the cluster takes to recover. The simulation tells the meter when a
+//! process dies or starts, and when a write is acknowledged. After each simulation step, the meter checks whether an
+//! outage is over. Each measured quantity is a [`Figure`].
 //!
 //! The meter only observes. `sim measure` adds a client that writes during outages (`clients/probe.rs`), because during
 //! an outage most of the other clients are waiting for a dead machine.
@@ -13,8 +14,8 @@ use kagero::store::Revision;
 
 use crate::measure::figures::{Figure, Figures};
 
-/// A leader's epoch and term, in that order.
-type LeaderTerm = (u64, Term);
+/// An epoch and a Raft term. An epoch is a generation of the cluster; each recovery starts a new one.
+type EpochAndTerm = (u64, Term);
 
 /// Measures one run.
 ///
@@ -23,23 +24,24 @@ type LeaderTerm = (u64, Term);
 pub(crate) struct Meter {
     figures: Figures,
     outages: Vec<Outage>,
-    /// Since when fewer voters than wanted are alive.
+    /// The time at which the number of living voters fell below the wanted number.
     degraded_since: Option<Duration>,
     started_at: BTreeMap<PeerId, Duration>,
     /// When the write of each revision was acknowledged.
     acknowledged_at: BTreeMap<Revision, Duration>,
     /// The highest epoch and term known at any death.
-    highest_term: LeaderTerm,
+    highest_term: EpochAndTerm,
+    /// When a majority or all nodes were lost.
     disaster_at: Option<Duration>,
 }
 
-/// A time in which no write is served.
+/// A period in which the cluster serves no writes.
 #[derive(Debug)]
 struct Outage {
     figure: Figure,
     since: Duration,
     /// Only a leader with a later epoch or term ends the outage.
-    failed_term: LeaderTerm,
+    failed_leader_term: EpochAndTerm,
     /// The store's revision when the new leader began to lead. Only a later write ends the outage.
     takeover_revision: Option<Revision>,
 }
@@ -47,13 +49,15 @@ struct Outage {
 /// Published state of a running process: its Raft state and its store's revision.
 pub(crate) type ProcessState<'a> = (&'a SoftState, Revision);
 
-fn epoch_and_term(soft_state: &SoftState) -> LeaderTerm {
+fn epoch_and_term(soft_state: &SoftState) -> EpochAndTerm {
     (soft_state.cluster.epoch, soft_state.term)
 }
 
 /// The process with the highest epoch and term among those that lead.
 fn leader<'a>(states: &[ProcessState<'a>]) -> Option<ProcessState<'a>> {
-    let leading = states.iter().filter(|(soft_state, _)| soft_state.leads);
+    let leading = states
+        .iter()
+        .filter(|(soft_state, _)| soft_state.is_leading);
     leading
         .max_by_key(|(soft_state, _)| epoch_and_term(soft_state))
         .copied()
@@ -87,18 +91,18 @@ impl Meter {
 
     /// Records that a process dies; `states` is the state of all processes, including this one.
     pub(crate) fn on_death(&mut self, now: Duration, id: PeerId, states: &[ProcessState<'_>]) {
-        let newest = states
+        let newest_state = states
             .iter()
             .max_by_key(|(soft_state, _)| epoch_and_term(soft_state));
-        let Some((newest, _)) = leader(states).or(newest.copied()) else {
+        let Some((newest_state, _)) = leader(states).or(newest_state.copied()) else {
             return;
         };
-        self.highest_term = self.highest_term.max(epoch_and_term(newest));
-        if newest.configuration.voters.contains(&id) {
+        self.highest_term = self.highest_term.max(epoch_and_term(newest_state));
+        if newest_state.configuration.voters.contains(&id) {
             self.degraded_since.get_or_insert(now);
         }
-        if newest.leads && newest.id == id {
-            self.begin_outage(Figure::Failover, now, epoch_and_term(newest));
+        if newest_state.is_leading && newest_state.id == id {
+            self.begin_outage(Figure::Failover, now, epoch_and_term(newest_state));
         }
     }
 
@@ -108,7 +112,7 @@ impl Meter {
         self.disaster_at.get_or_insert(now);
     }
 
-    /// Starts to measure a recovery. Call it when all preconditions of the recovery are met.
+    /// Starts to measure a recovery. Call it as soon as the cluster is able to recover from a disaster.
     pub(crate) fn on_recovery(&mut self, now: Duration, states: &[ProcessState<'_>]) {
         let highest_now = states
             .iter()
@@ -119,12 +123,12 @@ impl Meter {
         self.begin_outage(Figure::RecoveryTime, now, (epoch, Term::MAX));
     }
 
-    fn begin_outage(&mut self, figure: Figure, since: Duration, failed_term: LeaderTerm) {
+    fn begin_outage(&mut self, figure: Figure, since: Duration, failed_leader_term: EpochAndTerm) {
         self.outages.retain(|outage| outage.figure != figure);
         self.outages.push(Outage {
             figure,
             since,
-            failed_term,
+            failed_leader_term,
             takeover_revision: None,
         });
     }
@@ -134,17 +138,17 @@ impl Meter {
         self.acknowledged_at.insert(revision, now);
         let figures = &mut self.figures;
         self.outages.retain(|outage| {
-            let is_served = outage
+            let is_over = outage
                 .takeover_revision
                 .is_some_and(|after| revision > after);
-            if is_served {
+            if is_over {
                 figures.add_time(outage.figure, now.saturating_sub(outage.since));
             }
-            !is_served
+            !is_over
         });
     }
 
-    /// Checks after a step whether outages are over. `alive` are the Raft identities of the running processes.
+    /// Checks after a step whether outages are over. `alive` has the Raft ids of the running processes.
     pub(crate) fn observe(
         &mut self,
         now: Duration,
@@ -156,7 +160,7 @@ impl Meter {
             return;
         };
         for outage in &mut self.outages {
-            if epoch_and_term(soft_state) > outage.failed_term {
+            if epoch_and_term(soft_state) > outage.failed_leader_term {
                 outage.takeover_revision.get_or_insert(revision);
             }
         }
@@ -171,9 +175,11 @@ impl Meter {
         self.degraded_since = None;
         let starts = voters.iter().filter_map(|id| self.started_at.get(id));
         let last_start = starts.copied().fold(since, Duration::max);
-        let took = |from: Duration| now.saturating_sub(from);
-        self.figures.add_time(Figure::FullRedundancy, took(since));
-        self.figures.add_time(Figure::Replacement, took(last_start));
+        let time_since = |from: Duration| now.saturating_sub(from);
+        self.figures
+            .add_time(Figure::FullRedundancy, time_since(since));
+        self.figures
+            .add_time(Figure::Replacement, time_since(last_start));
     }
 
     /// Adds the figures [`Figure::RecoveryPoint`] and [`Figure::LostWrites`], if there was a disaster.
@@ -199,18 +205,22 @@ mod tests {
 
     use super::*;
 
-    fn soft_state(id: u64, term: Term, leads: bool, voters: &[u64]) -> SoftState {
+    fn soft_state(id: u64, term: Term, is_leading: bool, voters: &[u64]) -> SoftState {
         SoftState {
             cluster: ClusterId { id: 7, epoch: 0 },
             id: PeerId(id),
-            role: if leads { Role::Leader } else { Role::Follower },
+            role: if is_leading {
+                Role::Leader
+            } else {
+                Role::Follower
+            },
             term,
             leader: None,
             configuration: Arc::new(Configuration {
                 voters: voters.iter().copied().map(PeerId).collect(),
                 ..Configuration::default()
             }),
-            leads,
+            is_leading,
         }
     }
 
@@ -222,7 +232,7 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    fn maxima(meter: &Meter) -> Vec<(Figure, u64)> {
+    fn max_per_figure(meter: &Meter) -> Vec<(Figure, u64)> {
         let all = meter.figures().distributions();
         all.map(|(figure, distribution)| (figure, distribution.max))
             .collect()
@@ -241,10 +251,14 @@ mod tests {
         let new = soft_state(2, 4, true, &[1, 2, 3]);
         meter.observe(at(1_600), &[(&new, 10)], &alive(&[2, 3]), 3);
         meter.on_acknowledged(at(1_610), 10);
-        assert_eq!(maxima(&meter), [], "the old leader committed this write");
+        assert_eq!(
+            max_per_figure(&meter),
+            [],
+            "revision 10 should not end the outage, because the old leader committed it"
+        );
         meter.on_acknowledged(at(1_640), 11);
         meter.on_acknowledged(at(1_700), 12);
-        assert_eq!(maxima(&meter), [(Figure::Failover, 640)]);
+        assert_eq!(max_per_figure(&meter), [(Figure::Failover, 640)]);
     }
 
     #[test]
@@ -254,11 +268,11 @@ mod tests {
         meter.on_death(at(1_000), PeerId(3), &[(&leader, 9)]);
         meter.on_start(at(5_000), PeerId(4));
         meter.observe(at(5_100), &[(&leader, 9)], &alive(&[1, 2, 4]), 3);
-        assert_eq!(maxima(&meter), []);
+        assert_eq!(max_per_figure(&meter), []);
         let leader = soft_state(1, 3, true, &[1, 2, 4]);
         meter.observe(at(5_300), &[(&leader, 9)], &alive(&[1, 2, 4]), 3);
         let expected = [(Figure::FullRedundancy, 4_300), (Figure::Replacement, 300)];
-        assert_eq!(maxima(&meter), expected);
+        assert_eq!(max_per_figure(&meter), expected);
         assert!(!meter.is_measuring());
     }
 
@@ -275,11 +289,12 @@ mod tests {
         meter.observe(at(2_100), &[(&after, 9)], &alive(&[1]), 3);
         meter.on_acknowledged(at(2_150), 10);
         assert_eq!(
-            maxima(&meter),
+            max_per_figure(&meter),
             [],
-            "a write in the same epoch ends no recovery"
+            "a write in the old epoch should not end the recovery"
         );
         after.cluster.epoch = 1;
+        // The revisions of epoch 1 begin at `1 << 40`.
         meter.observe(at(2_200), &[(&after, 1 << 40)], &alive(&[1]), 3);
         meter.on_acknowledged(at(2_250), (1 << 40) + 1);
         meter.on_lost_writes(&[9]);
@@ -288,6 +303,6 @@ mod tests {
             (Figure::RecoveryPoint, 50),
             (Figure::LostWrites, 1),
         ];
-        assert_eq!(maxima(&meter), expected);
+        assert_eq!(max_per_figure(&meter), expected);
     }
 }

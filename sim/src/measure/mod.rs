@@ -1,5 +1,5 @@
-//! This module has everything that a run measures and prints: recovery times, the summary of a batch, coverage counters
-//! and the trace.
+//! Everything that the simulation measures and prints: recovery times, the summary of many runs, counters of faults and
+//! events ("coverage"), and the log of a run ("trace").
 
 pub mod coverage;
 pub mod figures;

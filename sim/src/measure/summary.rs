@@ -1,7 +1,7 @@
-//! [`Summary`]: the last line of a batch of runs, with its seeds, the numbers of passed and failed runs, and the
-//! simulated time.
+//! [`Summary`]: the line that is printed after a batch of simulation runs. It shows the seeds, the numbers of passed
+//! and failed runs, and the simulated time.
 //!
-//! All batches use the same wording, because `tests/run` parses it.
+//! All batches use the same wording, because the script `tests/run` parses this line.
 
 use std::fmt;
 use std::time::{Duration, Instant};

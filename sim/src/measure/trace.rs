@@ -26,12 +26,12 @@ pub struct Trace(Option<Arc<Mutex<Recording>>>);
 #[derive(Debug, Default)]
 struct Recording {
     lines: Vec<String>,
-    /// The columns of each host after its name: role, term, commit and applied index.
+    /// By host name, the formatted columns that show the host's Raft state: role, term, commit index and applied index.
     columns: BTreeMap<String, String>,
 }
 
 /// The columns for a host without a replica, and for lines of the simulation itself.
-const NO_COLUMNS: &str = "-            -       -/-     ";
+const EMPTY_RAFT_COLUMNS: &str = "-            -       -/-     ";
 
 impl Trace {
     /// Runs `f` and records every event of the program under test at or above `level`. Returns the result of `f` and
@@ -64,7 +64,7 @@ impl Trace {
     }
 
     /// Like [`Trace::note`], but with a given time. The driver (`run/driver.rs`) needs this, because it runs outside of
-    /// simulated time.
+    /// the simulated hosts and cannot read their clock.
     pub fn note_at(&self, at: Duration, message: &str) {
         self.push(at, "world", message);
     }
@@ -96,7 +96,7 @@ impl Trace {
             let columns = recording
                 .columns
                 .get(host)
-                .map_or(NO_COLUMNS, String::as_str);
+                .map_or(EMPTY_RAFT_COLUMNS, String::as_str);
             let line = format!("{:>10.3} {host:<6} {columns} {text}", at.as_secs_f64());
             recording.lines.push(line);
         });
@@ -117,7 +117,8 @@ struct Recorder {
 }
 
 impl Recorder {
-    /// Whether to record an event or span. Only the product's events and turmoil's span for each host are recorded.
+    /// Whether to record an event or span. Only Kagero's own events are recorded, and the span named "node" that the
+    /// simulator (`turmoil`) enters for each host.
     fn should_record(&self, metadata: &Metadata<'_>) -> bool {
         if metadata.is_span() {
             return metadata.name() == "node";
@@ -180,11 +181,11 @@ struct FieldFormatter(String);
 
 impl Visit for FieldFormatter {
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
-        let written = if field.name() == "message" {
+        let write_result = if field.name() == "message" {
             write!(self.0, " {value:?}")
         } else {
             write!(self.0, " {}={value:?}", field.name())
         };
-        written.expect("writing to a String cannot fail");
+        write_result.expect("writing to a String cannot fail");
     }
 }

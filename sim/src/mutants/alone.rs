@@ -1,6 +1,6 @@
-//! Records which mutants (known bugs) the checker of each property finds alone. "Alone" means that the assertions of
-//! core and store are off, and that no other checker can end the run first. The result shows that a checker works, even
-//! if it is never the first to find a bug.
+//! Records which mutants (deliberate bugs) each checker finds alone. Each checker tests one property, and has that
+//! property's name. "Alone" means that the assertions in the consensus core and the store are off, and that no other
+//! checker can end the run first. The result shows that a checker works, even if it is never the first to find a bug.
 
 use std::collections::BTreeMap;
 
@@ -32,22 +32,22 @@ pub(super) const TARGETED_MUTANTS: &[(&str, &str)] = &[
     ("watches", "split_watch_revision"),
 ];
 
-/// Properties that find no mutant alone, each with the reason why that is acceptable.
+/// Properties whose checker finds no mutant alone, each with the reason why that is acceptable.
 pub(super) const EXEMPT_PROPERTIES: &[(&str, &str)] = &[];
 
 /// For one mutant: the number of seeds after which each property's checker found the mutant.
 pub(super) type SeedsByProperty = BTreeMap<String, u64>;
 
-/// What each property found, over all mutants.
+/// The mutants that each property's checker found.
 #[derive(Debug, Default)]
 pub(super) struct FindingsByProperty {
-    /// The mutants that each property found, each with the number of seeds that were needed.
+    /// Maps a property to pairs of (mutant, number of seeds that were needed to find it).
     by_property: BTreeMap<String, Vec<(&'static str, u64)>>,
-    /// A message for each targeted mutant that its property did not find.
+    /// A message for each pair in [`TARGETED_MUTANTS`] whose checker did not find the mutant.
     missed: Vec<String>,
 }
 
-/// The properties that must find this mutant.
+/// The properties whose checkers must find this mutant.
 pub(super) fn targeted_properties(mutant: &str) -> impl Iterator<Item = &'static str> {
     let pairs = TARGETED_MUTANTS
         .iter()
@@ -68,7 +68,7 @@ pub(super) fn parse_probe_output(output: &str) -> Option<SeedsByProperty> {
         .collect()
 }
 
-/// Formats the results for a cell of the table.
+/// Formats one mutant's findings for a cell of a Markdown table, e.g. `votes 3, election_safety 7`.
 pub(super) fn format_cell(findings: &SeedsByProperty) -> String {
     let mut findings: Vec<_> = findings.iter().collect();
     findings.sort_by_key(|(_, seed)| **seed);
@@ -94,7 +94,7 @@ impl FindingsByProperty {
         }
     }
 
-    /// The table of properties and what they found.
+    /// The lines of a Markdown table that lists each property with the mutants that its checker found.
     pub(super) fn table(&self) -> Vec<String> {
         let mut lines = vec![
             "| property | finds alone | of them, after seeds |".to_owned(),
@@ -114,7 +114,8 @@ impl FindingsByProperty {
         lines
     }
 
-    /// Lists the mutants that properties should have found but did not. `has_run_all` is true if every mutant was run.
+    /// Returns a message for each checker that missed a targeted mutant, found nothing, or is exempt but found
+    /// something. `has_run_all` is true if every mutant was run.
     pub(super) fn failures(&self, has_run_all: bool) -> Vec<String> {
         let mut failures = self.missed.clone();
         let is_exempt =
@@ -138,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_property_has_a_mutant_or_a_reason() {
+    fn every_property_has_a_targeted_mutant_or_is_exempt() {
         for (property, mutant) in TARGETED_MUTANTS {
             assert!(PROPERTIES.contains(property), "{property}");
             assert!(all().any(|existing| existing.name == *mutant), "{mutant}");
@@ -157,7 +158,11 @@ mod tests {
         let findings =
             parse_probe_output("votes 3\nelection_safety 7\nended\n").expect("the output is valid");
         assert_eq!(format_cell(&findings), "votes 3, election_safety 7");
-        assert_eq!(parse_probe_output("votes 3\n"), None, "the probe died");
+        assert_eq!(
+            parse_probe_output("votes 3\n"),
+            None,
+            "output without `ended` means that the probe died"
+        );
         let mut all_findings = FindingsByProperty::default();
         all_findings.add("double_vote", &findings);
         assert!(all_findings.failures(false).is_empty());

@@ -1,9 +1,9 @@
-//! Mutation tests. A mutant is a known bug that is put into the consensus core or the store, one at a time. The core
-//! tier (`sim core`) must find each mutant within that mutant's `budget` of seeds.
+//! Mutation tests. A mutant is a known bug that is put into the consensus core or the store, one at a time. The
+//! simulation `sim core` must find each mutant within a fixed number of seeds, the mutant's `budget`.
 //!
-//! A mutant replaces a few exact texts, so the product needs no switches that turn bugs on. The replacements are made
-//! in a copy of the sources in `target/mutants`, a small crate that builds in seconds. A normal test checks that every
-//! text still occurs exactly once.
+//! A mutant replaces a few exact pieces of source code, so the product needs no switches that turn bugs on. The
+//! replacements are made in a copy of the sources in `target/mutants`, a small crate that builds in seconds. A normal
+//! test checks that each piece still occurs exactly once in the sources.
 
 mod alone;
 mod raft;
@@ -34,7 +34,8 @@ pub fn all() -> impl Iterator<Item = &'static Mutant> {
 }
 
 impl Mutant {
-    /// Applies the mutant's replacements to a file; fails if a text does not occur exactly once.
+    /// Returns `text`, the content of `file`, with the mutant's replacements applied. Fails if a piece to replace does
+    /// not occur exactly once.
     pub fn patched(&self, file: &str, text: &str) -> Result<String, String> {
         let mut text = text.to_owned();
         let patches = self.patches.iter().filter(|(path, ..)| *path == file);

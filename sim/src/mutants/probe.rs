@@ -1,11 +1,14 @@
-//! The probe: the program that is built for each mutant. It runs seeds of the core tier (`sim core`). Its first
-//! argument is the budget, which is the maximum number of seeds. There are three modes:
+//! The probe: the program that is built for each mutant (a deliberate bug). It runs seeds of the simulation `sim core`,
+//! until a checker finds that a property is violated. Its first argument is the budget, which is the maximum number of
+//! seeds. There are three modes:
 //!
 //! - Without further arguments, it prints the first seed that fails.
 //! - With `--only PROPERTY`, it prints the first seed that violates this property.
-//! - With `--alone SEEDS_MIN PROPERTY...`, it prints for each property the first seed that violates the property.
+//! - With `--alone SEEDS_MIN PROPERTY...`, it runs at least SEEDS_MIN seeds, and continues until each listed
+//!   property was violated. It prints the first seed that violated each property.
 //!
-//! The last two modes turn off the assertions of core and store, and continue each run after a violation.
+//! The last two modes turn off the assertions in the consensus core and the store, and continue each run after a
+//! violation.
 //!
 //! The probe is built only in `target/mutants`, with copies of the modules that it needs. `run.rs` parses its output.
 

@@ -1,4 +1,4 @@
-//! Mutants of the consensus core: bugs that are put in on purpose. `sim mutants` shows which checker finds each bug.
+//! Mutants of the Raft code: bugs that are put in on purpose. `sim mutants` shows which checker finds each bug.
 
 use super::{Mutant, Patch};
 
@@ -15,7 +15,8 @@ const MEMBERSHIP_PLAN: &str = "src/raft/membership_plan.rs";
 const TRANSFER: &str = "src/raft/transfer.rs";
 const FAULTS: &str = "sim/src/core/faults.rs";
 
-/// Creates a mutant. One of the first `budget` seeds must find it. Each patch is a file, an old text and a new text.
+/// Creates a mutant. The simulation must find the bug within `budget` runs. Each patch consists of a file's path, the
+/// text to replace, and its replacement.
 const fn mutant(
     name: &'static str,
     description: &'static str,
@@ -30,7 +31,7 @@ const fn mutant(
     }
 }
 
-/// All mutants of the consensus core.
+/// All mutants of the Raft code.
 pub const MUTANTS: &[Mutant] = &[
     mutant(
         "double_vote",
@@ -441,7 +442,7 @@ pub const MUTANTS: &[Mutant] = &[
         500,
         &[(
             MEMBERSHIP,
-            "if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first_index {",
+            "if configuration.is_joint() || !is_committed || self.log.commit() < leadership.first_index {",
             "if configuration.is_joint() || self.log.commit() < leadership.first_index {",
         )],
     ),
@@ -451,8 +452,8 @@ pub const MUTANTS: &[Mutant] = &[
         5_000,
         &[(
             MEMBERSHIP,
-            "if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first_index {",
-            "if configuration.is_joint() || !is_settled {",
+            "if configuration.is_joint() || !is_committed || self.log.commit() < leadership.first_index {",
+            "if configuration.is_joint() || !is_committed {",
         )],
     ),
     mutant(
@@ -497,7 +498,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "caught_up_at_once",
-        "a member counts as caught up without having kept up for some time",
+        "a member counts as caught up immediately, without the required delay",
         2_000,
         &[(
             PROGRESS,
@@ -507,7 +508,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "epoch_unchecked",
-        "messages of another epoch are accepted",
+        "messages from another epoch (generation) of the cluster are accepted",
         500,
         &[(
             NODE,
@@ -527,7 +528,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "recipient_unchecked",
-        "messages for another incarnation are accepted",
+        "messages that are addressed to another Raft id are accepted",
         500,
         &[(
             NODE,
@@ -537,7 +538,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "id_reused",
-        "a crashed peer returns empty with its old id (a bug in Raft's caller, the simulator)",
+        "a crashed peer restarts with an empty log but its old id (a bug in the simulator)",
         500,
         &[(
             FAULTS,

@@ -1,6 +1,8 @@
-//! `sim mutants`: builds the probe (`probe.rs`, a small program that runs seeds) with each mutant, and runs it. Prints
-//! which property's checker found the mutant first, and which mutants each checker finds alone. "Alone" means without
-//! help from assertions or other checkers.
+//! `sim mutants`: tests the simulation's checkers with mutants, which are bugs that are put in on purpose. For each
+//! mutant, the command builds and runs the probe (`probe.rs`), a small program that runs one simulation per seed.
+//!
+//! Each checker verifies one property. The command prints which checker found each mutant first, and which mutants each
+//! checker finds "alone", that is, without help from assertions or other checkers.
 //!
 //! The command uses the machine's cargo and the crates that are already downloaded, and writes only to
 //! `target/mutants`.
@@ -32,9 +34,9 @@ const PROBE: &str = include_str!("probe.rs");
 const LIBRARY: &str = include_str!("library.rs.in");
 /// The unchanged code must pass this many seeds first; otherwise the results would mean nothing.
 const UNMUTATED_SEEDS: u64 = 300;
-/// Minimum number of seeds that are run to see which properties find a mutant alone. More seeds follow, up to the
-/// mutant's budget, if a property that must find the mutant has not found it yet.
-const ALONE_SEEDS: u64 = 30;
+/// Minimum number of seeds that are run to see which checkers find a mutant alone. More seeds follow if a checker that
+/// must find the mutant has not found it yet. The mutant's `budget` is the maximum number of seeds.
+const ALONE_SEEDS_MIN: u64 = 30;
 /// Time limit of a probe, because a mutant may cause an endless loop.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -72,7 +74,7 @@ fn wall_clock_now() -> Instant {
     Instant::now()
 }
 
-/// Runs the mutants. Returns true if each mutant was found within its budget, and each property found a mutant alone.
+/// Runs the mutants. Returns true if each mutant was found within its budget, and each checker found a mutant alone.
 pub fn run(args: &MutantsArgs) -> Result<bool> {
     let is_selected = |mutant: &&Mutant| {
         let only = args.only.as_ref();
@@ -95,8 +97,8 @@ pub fn run(args: &MutantsArgs) -> Result<bool> {
         build.write_sources(Some(mutant))?;
         let verdict = build.build_and_probe(mutant.budget, args.property.as_deref())?;
         caught_count += usize::from(matches!(verdict, Verdict::Caught { .. }));
-        let has_probe_run = !matches!(verdict, Verdict::ProbeFailed(_));
-        let seeds_by_property = if has_probe_run && args.property.is_none() {
+        let has_probe_finished = !matches!(verdict, Verdict::ProbeFailed(_));
+        let seeds_by_property = if has_probe_finished && args.property.is_none() {
             build.probe_alone(mutant)?
         } else {
             SeedsByProperty::new()
@@ -137,7 +139,7 @@ pub fn run(args: &MutantsArgs) -> Result<bool> {
     Ok(caught_count == mutant_count && failures.is_empty())
 }
 
-/// A mutant's line in the table.
+/// Formats a mutant's row of the Markdown table that [`run`] prints.
 fn format_row(
     mutant: &Mutant,
     verdict: Verdict,
@@ -239,7 +241,7 @@ impl MutantBuild {
         }
     }
 
-    /// Builds the crate and runs it: with all properties and assertions, or with one property alone.
+    /// Builds and runs the probe. The probe checks all properties and assertions, unless `only_property` is set.
     fn build_and_probe(&self, budget: u64, only_property: Option<&str>) -> Result<Verdict> {
         let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
         let cargo_output = Command::new(cargo)
@@ -270,11 +272,12 @@ impl MutantBuild {
         Ok(parse_verdict(&output))
     }
 
-    /// Runs the built probe again with assertions off; returns which property finds the mutant, after how many seeds.
+    /// Runs the built probe again, with assertions off. Returns the violated properties, each with the number of seeds
+    /// that were needed to find the violation.
     fn probe_alone(&self, mutant: &Mutant) -> Result<SeedsByProperty> {
         let (budget, seeds_min) = (
-            mutant.budget.max(ALONE_SEEDS).to_string(),
-            ALONE_SEEDS.to_string(),
+            mutant.budget.max(ALONE_SEEDS_MIN).to_string(),
+            ALONE_SEEDS_MIN.to_string(),
         );
         let mut arguments = vec![budget.as_str(), "--alone", &seeds_min];
         for property in targeted_properties(mutant.name) {

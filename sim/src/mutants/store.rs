@@ -1,4 +1,5 @@
-//! Mutants of the store: bugs that are put in on purpose. Each patch is a file, an old text and a new text.
+//! Mutants of the store: bugs that are put in on purpose. The simulation must find each bug within `budget` runs. Each
+//! patch consists of a file's path, the text to replace, and its replacement.
 
 use super::Mutant;
 
@@ -108,7 +109,7 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "version_not_counted",
-        description: "a record's version stays 1",
+        description: "an update does not increment a record's version",
         budget: 50,
         patches: &[(
             VIEW,

@@ -15,10 +15,10 @@ pub struct Job<'a> {
     pub scenario: &'static Scenario,
     /// The seed.
     pub seed: u64,
-    /// If set, this schedule replaces the random fault schedule of the seed.
+    /// If set, this fault schedule is used instead of the random one that is generated from the seed.
     pub schedule: Option<&'a Schedule>,
-    /// Whether an extra client keeps writing during outages, to measure exactly when they end.
-    pub probes_outages: bool,
+    /// Whether to run an extra client that keeps writing during each outage, to measure exactly when the outage ends.
+    pub measures_outages: bool,
 }
 
 /// Plays all jobs without traces, at most `parallelism` at once. Calls `report` with each finished run, in any order.

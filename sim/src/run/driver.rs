@@ -29,17 +29,18 @@ use crate::world::faults::injector::Injector;
 use crate::world::faults::links::Links;
 use crate::world::{API_PORT, CLIENT_HOST, DriverAction, Plan, Process, StormPhase, World};
 
-/// One-way latency between hosts. The minimum is typical within a data centre, the maximum within a continent.
+/// Minimum and maximum one-way latency between hosts. They are typical of a data centre and of a continent.
 pub(crate) const LATENCY_MS: (u64, u64) = (1, 10);
 /// The size of turmoil's TCP queues. It is large because turmoil panics when a queue is full.
 const TCP_CAPACITY: usize = 65_536;
 const PEER_PORT: u16 = 7443;
 /// The ports for outgoing connections. turmoil never frees the port of a refused connection, and panics when no port is
-/// free. Its default of 16,384 ports was used up within a simulated month.
+/// free. Its default of 16,384 ports is not enough for a simulated month.
 const EPHEMERAL_PORTS: RangeInclusive<u16> = 10_000..=u16::MAX;
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// Runs a world until the scenario is done and the cluster has settled. The first error or violated property ends it.
+/// Runs the simulation until the scenario is done and the cluster has settled. The first error or violated property
+/// ends the run.
 pub fn run<F>(world: &World, scenario: impl FnOnce(World) -> F) -> turmoil::Result
 where
     F: Future<Output = turmoil::Result> + 'static,
@@ -49,7 +50,7 @@ where
     sim.client(CLIENT_HOST, async move {
         let writers = clients::start_writing(&client_world);
         let watchers = clients::watchers::start(&client_world);
-        if client_world.plan().probes_outages {
+        if client_world.plan().measures_outages {
             tokio::task::spawn_local(clients::probe::probe(client_world.clone()));
         }
         scenario_future.await?;
@@ -125,10 +126,10 @@ async fn run_host(world: World, name: String, entropy: Entropy) -> turmoil::Resu
         workers: WorkerThreads::none(),
     };
     let options = node_options(plan, &name, machine_id, boot_id);
-    let worker = enable_tls(&world, &mut env, &options).await?;
+    let certificate_renewer = enable_tls(&world, &mut env, &options).await?;
     let node = node::start(env, options).await?;
-    if let Some(worker) = worker {
-        worker.spawn_renewal(node.replicas.clone());
+    if let Some(certificate_renewer) = certificate_renewer {
+        certificate_renewer.spawn_renewal(node.find_replicas.clone());
     }
     let process = Process {
         cluster_view: node.cluster_view.clone(),
@@ -151,34 +152,37 @@ async fn run_host(world: World, name: String, entropy: Entropy) -> turmoil::Resu
     Ok(())
 }
 
-/// Gives a node real TLS if the plan requires it. Every worker then acts as if it were compromised, and forges reports
-/// about the pods of other nodes (`forger.rs`). Returns `Some` only for a worker.
+/// Gives a node real TLS if the plan requires it. Every worker (a node that may not vote) then acts as if it were
+/// compromised, and forges reports about the pods of other nodes (`forger.rs`). For a worker, returns the renewer of
+/// its certificate.
 async fn enable_tls(
     world: &World,
     env: &mut Env,
     options: &Options,
 ) -> turmoil::Result<Option<CertificateRenewer>> {
-    if world.plan().tls_workers.is_none() {
+    if world.plan().tls_worker_count.is_none() {
         return Ok(None);
     }
     if options.may_vote {
-        credentials::secure_member(env)?;
+        credentials::enable_tls_with_secret(env)?;
         return Ok(None);
     }
-    let worker = credentials::secure_worker(env, &options.name, &options.seeds).await;
+    let renewer = credentials::enable_tls_with_join_token(env, &options.name, &options.seeds).await;
     let (world, name) = (world.clone(), options.name.clone());
     env.network = Rc::new(Forger {
         network: env.network.clone(),
         victim_pods: Rc::new(move || pods_of_other_nodes(&world, &name)),
     });
-    Ok(Some(worker))
+    Ok(Some(renewer))
 }
 
-/// The pods that the leader has placed on any node except `node`.
+/// The pods that the leader has placed on any node except `node`. Also adds them to the coverage counter of forgeries.
 fn pods_of_other_nodes(world: &World, node: &str) -> Vec<Value> {
     let views = world.cluster_views();
-    let leaders = views.values().filter(|view| view.soft_state.leads);
-    let pods = leaders.flat_map(|view| view.view.range("pods/"));
+    let leaders = views
+        .values()
+        .filter(|replica| replica.soft_state.is_leading);
+    let pods = leaders.flat_map(|leader| leader.view.range("pods/"));
     let pods = pods.filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok());
     let is_elsewhere = |pod: &Value| {
         pod["spec"]["nodeName"]
@@ -242,42 +246,42 @@ struct FaultDriver {
 
 impl FaultDriver {
     fn inject_due_faults(&mut self, sim: &mut turmoil::Sim<'_>, world: &World) {
-        for fault in world.take_requested_actions() {
-            self.apply(sim, world, &fault);
+        for action in world.take_requested_actions() {
+            self.apply(sim, world, &action);
         }
         let now = sim.elapsed();
-        if world.storm() == StormPhase::Requested {
+        if world.storm_phase() == StormPhase::Requested {
             self.injector = Some(Injector::new(&world.plan().schedule, now));
-            world.set_storm(StormPhase::Active);
+            world.set_storm_phase(StormPhase::Active);
             world.reset_event_counters();
         }
-        while let Some(fault) = self
+        while let Some(action) = self
             .injector
             .as_mut()
             .and_then(|injector| injector.next(now, world))
         {
-            self.apply(sim, world, &fault);
+            self.apply(sim, world, &action);
         }
         if self.injector.as_ref().is_some_and(Injector::is_over) {
             self.injector = None;
-            world.set_storm(StormPhase::Over);
+            world.set_storm_phase(StormPhase::Over);
             world.trace_line_at(now, "all planned faults are over");
         }
     }
 
-    fn apply(&mut self, sim: &mut turmoil::Sim<'_>, world: &World, fault: &DriverAction) {
+    fn apply(&mut self, sim: &mut turmoil::Sim<'_>, world: &World, action: &DriverAction) {
         let now = sim.elapsed();
-        world.trace_line_at(now, &format!("fault {fault:?}"));
-        if let Some(name) = fault.counter_name() {
+        world.trace_line_at(now, &format!("fault {action:?}"));
+        if let Some(name) = action.counter_name() {
             let is_first_fault = world.quiet_period().last_fault_at().is_none();
             if is_first_fault {
                 world.reset_event_counters();
             }
             world.count(name, 1);
         }
-        world.record_fault(now, fault);
+        world.record_fault(now, action);
         let links = &mut self.links;
-        match fault {
+        match action {
             DriverAction::LoseMachine(name) => {
                 // Cut the links first: the peers of a lost machine must see silence, not closed connections.
                 links.lost.insert(name.clone());
@@ -287,7 +291,7 @@ impl FaultDriver {
                 world.machine(name).wipe();
                 world.set_process(name, None);
             }
-            DriverAction::Announce(name, notice_period) => {
+            DriverAction::AnnounceTermination(name, notice_period) => {
                 world.cloud().announce(name, now + *notice_period);
             }
             DriverAction::ReturnMachine(name) => {

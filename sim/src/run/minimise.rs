@@ -1,4 +1,4 @@
-//! Shrinks the schedule of a failing run to the faults that are needed to make the run fail.
+//! Shrinks the fault schedule of a failing run, so that only the faults that cause the failure remain.
 //!
 //! Uses delta debugging (Zeller and Hildebrandt, Simplifying and isolating failure-inducing input, 2002): it removes a
 //! part of the schedule if the rest still fails, and tries smaller and smaller parts. A smaller schedule may fail in
@@ -6,7 +6,7 @@
 
 use crate::world::faults::Schedule;
 
-/// Returns a small schedule for which `fails` is still true. Without any one of its faults, `fails` would be false.
+/// Returns a small schedule for which `fails` is still true. Removing any single fault from it makes `fails` false.
 pub fn minimise(schedule: &Schedule, mut fails: impl FnMut(&Schedule) -> bool) -> Schedule {
     let mut smallest = schedule.clone();
     let mut part_count = 2;
@@ -37,10 +37,12 @@ mod tests {
         let schedule = draw(3, &ScheduleShape::storm(7));
         let fails = |schedule: &Schedule| {
             let faults = schedule.faults();
-            faults.iter().any(|planned| planned.fault == Fault::Lose)
+            faults
+                .iter()
+                .any(|planned| planned.fault == Fault::LoseMachine)
                 && faults.iter().any(|planned| planned.fault == Fault::Pause)
         };
-        assert!(fails(&schedule), "the schedule should have both faults");
+        assert!(fails(&schedule), "should contain `Lose` and `Pause`");
         let smallest = minimise(&schedule, fails);
         assert_eq!(smallest.len(), 2);
         assert!(fails(&smallest));

@@ -1,5 +1,5 @@
-//! Runs one seed or many in parallel: drives the cluster, injects faults, waits until the cluster settles, and
-//! minimises the schedule of a failed run.
+//! Runs simulations, one at a time or many in parallel. A run starts a cluster, injects faults, and waits until the
+//! cluster settles. If a run fails, `minimise` finds the faults that cause the failure.
 
 pub mod batch;
 pub mod driver;

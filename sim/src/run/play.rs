@@ -1,4 +1,4 @@
-//! Runs one seed of a scenario and returns the result ([`RunResult`]).
+//! Runs a scenario with one seed and returns the result ([`RunResult`]).
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -39,8 +39,8 @@ pub fn play(scenario: &Scenario, seed: u64) -> RunResult {
     play_with(scenario, seed, None, records_trace)
 }
 
-/// Like [`play`], but `schedule` can replace the seed's faults, and the trace is optional. A run without a trace is
-/// faster, and otherwise the same.
+/// Like [`play`], but `schedule` can replace the faults that are generated from the seed, and the trace is optional. A
+/// run without a trace is faster, and behaves in the same way.
 pub fn play_with(
     scenario: &Scenario,
     seed: u64,
@@ -57,7 +57,7 @@ pub fn play_with(
 /// Plays one run of a batch, without a trace.
 pub fn play_job(job: &Job<'_>) -> RunResult {
     let mut plan = job.scenario.plan(job.seed);
-    plan.probes_outages = job.probes_outages;
+    plan.measures_outages = job.measures_outages;
     if let Some(schedule) = job.schedule {
         plan.schedule = schedule.clone();
     }
@@ -104,8 +104,8 @@ thread_local! {
     static REPEAT_COMMAND: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// In a release build, a panic aborts the process. For such builds, this installs a hook that first prints the command
-/// that repeats the run.
+/// In a release build, a panic aborts the process. For such builds, this installs a panic hook. Before the abort, the
+/// hook prints the command that repeats the run.
 fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

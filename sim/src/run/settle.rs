@@ -17,7 +17,7 @@ use crate::world::{Plan, World};
 
 /// An idle cluster must write nothing for this long. This detects two controllers that keep reacting to each other.
 const QUIET_TIME: Duration = Duration::from_secs(3);
-/// Number of standbys that a cluster keeps beside its voters (`raft::MembershipLimits`).
+/// Number of standbys (Raft learners) that a cluster keeps beside its voters (`raft::MembershipLimits`).
 const STANDBYS: usize = 2;
 
 /// Waits until the cluster has settled, and checks what can be checked only at the end.
@@ -27,7 +27,7 @@ pub(crate) async fn settle(
     watchers: Vec<JoinHandle<()>>,
 ) -> turmoil::Result {
     let replicas_wanted = replica_count(world.plan());
-    wait_until_complete(world).await;
+    wait_for_all_members(world).await;
     check_recovery_times(world)?;
     world.stop_writing();
     for writer in writers {
@@ -40,7 +40,7 @@ pub(crate) async fn settle(
     })
     .await;
     wait_until(world, "all watchers up to date", async || {
-        have_caught_up(world).then_some(())
+        have_watchers_caught_up(world).then_some(())
     })
     .await;
     world.stop_watching();
@@ -76,7 +76,7 @@ pub(crate) async fn settle(
 
 /// Waits until the cluster has all its members. A scenario that continues long after its last fault must call this
 /// function early. Otherwise the `liveness` checker counts the rest of the scenario as recovery time.
-pub(crate) async fn wait_until_complete(world: &World) {
+pub(crate) async fn wait_for_all_members(world: &World) {
     let replicas_wanted = replica_count(world.plan());
     wait_until(world, "all nodes ready and all voters there", async || {
         check_membership(world, replicas_wanted).await
@@ -90,7 +90,8 @@ fn replica_count(plan: &Plan) -> usize {
     plan.machine_count.min(plan.voters + STANDBYS)
 }
 
-/// Returns `Some` if all nodes are Ready, and the cluster has the wanted number of voters and standbys.
+/// Returns `Some` if all nodes are Ready, and the cluster has the wanted number of voters and standbys. Asks the nodes
+/// in turn, and uses the first one that reports all nodes as Ready.
 async fn check_membership(world: &World, replicas_wanted: usize) -> Option<()> {
     let plan = world.plan();
     for name in world.machines() {
@@ -124,14 +125,14 @@ fn common_revision(world: &World, replicas_wanted: usize) -> Option<u64> {
 }
 
 /// Whether every watcher has received the last change that matches its selector.
-fn have_caught_up(world: &World) -> bool {
+fn have_watchers_caught_up(world: &World) -> bool {
     let (applied_history, history) = (world.applied_history(), world.history());
     watches::have_caught_up(&applied_history, &history.positions)
 }
 
 /// Checks how long it took until clients were served and until the cluster was complete.
 fn check_recovery_times(world: &World) -> turmoil::Result {
-    let complete_at = world.quiet_period().first_complete_at();
+    let complete_at = world.quiet_period().all_members_seen_at();
     let complete_at = complete_at.unwrap_or_else(|| world.elapsed());
     liveness::check(world.quiet_period().last_fault_at(), complete_at)?;
     let (able_to_serve_at, served_at) = (
@@ -156,7 +157,7 @@ fn check_no_history_gap(world: &World) -> Result<(), String> {
         .ok_or_else(|| format!("cannot judge this run: no replica was seen applying {gaps:?}"))
 }
 
-/// Checks the initial state of each epoch that began with a recovery or a restore.
+/// Checks the state with which the cluster continued after each recovery or restore.
 fn check_initial_states(world: &World) -> turmoil::Result {
     let start_kinds = initial_states::check(&world.applied_history(), &world.history().operations)?;
     for start_kind in start_kinds {
@@ -172,10 +173,10 @@ fn check_initial_states(world: &World) -> turmoil::Result {
     Ok(())
 }
 
-/// Checks what clients saw.
+/// Checks that all responses and watch events that the clients received were correct.
 fn check_client_history(world: &World) -> turmoil::Result {
     let (applied_history, history) = (world.applied_history(), world.history());
-    // The number of `410 Gone` responses for each valid reason.
+    // Checks that each `410 Gone` response had a valid reason, and counts the responses by reason.
     let gone_counts = compacted::check(
         &history.watches,
         &applied_history,

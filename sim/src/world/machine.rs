@@ -1,5 +1,6 @@
-//! [`Machine`]: a simulated machine. Its containers, its checkpoint and its clocks outlive a process; the containers
-//! and the checkpoint are gone when the machine is lost.
+//! [`Machine`]: a simulated machine. Its containers, its clocks and its checkpoint (the data that one Kagero process
+//! leaves for the next) survive a restart of the process. The containers and the checkpoint are gone when the machine
+//! is lost.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +19,7 @@ use kagero::env::data_plane::{Backends, Binding, MachineRoutes, PodPolicies};
 use crate::world::API_PORT;
 use crate::world::edges::{PauseSwitch, SimClock};
 
-/// One simulated machine. Its process and the driver share it.
+/// One simulated machine. Its process and the simulation's main loop hold clones, which share their state.
 #[derive(Clone, Debug, Default)]
 pub struct Machine {
     contents: Rc<RefCell<Contents>>,
@@ -56,15 +57,16 @@ pub struct Contents {
     pub routes: MachineRoutes,
     /// The NetworkPolicy rules of the pods on this machine; `None` if all connections are allowed.
     pub policies: Option<PodPolicies>,
-    /// Running containers that the agent stopped, until a checker takes them.
+    /// Running containers that the agent stopped. The simulation's checkers read and empty this list.
     pub stops: Vec<ContainerStop>,
-    /// Namespace and name of each unique pod that ran when the machine was lost, until a checker takes them.
+    /// Namespace and name of each unique pod that ran when the machine was lost. A unique pod must never run on two
+    /// machines at once. The checkers read and empty this list.
     pub lost_unique_pods: Vec<(String, String)>,
     /// The checkpoint that a process leaves for the next process. It does not survive a reboot.
     pub checkpoint: Option<Vec<u8>>,
     /// The node's own address in its pod range. Its pods use this address as their gateway.
     pub gateway: Option<Ipv4Addr>,
-    next_id: u64,
+    last_id: u64,
     /// How often the machine was lost. After each loss it boots empty.
     boot_number: u64,
 }
@@ -136,10 +138,11 @@ impl Machine {
     pub fn running_unique_pods(&self) -> Vec<(String, String)> {
         self.with(|contents| {
             let running = contents.containers.values();
-            let unique = running.filter(|record| is_running(record) && record.pod.unique);
+            let unique_pod_containers =
+                running.filter(|record| is_running(record) && record.pod.unique);
             let name =
                 |record: &ContainerRecord| (record.pod.namespace.clone(), record.pod.name.clone());
-            unique.map(name).collect()
+            unique_pod_containers.map(name).collect()
         })
     }
 
@@ -165,7 +168,7 @@ impl Machine {
         })
     }
 
-    /// The address of the machine to which this machine routes packets for `pod`.
+    /// Looks up the pod address `pod` in the routes, and returns the address of the machine that the route leads to.
     pub fn route_to(&self, pod: IpAddr) -> Option<IpAddr> {
         self.with(|contents| {
             let mut routes = contents.routes.iter();
@@ -210,8 +213,8 @@ fn is_running(record: &ContainerRecord) -> bool {
 impl Contents {
     /// Returns a new id for a sandbox or a container.
     pub fn new_id(&mut self, prefix: &str) -> String {
-        self.next_id += 1;
-        format!("{prefix}-{}-{}", self.boot_number, self.next_id)
+        self.last_id += 1;
+        format!("{prefix}-{}-{}", self.boot_number, self.last_id)
     }
 
     /// All sandboxes and containers, as the runtime reports them.
@@ -223,7 +226,7 @@ impl Contents {
     }
 
     /// Sets the gateway address. New pods get the addresses that follow it. If the gateway changes, pods with an
-    /// address of the old range are disconnected. Returns whether it changed.
+    /// address of the old range are disconnected. Returns whether the gateway changed.
     pub fn set_gateway(&mut self, gateway: Ipv4Addr) -> bool {
         let is_new = self.gateway.replace(gateway) != Some(gateway);
         if is_new {

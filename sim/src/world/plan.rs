@@ -25,13 +25,15 @@ pub struct Plan {
     pub seed: u64,
     /// Number of machines; they are named n1, n2, …
     pub machine_count: usize,
-    /// Number of seed nodes, whose addresses every node is given. The first machines are the seed nodes.
+    /// Number of seed nodes (unrelated to the random `seed`). Every node gets their addresses, to join the cluster. The
+    /// first machines are the seed nodes.
     pub seed_nodes: usize,
     /// Number of voters that the cluster should have.
     pub voters: usize,
-    /// If set, all connections use real TLS, and this many machines (those with the highest numbers) are workers with
-    /// only a join token. Without TLS all nodes have the secret, and all clients count as administrators.
-    pub tls_workers: Option<usize>,
+    /// If set, all connections use real TLS, and this many machines (those with the highest numbers) only run pods:
+    /// they have a join token instead of the cluster's secret. Without TLS, all nodes have the secret, and all clients
+    /// count as administrators.
+    pub tls_worker_count: Option<usize>,
     /// Whether nodes have IP addresses and routes to each other's pods. If so, the scenario must create a NetworkPolicy
     /// that isolates all pods.
     pub pod_network: bool,
@@ -41,7 +43,7 @@ pub struct Plan {
     pub time_limit: Duration,
     /// Length of a step of the simulation. A step costs the same CPU time regardless of its length.
     pub step: Duration,
-    /// The factor by which the background clients' pauses are lengthened, so that long runs send fewer requests.
+    /// Multiplies the pauses between the requests of the simulated clients, so that long runs send fewer requests.
     pub client_pause_factor: u32,
     /// The fault schedule, for scenarios that use one.
     pub schedule: Schedule,
@@ -49,15 +51,15 @@ pub struct Plan {
     pub snapshot_interval: Option<Duration>,
     /// Manifests that every node applies once the cluster has formed.
     pub manifests: Vec<Manifest>,
-    /// Whether nodes can ask the cloud for the state of other machines.
+    /// Whether nodes can ask the cloud if another machine is running or stopped.
     pub cloud_reports_state: bool,
     /// The machine pools that the cluster manages, with their sizes.
     pub machine_options: MachineOptions,
     /// Whether nodes recover from the loss of a majority without an operator.
     pub auto_recover: bool,
     /// Whether an extra client keeps writing during outages, to measure exactly when they end.
-    pub probes_outages: bool,
-    /// Bounds and timeouts of every node's Raft.
+    pub measures_outages: bool,
+    /// The Raft limits and timeouts of every node.
     pub consensus: Config,
     /// How much watch history every node keeps.
     pub watch_history: HistoryBounds,
@@ -71,7 +73,7 @@ impl Plan {
             machine_count,
             seed_nodes: machine_count.min(3),
             voters: machine_count.min(3),
-            tls_workers: None,
+            tls_worker_count: None,
             pod_network: false,
             zones: 0,
             time_limit: Duration::from_secs(240),
@@ -83,7 +85,7 @@ impl Plan {
             cloud_reports_state: false,
             machine_options: MachineOptions::default(),
             auto_recover: false,
-            probes_outages: false,
+            measures_outages: false,
             consensus: Config::default(),
             watch_history: HistoryBounds::default(),
         }
@@ -97,10 +99,10 @@ impl Plan {
     /// Names of the machines that have a join token instead of the secret.
     pub fn tls_worker_names(&self) -> Vec<String> {
         self.machine_names()
-            .split_off(self.machine_count - self.tls_workers.unwrap_or(0))
+            .split_off(self.machine_count - self.tls_worker_count.unwrap_or(0))
     }
 
-    /// The IP address of a machine, if machines have one.
+    /// The IP address of a machine, if `pod_network` is set.
     pub fn address(&self, machine: &str) -> Option<IpAddr> {
         let number = machine.strip_prefix('n')?.parse().ok()?;
         self.pod_network.then(|| [192, 0, 2, number].into())

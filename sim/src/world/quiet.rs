@@ -1,7 +1,8 @@
-//! [`QuietPeriod`]: tracks the time since the last injected fault, overall and per machine, and when clients were
-//! served again.
+//! [`QuietPeriod`]: tracks the time since the last injected fault, overall and per machine. It also records when the
+//! cluster first served a client after that fault.
 //!
-//! The driver reports each fault. A process that ends by itself does not begin a new quiet period.
+//! The simulation's main loop reports each fault, and each fault begins a new quiet period. A process that exits by
+//! itself does not count as a fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;
@@ -15,14 +16,14 @@ use crate::world::edges::CORRECT_RATE_PERCENT;
 /// deleted.
 pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
-/// Faults that are active, and when the last one began or ended.
+/// The active faults, and the time at which a fault last began or ended.
 #[derive(Debug, Default)]
 pub(crate) struct QuietPeriod {
     last_fault_at: Option<Duration>,
     /// The time from which the cluster should be able to serve: the last fault, or a later command of an operator.
     able_to_serve_since: Option<Duration>,
     first_served_at: Option<Duration>,
-    first_complete_at: Option<Duration>,
+    all_members_seen_at: Option<Duration>,
     /// The kinds of faults that are active on each machine.
     active_faults: BTreeMap<String, BTreeSet<&'static str>>,
     /// Machines on which containers may stop, with the time of their last fault.
@@ -37,7 +38,7 @@ pub(crate) struct QuietPeriod {
 /// The pair is `None` for a restart, which has no duration.
 fn classify_action(fault: &DriverAction) -> (Vec<&str>, Option<(&'static str, bool)>) {
     let (names, transition): (&[String], _) = match fault {
-        DriverAction::Announce(name, _) | DriverAction::LoseMachine(name) => {
+        DriverAction::AnnounceTermination(name, _) | DriverAction::LoseMachine(name) => {
             (from_ref(name), ("loss", true))
         }
         DriverAction::ReturnMachine(name) => (from_ref(name), ("loss", false)),
@@ -70,10 +71,10 @@ impl QuietPeriod {
             return;
         }
         self.last_fault_at = Some(now);
-        self.first_complete_at = None;
+        self.all_members_seen_at = None;
         self.mark_able_to_serve(now);
         match fault {
-            DriverAction::Announce(name, _) => {
+            DriverAction::AnnounceTermination(name, _) => {
                 self.notice_times.insert(name.clone(), now);
             }
             DriverAction::ReturnMachine(name) => {
@@ -107,7 +108,7 @@ impl QuietPeriod {
         (self.able_to_serve_since, self.first_served_at) = (Some(now), None);
     }
 
-    /// When the last obstacle to serving went away; `None` if there was none.
+    /// The time from which the cluster should be able to serve clients; `None` before the first fault or command.
     pub(crate) fn able_to_serve_since(&self) -> Option<Duration> {
         self.able_to_serve_since
     }
@@ -117,19 +118,19 @@ impl QuietPeriod {
         self.first_served_at.get_or_insert(now);
     }
 
-    /// When the first write was acknowledged after the time that [`Self::able_to_serve_since`] returns.
+    /// The time of the first acknowledged write after [`Self::able_to_serve_since`].
     pub(crate) fn first_served_at(&self) -> Option<Duration> {
         self.first_served_at
     }
 
     /// Records that the cluster has all its members.
-    pub(crate) fn on_complete(&mut self, now: Duration) {
-        self.first_complete_at.get_or_insert(now);
+    pub(crate) fn on_all_members_seen(&mut self, now: Duration) {
+        self.all_members_seen_at.get_or_insert(now);
     }
 
     /// When the cluster was first seen with all its members after the last fault.
-    pub(crate) fn first_complete_at(&self) -> Option<Duration> {
-        self.first_complete_at
+    pub(crate) fn all_members_seen_at(&self) -> Option<Duration> {
+        self.all_members_seen_at
     }
 
     /// Allows containers on this machine to stop, because of a fault that is about to begin.
@@ -144,7 +145,7 @@ impl QuietPeriod {
     }
 
     /// Whether containers may stop on this machine.
-    pub(crate) fn may_stop(&self, now: Duration, machine: &str) -> bool {
+    pub(crate) fn may_stop_containers(&self, now: Duration, machine: &str) -> bool {
         let has_active_fault = self
             .active_faults
             .get(machine)
@@ -153,9 +154,9 @@ impl QuietPeriod {
         last_fault_at.is_some_and(|time| has_active_fault || now <= *time + GRACE_PERIOD)
     }
 
-    /// Whether a container that was started at `started_at` may be stopped as surplus, on any machine. After a
-    /// termination notice, the machine's pods get replacements. If the machine comes back, its old pods count again, so
-    /// the controller deletes some of the replacements.
+    /// Whether a container that was started at `started_at` may be stopped as surplus, on any machine. When the cloud
+    /// announces a machine's termination, the machine's pods get replacements. If the machine comes back, its old pods
+    /// count again, so the controller deletes some of the replacements.
     pub(crate) fn may_be_surplus(&self, now: Duration, started_at: Duration) -> bool {
         let mut finished_terminations = self.finished_terminations.iter();
         finished_terminations.any(|(announced_at, returned_at)| {
@@ -179,7 +180,7 @@ mod tests {
     #[test]
     fn a_replacement_is_surplus_for_a_while_after_an_announced_machine_returns() {
         let mut quiet_period = QuietPeriod::default();
-        quiet_period.on_fault(at(10), &DriverAction::Announce(name(), at(30)));
+        quiet_period.on_fault(at(10), &DriverAction::AnnounceTermination(name(), at(30)));
         quiet_period.on_fault(at(12), &DriverAction::LoseMachine(name()));
         assert!(
             !quiet_period.may_be_surplus(at(13), at(11)),
@@ -212,25 +213,28 @@ mod tests {
         let mut quiet_period = QuietPeriod::default();
         quiet_period.on_fault(at(1), &DriverAction::Slow(name(), 100));
         assert!(
-            !quiet_period.may_stop(at(2), "n1"),
+            !quiet_period.may_stop_containers(at(2), "n1"),
             "stops were not allowed"
         );
         quiet_period.allow_stops(at(5), "n1");
         quiet_period.on_fault(at(5), &DriverAction::CutOff(name()));
         quiet_period.on_fault(at(80), &DriverAction::Slow(name(), 0));
-        assert!(quiet_period.may_stop(at(200), "n1"), "n1 is still cut off");
-        quiet_period.on_fault(at(200), &DriverAction::Heal(name()));
-        assert!(quiet_period.may_stop(at(230), "n1"));
         assert!(
-            !quiet_period.may_stop(at(231), "n1"),
+            quiet_period.may_stop_containers(at(200), "n1"),
+            "n1 is still cut off"
+        );
+        quiet_period.on_fault(at(200), &DriverAction::Heal(name()));
+        assert!(quiet_period.may_stop_containers(at(230), "n1"));
+        assert!(
+            !quiet_period.may_stop_containers(at(231), "n1"),
             "the grace period is over"
         );
         quiet_period.on_fault(at(300), &DriverAction::CutOff(name()));
-        assert!(!quiet_period.may_stop(at(331), "n2"));
+        assert!(!quiet_period.may_stop_containers(at(331), "n2"));
     }
 
     #[test]
-    fn a_process_that_ends_itself_begins_no_new_quiet_period() {
+    fn a_process_that_exits_by_itself_does_not_begin_a_quiet_period() {
         let mut quiet_period = QuietPeriod::default();
         quiet_period.on_fault(at(1), &DriverAction::RestartProcess(name()));
         quiet_period.on_served(at(2));

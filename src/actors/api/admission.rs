@@ -31,10 +31,10 @@ const WEBHOOKS_TIMEOUT: Duration = Duration::from_secs(60);
 const CONCURRENT_CALLS_MAX: usize = 16;
 /// The maximum number of attempts to submit a write whose objects change while the webhooks are called.
 const SUBMIT_ATTEMPTS_MAX: usize = 8;
-/// The maximum memory of the questions and answers of all writes on this node, in bytes. While a write waits for
-/// webhooks, it does not count towards the API's concurrency limit, so thousands of writes may wait.
+/// The maximum memory of the questions and answers of all writes on this node, in bytes. This limit is needed because
+/// thousands of writes may wait for webhooks: a waiting write does not count towards the API's concurrency limit.
 const RESERVED_BYTES_MAX: usize = 192 << 20;
-/// Questions or answers of one write up to this size, in bytes, are accepted even if other writes use up the limit.
+/// One reservation may hold this many bytes even if other writes have used up [`RESERVED_BYTES_MAX`].
 const ALWAYS_ALLOWED_BYTES: usize = 64 << 10;
 
 /// Memory that one write holds. Dropping the reservation subtracts its bytes from the node's total.
@@ -54,8 +54,8 @@ impl MemoryReservation {
         self.bytes += bytes;
         self.total.set(self.total.get() + bytes);
         if self.bytes > ALWAYS_ALLOWED_BYTES && self.total.get() > RESERVED_BYTES_MAX {
-            let why = "the requests to admission webhooks and their answers take too much memory on this node";
-            return Err(Status::too_many_requests(why, 1));
+            let reason = "the requests to admission webhooks and their answers take too much memory on this node";
+            return Err(Status::too_many_requests(reason, 1));
         }
         Ok(())
     }
@@ -74,7 +74,7 @@ fn question_bytes(question: &Question) -> usize {
 /// Runs writes through the admission webhooks. Cheap to clone.
 #[derive(Clone)]
 pub struct Admission {
-    consult: Recipient<GetWebhookCalls>,
+    planner: Recipient<GetWebhookCalls>,
     submit: Recipient<Submit>,
     webhooks: Webhooks,
     clock: Rc<dyn Clock>,
@@ -84,16 +84,16 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Creates the service. It asks `consult` which webhooks a write needs, and sends the admitted write to `submit`.
+    /// Creates the service. It asks `planner` which webhooks a write needs, and sends the admitted write to `submit`.
     pub fn new(
-        consult: Recipient<GetWebhookCalls>,
+        planner: Recipient<GetWebhookCalls>,
         submit: Recipient<Submit>,
         webhooks: Webhooks,
         clock: Rc<dyn Clock>,
         entropy: Entropy,
     ) -> Self {
         Self {
-            consult,
+            planner,
             submit,
             webhooks,
             clock,
@@ -175,17 +175,18 @@ impl Admission {
         acquire_permit: &impl AsyncFn() -> Result<T, Status>,
     ) -> Result<(), Status> {
         if request.options.webhook_answers.is_none() {
-            let no_answers = Answers::new(self.clock.wall(), self.entropy.clone().next_u64());
-            Arc::make_mut(request).options.webhook_answers = Some(Arc::new(no_answers));
+            let empty_answers =
+                Answers::new(self.clock.wall_time(), self.entropy.clone().next_u64());
+            Arc::make_mut(request).options.webhook_answers = Some(Arc::new(empty_answers));
         }
         loop {
-            let consult_result = {
+            let planning_result = {
                 let _permit = acquire_permit().await?;
-                self.consult
+                self.planner
                     .send(GetWebhookCalls(request.clone(), consistency))
                     .await
             };
-            let (questions, view) = consult_result.map_err(|_| stopping())??;
+            let (questions, view) = planning_result.map_err(|_| stopping())??;
             if questions.is_empty() {
                 return Ok(());
             }

@@ -20,6 +20,8 @@ fn service_host_name(server: &Extension) -> String {
 
 /// Connects to an extension API server. If this node presents `client_certificate`, the server trusts the user
 /// identities in this node's requests.
+///
+/// `webhooks` is used here only as a client that can reach a Service.
 pub async fn connect(
     webhooks: &Webhooks,
     view: &View,

@@ -1,4 +1,5 @@
-//! [`LeaderClient`] does the work of `StoreService` in async tasks: write, read, and describe the cluster.
+//! [`LeaderClient`] writes to the store, reads from it, and describes the cluster. The actor `StoreService` runs each
+//! such request in an async task with its own `LeaderClient`.
 //!
 //! Each task has a deadline, and finds the new leader when leadership changes.
 
@@ -53,7 +54,9 @@ pub(super) struct LeaderClient {
     pub(super) cluster_view: watch::Receiver<Option<ClusterView>>,
     pub(super) proposal_ids: ProposalIds,
     pub(super) prefix_locks: PrefixLocks,
+    /// Threads for computations that would block this thread for too long.
     pub(super) workers: WorkerThreads,
+    /// The Raft actor of this node.
     pub(super) peer: Addr<RaftPeer>,
     pub(super) rpc_client: Addr<RpcClient>,
     pub(super) clock: Rc<dyn Clock>,
@@ -109,7 +112,7 @@ impl LeaderClient {
     /// A view that contains every write that was acknowledged before the call.
     pub(super) async fn read_linearizable(mut self) -> Result<View, Status> {
         let deadline = deadline_in(READ_TIMEOUT_MS);
-        // A late answer to an earlier attempt counts too. On machines that lack CPU, all answers are late.
+        // Earlier attempts stay pending, because on an overloaded machine every answer arrives after its timeout.
         let mut attempts = FuturesUnordered::new();
         loop {
             attempts.push(self.peer.send(ReadIndex));
@@ -134,7 +137,8 @@ impl LeaderClient {
         up_to: Revision,
     ) -> Result<Vec<Event>, Status> {
         // The Raft peer reads up to 16,384 changes for one request, and handles its other messages only between two
-        // requests. A request stays in the queue even if its client has disconnected, so the queue is kept short.
+        // requests. So requests wait here in `history_queue`. That queue is limited, because a request stays in it even
+        // if its client has disconnected.
         let queue_slot = self.history_queue.try_acquire();
         let _queue_slot = queue_slot.map_err(|_| {
             Status::too_many_requests("too many watches are being opened on this node", 1)
@@ -158,7 +162,8 @@ impl LeaderClient {
         .await
     }
 
-    /// Runs a request on the leader, which is this node or another one. Retries until a leader responds.
+    /// Runs a request on the leader: calls `run_locally` if this node leads, and otherwise forwards `call`. Retries
+    /// until a leader responds.
     async fn run_on_leader<T>(
         mut self,
         call: Call,
@@ -188,7 +193,7 @@ impl LeaderClient {
         let status = self.peer.send(GetStatus).await.map_err(|_| stopping())?;
         let cluster_view = self.cluster_view.borrow().clone();
         match (status, cluster_view) {
-            (Some((cluster, status)), Some(cluster_view)) if cluster_view.soft_state.leads => {
+            (Some((cluster, status)), Some(cluster_view)) if cluster_view.soft_state.is_leading => {
                 let voters_wanted = self.voters_wanted;
                 let description =
                     describe_cluster(cluster, &status, &cluster_view.view, voters_wanted);
@@ -220,10 +225,10 @@ impl LeaderClient {
     /// the leader.
     pub(super) fn usage_if_leading(&self) -> Result<ClusterUsage, Status> {
         let cluster_view = self.cluster_view.borrow();
-        let leads = cluster_view
+        let is_leading = cluster_view
             .as_ref()
-            .is_some_and(|cluster_view| cluster_view.soft_state.leads);
-        leads
+            .is_some_and(|cluster_view| cluster_view.soft_state.is_leading);
+        is_leading
             .then(|| self.usage.borrow().clone())
             .ok_or_else(errors::not_leader)
     }
@@ -239,7 +244,7 @@ impl LeaderClient {
             let soft_state = &cluster_view.soft_state;
             let leader = match soft_state.leader {
                 _ if later_than.is_some_and(|term| soft_state.term <= term) => None,
-                _ if soft_state.leads => Some(LeaderLocation::Here),
+                _ if soft_state.is_leading => Some(LeaderLocation::Here),
                 Some(leader) if leader != soft_state.id => {
                     cluster_view.contact(leader).map(LeaderLocation::At)
                 }

@@ -5,7 +5,7 @@
 //! as unreachable would overwrite the new leader's more recent data. Clients' writes go directly to [`StoreService`],
 //! which finds the leader.
 //!
-//! A controller may send a thousand writes at once. The writes are planned in batches, so that a client's request has
+//! A controller may send a thousand writes at once. They are passed on in batches, so that a client's request has
 //! to wait for at most one batch.
 
 use actix::prelude::*;
@@ -15,7 +15,7 @@ use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::Submit;
 use crate::resource::{Reply, Status};
 
-/// The number of requests that are planned together. Planning them takes a few milliseconds.
+/// The maximum number of writes in a batch. Turning so many writes into transactions takes a few milliseconds.
 const BATCH_SIZE_MAX: usize = 16;
 
 /// The actor. It answers every request of a [`Submit`] with `NotLeader` unless this node leads.

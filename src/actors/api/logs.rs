@@ -1,4 +1,5 @@
-//! Streams a container's log. The node that received the API request opens a separate connection to the pod's node.
+//! Streams a container's log. The node that received the API request (the *dialler*) opens a separate connection to the
+//! pod's node (the *listener*).
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -50,11 +51,11 @@ impl Actor for PodConnector {
 impl Handler<OpenLog> for PodConnector {
     type Result = LocalBoxFuture<'static, Result<LogStream, Status>>;
 
-    fn handle(&mut self, open: OpenLog, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, open_request: OpenLog, _: &mut Self::Context) -> Self::Result {
         Box::pin(open_log(
             self.network.clone(),
             self.store_reader.clone(),
-            open,
+            open_request,
         ))
     }
 }
@@ -62,18 +63,27 @@ impl Handler<OpenLog> for PodConnector {
 async fn open_log(
     network: Rc<dyn Network>,
     store_reader: Recipient<GetView>,
-    open: OpenLog,
+    open_request: OpenLog,
 ) -> Result<LogStream, Status> {
-    let Contact { address, token, .. } = node_contact(&store_reader, &open.node).await?;
+    let Contact { address, token, .. } = node_contact(&store_reader, &open_request.node).await?;
     let unreachable_error = |reason: String| {
-        Status::internal(format!("node {} cannot be reached: {reason}", open.node))
+        Status::internal(format!(
+            "node {} cannot be reached: {reason}",
+            open_request.node
+        ))
     };
     let opening = async {
-        let dialled = dial_node(network.as_ref(), &address, &open.node, token.as_deref()).await;
+        let dial_result = dial_node(
+            network.as_ref(),
+            &address,
+            &open_request.node,
+            token.as_deref(),
+        )
+        .await;
         let ((outbox, mut inbox), _) =
-            dialled.map_err(|error| unreachable_error(error.to_string()))?;
+            dial_result.map_err(|error| unreachable_error(error.to_string()))?;
         outbox
-            .send(&FromDialler::ReadLog(open.clone()))
+            .send(&FromDialler::ReadLog(open_request.clone()))
             .map_err(|error| unreachable_error(error.to_string()))?;
         // Wait for the first frame, so that a failure to open the log can still be returned as an HTTP status.
         let first_frame = inbox.next().await;
@@ -96,9 +106,9 @@ async fn open_log(
     Ok(stream)
 }
 
-/// Forwards chunks until the log ends or the client disconnects. This function keeps reading from the pod's node even
-/// while the client reads nothing. A client may pause for hours, but a connection between nodes counts as dead if
-/// the receiving node stops reading from it.
+/// Forwards chunks until the log ends or the client disconnects. A client may stop reading for hours, but a connection
+/// between nodes counts as dead if the receiving node stops reading. So this function keeps reading from the pod's
+/// node, and queues the chunks.
 async fn forward_chunks(
     outbox: Outbox<FromDialler>,
     mut inbox: Inbox<FromListener>,
@@ -148,31 +158,33 @@ pub(super) async fn node_contact(
 ) -> Result<Contact, Status> {
     let view = store_reader.send(GetView(Consistency::AtLeast(0))).await;
     let view = view.map_err(|_| stopping())??;
-    let unknown = || Status::internal(format!("node {node:?} is not known"));
-    let record = view.get(&format!("nodes//{node}")).ok_or_else(unknown)?;
+    let unknown_node_error = || Status::internal(format!("node {node:?} is not known"));
+    let record = view
+        .get(&format!("nodes//{node}"))
+        .ok_or_else(unknown_node_error)?;
     let node: Node = serde_json::from_slice(&record.value)
         .map_err(|error| Status::internal(format!("node {node:?} cannot be read: {error}")))?;
     read_registration(&node)
         .map(|(_, contact)| contact)
-        .ok_or_else(unknown)
+        .ok_or_else(unknown_node_error)
 }
 
 /// Runs on the pod's node. Streams a log from the node agent to the *reader*, which is the node that requested the log.
 /// Stops when the log ends or the reader closes the connection.
 pub(crate) async fn serve_log(
     agent: Recipient<ReadLog>,
-    open: OpenLog,
+    open_request: OpenLog,
     outbox: &Outbox<FromListener>,
     inbox: &mut Inbox<FromDialler>,
 ) {
-    let path = open.container_path();
+    let path = open_request.container_path();
     let OpenLog {
         pod,
         uid,
         container,
         options,
         ..
-    } = open;
+    } = open_request;
     let request = ReadLog {
         pod,
         uid,

@@ -10,13 +10,13 @@ use crate::env::exec::{Exec, ExecOutput};
 use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::resource::Status;
 use crate::resource::cache::SERVICE_NAME_LABEL;
-use crate::resource::kinds::registry::{self, Row};
+use crate::resource::kinds::registry::{self, KindInfo};
 use crate::store::View;
 
 /// The size of the buffer between the pod's connection and the caller, in bytes.
 const PIPE_BYTES: usize = 64 << 10;
 const CHUNK_BYTES_MAX: usize = 16 << 10;
-/// The search for a Service's endpoints reads no more EndpointSlices once it has found this many ready endpoints. One
+/// The search for a Service's endpoints stops reading EndpointSlices once it has found this many ready endpoints. One
 /// endpoint is enough for a request; the others only spread the load.
 const ENOUGH_ENDPOINTS: usize = 1_000;
 
@@ -46,7 +46,8 @@ pub fn open_stream_message(pod: &Value, target: StreamTarget) -> Result<OpenStre
     })
 }
 
-/// Turns an open connection to a pod's port into an ordinary byte stream.
+/// Turns an open connection to a pod's port into an ordinary byte stream. Such a connection has the same type as a
+/// command in a pod: `stdin` carries the bytes to the port, and `output` carries the bytes from it.
 pub fn into_stream(exec: Exec) -> DuplexStream {
     let (caller_end, pod_end) = duplex(PIPE_BYTES);
     let (mut from_caller, mut to_caller) = split(pod_end);
@@ -89,7 +90,7 @@ pub fn into_stream(exec: Exec) -> DuplexStream {
 /// Reads an object from the store as JSON.
 pub fn read_object(
     view: &View,
-    kind: &Row<'_>,
+    kind: &KindInfo<'_>,
     namespace: &str,
     name: &str,
 ) -> Result<Value, Status> {
@@ -111,8 +112,9 @@ fn slices_prefix(namespace: &str) -> String {
     format!("endpointslices.discovery.k8s.io/{namespace}/")
 }
 
-/// Estimates the work of [`service_endpoint`] for `WorkerThreads::run`: the bytes of the namespace's EndpointSlices.
-/// Stops counting at [`LONG_BYTES_MIN`], because from that size on the work runs on another thread anyway.
+/// Estimates the work of [`service_endpoint`] as the size of the namespace's EndpointSlices. The caller uses this
+/// estimate to choose a thread. Stops counting at [`LONG_BYTES_MIN`], because from that size on the work runs on
+/// another thread anyway.
 pub fn endpoint_work_bytes(view: &View, namespace: &str) -> usize {
     let (prefix, mut bytes) = (slices_prefix(namespace), 0);
     for (_, record) in view.range(&prefix) {
@@ -125,7 +127,7 @@ pub fn endpoint_work_bytes(view: &View, namespace: &str) -> usize {
 }
 
 /// Returns a ready endpoint of a Service port. `port` is the port's name or number. If several endpoints are ready,
-/// `call_number` modulo their number selects one.
+/// `call_number` selects one of them, round-robin.
 pub fn service_endpoint(
     view: &View,
     namespace: &str,
@@ -205,7 +207,7 @@ mod tests {
     use crate::store::Store;
 
     #[test]
-    fn a_search_among_many_endpoints_needs_another_thread_and_stops_early() {
+    fn searching_many_endpoints_counts_as_long_work_and_stops_early() {
         let mut store = Store::default();
         write(&mut store, "services/default/s", Some("{}"));
         for n in 0..2 {

@@ -1,5 +1,5 @@
-//! [`ApiProxy`] serves the API on a node that has no replica (no copy of the store), such as a worker. The proxy
-//! forwards each client connection to a node that has a replica.
+//! [`ApiProxy`] serves the API on a node that has no replica (no copy of the store), such as a worker, which only runs
+//! pods. The proxy forwards each client connection to a node that has a replica.
 //!
 //! In this way, clients can use the API on every node, and a worker needs no second implementation of reads and
 //! watches. The proxy only copies bytes; it does not parse HTTP.
@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::actors::membership::joiner::Joiner;
-use crate::actors::membership::joiner::apis::FindApis;
+use crate::actors::membership::joiner::apis::FindApiAddresses;
 use crate::actors::raft::cluster_view::ClusterView;
 use crate::env::connection_limiter::ConnectionLimiter;
 use crate::env::network::{BoxStream, Listener, Network, Remote};
@@ -38,6 +38,7 @@ pub struct ApiProxy {
     network: Rc<dyn Network>,
     cluster_view: watch::Receiver<Option<ClusterView>>,
     cluster_id: watch::Receiver<Option<ClusterId>>,
+    /// The actor that joins the cluster. It knows the API addresses of the replicas.
     joiner: Addr<Joiner>,
     /// Limits the number of forwarded connections.
     limiter: ConnectionLimiter,
@@ -87,14 +88,14 @@ impl Listener for ApiProxy {
 
 /// Connects a client to the first replica that answers.
 async fn forward(mut client: BoxStream, joiner: Addr<Joiner>, network: Rc<dyn Network>) {
-    // The joiner knows the API addresses of the replicas. It fails to answer only while the node is stopping.
-    for api in joiner.send(FindApis).await.unwrap_or_default() {
-        let connected = timeout(
+    // The joiner fails to answer only while the node is stopping.
+    for api in joiner.send(FindApiAddresses).await.unwrap_or_default() {
+        let connect_result = timeout(
             Duration::from_millis(CONNECT_TIMEOUT_MS),
             network.connect_without_tls(&api),
         )
         .await;
-        let Ok(Ok(mut server)) = connected else {
+        let Ok(Ok(mut server)) = connect_result else {
             continue;
         };
         if let Err(error) = copy_both_ways(&mut client, &mut server).await {
@@ -105,8 +106,8 @@ async fn forward(mut client: BoxStream, joiner: Addr<Joiner>, network: Rc<dyn Ne
     tracing::warn!("no replica's API can be reached; disconnected a client");
 }
 
-/// Copies both ways until the server has sent everything. The client then has [`CLOSE_TIMEOUT_MS`] to finish
-/// reading and close. A client that never closes must not count towards [`CLIENTS_MAX`] forever.
+/// Copies both ways until the server has sent everything. The client then has [`CLOSE_TIMEOUT_MS`] to finish reading
+/// and close. The timeout exists because a client that never closes must not count towards [`CLIENTS_MAX`] forever.
 async fn copy_both_ways(client: &mut BoxStream, server: &mut BoxStream) -> io::Result<()> {
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let (mut from_server, mut to_server) = tokio::io::split(server);

@@ -34,10 +34,12 @@ pub(super) fn describe_cluster(
         voters_wanted,
         revision: view.revision(),
         keys: view.len() as u64,
+        // An epoch is a generation of the cluster. It may have begun with a recovery from the loss of a majority, or
+        // with a restore from a snapshot.
         recovery: recovery_record::find(view, cluster.epoch),
         restore: archive::restore_record::find(view, cluster.epoch).map(Box::new),
         snapshots: None,
-        // How much of the state quota is used. The member with the smallest quota sets the limit.
+        // Each member has a quota for the memory of the cluster's state. The smallest quota applies to all.
         quota: SmallestQuota::of(&raft_status.configuration.contacts).map(|smallest| {
             Box::new(StateQuotaStatus {
                 used_bytes: view.memory_bytes(),
@@ -61,6 +63,7 @@ fn describe_member(raft_status: &Status, id: PeerId, contact: Option<Contact>) -
     let contact = contact.as_ref();
     MemberStatus {
         name: contact.map_or_else(|| "?".to_owned(), |c| c.name.clone()),
+        // An incarnation is one process of a node, and is identified by its Raft id.
         incarnation: id.to_string(),
         address: contact.map(|c| c.address.clone()).unwrap_or_default(),
         api: contact.map(|c| c.api.clone()).unwrap_or_default(),

@@ -1,7 +1,8 @@
 //! [`StoreService`] handles every write, read and watch on this node, no matter which node is the leader.
 //!
 //! The actor keeps the list of watchers, and the newest state that the Raft peer has published. The requests themselves
-//! run in async tasks that hold a [`LeaderClient`]. `crate::resource` turns writes into transactions.
+//! run in async tasks that hold a [`LeaderClient`]. `crate::resource` *plans* a write, which means that it turns the
+//! write into transactions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -70,7 +71,7 @@ pub struct GetClusterView;
 #[derive(Message)]
 #[rtype(result = "()")]
 struct RemovalChecked {
-    /// The cluster and epoch for which the membership was checked.
+    /// The cluster and its epoch (generation) for which the membership was checked.
     cluster: ClusterId,
     /// The Raft id that this node had during the check.
     id: PeerId,
@@ -81,8 +82,8 @@ struct RemovalChecked {
 struct Watcher {
     prefix: String,
     batches: mpsc::Sender<Arc<Vec<Event>>>,
-    /// The offset of each queued batch, oldest first. An offset is the value that `StoreService::total_change_bytes`
-    /// had before the batch's changes. Offsets of batches that the watcher has received are removed by `should_drop`.
+    /// The offset of each queued batch, oldest first. An offset is the total size of all changes before the batch, in
+    /// bytes. `should_drop` removes the offsets of the batches that the watcher has received.
     queued_offsets: VecDeque<u64>,
 }
 
@@ -137,11 +138,12 @@ pub struct StoreService {
     /// Whether this node was removed from the cluster. If so, the states that its Raft peer publishes are ignored until
     /// the peer has a leader again.
     removed: bool,
-    /// The state of the backup, while this node leads and there is an archive.
+    /// The status of the backups to the object store. It is set only while this node leads and backups are configured.
     backup_status: watch::Receiver<Option<SnapshotStatus>>,
     /// The resource usage of all nodes and pods, while this node leads.
     usage: watch::Receiver<ClusterUsage>,
-    /// Lets other tasks run between two writes. This is needed because small writes are planned on this thread.
+    /// Makes writes take turns with the other tasks on this thread. This is needed because small writes are planned on
+    /// this thread.
     turns: Turns,
     /// Lets one new watch at a time read past changes.
     history_lock: Rc<Semaphore>,
@@ -202,7 +204,7 @@ impl StoreService {
         self
     }
 
-    /// Asks whether this node is still a member, if it has known no leader for [`LEADERLESS_TIMEOUT_MS`].
+    /// If this node has had no leader for [`LEADERLESS_TIMEOUT_MS`], asks other nodes whether it is still a member.
     fn check_membership(&mut self, ctx: &mut Context<Self>) {
         let now = self.clock.now();
         let cluster_view = self.cluster_view.borrow().clone();
@@ -217,11 +219,11 @@ impl StoreService {
             return;
         }
         self.leaderless_since = None;
-        let (rpc_client, me) = (self.rpc_client.clone(), ctx.address());
+        let (rpc_client, own_address) = (self.rpc_client.clone(), ctx.address());
         let check = async move {
             let (cluster, id) = (cluster_view.soft_state.cluster, cluster_view.soft_state.id);
             let removed = is_removed(cluster_view, rpc_client).await;
-            me.do_send(RemovalChecked {
+            own_address.do_send(RemovalChecked {
                 cluster,
                 id,
                 removed,
@@ -249,7 +251,7 @@ impl StoreService {
         }
     }
 
-    /// Like [`Self::leader_client`], with the threads that plan this request.
+    /// Like [`Self::leader_client`], but uses `internal_workers` if the request comes from one of Kagero's components.
     fn leader_client_for(&self, request: Option<&Request>) -> LeaderClient {
         let mut client = self.leader_client();
         if request.is_some_and(Request::is_internal) {
@@ -318,14 +320,15 @@ impl Actor for StoreService {
 impl Handler<RemovalChecked> for StoreService {
     type Result = ();
 
-    fn handle(&mut self, checked: RemovalChecked, _: &mut Self::Context) {
+    fn handle(&mut self, removal_check: RemovalChecked, _: &mut Self::Context) {
         // A new epoch (the cluster's next generation, after a recovery) may have begun during the check. A node that
         // was removed from the old epoch may be a member of the new one.
         let is_same_membership = |cluster_view: &ClusterView| {
             let state = &cluster_view.soft_state;
-            state.leader.is_none() && (state.cluster, state.id) == (checked.cluster, checked.id)
+            state.leader.is_none()
+                && (state.cluster, state.id) == (removal_check.cluster, removal_check.id)
         };
-        if !checked.removed
+        if !removal_check.removed
             || !self
                 .cluster_view
                 .borrow()
@@ -336,7 +339,7 @@ impl Handler<RemovalChecked> for StoreService {
         }
         tracing::info!("this node was removed from the cluster; dropped its replica");
         self.removed = true;
-        self.peer.do_send(StopElections(checked.cluster));
+        self.peer.do_send(StopElections(removal_check.cluster));
         // Clients whose watch ends will list again. Their new requests are forwarded to a node with a replica.
         self.watchers.clear();
         self.cluster_view.send_replace(None);
@@ -391,16 +394,16 @@ impl Handler<Published> for StoreService {
 /// Log lines for an operator about a change of leadership.
 fn leadership_log_lines(before: Option<&SoftState>, now: &SoftState) -> Vec<String> {
     let mut lines = Vec::new();
-    let was_previously = |predicate: fn(&SoftState) -> bool| before.is_some_and(predicate);
-    if was_previously(|soft_state| soft_state.leads) && !now.leads {
+    let was_true_before = |predicate: fn(&SoftState) -> bool| before.is_some_and(predicate);
+    if was_true_before(|soft_state| soft_state.is_leading) && !now.is_leading {
         lines.push("lost leadership".to_owned());
     }
     let is_candidate =
         |soft_state: &SoftState| matches!(soft_state.role, Role::PreCandidate | Role::Candidate);
-    if is_candidate(now) && !was_previously(is_candidate) {
+    if is_candidate(now) && !was_true_before(is_candidate) {
         lines.push("no leader heard; standing for election".to_owned());
     }
-    if now.leads && !was_previously(|soft_state| soft_state.leads) {
+    if now.is_leading && !was_true_before(|soft_state| soft_state.is_leading) {
         lines.push("became leader".to_owned());
     }
     let previous_leader = before.and_then(|soft_state| soft_state.leader);
@@ -430,11 +433,12 @@ impl Handler<Submit> for StoreService {
     fn handle(&mut self, Submit(requests): Submit, _: &mut Self::Context) -> Self::Result {
         let (turns, client) = (self.turns.clone(), self.leader_client_for(requests.first()));
         Box::pin(async move {
-            // The estimate reads the request and the state, so it needs a turn too.
-            let estimate = async { client.planning_time_here(&requests) };
+            // The write waits for its turn on this thread, in a queue that depends on its user and its planning time.
+            // Estimating that time is work too, so the estimate first waits for a turn of its own.
+            let estimate = async { client.estimate_planning_time(&requests) };
             let user = requests.first().map_or("", |request| request.user.as_str());
             let planning_time = turns.enter_as(user).take(estimate).await;
-            let turn = turns.enter_as(user).expecting(planning_time);
+            let turn = turns.enter_as(user).with_expected_poll_time(planning_time);
             turn.take(Box::pin(client.submit(requests))).await
         })
     }
@@ -443,10 +447,11 @@ impl Handler<Submit> for StoreService {
 impl Handler<GetWebhookCalls> for StoreService {
     type Result = LocalBoxFuture<'static, Result<(Vec<Question>, View), Status>>;
 
-    fn handle(&mut self, consult: GetWebhookCalls, _: &mut Self::Context) -> Self::Result {
-        let turn = self.turns.enter_as(&consult.0.user);
-        let client = self.leader_client_for(Some(&*consult.0));
-        Box::pin(turn.take(client.consult(consult)))
+    fn handle(&mut self, message: GetWebhookCalls, _: &mut Self::Context) -> Self::Result {
+        let GetWebhookCalls(request, _) = &message;
+        let turn = self.turns.enter_as(&request.user);
+        let client = self.leader_client_for(Some(request.as_ref()));
+        Box::pin(turn.take(client.find_webhook_calls(message)))
     }
 }
 

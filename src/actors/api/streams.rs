@@ -1,5 +1,5 @@
-//! Connects a client to a command, a container or a port in a pod: the node that received the API request relays
-//! between the client and the pod's node.
+//! Connects a client to a command, a container or a port in a pod: the node that received the API request (the
+//! *dialler*) relays between the client and the pod's node (the *listener*).
 //!
 //! Both nodes keep reading from their connection even while the client or the pod is slow, because a connection counts
 //! as dead if a node stops reading. Flow control limits how much each node buffers (`protocol/streams.rs`).
@@ -39,12 +39,12 @@ impl Handler<OpenStream> for PodConnector {
                 Status::internal(format!("node {} cannot be reached: {reason}", open.node))
             };
             let opening = async {
-                let dialled =
+                let dial_result =
                     dial_node(network.as_ref(), &address, &open.node, token.as_deref()).await;
                 let ((outbox, mut inbox), _) =
-                    dialled.map_err(|error| unreachable_error(error.to_string()))?;
-                let sent = outbox.send(&FromDialler::Stream(ToPod::Open(open.clone())));
-                sent.map_err(|error| unreachable_error(error.to_string()))?;
+                    dial_result.map_err(|error| unreachable_error(error.to_string()))?;
+                let send_result = outbox.send(&FromDialler::Stream(ToPod::Open(open.clone())));
+                send_result.map_err(|error| unreachable_error(error.to_string()))?;
                 let first_frame = inbox.next().await;
                 Ok::<_, Status>((outbox, inbox, first_frame))
             };
@@ -53,7 +53,7 @@ impl Handler<OpenStream> for PodConnector {
                 opened.map_err(|_| unreachable_error("no answer".to_owned()))??;
             match first_frame {
                 Some(Ok(FromListener::Stream(FromPod::Opened { stdin, terminal }))) => {
-                    Ok(relay(outbox, inbox, stdin, terminal))
+                    Ok(start_relay(outbox, inbox, stdin, terminal))
                 }
                 Some(Ok(FromListener::Stream(FromPod::Refused(status)))) => Err(status),
                 Some(Ok(_)) => Err(unreachable_error("an unexpected frame".to_owned())),
@@ -65,7 +65,7 @@ impl Handler<OpenStream> for PodConnector {
 }
 
 /// Starts relaying over a connection to the pod's node, and returns the channels for the client.
-fn relay(
+fn start_relay(
     outbox: Outbox<FromDialler>,
     inbox: Inbox<FromListener>,
     has_stdin: bool,
@@ -79,7 +79,7 @@ fn relay(
         size_changes: has_terminal.then_some(size_changes),
         outputs,
     };
-    tokio::task::spawn_local(client_end.pump(outbox, inbox));
+    tokio::task::spawn_local(client_end.relay_until_end(outbox, inbox));
     Exec {
         stdin: has_stdin.then_some(stdin),
         size: has_terminal.then_some(size),
@@ -115,26 +115,30 @@ async fn next_size(
 impl ClientEnd {
     /// Relays chunks in both directions until the stream ends or the client disconnects. If a frame cannot be sent, the
     /// connection is broken, and the next read from the inbox reports that.
-    async fn pump(mut self, outbox: Outbox<FromDialler>, mut inbox: Inbox<FromListener>) {
-        let mut queued: VecDeque<ExecOutput> = VecDeque::new();
+    async fn relay_until_end(
+        mut self,
+        outbox: Outbox<FromDialler>,
+        mut inbox: Inbox<FromListener>,
+    ) {
+        let mut queued_chunks: VecDeque<ExecOutput> = VecDeque::new();
         // The number of input chunks that may still be sent without an acknowledgement (`InputAck`).
         let mut credits = STREAM_CHUNKS_MAX;
         let mut has_ended = false;
-        while !has_ended || !queued.is_empty() {
+        while !has_ended || !queued_chunks.is_empty() {
             tokio::select! {
                 biased;
                 () = self.outputs.closed() => return,
-                Ok(permit) = self.outputs.reserve(), if !queued.is_empty() => {
-                    permit.send(queued.pop_front().expect("the queue is not empty"));
+                Ok(permit) = self.outputs.reserve(), if !queued_chunks.is_empty() => {
+                    permit.send(queued_chunks.pop_front().expect("the queue is not empty"));
                     drop(outbox.send(&FromDialler::Stream(ToPod::OutputAck(1))));
                 }
                 frame = inbox.next(), if !has_ended => match frame {
                     Some(Ok(FromListener::Stream(FromPod::InputAck(count)))) => credits += count,
                     Some(Ok(FromListener::Stream(FromPod::Output(output))))
-                        if queued.len() < STREAM_CHUNKS_MAX =>
+                        if queued_chunks.len() < STREAM_CHUNKS_MAX =>
                     {
                         has_ended = matches!(output, ExecOutput::Ended(_));
-                        queued.push_back(output);
+                        queued_chunks.push_back(output);
                     }
                     other => {
                         let reason = match other {
@@ -143,7 +147,7 @@ impl ClientEnd {
                             None => "connection closed".to_owned(),
                         };
                         let text = format!("the connection to the pod's node broke off: {reason}");
-                        queued.push_back(ExecOutput::Ended(Err(ExecError::Engine(text))));
+                        queued_chunks.push_back(ExecOutput::Ended(Err(ExecError::Engine(text))));
                         has_ended = true;
                     }
                 },
@@ -181,7 +185,7 @@ pub(crate) async fn serve_stream(
         opened = agent.send(ConnectStream(open)) => opened,
     };
     let last_frame = match opened.unwrap_or_else(|_| Err(stopping())) {
-        Ok(exec) => match PodEnd::new(exec).pump(outbox, inbox).await {
+        Ok(exec) => match PodEnd::new(exec).relay_until_end(outbox, inbox).await {
             Some(ended) => FromPod::Output(ended),
             None => return tracing::debug!(pod, "a client disconnected"),
         },
@@ -195,11 +199,11 @@ pub(crate) async fn serve_stream(
     }
 }
 
-/// The pod's end of a connection.
+/// The relay on the pod's node. `exec` holds the channels to and from the pod.
 struct PodEnd {
     exec: Exec,
     /// Input that the pod has not read yet.
-    queued: VecDeque<Bytes>,
+    queued_chunks: VecDeque<Bytes>,
     /// Whether the client has closed its input.
     has_input_ended: bool,
 }
@@ -208,13 +212,13 @@ impl PodEnd {
     fn new(exec: Exec) -> Self {
         Self {
             exec,
-            queued: VecDeque::new(),
+            queued_chunks: VecDeque::new(),
             has_input_ended: false,
         }
     }
 
     /// Relays until the stream ends, and returns how it ended. Returns `None` if the client has disconnected.
-    async fn pump(
+    async fn relay_until_end(
         mut self,
         outbox: &Outbox<FromListener>,
         inbox: &mut Inbox<FromDialler>,
@@ -227,11 +231,11 @@ impl PodEnd {
         // The number of output chunks that may still be sent without an acknowledgement (`OutputAck`).
         let mut credits = STREAM_CHUNKS_MAX;
         loop {
-            if self.has_input_ended && self.queued.is_empty() {
+            if self.has_input_ended && self.queued_chunks.is_empty() {
                 self.exec.stdin = None;
             }
             let stdin = self.exec.stdin.clone();
-            let has_input = !self.queued.is_empty();
+            let has_input = !self.queued_chunks.is_empty();
             tokio::select! {
                 biased;
                 frame = inbox.next() => match frame {
@@ -240,7 +244,7 @@ impl PodEnd {
                     }
                     _ => return None,
                 },
-                is_written = write_next_chunk(stdin, &mut self.queued), if has_input => {
+                is_written = write_next_chunk(stdin, &mut self.queued_chunks), if has_input => {
                     if !is_written {
                         // The command has closed its input. The client is not notified, and may still send more input.
                         self.exec.stdin = None;
@@ -266,8 +270,8 @@ impl PodEnd {
     /// control limit, or opens the stream a second time.
     fn on_frame(&mut self, frame: ToPod, credits: &mut usize) -> Option<()> {
         match frame {
-            ToPod::Input(chunk) if self.queued.len() < STREAM_CHUNKS_MAX => {
-                self.queued.push_back(chunk);
+            ToPod::Input(chunk) if self.queued_chunks.len() < STREAM_CHUNKS_MAX => {
+                self.queued_chunks.push_back(chunk);
             }
             ToPod::InputEnded => self.has_input_ended = true,
             ToPod::Size(size) => {
@@ -285,13 +289,13 @@ impl PodEnd {
 /// Writes the first queued chunk to `stdin`. If `stdin` is closed, drops the chunk and returns false.
 async fn write_next_chunk(
     stdin: Option<mpsc::Sender<Bytes>>,
-    queued: &mut VecDeque<Bytes>,
+    queued_chunks: &mut VecDeque<Bytes>,
 ) -> bool {
     let permit = match &stdin {
         Some(stdin) => stdin.reserve().await.ok(),
         None => None,
     };
-    let chunk = queued.pop_front();
+    let chunk = queued_chunks.pop_front();
     match (permit, chunk) {
         (Some(permit), Some(chunk)) => {
             permit.send(chunk);

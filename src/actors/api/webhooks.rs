@@ -34,16 +34,16 @@ use crate::store::View;
 /// The maximum size of a response, in bytes. It is enough for a base64-encoded patch that replaces the largest possible
 /// object.
 const RESPONSE_BYTES_MAX: usize = 3 << 20;
-/// Responses up to this size, in bytes, do not count towards [`RESPONSES_BUDGET_KIB`].
+/// The first bytes of each response, up to this number, do not count towards [`RESPONSES_BUDGET_KIB`].
 const UNBUDGETED_BYTES_MAX: usize = 16 << 10;
-/// The memory limit for all responses above [`UNBUDGETED_BYTES_MAX`] together, in KiB.
+/// The memory limit for all responses together, in KiB.
 const RESPONSES_BUDGET_KIB: usize = 32 << 10;
 
 /// The HTTP client for webhooks. Cheap to clone.
 #[derive(Clone)]
 pub struct Webhooks {
     network: Rc<dyn Network>,
-    streams: Recipient<OpenStream>,
+    pod_connector: Recipient<OpenStream>,
     workers: WorkerThreads,
     /// The memory that is still available for large responses. One permit stands for one KiB.
     budget: Rc<Semaphore>,
@@ -52,22 +52,23 @@ pub struct Webhooks {
 }
 
 impl Webhooks {
-    /// Connects to URLs through `network`, and to pods through `streams`.
+    /// Connects to URLs through `network`, and to pods through `pod_connector`.
     pub fn new(
         network: Rc<dyn Network>,
-        streams: Recipient<OpenStream>,
+        pod_connector: Recipient<OpenStream>,
         workers: WorkerThreads,
     ) -> Self {
         Self {
             network,
-            streams,
+            pod_connector,
             workers,
             budget: Rc::new(Semaphore::new(RESPONSES_BUDGET_KIB)),
             call_count: Rc::default(),
         }
     }
 
-    /// Calls a webhook. The call fails after the webhook's timeout. `view` is used to find the endpoints of a Service.
+    /// Sends `question`, which is the request for one webhook. The call fails after the webhook's timeout. `view` is
+    /// used to find the endpoints of a Service.
     pub async fn ask(&self, view: &View, question: &Question) -> Answer {
         let limit = Duration::from_secs(question.timeout_seconds.into());
         match timeout(limit, self.send_question(view, question)).await {
@@ -86,7 +87,7 @@ impl Webhooks {
         let stream = self.connect(view, &question.server.address, &url).await?;
         let network = self.network.clone();
         let tls = TlsClient::new(network, &question.server.ca_bundle, None, &host)?;
-        let stream = tls.secure(stream).await?;
+        let stream = tls.handshake(stream).await?;
         let body = question.body.to_string();
         let request = hyper::Request::post(format!(
             "{}?timeout={}s",
@@ -102,8 +103,8 @@ impl Webhooks {
             .map_err(io::Error::other)?;
         // An AdmissionReview concerns one object, so the limits for a client's request body apply to its answer. A
         // ConversionReview has higher limits, because its answer may contain many objects.
-        let is_review = question.body["kind"] == "AdmissionReview";
-        self.request(stream, request, is_review).await
+        let is_admission_review = question.body["kind"] == "AdmissionReview";
+        self.request(stream, request, is_admission_review).await
     }
 
     /// Sends a request over a connection, and reads the JSON of its answer.
@@ -116,8 +117,8 @@ impl Webhooks {
         self.request(stream, request, is_one_object).await
     }
 
-    /// Like [`Self::request_json`]. If `is_one_object` is true, the answer has the limits of a request's body.
-    /// Otherwise it has the higher limits of a list (see `resource/limits.rs`).
+    /// Like [`Self::request_json`]. If `is_one_object` is true, the answer must meet the same size limits as a client's
+    /// request body. Otherwise the higher limits for lists apply (see `resource/limits.rs`).
     async fn request(
         &self,
         stream: BoxStream,
@@ -136,12 +137,14 @@ impl Webhooks {
             let (body, _permits) = self.read_body(response.into_body()).await?;
             let bytes = body.len();
             let parse = move || {
-                let read = if is_one_object {
+                let document = if is_one_object {
                     document::from_json(&body)
                 } else {
                     document::list_from_json(&body)
                 };
-                read.map(|read| read.value).map_err(io::Error::other)
+                document
+                    .map(|document| document.value)
+                    .map_err(io::Error::other)
             };
             let parsed = self.workers.run(bytes, parse).await;
             parsed.map_err(io::Error::other)?
@@ -165,8 +168,8 @@ impl Webhooks {
         self.call_count.set(call_number.wrapping_add(1));
         let (bytes, view) = (endpoint_work_bytes(view, namespace), view.clone());
         let [namespace, name, port] = [namespace, name, port].map(str::to_owned);
-        let find = move || service_endpoint(&view, &namespace, &name, &port, call_number);
-        let backend = self.workers.run(bytes, find).await;
+        let find_endpoint = move || service_endpoint(&view, &namespace, &name, &port, call_number);
+        let backend = self.workers.run(bytes, find_endpoint).await;
         let backend = backend.map_err(io::Error::other)?;
         self.connect_backend(backend.map_err(io::Error::other)?)
             .await
@@ -206,8 +209,8 @@ impl Webhooks {
         let client_identity = client_identity
             .as_ref()
             .map(|(chain, key)| (chain.as_bytes(), key.as_bytes()));
-        let user = TlsClient::new(self.network.clone(), authorities, client_identity, host)?;
-        user.secure(stream).await
+        let tls_client = TlsClient::new(self.network.clone(), authorities, client_identity, host)?;
+        tls_client.handshake(stream).await
     }
 
     /// Connects to a webhook server, without TLS.
@@ -235,7 +238,7 @@ impl Webhooks {
         match backend {
             Backend::Address(address) => self.network.connect_without_tls(&address).await,
             Backend::Pod(open) => {
-                let opened = self.streams.send(open).await;
+                let opened = self.pod_connector.send(open).await;
                 let opened = opened.unwrap_or_else(|_| Err(stopping()));
                 Ok(Box::new(into_stream(opened.map_err(io::Error::other)?)))
             }

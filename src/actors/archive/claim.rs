@@ -1,19 +1,21 @@
-//! A claim of an epoch: which node may begin it, when the next epoch may be claimed, and when a claim is void.
+//! A *claim* is an object in the archive (the cluster's object store) that gives one node the right to begin an
+//! *epoch*, a generation of the cluster. This file decides when the next epoch may be claimed, and when a claim is
+//! void.
 //!
-//! This file does no I/O. The object store guarantees that only one node can create an object with a given name. This
-//! file decides what a claim allows. A claim lists *seeds*: the peer addresses at which its cluster can be found.
+//! This file does no I/O. The object store guarantees that only one node can create an object with a given name. A
+//! claim lists *seeds*: the peer addresses at which its cluster can be found.
 //!
-//! **Why only one cluster continues from an archived state.** A node begins an epoch when it bootstraps or recovers a
+//! **Why an archived state has only one successor.** A node begins an epoch when it bootstraps or recovers a
 //! cluster. The node first checks each earlier valid claim. Each of these claims must belong either to the node's own
-//! cluster or to a cluster that is gone (its seeds and nodes hold no state). Then the node claims the number after the
-//! latest claimed epoch, by creating the object with that number. Two nodes that do not know each other therefore try
-//! to claim the same number, and only one of them succeeds. That node either begins the epoch at once, or never begins
-//! it.
+//! cluster or to a cluster that is gone (its seeds and nodes hold no state). Then the node claims the epoch that
+//! follows the latest claimed one, by creating an object named after that epoch. Two nodes that do not know each other
+//! therefore try to create the same object, and only one of them succeeds. The winner either begins the epoch at once,
+//! or never begins it.
 //!
 //! A node that starts later sees the claim. It queries the claim's seeds and the *claimant*, the node that made the
-//! claim. The claimant answers for as long as it may still begin the epoch (`joiner/restore.rs`). A claim whose epoch
-//! never began blocks all other nodes until the claim is declared *void*. [`Claim::epoch_never_began`] decides whether
-//! a claim is void, and a second object next to the claim records the decision.
+//! claim. The claimant keeps answering such queries while it can still begin the epoch (`joiner/restore.rs`). A claim
+//! whose epoch never began blocks all other nodes until the claim is declared *void*. [`Claim::epoch_never_began`]
+//! decides whether a claim is void, and a second object next to the claim records the decision.
 //!
 //! **Why the epoch of a void claim never begins.** Only the process that made the claim can begin the epoch, and only
 //! while it belongs to no cluster. A claim is declared void in two cases:
@@ -38,7 +40,7 @@ use crate::raft::{ClusterId, PeerId, RecoveryReport};
 pub(super) const FOLDER: &str = "generations/";
 /// Suffix of a claim's object.
 const CLAIM_SUFFIX: &str = ".json";
-/// Suffix of the object that makes a claim void. It sorts after the claim.
+/// Suffix of the object that makes a claim void. In a listing, this object comes after the claim's object.
 const VOID_SUFFIX: &str = ".void.json";
 
 /// How an epoch begins.
@@ -66,7 +68,7 @@ pub struct Claim {
     pub epoch: u64,
     /// How the epoch begins.
     pub purpose: Purpose,
-    /// The id of the process (the incarnation) that made the claim. Only that process may begin the epoch.
+    /// The id of the process that made the claim. Only that process may begin the epoch.
     #[serde(rename = "founder")] // the name in existing archives
     pub claimant: PeerId,
     /// The name of the claimant's node.
@@ -222,14 +224,14 @@ impl Claim {
 
     /// Whether this claim belongs to a recovery that never began its epoch.
     ///
-    /// That is the case if the claimant is one of the `survivors`, which are about to promise to join a later epoch.
-    /// The claimant has not begun the claimed epoch, or else it would belong to that epoch now. And after its promise,
-    /// the claimant can no longer begin the claimed epoch.
+    /// `survivors` are the processes that take part in a new recovery. Each of them is about to promise to join a later
+    /// epoch. If the claimant is among them, it has not begun the claimed epoch, or else it would belong to that epoch
+    /// now. And after its promise, the claimant can no longer begin the claimed epoch.
     pub fn is_aborted_recovery(&self, survivors: &BTreeSet<PeerId>) -> bool {
         self.purpose == Purpose::Recovery && survivors.contains(&self.claimant)
     }
 
-    /// The peer addresses to query to find out whether the claimed epoch began.
+    /// The peer addresses of the claimant and the seeds. Their answers show whether the claimed epoch began.
     pub fn addresses(&self) -> BTreeSet<String> {
         let claimant = [&self.address].into_iter();
         let addresses = claimant
@@ -253,26 +255,27 @@ impl Claim {
                 .values()
                 .filter_map(|report| Some((report, report.summary.as_ref()?)))
         };
-        let continues_epoch =
+        let is_claimed_or_later_epoch =
             |cluster: ClusterId| cluster.id == self.cluster && cluster.epoch >= self.epoch;
         if self.purpose == Purpose::AlreadyRunning
-            || summaries().any(|(_, summary)| continues_epoch(summary.cluster))
+            || summaries().any(|(_, summary)| is_claimed_or_later_epoch(summary.cluster))
         {
             return false;
         }
-        // A claimant that belongs to another epoch has given up its bootstrap. This is not true for a recovery, whose
-        // claimant belongs to the previous epoch until it begins the claimed one.
+        // If the claimant of a bootstrap belongs to another epoch, it has given up. The claimant of a recovery is
+        // different: it belongs to the previous epoch until it begins the claimed one.
         let is_bootstrap = self.purpose == Purpose::Bootstrap;
         let claimant_gave_up =
             is_bootstrap && summaries().any(|(report, _)| report.id == self.claimant);
-        let is_successor = |report: &RecoveryReport| {
+        let has_replaced_claimant = |report: &RecoveryReport| {
             let process = &report.process;
             let is_same_machine = process.name == self.node && process.machine == self.machine;
             is_same_machine && process.address == self.address && report.id != self.claimant
         };
         let is_claimant_alive = reports.values().any(|report| report.id == self.claimant);
-        let is_claimant_dead =
-            !is_claimant_alive && !self.address.is_empty() && reports.values().any(is_successor);
+        let is_claimant_dead = !is_claimant_alive
+            && !self.address.is_empty()
+            && reports.values().any(has_replaced_claimant);
         // Each seed must answer with a different process id, because an attacker could route the requests for two seeds
         // to the same process.
         let seed_reports = self.seeds.iter().filter_map(|seed| reports.get(seed));
@@ -349,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_read_as_it_was_written_and_sorted_by_epoch() {
+    fn a_claim_is_read_back_unchanged_and_names_sort_by_epoch() {
         let written = claim(3, Purpose::Recovery);
         assert_eq!(Claim::decode(&written.encode()).unwrap(), written);
         assert!(name(9) < name(10));
@@ -393,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_skips_only_its_own_aborted_attempt() {
+    fn a_recovery_claim_counts_as_aborted_only_if_its_claimant_is_a_survivor() {
         let (with_claimant, without_claimant) = ([PeerId(1)].into(), [PeerId(2)].into());
         assert!(claim(3, Purpose::Recovery).is_aborted_recovery(&with_claimant));
         assert!(!claim(3, Purpose::Recovery).is_aborted_recovery(&without_claimant));
@@ -411,13 +414,13 @@ mod tests {
     /// that the process belongs to. The last argument says whether the archive holds data of epoch 3.
     fn is_void(
         purpose: Purpose,
-        first: Option<(u64, Option<u64>)>,
-        second: Option<(u64, Option<u64>)>,
+        first_answer: Option<(u64, Option<u64>)>,
+        second_answer: Option<(u64, Option<u64>)>,
         has_archived_data: bool,
     ) -> bool {
-        let first = first.map(|(id, epoch)| report_of("a:1", id, epoch));
-        let second = second.map(|(id, epoch)| report_of("b:1", id, epoch));
-        let reports = first.into_iter().chain(second).collect();
+        let first_answer = first_answer.map(|(id, epoch)| report_of("a:1", id, epoch));
+        let second_answer = second_answer.map(|(id, epoch)| report_of("b:1", id, epoch));
+        let reports = first_answer.into_iter().chain(second_answer).collect();
         claim(3, purpose).epoch_never_began(&reports, has_archived_data)
     }
 
@@ -460,17 +463,17 @@ mod tests {
     #[test]
     fn a_claim_is_void_once_its_claimant_is_dead_and_no_node_is_in_its_epoch() {
         use Purpose::{AlreadyRunning, Bootstrap, Recovery};
-        let (earlier, later) = (Some(2), Some(4));
+        let (earlier_epoch, later_epoch) = (Some(2), Some(4));
         let successor = Some((SUCCESSOR, None));
         let seed = |epoch| Some((SEED, epoch));
-        assert!(is_void(Bootstrap, successor, seed(earlier), false));
+        assert!(is_void(Bootstrap, successor, seed(earlier_epoch), false));
         assert!(is_void(Recovery, successor, seed(None), false));
         assert!(
-            !is_void(AlreadyRunning, successor, seed(earlier), false),
+            !is_void(AlreadyRunning, successor, seed(earlier_epoch), false),
             "the claim should stay valid if the epoch began before the claim"
         );
         assert!(
-            !is_void(Bootstrap, successor, seed(earlier), true),
+            !is_void(Bootstrap, successor, seed(earlier_epoch), true),
             "the claim should stay valid if the archive has data of the epoch"
         );
         assert!(
@@ -482,7 +485,7 @@ mod tests {
             "the claim should stay valid if one process answers for both seeds"
         );
         assert!(
-            !is_void(Bootstrap, successor, seed(later), false),
+            !is_void(Bootstrap, successor, seed(later_epoch), false),
             "the claim should stay valid if a seed is in a later epoch"
         );
         assert!(

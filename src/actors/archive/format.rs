@@ -1,11 +1,11 @@
 //! How a snapshot is stored as an object: its name and its bytes.
 //!
 //! This file does no I/O. An object has four parts: the header's length (4 bytes, little-endian), the header as JSON,
-//! the body, and a trailer (8 bytes). The body is the encoded store, and ends with its own checksum. The trailer is a
-//! checksum over the header and the body's checksum.
+//! the body, and a trailer (8 bytes). The body is the cluster's encoded state, and ends with its own checksum. The
+//! trailer is a checksum over the header and the body's checksum.
 //!
 //! The checksums detect a damaged or truncated object, and also a header and a body from different snapshots. This
-//! format neither compresses nor encrypts, because buckets can do both.
+//! format neither compresses nor encrypts, because those are tasks of the object store.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -26,14 +26,14 @@ const CHECKSUM_BYTES: usize = size_of::<u64>();
 pub struct Header {
     /// The cluster's id.
     pub cluster: u64,
-    /// The cluster's epoch.
+    /// The cluster's epoch: its generation, which increases with each restore or recovery.
     #[serde(rename = "generation")] // the name in existing archives
     pub epoch: u64,
-    /// The term of the entry at `index`.
+    /// The Raft term of the log entry at `index`.
     pub term: Term,
     /// The snapshot contains all log entries up to this index.
     pub index: Index,
-    /// The store's revision at that entry.
+    /// The revision of the state at `index`.
     pub revision: Revision,
     /// When the snapshot was taken, in milliseconds since the Unix epoch, on the leader's clock.
     pub time_ms: i64,
@@ -56,7 +56,7 @@ pub struct SnapshotName {
 
 /// Why bytes are not a valid snapshot.
 #[derive(Debug, thiserror::Error)]
-pub enum Unreadable {
+pub enum SnapshotError {
     /// Too short for a header.
     #[error("it is truncated or not a snapshot")]
     Truncated,
@@ -135,9 +135,9 @@ impl SnapshotName {
 /// Encodes a snapshot. The result is a list of pieces, so that the large body need not be copied.
 pub fn encode(header: &Header, body: Bytes) -> Vec<Bytes> {
     let header = serde_json::to_vec(header).expect("a header has only string keys");
-    let length = u32::try_from(header.len()).expect("a header has only a few hundred bytes");
+    let header_length = u32::try_from(header.len()).expect("a header has only a few hundred bytes");
     let mut length_and_header = BytesMut::with_capacity(LENGTH_BYTES + header.len());
-    length_and_header.put_u32_le(length);
+    length_and_header.put_u32_le(header_length);
     length_and_header.put_slice(&header);
     let trailer = trailer_checksum(&header, &body).to_le_bytes();
     vec![
@@ -154,19 +154,19 @@ fn trailer_checksum(header: &[u8], body: &[u8]) -> u64 {
 }
 
 /// Reads what [`encode`] wrote. The body is returned unchecked; `Store::restore` verifies it.
-pub fn decode(bytes: &Bytes) -> Result<(Header, Bytes), Unreadable> {
+pub fn decode(bytes: &Bytes) -> Result<(Header, Bytes), SnapshotError> {
     let mut rest = bytes.clone();
     if rest.len() < LENGTH_BYTES + CHECKSUM_BYTES {
-        return Err(Unreadable::Truncated);
+        return Err(SnapshotError::Truncated);
     }
-    let expected = rest.split_off(rest.len() - CHECKSUM_BYTES).get_u64_le();
-    let length = rest.get_u32_le() as usize;
-    if rest.len() < length {
-        return Err(Unreadable::Truncated);
+    let expected_checksum = rest.split_off(rest.len() - CHECKSUM_BYTES).get_u64_le();
+    let header_length = rest.get_u32_le() as usize;
+    if rest.len() < header_length {
+        return Err(SnapshotError::Truncated);
     }
-    let header = rest.split_to(length);
-    if trailer_checksum(&header, &rest) != expected {
-        return Err(Unreadable::Checksum);
+    let header = rest.split_to(header_length);
+    if trailer_checksum(&header, &rest) != expected_checksum {
+        return Err(SnapshotError::Checksum);
     }
     Ok((serde_json::from_slice(&header)?, rest))
 }
@@ -211,7 +211,7 @@ mod tests {
         let (decoded_header, body) = decode(&intact).unwrap();
         assert_eq!(decoded_header, header());
         Store::restore(&body).unwrap();
-        let restore = |bytes: Vec<u8>| -> Result<Store, Unreadable> {
+        let restore = |bytes: Vec<u8>| -> Result<Store, SnapshotError> {
             let (_, body) = decode(&bytes.into())?;
             Ok(Store::restore(&body)?)
         };

@@ -1,5 +1,5 @@
-//! A node list names every node that may have a cluster's Raft log or know the cluster's leader. The list is stored as
-//! an object next to the snapshots.
+//! A node list names every node that may have a cluster's Raft log or know the cluster's leader. The list is stored
+//! next to the snapshots in the archive, the cluster's object store.
 //!
 //! This file does no I/O. A snapshot lists only the nodes that existed when the snapshot was taken. A node list is
 //! small, so the leader can write it as soon as nodes change. Before a node restores a cluster from the archive, it
@@ -31,10 +31,10 @@ pub(super) fn folder(cluster: u64) -> String {
 pub struct NodeList {
     /// The cluster's id.
     pub cluster: u64,
-    /// The cluster's epoch.
+    /// The cluster's epoch: its generation, which increases with each restore or recovery.
     #[serde(rename = "generation")] // the name in existing archives
     pub epoch: u64,
-    /// The term of the entry at `index`.
+    /// The Raft term of the log entry at `index`.
     pub term: Term,
     /// The list reflects the state at this log index.
     pub index: Index,
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_list_is_read_as_it_was_written_and_found_by_its_name() {
+    fn a_node_list_and_its_name_are_read_back_unchanged() {
         let listed_node = ListedNode {
             name: "n1".into(),
             address: "a:1".into(),
@@ -159,11 +159,11 @@ mod tests {
         ] {
             assert_eq!(NodeListName::parse(invalid_path), None, "{invalid_path}");
         }
-        let later = NodeListName(SnapshotName {
+        let later_name = NodeListName(SnapshotName {
             index: 41,
             term: 1,
             ..name.0
         });
-        assert!(name < later, "a higher index should sort later");
+        assert!(name < later_name, "a higher index should sort later");
     }
 }

@@ -1,8 +1,9 @@
-//! [`NodeLists`] runs on the leader, and saves the list of all nodes to the archive as soon as nodes change.
+//! [`NodeListWriter`] runs on the leader. It saves the list of all nodes to the archive (the cluster's object store) as
+//! soon as nodes change.
 //!
-//! A snapshot may be a minute old, and names only the nodes of that time. The node list also names the nodes that
-//! joined later. So a starting node can query them too, before it restores the cluster from the archive. The first
-//! change is written at once, and further changes at most once a second. A joining node does not wait for the write.
+//! Before a node restores the cluster from the archive, it queries all known nodes to make sure that the cluster is
+//! gone. A snapshot may be a minute old, so it may lack the newest nodes. The node list has them. The first change is
+//! written at once, and further changes at most once a second. A joining node does not wait for the write.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,17 +23,17 @@ use crate::store::{Event, Record};
 /// The shortest time between two writes, so that many nodes joining at once cause only one or two writes.
 ///
 /// Each write needs five or six requests to the object store, because it also checks that the archive still belongs to
-/// this cluster, lists the node lists, and removes the previous list. So a cluster whose nodes change all the time
-/// makes six requests a second.
+/// this cluster, and finds and removes the previous list. So a cluster whose nodes change all the time makes six
+/// requests a second.
 const WRITE_INTERVAL_MS: u64 = 1_000;
-/// The longest pause between two writes. The pause is doubled after each failure, up to this limit.
+/// The longest pause between two writes. The pause is doubled after each failed write, up to this limit.
 const RETRY_DELAY_MS_MAX: u64 = 30_000;
 
 /// The actor. Invariant: a timer is set only while this node leads.
-pub struct NodeLists {
+pub struct NodeListWriter {
     archive_owner: ArchiveOwner,
     metrics: SnapshotMetrics,
-    leads: bool,
+    is_leader: bool,
     /// Whether nodes may have changed since the last write began.
     has_changes: bool,
     is_writing: bool,
@@ -42,7 +43,7 @@ pub struct NodeLists {
     /// The nodes in the newest list that was certainly written.
     saved_nodes: Option<BTreeMap<String, ListedNode>>,
     /// The number of failed writes since the last successful one.
-    failures: u32,
+    consecutive_failures: u32,
 }
 
 /// The result of a write: the nodes that were written, or `None` if this node was no longer the leader.
@@ -50,25 +51,25 @@ pub struct NodeLists {
 #[rtype(result = "()")]
 struct WriteFinished(Result<Option<BTreeMap<String, ListedNode>>, OwnershipError>);
 
-impl NodeLists {
+impl NodeListWriter {
     /// Creates the actor. It is idle until this node becomes the leader.
     pub fn new(archive_owner: ArchiveOwner, metrics: SnapshotMetrics) -> Self {
         Self {
             archive_owner,
             metrics,
-            leads: false,
+            is_leader: false,
             has_changes: false,
             is_writing: false,
             timer: None,
             last_write_at: None,
             saved_nodes: None,
-            failures: 0,
+            consecutive_failures: 0,
         }
     }
 
     /// If a write is needed, starts it now, or when the pause since the last write is over.
     fn schedule_write(&mut self, ctx: &mut Context<Self>) {
-        if !self.leads || !self.has_changes || self.is_writing || self.timer.is_some() {
+        if !self.is_leader || !self.has_changes || self.is_writing || self.timer.is_some() {
             return;
         }
         let wait = self
@@ -77,16 +78,18 @@ impl NodeLists {
         match wait.filter(|wait| !wait.is_zero()) {
             None => self.start_write(ctx),
             Some(wait) => {
-                self.timer = Some(ctx.run_later(wait, |node_lists, ctx| {
-                    node_lists.timer = None;
-                    node_lists.schedule_write(ctx);
+                self.timer = Some(ctx.run_later(wait, |writer, ctx| {
+                    writer.timer = None;
+                    writer.schedule_write(ctx);
                 }));
             }
         }
     }
 
     fn write_delay(&self) -> Duration {
-        let factor = 1_u64.checked_shl(self.failures).unwrap_or(u64::MAX);
+        let factor = 1_u64
+            .checked_shl(self.consecutive_failures)
+            .unwrap_or(u64::MAX);
         let millis = WRITE_INTERVAL_MS
             .saturating_mul(factor)
             .min(RETRY_DELAY_MS_MAX);
@@ -98,9 +101,9 @@ impl NodeLists {
         self.has_changes = false;
         self.last_write_at = Some(Instant::now());
         let (archive_owner, saved_nodes) = (self.archive_owner.clone(), self.saved_nodes.clone());
-        let me = ctx.address();
+        let own_address = ctx.address();
         let writing = async move {
-            me.do_send(WriteFinished(
+            own_address.do_send(WriteFinished(
                 write_if_changed(&archive_owner, saved_nodes).await,
             ));
         };
@@ -108,7 +111,8 @@ impl NodeLists {
     }
 }
 
-/// Writes the list, unless the archive already has the same one.
+/// Writes the list, unless its nodes equal `saved_nodes`. Returns the nodes that the archive now has, or `None` if this
+/// node is no longer the leader.
 async fn write_if_changed(
     archive_owner: &ArchiveOwner,
     saved_nodes: Option<BTreeMap<String, ListedNode>>,
@@ -154,22 +158,22 @@ fn has_registration_change(events: &[Event]) -> bool {
     node_events.any(|event| registration(&event.previous) != registration(&event.current))
 }
 
-impl Actor for NodeLists {
+impl Actor for NodeListWriter {
     type Context = Context<Self>;
 }
 
-impl Handler<BecameLeader> for NodeLists {
+impl Handler<BecameLeader> for NodeListWriter {
     type Result = ();
 
     fn handle(&mut self, _: BecameLeader, ctx: &mut Self::Context) {
-        self.leads = true;
+        self.is_leader = true;
         self.has_changes = true;
         self.saved_nodes = None;
         self.schedule_write(ctx);
     }
 }
 
-impl Handler<Applied> for NodeLists {
+impl Handler<Applied> for NodeListWriter {
     type Result = ();
 
     fn handle(&mut self, Applied { events, .. }: Applied, ctx: &mut Self::Context) {
@@ -180,19 +184,19 @@ impl Handler<Applied> for NodeLists {
     }
 }
 
-impl Handler<LostLeadership> for NodeLists {
+impl Handler<LostLeadership> for NodeListWriter {
     type Result = ();
 
     fn handle(&mut self, _: LostLeadership, ctx: &mut Self::Context) {
-        self.leads = false;
-        self.failures = 0;
+        self.is_leader = false;
+        self.consecutive_failures = 0;
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
     }
 }
 
-impl Handler<WriteFinished> for NodeLists {
+impl Handler<WriteFinished> for NodeListWriter {
     type Result = ();
 
     fn handle(&mut self, WriteFinished(result): WriteFinished, ctx: &mut Self::Context) {
@@ -200,15 +204,15 @@ impl Handler<WriteFinished> for NodeLists {
         match result {
             Ok(saved_nodes) => {
                 self.saved_nodes = saved_nodes;
-                self.failures = 0;
+                self.consecutive_failures = 0;
             }
             Err(error) => {
-                self.failures = self.failures.saturating_add(1);
+                self.consecutive_failures = self.consecutive_failures.saturating_add(1);
                 self.has_changes = true;
-                self.metrics.node_list_failed();
+                self.metrics.count_node_list_failure();
                 // A warning in the log is enough. If the object store fails, the next snapshot fails too, and that
                 // failure is reported in an Event.
-                tracing::warn!(%error, times = self.failures, "saving the node list failed");
+                tracing::warn!(%error, times = self.consecutive_failures, "saving the node list failed");
             }
         }
         self.schedule_write(ctx);

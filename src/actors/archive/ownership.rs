@@ -1,11 +1,13 @@
-//! [`ArchiveOwner`] checks that the archive belongs to this node's cluster, and claims epochs there.
+//! [`ArchiveOwner`] checks that the archive (the object store for snapshots) belongs to this node's cluster, and claims
+//! epochs there.
 //!
 //! An epoch is one generation of a cluster, and a claim is an object in the archive that reserves an epoch. A leader
 //! claims its cluster's epoch before it saves any data. If another cluster is later given the same archive, that
 //! cluster sees that the archive is in use.
 //!
-//! `archive/claim.rs` decides what claims mean. This file does the I/O: it queries the seed addresses in a claim and
-//! the node that made the claim.
+//! `archive/claim.rs` decides what claims mean. This file does the I/O. It queries the node that made a claim, and the
+//! claim's *seeds*: the peer addresses at which the claim's cluster can be found. If their reports show that the
+//! claimed epoch never began, the claim is marked as *void* and no longer counts.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -25,7 +27,7 @@ use crate::raft::{ClusterId, PeerId, ProcessInfo, RecoveryPlan, RecoveryReport};
 use crate::resource::Status;
 use crate::resource::request::time;
 
-/// How long a node may take to send its report. This is twice the timeout for connecting.
+/// How long another node may take to report its Raft state. This is twice the timeout for connecting.
 const REPORT_TIMEOUT_MS: u64 = 2_000;
 
 /// Why this node may not save to the archive.
@@ -48,7 +50,7 @@ pub struct ArchiveOwner {
     pub rpc_client: Addr<RpcClient>,
     /// Reports this node's own Raft state.
     pub peer: Addr<RaftPeer>,
-    /// The id of this process (its incarnation).
+    /// The Raft id of this process.
     pub id: PeerId,
     /// This node's addresses.
     pub contact: Contact,
@@ -61,20 +63,20 @@ pub struct ArchiveOwner {
 impl ArchiveOwner {
     /// Makes sure that the archive belongs to this cluster, and that the cluster's present epoch is claimed.
     pub async fn ensure_ownership(&self, cluster: ClusterId) -> Result<(), OwnershipError> {
-        let claims = self.archive.claims().await?;
-        for epoch in claims.after(cluster.epoch) {
+        let epoch_claims = self.archive.epoch_claims().await?;
+        for epoch in epoch_claims.after(cluster.epoch) {
             let claim = self.archive.claim_of(epoch).await?;
             ensure_same_cluster(&claim, cluster)?;
             if !self.epoch_never_began(&claim).await? {
-                // A later epoch was started by a restore or a recovery. That epoch does not know this epoch's newer
-                // state, so this node must not save the state here.
+                // A later epoch was started by a restore or a recovery. That epoch has replaced this node's epoch, so
+                // this node must no longer save its state to the archive.
                 return Err(claim.superseded_error().into());
             }
             self.archive.make_void(&claim).await?;
             let (epoch, node) = (claim.epoch, &claim.node);
             tracing::warn!(epoch, node, "made a claim void: its epoch never began");
         }
-        let newest_first = claims.valid.iter().rev();
+        let newest_first = epoch_claims.valid.iter().rev();
         let mut epochs_up_to_own = newest_first.filter(|epoch| **epoch <= cluster.epoch);
         if let Some(epoch) = epochs_up_to_own.next() {
             ensure_same_cluster(&self.archive.claim_of(*epoch).await?, cluster)?;
@@ -95,9 +97,13 @@ impl ArchiveOwner {
     pub async fn next_recovery_epoch(&self, plan: &RecoveryPlan) -> Result<u64, Status> {
         let unavailable_error =
             |error: ArchiveError| Status::unavailable(format!("no recovery was started: {error}"));
-        let claims = self.archive.claims().await.map_err(unavailable_error)?;
+        let epoch_claims = self
+            .archive
+            .epoch_claims()
+            .await
+            .map_err(unavailable_error)?;
         let survivors = plan.survivors().map(|(id, ..)| id).collect();
-        for epoch in claims.after(plan.from.epoch) {
+        for epoch in epoch_claims.after(plan.from.epoch) {
             let claim = self
                 .archive
                 .claim_of(epoch)
@@ -119,16 +125,16 @@ impl ArchiveOwner {
                 ));
             }
         }
-        let next = claims.latest.map_or(0, |latest| latest + 1);
-        Ok(plan.epoch.max(next))
+        let first_unclaimed = epoch_claims.latest.map_or(0, |latest| latest + 1);
+        Ok(plan.epoch.max(first_unclaimed))
     }
 
     /// Claims the epoch of a recovery. Does nothing if the archive belongs to another cluster, because this cluster is
     /// never restored from that archive.
     pub async fn claim_recovery(&self, new_claim: &Claim) -> Result<(), OwnershipError> {
-        if let Some(latest) = self.archive.claims().await?.latest {
-            let latest = self.archive.claim_of(latest).await?;
-            if let Err(error) = ensure_same_cluster(&latest, new_claim.cluster()) {
+        if let Some(latest_epoch) = self.archive.epoch_claims().await?.latest {
+            let latest_claim = self.archive.claim_of(latest_epoch).await?;
+            if let Err(error) = ensure_same_cluster(&latest_claim, new_claim.cluster()) {
                 tracing::warn!(%error, "did not claim the recovery's epoch: the archive is another cluster's");
                 return Ok(());
             }
@@ -187,7 +193,7 @@ impl ArchiveOwner {
         reports
     }
 
-    /// The claim for an epoch that is already running.
+    /// Builds the claim for an epoch that is already running.
     fn claim_for_running_epoch(&self, cluster: ClusterId) -> Claim {
         Claim {
             cluster: cluster.id,
@@ -198,7 +204,7 @@ impl ArchiveOwner {
             address: self.contact.address.clone(),
             machine: self.contact.machine_id.clone(),
             seeds: self.seeds.iter().cloned().collect(),
-            time: time::text(self.clock.wall()),
+            time: time::text(self.clock.wall_time()),
         }
     }
 }

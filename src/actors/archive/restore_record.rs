@@ -1,5 +1,5 @@
-//! When a cluster is restored from the archive, a record is stored in the restored state. The record tells operators
-//! which snapshot was used, and which writes may be lost.
+//! When a cluster is restored from the archive (its object store), a record is stored in the restored state. The record
+//! tells operators which snapshot was used, and which writes may be lost.
 //!
 //! This file does no I/O. `epoch/record.rs` defines where records are stored.
 
@@ -13,11 +13,12 @@ use super::{Claim, FoundSnapshot};
 use crate::resource::request::time;
 use crate::store::{Operation, View};
 
-const RESTORE: RecordKind = RecordKind("restore");
+const RECORD_KIND: RecordKind = RecordKind("restore");
 
 const MILLIS_PER_SECOND: i64 = 1_000;
 
-/// Builds the record. `snapshot` is the restored snapshot, if there was one, and `url` is the object store's URL.
+/// Builds the record. `claim` names the new epoch (generation of the cluster) and the node that begins it. `snapshot`
+/// is the restored snapshot, if there was one, and `url` is the object store's URL.
 pub(crate) fn describe(
     claim: &Claim,
     snapshot: Option<&FoundSnapshot>,
@@ -63,17 +64,20 @@ pub(crate) fn describe(
 
 /// Returns the writes that store the record as a ConfigMap. They are applied when the epoch begins. The ConfigMap's UID
 /// is generated from `entropy`.
-pub(crate) fn writes_to_store(record: &RestoreRecord, entropy: &mut dyn RngCore) -> Vec<Operation> {
+pub(crate) fn config_map_writes(
+    record: &RestoreRecord,
+    entropy: &mut dyn RngCore,
+) -> Vec<Operation> {
     let data = json!({
         "time": record.time,
         "source": record.source,
         "ageSeconds": record.age_seconds.to_string(),
         "mayBeLost": record.may_be_lost,
     });
-    RESTORE.writes_to_store(record.epoch, record, data, entropy)
+    RECORD_KIND.config_map_writes(record.epoch, record, data, entropy)
 }
 
 /// The record of an epoch, if the epoch began with a restore and the record still exists.
 pub(crate) fn find(view: &View, epoch: u64) -> Option<RestoreRecord> {
-    RESTORE.find(view, epoch)
+    RECORD_KIND.find(view, epoch)
 }

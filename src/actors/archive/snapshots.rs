@@ -1,11 +1,11 @@
-//! [`Snapshots`] runs on the leader, and periodically saves the cluster's state to the archive if the state has
-//! changed.
+//! [`Snapshots`] runs on the leader, and periodically saves the cluster's state to the archive (an object store) if the
+//! state has changed.
 //!
 //! Taking a snapshot is O(1). The snapshot is encoded in pieces, so that the node's only thread is not blocked, and a
 //! separate task uploads it. One save runs at a time, so at most one encoded state is in memory.
 //!
-//! No request waits for the archive. If the archive is unreachable, the cluster works as usual, and `/metrics` shows
-//! how old the last snapshot is.
+//! API requests never wait for the archive. If the archive is unreachable, the cluster works as usual, and `/metrics`
+//! shows how old the last snapshot is.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -49,6 +49,7 @@ pub struct SnapshotMetrics {
     snapshots_saved: IntCounter,
     failures: IntCounter,
     node_list_failures: IntCounter,
+    /// 1 while saves are refused because the archive belongs to another cluster.
     is_refused: IntGauge,
 }
 
@@ -87,14 +88,14 @@ impl SnapshotMetrics {
     }
 
     /// Counts a node list that could not be saved.
-    pub(super) fn node_list_failed(&self) {
+    pub(super) fn count_node_list_failure(&self) {
         self.node_list_failures.inc();
     }
 }
 
 /// The parts of the node that [`Snapshots`] uses.
 pub struct Dependencies {
-    /// The archive, with everything needed to claim the epoch there.
+    /// Gives access to the archive, and checks that the archive belongs to this cluster.
     pub archive_owner: ArchiveOwner,
     /// Submits Events.
     pub submit: Recipient<Submit>,
@@ -106,7 +107,7 @@ pub struct Dependencies {
     pub metrics: SnapshotMetrics,
     /// Time from the start of one snapshot to the start of the next.
     pub interval: Duration,
-    /// Publishes the status while this node leads.
+    /// Publishes the result of the latest save while this node leads.
     pub status_sender: watch::Sender<Option<SnapshotStatus>>,
 }
 
@@ -117,14 +118,14 @@ pub struct Dependencies {
 #[rtype(result = "Result<bool, OwnershipError>")]
 pub struct SaveNow;
 
-/// The actor. Invariant: while this node leads, either a timer is set or a save is under way, never both.
+/// The actor. Invariant: while this node leads, either a timer is set or a periodic save is under way, never both.
 pub struct Snapshots {
     deps: Dependencies,
     /// The term in which this node leads. `None` while it does not lead.
     leader_term: Option<u64>,
     timer: Option<SpawnHandle>,
     is_saving: bool,
-    /// The newest revision of this epoch that was certainly saved.
+    /// The newest revision that this node has certainly saved since it became the leader.
     saved_revision: Option<Revision>,
     /// The number of failed saves since the last successful one.
     consecutive_failures: u32,
@@ -191,12 +192,12 @@ impl Snapshots {
                 "the cluster's secret was replaced: snapshots are encrypted with the new one";
             self.write_event(Level::Normal, "SecretReplaced", message);
         }
-        let job = self.save_job();
-        let me = ctx.address();
+        let job = self.new_save_job();
+        let own_address = ctx.address();
         let (started_at, wall_time) = (Instant::now(), job.wall_time);
         let saving = async move {
             let result = job.save().await;
-            me.do_send(SaveFinished {
+            own_address.do_send(SaveFinished {
                 started_at,
                 wall_time,
                 result,
@@ -205,10 +206,10 @@ impl Snapshots {
         ctx.spawn(saving.into_actor(self));
     }
 
-    fn save_job(&self) -> SaveJob {
+    fn new_save_job(&self) -> SaveJob {
         SaveJob {
             archive_owner: self.deps.archive_owner.clone(),
-            wall_time: self.deps.clock.wall(),
+            wall_time: self.deps.clock.wall_time(),
             saved_revision: self.saved_revision,
         }
     }
@@ -245,7 +246,7 @@ impl Snapshots {
             kind: "Namespace",
             meta: &meta,
         };
-        let (now, entropy) = (self.deps.clock.wall(), &mut self.deps.entropy);
+        let (now, entropy) = (self.deps.clock.wall_time(), &mut self.deps.entropy);
         let event = event(source, level, reason, message, now, entropy);
         self.deps.submit.do_send(Submit(vec![event]));
     }
@@ -323,13 +324,17 @@ impl SaveJob {
         let view = snapshot.view().clone();
         let body = encode(snapshot).await;
         let bytes = body.len();
-        self.archive_owner.archive.save(&header, body).await?;
+        self.archive_owner
+            .archive
+            .save_snapshot(&header, body)
+            .await?;
         // The new snapshot is saved, so a failure to remove old ones only costs storage.
-        match self.archive_owner.archive.prune(cluster).await {
+        match self.archive_owner.archive.prune_snapshots(cluster).await {
             Ok(removed) => tracing::trace!(removed, "removed older snapshots"),
             Err(error) => tracing::warn!(%error, "removing older snapshots failed"),
         }
         let archive = &self.archive_owner.archive;
+        // The archive also holds copies of volumes that were moved between nodes.
         match archive.prune_volumes(&view, self.wall_time).await {
             Ok(removed) => {
                 tracing::trace!(removed, "removed saved volumes that are no longer needed");
@@ -350,6 +355,7 @@ impl Handler<BecameLeader> for Snapshots {
     fn handle(&mut self, BecameLeader { term, .. }: BecameLeader, ctx: &mut Self::Context) {
         self.leader_term = Some(term);
         self.saved_revision = None;
+        // Publish an initial status, which only names the object store.
         self.publish_status(|_| {});
         if !self.is_saving {
             let first_delay = Duration::from_millis(FIRST_SNAPSHOT_DELAY_MS);
@@ -361,7 +367,7 @@ impl Handler<BecameLeader> for Snapshots {
 impl Handler<Applied> for Snapshots {
     type Result = ();
 
-    /// [`SaveJob::save`] compares revisions, so changes need no handling here.
+    /// Does nothing, because [`SaveJob::save`] detects changes by comparing revisions.
     fn handle(&mut self, _: Applied, _: &mut Self::Context) {}
 }
 
@@ -384,7 +390,7 @@ impl Handler<SaveNow> for Snapshots {
     type Result = ResponseFuture<Result<bool, OwnershipError>>;
 
     fn handle(&mut self, _: SaveNow, _: &mut Self::Context) -> Self::Result {
-        let job = self.save_job();
+        let job = self.new_save_job();
         Box::pin(async move {
             let outcome = job.save().await?;
             Ok(!matches!(outcome, Outcome::NotLeader))

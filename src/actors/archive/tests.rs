@@ -1,4 +1,5 @@
-//! Tests of saving, claiming, finding and removing objects, with an object store in memory.
+//! Tests the archive with an in-memory object store. The archive holds snapshots, node lists and claims. A claim is an
+//! object that gives an epoch (one generation of a cluster) to one process.
 
 use super::*;
 use crate::actors::testing::objects::MemoryObjectStore;
@@ -33,7 +34,7 @@ fn header(epoch: u64, index: u64) -> Header {
 }
 
 /// Saves a snapshot of a state with `key_count` keys, and returns the snapshot's path.
-async fn save(archive: &Archive, epoch: u64, index: u64, key_count: usize) -> String {
+async fn save_snapshot(archive: &Archive, epoch: u64, index: u64, key_count: usize) -> String {
     let mut store = Store::new();
     let put = |key: usize| Operation::Put {
         key: key.to_string(),
@@ -45,11 +46,11 @@ async fn save(archive: &Archive, epoch: u64, index: u64, key_count: usize) -> St
         ..header(epoch, index)
     };
     let body = store.snapshot().encode();
-    archive.save(&header, body).await.unwrap();
+    archive.save_snapshot(&header, body).await.unwrap();
     header.name().path()
 }
 
-/// A claim of epoch 3 of cluster 7, made by the process with this id.
+/// A claim of epoch 3 of cluster 7, made by the process with the id `claimant`.
 fn claim(claimant: u64) -> Claim {
     Claim {
         cluster: 7,
@@ -65,7 +66,7 @@ fn claim(claimant: u64) -> Claim {
 }
 
 #[test]
-fn the_last_two_epochs_keep_three_snapshots_and_the_two_before_keep_one() {
+fn pruning_keeps_three_snapshots_of_recent_epochs_and_one_of_older_epochs() {
     let names: Vec<SnapshotName> = [1, 2, 3, 4, 5, 6]
         .into_iter()
         .flat_map(|epoch| (1..=5).map(move |index| snapshot_name(epoch, index)))
@@ -76,9 +77,17 @@ fn the_last_two_epochs_keep_three_snapshots_and_the_two_before_keep_one() {
         .filter(|name| !obsolete.contains(name))
         .collect();
     let kept: Vec<_> = kept.iter().map(|name| (name.epoch, name.index)).collect();
-    let newest = |epoch| (3..=5).map(move |index| (epoch, index));
-    let earlier = [(3, 5), (4, 5)].into_iter();
-    let expected: Vec<_> = earlier.chain(newest(5)).chain(newest(6)).collect();
+    // Each pair is a snapshot's epoch and log index.
+    let expected = [
+        (3, 5),
+        (4, 5),
+        (5, 3),
+        (5, 4),
+        (5, 5),
+        (6, 3),
+        (6, 4),
+        (6, 5),
+    ];
     assert_eq!(kept, expected);
     assert_eq!(super::obsolete_snapshots(&[]), []);
 }
@@ -86,7 +95,7 @@ fn the_last_two_epochs_keep_three_snapshots_and_the_two_before_keep_one() {
 #[tokio::test]
 async fn an_epoch_is_claimed_once() {
     let (bucket, archive) = archive();
-    assert_eq!(archive.claims().await, Ok(EpochClaims::default()));
+    assert_eq!(archive.epoch_claims().await, Ok(EpochClaims::default()));
     assert_eq!(archive.claim(&claim(1)).await, Ok(claim(1)));
     assert_eq!(
         archive.claim(&claim(2)).await,
@@ -99,10 +108,15 @@ async fn an_epoch_is_claimed_once() {
         "claiming should be idempotent"
     );
     assert_eq!(archive.claim_of(3).await, Ok(claim(1)));
-    let valid = archive.claims().await.unwrap().valid;
-    assert_eq!(valid, [0, 3], "epoch 0 should be claimed too");
+    let valid_epochs = archive.epoch_claims().await.unwrap().valid;
+    assert_eq!(
+        valid_epochs,
+        [0, 3],
+        "the first claim in an archive should also claim epoch 0"
+    );
 
-    // Another cluster has not seen the first claim, and begins with a later epoch. It loses the claim of epoch 0.
+    // Two clusters find the archive empty, and want different epochs. Both must claim epoch 0 first, and there the
+    // second cluster loses.
     let other_cluster_claim = Claim {
         cluster: 8,
         epoch: 9,
@@ -124,19 +138,23 @@ async fn an_epoch_is_claimed_once() {
         Ok(first_claim)
     );
 
+    // A void claim is no longer valid, but its epoch still counts as the latest.
     archive.make_void(&claim(1)).await.unwrap();
-    let claims = archive.claims().await.unwrap();
-    assert_eq!((claims.latest, claims.valid), (Some(3), vec![0]));
+    let epoch_claims = archive.epoch_claims().await.unwrap();
+    assert_eq!(
+        (epoch_claims.latest, epoch_claims.valid),
+        (Some(3), vec![0])
+    );
 }
 
 /// The object store creates the claim's object, but its response is lost.
 #[tokio::test]
-async fn a_claim_whose_answer_was_lost_is_read_back() {
+async fn a_claim_is_read_back_if_the_response_to_its_write_is_lost() {
     let (bucket, archive) = archive();
     bucket.loses_responses.set(true);
     assert_eq!(archive.claim(&claim(1)).await, Ok(claim(1)));
     assert_eq!(archive.claim(&claim(2)).await, Ok(claim(1)));
-    bucket.unreadable.set(true);
+    bucket.fails_reads.set(true);
     assert!(archive.claim(&claim(1)).await.is_err());
     bucket.objects.borrow_mut().clear();
     assert!(
@@ -156,45 +174,45 @@ async fn a_claim_whose_answer_was_lost_is_read_back() {
 async fn pruning_removes_no_snapshots_of_other_clusters() {
     let (bucket, archive) = archive();
     for index in 1..=5 {
-        save(&archive, 1, index, 1).await;
-        save(&archive, 2, index, 1).await;
+        save_snapshot(&archive, 1, index, 1).await;
+        save_snapshot(&archive, 2, index, 1).await;
     }
     let header = Header {
         cluster: 8,
         epoch: 9,
         ..header(9, 1)
     };
-    archive.save(&header, Bytes::new()).await.unwrap();
+    archive.save_snapshot(&header, Bytes::new()).await.unwrap();
     let cluster_at = |epoch| ClusterId { id: 7, epoch };
     assert_eq!(
-        archive.prune(cluster_at(1)).await,
+        archive.prune_snapshots(cluster_at(1)).await,
         Ok(2),
         "snapshots of later epochs should be kept"
     );
     assert_eq!(
-        archive.prune(cluster_at(2)).await,
+        archive.prune_snapshots(cluster_at(2)).await,
         Ok(2),
         "the previous epoch should keep three snapshots"
     );
-    assert_eq!(archive.prune(cluster_at(2)).await, Ok(0));
+    assert_eq!(archive.prune_snapshots(cluster_at(2)).await, Ok(0));
     // Three snapshots each of epochs 1 and 2, and the other cluster's snapshot.
     assert_eq!(bucket.names("snapshots/").len(), 3 + 3 + 1);
     for epoch in 3..=5 {
-        save(&archive, epoch, 6, 1).await;
+        save_snapshot(&archive, epoch, 6, 1).await;
     }
     assert_eq!(
-        archive.prune(cluster_at(5)).await,
+        archive.prune_snapshots(cluster_at(5)).await,
         Ok(3 + 2),
         "epoch 1 should keep no snapshot, and epoch 2 should keep one"
     );
-    // One snapshot of epoch 2, those of epochs 3 to 5, and the other cluster's snapshot.
+    // One snapshot of epoch 2, one each of epochs 3 to 5, and the other cluster's snapshot.
     assert_eq!(bucket.names("snapshots/").len(), 1 + 3 + 1);
 }
 
 #[tokio::test]
 async fn reading_a_snapshot_fails_if_the_archive_holds_several_clusters() {
     let (_, archive) = archive();
-    save(&archive, 1, 1, 1).await;
+    save_snapshot(&archive, 1, 1, 1).await;
     assert!(archive.newest_snapshot(Some(7)).await.is_ok());
     let error = archive.newest_snapshot(Some(8)).await.unwrap_err();
     let clusters = ["0000000000000007", "0000000000000008"].map(str::to_owned);
@@ -251,17 +269,20 @@ async fn only_the_newest_node_list_is_kept() {
 async fn the_newest_undamaged_snapshot_is_found() {
     let (bucket, archive) = archive();
     assert!(archive.newest_snapshot(None).await.unwrap().is_none());
-    let oldest = save(&archive, 1, 9, 1).await;
-    let older = save(&archive, 2, 5, 2).await;
-    let newest = save(&archive, 2, 10, 3).await;
+    let oldest = save_snapshot(&archive, 1, 9, 1).await;
+    let second_newest = save_snapshot(&archive, 2, 5, 2).await;
+    let newest = save_snapshot(&archive, 2, 10, 3).await;
     let found = archive.newest_snapshot(None).await.unwrap().unwrap();
     assert_eq!((found.name, found.store.view().len()), (newest.clone(), 3));
-    assert_eq!(found.skipped, [""; 0]);
+    assert!(found.skipped.is_empty(), "{:?}", found.skipped);
 
     // Damage the newest snapshot, and overwrite the second newest with the content of the oldest.
     bucket.damage(&newest);
     let content = bucket.objects.borrow()[&oldest].clone();
-    bucket.objects.borrow_mut().insert(older.clone(), content);
+    bucket
+        .objects
+        .borrow_mut()
+        .insert(second_newest.clone(), content);
     let found = archive.newest_snapshot(None).await.unwrap().unwrap();
     assert_eq!((found.name, found.store.view().len()), (oldest.clone(), 1));
     assert_eq!(found.skipped.len(), 2);

@@ -1,8 +1,9 @@
-//! Removes saved volumes from the archive once they are no longer needed.
+//! Removes saved volumes from the archive (the cluster's object store) once they are no longer needed.
 //!
 //! To move a volume between nodes, one node uploads it to the archive and the other downloads it
-//! (`actors/worker/moves.rs`). Only the leader removes the uploaded copies, because only the leader knows for sure
-//! whether a PersistentVolumeClaim still needs one. In this file, "claim" always means a PersistentVolumeClaim.
+//! (`actors/worker/moves.rs`). The uploaded copy is called a *saved volume*. Only the leader removes saved volumes,
+//! because only the leader knows for sure whether a PersistentVolumeClaim still needs one. In this file, "claim" always
+//! means a PersistentVolumeClaim.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +15,8 @@ use crate::control::volumes::local_path::saved_volumes_folder;
 use crate::resource::cache::storage::{LEAVING, RESTORE, parse_move_id};
 use crate::store::View;
 
-/// Saved volumes younger than this are always kept, because a leader that has just been replaced may not know that they
-/// are needed.
+/// Saved volumes younger than this are always kept, because this node may have just lost its leadership, and may not
+/// know about the newest moves.
 const MIN_RETENTION_SECONDS: u64 = 600;
 /// How long the saved volume of a deleted claim is kept, in case the deletion was a mistake.
 const DELETED_CLAIM_RETENTION_SECONDS: u64 = 24 * 3_600;
@@ -28,13 +29,14 @@ const UNCONFIRMED_MOVE_RETENTION_SECONDS: u64 = 30 * 24 * 3_600;
 struct VolumeMoves {
     /// The UIDs of all claims, each with the id of its last completed move. A move id is the time at which the move was
     /// requested, in Unix seconds.
-    claims: BTreeMap<String, Option<u64>>,
+    last_move_by_claim: BTreeMap<String, Option<u64>>,
     /// The claim UID and the move id of each move that is in progress.
     in_progress: BTreeSet<(String, u64)>,
 }
 
 impl VolumeMoves {
-    /// Reads the moves from the annotations of claims and volumes. Returns `None` if one of these cannot be parsed.
+    /// Reads the moves from the annotations of claims and volumes. Returns `None` if a claim or a volume cannot be
+    /// parsed.
     fn of(view: &View) -> Option<Self> {
         let mut moves = Self::default();
         for (_, record) in view.range("persistentvolumeclaims/") {
@@ -44,7 +46,7 @@ impl VolumeMoves {
             moves
                 .in_progress
                 .extend(incoming_move_id.map(|move_id| (uid.clone(), move_id)));
-            moves.claims.insert(uid, None);
+            moves.last_move_by_claim.insert(uid, None);
         }
         for (_, record) in view.range("persistentvolumes/") {
             let volume: PersistentVolume = serde_json::from_slice(&record.value).ok()?;
@@ -56,7 +58,7 @@ impl VolumeMoves {
             moves
                 .in_progress
                 .extend(outgoing_move_id.map(|move_id| (uid.clone(), move_id)));
-            if let Some(last_move_id) = moves.claims.get_mut(&uid) {
+            if let Some(last_move_id) = moves.last_move_by_claim.get_mut(&uid) {
                 *last_move_id = parse_move_id(&volume.metadata, RESTORE);
             }
         }
@@ -66,7 +68,7 @@ impl VolumeMoves {
     /// Whether the volume that was saved for this claim and move is no longer needed. `age_seconds` is the time since
     /// the move began, in seconds.
     fn is_obsolete(&self, claim: &str, move_id: u64, age_seconds: u64) -> bool {
-        let retention = match self.claims.get(claim) {
+        let retention = match self.last_move_by_claim.get(claim) {
             None => DELETED_CLAIM_RETENTION_SECONDS,
             Some(Some(last_move_id)) if *last_move_id >= move_id => MIN_RETENTION_SECONDS,
             Some(_) => UNCONFIRMED_MOVE_RETENTION_SECONDS,
@@ -89,7 +91,8 @@ impl Archive {
             return Ok(0);
         };
         let now = u64::try_from(now.as_second()).unwrap_or_default();
-        // Keep only the obsolete paths. A path is `<folder><claim UID>/<move id>`, and a move id is a time.
+        // Select the paths to delete. A path is `<folder><claim UID>/<move id>`. The move id is the time at which the
+        // move was requested.
         paths.retain(|path| {
             let parts = path.strip_prefix(&folder);
             let parts = parts.and_then(|parts| parts.split_once('/'));
@@ -134,6 +137,8 @@ mod tests {
             let content = vec![Bytes::from_static(b"data")];
             bucket.as_objects().create(name, content).await.unwrap();
         }
+        // For claim `u1`, move 100 is complete, move 150 is unknown, and move 200 is in progress. For claim `u2`, move
+        // 100 is in progress. The claims `gone` and `u3` do not exist.
         let mut state = Store::new();
         let claim = json!({"metadata": {"uid": "u1", "annotations": {RESTORE: "200"}}, "spec": {}});
         let other_claim = json!({"metadata": {"uid": "u2"}, "spec": {}});
@@ -163,7 +168,7 @@ mod tests {
         let now = Timestamp::from_second(1_000).unwrap();
         assert_eq!(archive.prune_volumes(&state.view(), now).await.unwrap(), 1);
         assert_eq!(bucket.names("volumes/"), names[1..]);
-        // After a month, a saved volume is removed even if the state does not know its move.
+        // After a month, a saved volume is removed even if the state does not show that its move was completed.
         let now = Timestamp::from_second(3_000_000).unwrap();
         assert_eq!(archive.prune_volumes(&state.view(), now).await.unwrap(), 3);
         let remaining = [names[3], names[4], names[6]];

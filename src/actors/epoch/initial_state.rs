@@ -1,6 +1,6 @@
-//! Records which pods the state contained when an epoch began. (A recovery from the loss of a majority of the voters
-//! begins a new epoch.) A later leader uses this record to decide what to do with the pods that a returning node
-//! reports.
+//! Records which pods the state contained when an epoch began. An epoch is one generation of a cluster. A new epoch
+//! begins when the cluster recovers from the loss of a majority of its voters. A leader uses the record to decide what
+//! to do with the pods that a node reports when it reconnects.
 //!
 //! This file does no I/O. A node may report a pod that the store does not have. If the pod was lost in the recovery,
 //! its containers must keep running. If the pod was deleted, it must not be created again.
@@ -17,23 +17,23 @@ use serde::Deserialize;
 
 use crate::store::{Event, Operation, Record, Revision, View};
 
-/// A key prefix, which is followed by a node's name. The value lists the UIDs of the pods that were bound to that node
+/// The prefix of the keys `<prefix><node name>`. The value lists the UIDs of all pods that were bound to that node
 /// when an epoch began. The key with an empty node name lists the unbound pods. These values are not API objects.
 const INITIAL_PODS_PREFIX: &str = "kagero-known-pods/";
 
-/// A key prefix, which is followed by the number of an epoch. The value is the last revision of the previous epoch that
+/// The prefix of the keys `<prefix><epoch number>`. The value is the last revision of the previous epoch that
 /// the initial state certainly contains. The value is written at the epoch's first revision and never changed. It is
 /// not an API object. The key says "generation" instead of "epoch", for compatibility with all released versions.
 const EPOCH_START_PREFIX: &str = "kagero-generation-began/";
 
-/// How an epoch ended, and what the next one begins with.
-pub(crate) struct EndedEpoch<'a> {
-    /// The number of the new epoch, which follows the ended one.
+/// The transition to a new epoch: how the previous epoch ended, and the state with which the new epoch begins.
+pub(crate) struct EpochTransition<'a> {
+    /// The number of the new epoch.
     pub(crate) epoch: u64,
     /// The last revision that was certainly committed.
     pub(crate) committed: Revision,
-    /// The changes after `committed` in the Raft log that the recovery chose. Other nodes may have committed different
-    /// changes at these revisions.
+    /// A recovery continues the Raft log of one survivor. These are that log's changes after `committed`. Other nodes
+    /// may have committed different changes at these revisions.
     pub(crate) tail: &'a [Event],
     /// The state after all these changes.
     pub(crate) state: &'a View,
@@ -41,17 +41,20 @@ pub(crate) struct EndedEpoch<'a> {
 
 /// Returns the writes that record which pods the new epoch's initial state contains. The pods that earlier epochs
 /// recorded stay in the lists.
-pub(crate) fn initial_state_writes(ended: &EndedEpoch<'_>) -> Vec<Operation> {
+pub(crate) fn initial_state_writes(transition: &EpochTransition<'_>) -> Vec<Operation> {
     let mut uids_by_node: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for (node, uids) in encoded_uids_by_node(ended.state) {
+    for (node, uids) in encoded_uids_by_node(transition.state) {
         uids_by_node
             .entry(node)
             .or_default()
             .extend(decode_uids(&uids));
     }
-    let stored = ended.state.range("pods/");
-    // A pod that the tail deletes is recorded too, so that it counts as deleted and not as lost.
-    let deleted = ended.tail.iter().filter(|event| event.current.is_none());
+    let stored = transition.state.range("pods/");
+    // A pod that is deleted in `transition.tail` is recorded too, so that it counts as deleted and not as lost.
+    let deleted = transition
+        .tail
+        .iter()
+        .filter(|event| event.current.is_none());
     let deleted = deleted.filter_map(|event| Some((&*event.key, event.previous.as_ref()?)));
     let deleted = deleted.filter(|(key, _)| key.starts_with("pods/"));
     for (key, record) in stored.chain(deleted) {
@@ -70,8 +73,8 @@ pub(crate) fn initial_state_writes(ended: &EndedEpoch<'_>) -> Vec<Operation> {
             .into(),
     };
     let epoch_start = Operation::Put {
-        key: format!("{EPOCH_START_PREFIX}{}", ended.epoch),
-        value: ended.committed.to_string().into(),
+        key: format!("{EPOCH_START_PREFIX}{}", transition.epoch),
+        value: transition.committed.to_string().into(),
     };
     uids_by_node
         .into_iter()
@@ -129,13 +132,13 @@ impl InitialState {
 
     /// The UIDs of the pods that were unbound. Some of these pods may be running, because the recovery lost their
     /// binding.
-    pub(crate) fn unbound(&self) -> BTreeSet<String> {
+    pub(crate) fn unbound_pod_uids(&self) -> BTreeSet<String> {
         self.pods.get("").map(decode_uids).unwrap_or_default()
     }
 }
 
 impl InitialPods {
-    /// For a pod that the store does not have: returns true if the pod was lost in a recovery, and false if it was
+    /// Tells why the store does not have a pod. Returns true if the pod was lost in a recovery, and false if it was
     /// deleted. `pod` is the last version of the pod that its node received.
     pub(crate) fn was_lost(&self, uid: &str, pod: &Pod) -> bool {
         let received_at = revision(pod);
@@ -146,7 +149,7 @@ impl InitialPods {
     }
 }
 
-/// The object's resource version as a revision; 0 if it has none.
+/// The pod's `resourceVersion` as a number; 0 if the pod has none.
 pub(crate) fn revision(pod: &Pod) -> Revision {
     let text = pod.metadata.resource_version.as_deref();
     text.and_then(|text| text.parse().ok()).unwrap_or_default()
@@ -226,26 +229,26 @@ mod tests {
     }
 
     fn begin_epoch(store: &mut Store, epoch: u64, committed: Revision, tail: &[Event]) {
-        let ended = EndedEpoch {
+        let transition = EpochTransition {
             epoch,
             committed,
             tail,
             state: &store.view(),
         };
-        let operations = initial_state_writes(&ended);
+        let operations = initial_state_writes(&transition);
         store.begin_epoch(epoch, &operations);
     }
 
-    /// Whether the pod was lost, if n1 last received it at revision `received`.
-    fn was_lost(store: &Store, uid: &str, received: Revision) -> bool {
+    /// Whether the pod was lost, if n1 last received it at revision `received_at`.
+    fn was_lost(store: &Store, uid: &str, received_at: Revision) -> bool {
         let mut pod = Pod::default();
-        pod.metadata.resource_version = Some(received.to_string());
+        pod.metadata.resource_version = Some(received_at.to_string());
         let initial = InitialState::of(&store.view());
         initial.of_node("n1").was_lost(uid, &pod)
     }
 
     #[test]
-    fn a_missing_pod_counts_as_lost_only_if_the_initial_state_never_knew_it() {
+    fn a_missing_pod_counts_as_lost_only_if_no_initial_state_contained_it() {
         let mut store = Store::new();
         apply(&mut store, put("deleted", Some("n1")));
         apply(&mut store, delete("deleted"));
@@ -260,6 +263,7 @@ mod tests {
         begin_epoch(&mut store, 1, last_revision, &[]);
         // The revisions of epoch `n` start at `n << 40`.
         let epoch_start = 1 << 40;
+        // Each case: the pod's UID, the revision at which its node received it, and whether it counts as lost.
         let cases = [
             ("deleted", 1, false),
             ("deleted since", last_revision, false),
@@ -270,14 +274,14 @@ mod tests {
             ("unbound", last_revision + 1, false),
             ("new", 0, false),
         ];
-        for (uid, received, expected) in cases {
+        for (uid, received_at, expected) in cases {
             assert_eq!(
-                was_lost(&store, uid, received),
+                was_lost(&store, uid, received_at),
                 expected,
-                "{uid} at {received}"
+                "{uid} at {received_at}"
             );
         }
-        // The record of these pods carries over to later epochs, even if epoch 1 deletes the pods.
+        // A recorded pod stays recorded in later epochs, even if it is deleted in epoch 1.
         apply(&mut store, delete("known"));
         let last_revision_of_epoch_1 = store.revision();
         begin_epoch(&mut store, 3, last_revision_of_epoch_1, &[]);
@@ -287,10 +291,10 @@ mod tests {
         assert!(was_lost(&store, "of the short-lived epoch 2", 2 << 40));
     }
 
-    /// The tail is the part of the chosen log that may be uncommitted. Other nodes may have committed different changes
-    /// at its revisions.
+    /// The tail is the end of the surviving Raft log, and may be uncommitted. Other nodes may have committed different
+    /// changes at its revisions.
     #[test]
-    fn at_a_revision_of_the_tail_a_pod_counts_as_lost_unless_the_tail_contains_it() {
+    fn a_pod_received_after_the_last_commit_counts_as_lost_unless_the_tail_contains_it() {
         let mut store = Store::new();
         apply(&mut store, put("early", Some("n1")));
         let committed = store.revision();
@@ -309,7 +313,7 @@ mod tests {
         let mut store = Store::new();
         apply(&mut store, put("a", Some("")));
         begin_epoch(&mut store, 1, 1, &[]);
-        let unbound = InitialState::of(&store.view()).unbound();
-        assert_eq!(unbound, BTreeSet::from(["a".to_owned()]));
+        let unbound_pod_uids = InitialState::of(&store.view()).unbound_pod_uids();
+        assert_eq!(unbound_pod_uids, BTreeSet::from(["a".to_owned()]));
     }
 }

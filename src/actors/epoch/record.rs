@@ -1,4 +1,5 @@
-//! Stores a record that tells operators how an epoch began: with a restore or with a recovery.
+//! Stores a record that tells operators how an epoch (one generation of a cluster) began: with a restore or with a
+//! recovery.
 //!
 //! This file does no I/O. The record is stored as a ConfigMap in `kube-system`. An Event is not suitable, because
 //! Events expire. `restore_record.rs` and `recovery_record.rs` decide what a record contains.
@@ -24,8 +25,8 @@ pub(crate) struct RecordKind(pub(crate) &'static str);
 
 impl RecordKind {
     /// Returns the writes that store the record when the epoch begins. `data` holds further ConfigMap entries, which
-    /// summarise the record for people. Its entry `time` becomes the ConfigMap's creation time.
-    pub(crate) fn writes_to_store(
+    /// summarise the record for people. The entry `data["time"]` also becomes the ConfigMap's creation time.
+    pub(crate) fn config_map_writes(
         self,
         epoch: u64,
         record: &impl Serialize,

@@ -1,5 +1,6 @@
-//! Describes a recovery for operators: which members survived, and which writes may be lost. The description is shown
-//! as the recovery's plan, and is stored as a record when the new epoch begins.
+//! Describes a recovery from the loss of a majority of the voters. The description tells operators which members
+//! survived, and which writes may be lost. The description is shown as the recovery's plan, and is stored as a record
+//! when the new epoch (generation of the cluster) begins.
 //!
 //! This file does no I/O. `epoch/record.rs` defines where records are stored.
 
@@ -11,9 +12,9 @@ use super::record::RecordKind;
 use crate::raft::{MemberReport, MemberState, PeerId, RecoveryPlan};
 use crate::store::{Operation, View};
 
-const RECOVERY: RecordKind = RecordKind("recovery");
+const RECORD_KIND: RecordKind = RecordKind("recovery");
 
-/// Describes a plan; `coordinator` is the node that carries it out.
+/// Describes a plan; `coordinator` is the name of the node that carries out the plan.
 pub(crate) fn describe(plan: &RecoveryPlan, coordinator: &str) -> RecoveryRecord {
     // The winner is the survivor whose log the new epoch continues.
     let winner = plan.members[&plan.winner].process.name.clone();
@@ -56,29 +57,32 @@ fn describe_member((id, report): (&PeerId, &MemberReport)) -> RecoveryMember {
 /// only name the last entry that is certainly kept.
 fn describe_possible_loss(plan: &RecoveryPlan, winner: &str) -> String {
     let voters = plan.members.values().filter(|member| member.is_voter);
-    let dead = voters
+    let dead_voters = voters
         .clone()
-        .filter(|m| matches!(m.state, MemberState::Dead(_)));
+        .filter(|member| matches!(member.state, MemberState::Dead(_)));
     format!(
         "every write that was acknowledged after entry {} of term {}, where the log of {winner} ends: {} of {} voters \
          are dead, and may have acknowledged writes that no survivor has",
         plan.position.index,
         plan.position.term,
-        dead.count(),
+        dead_voters.count(),
         voters.count(),
     )
 }
 
 /// Returns the writes that store the record as a ConfigMap. They are applied when the epoch begins. The ConfigMap's UID
 /// is generated from `entropy`.
-pub(crate) fn writes_to_store(
+pub(crate) fn config_map_writes(
     record: &RecoveryRecord,
     entropy: &mut dyn RngCore,
 ) -> Vec<Operation> {
-    // A member's field `dead` holds the evidence of its death, and is empty for a survivor.
-    let dead_members = record.members.iter().filter(|m| !m.dead_reason.is_empty());
+    // `dead_reason` is empty for a survivor.
+    let dead_members = record
+        .members
+        .iter()
+        .filter(|member| !member.dead_reason.is_empty());
     let lines: Vec<_> = dead_members
-        .map(|m| format!("{}: {}", m.name, m.dead_reason))
+        .map(|member| format!("{}: {}", member.name, member.dead_reason))
         .collect();
     let data = json!({
         "time": record.time,
@@ -86,12 +90,12 @@ pub(crate) fn writes_to_store(
         "dead": lines.join("\n"),
         "mayBeLost": record.may_be_lost,
     });
-    RECOVERY.writes_to_store(record.epoch, record, data, entropy)
+    RECORD_KIND.config_map_writes(record.epoch, record, data, entropy)
 }
 
 /// The record of an epoch, if the epoch began with a recovery and the record still exists.
 pub(crate) fn find(view: &View, epoch: u64) -> Option<RecoveryRecord> {
-    RECOVERY.find(view, epoch)
+    RECORD_KIND.find(view, epoch)
 }
 
 #[cfg(test)]
@@ -156,17 +160,18 @@ mod tests {
     #[test]
     fn a_record_says_why_members_count_as_dead_and_which_writes_may_be_lost() {
         let record = describe(&plan(), "n1");
-        let dead: Vec<_> = record
+        let dead_reasons: Vec<_> = record
             .members
             .iter()
-            .map(|m| m.dead_reason.as_str())
+            .map(|member| member.dead_reason.as_str())
             .collect();
         let superseded = "superseded by incarnation 0000000000000016";
-        assert_eq!(dead, ["", superseded, "the operator's word"]);
-        let lost = &record.may_be_lost;
+        assert_eq!(dead_reasons, ["", superseded, "the operator's word"]);
+        let possible_loss = &record.may_be_lost;
         assert!(
-            lost.contains("after entry 40 of term 5") && lost.contains("2 of 3 voters"),
-            "{lost}"
+            possible_loss.contains("after entry 40 of term 5")
+                && possible_loss.contains("2 of 3 voters"),
+            "{possible_loss}"
         );
         assert_eq!((record.last_index, record.commit_index), (40, 38));
     }
@@ -176,7 +181,7 @@ mod tests {
         let mut record = describe(&plan(), "n1");
         record.time = "2026-11-21T00:00:00Z".to_owned();
         let mut store = Store::new();
-        let operations = writes_to_store(&record, &mut Entropy::from_seed(1));
+        let operations = config_map_writes(&record, &mut Entropy::from_seed(1));
         store.begin_epoch(3, &operations);
         assert_eq!(find(&store.view(), 3), Some(record));
         assert_eq!(find(&store.view(), 2), None);

@@ -43,7 +43,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(6 * 3_600);
 const RENEWAL_DIVISOR: i32 = 3;
 /// The annotation on Secrets that this module created. Its value is the time of the next renewal, in RFC 3339.
 const RENEW_AT_ANNOTATION: &str = "kagero.dev/renew-certificate-at";
-/// The namespace of the ConfigMap and the Secret below, which exist once per cluster.
+/// The namespace of [`CHALLENGES_CONFIG_MAP`] and [`ACCOUNT_SECRET`].
 const NAMESPACE: &str = "kube-system";
 const CHALLENGES_CONFIG_MAP: &str = "kagero-acme-challenges";
 const ACCOUNT_SECRET: &str = "kagero-acme-account";
@@ -60,7 +60,7 @@ pub struct AcmeOptions {
     pub server: String,
 }
 
-/// A certificate to order.
+/// A certificate that must be ordered now, because it is missing or expires soon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct DueCertificate {
     secret: ObjectKey,
@@ -75,7 +75,8 @@ fn challenges_record(view: &View) -> Option<&Record> {
     view.get(&format!("configmaps/{NAMESPACE}/{CHALLENGES_CONFIG_MAP}"))
 }
 
-/// The revision at which the challenge responses were written. This is cheaper than [`challenges`], which parses them.
+/// The revision at which the challenge responses were written. This function is cheaper than [`challenges`], which also
+/// parses the responses.
 pub(super) fn challenges_revision(view: &View) -> Revision {
     challenges_record(view).map_or(0, |record| record.mod_revision)
 }
@@ -83,17 +84,17 @@ pub(super) fn challenges_revision(view: &View) -> Revision {
 /// The responses to the ACME server's challenges, by token, and the revision at which they were written.
 pub(super) fn challenges(view: &View) -> (Revision, BTreeMap<String, String>) {
     #[derive(Deserialize)]
-    struct Tokens {
+    struct ChallengesConfigMap {
         #[serde(default)]
         data: BTreeMap<String, String>,
     }
     let Some(record) = challenges_record(view) else {
         return (0, BTreeMap::new());
     };
-    let tokens = serde_json::from_slice(&record.value).unwrap_or(Tokens {
+    let config_map = serde_json::from_slice(&record.value).unwrap_or(ChallengesConfigMap {
         data: BTreeMap::new(),
     });
-    (record.mod_revision, tokens.data)
+    (record.mod_revision, config_map.data)
 }
 
 /// When the certificate in a Secret must be renewed. `None` if this module did not order the certificate.
@@ -180,14 +181,16 @@ impl AcmeClient {
                     self.classes.update(&state_update);
                     newest_view = Some(state_update.view);
                 }
+                // The timeout means that the periodic check is due.
                 Err(_) => {}
             }
             let cluster_view = self.deps.cluster_view.borrow().clone();
-            let leads = cluster_view.is_some_and(|cluster_view| cluster_view.soft_state.leads);
-            let Some(view) = newest_view.as_ref().filter(|_| leads) else {
+            let is_leader =
+                cluster_view.is_some_and(|cluster_view| cluster_view.soft_state.is_leading);
+            let Some(view) = newest_view.as_ref().filter(|_| is_leader) else {
                 continue;
             };
-            if let Some(next_due) = self.next_due(view).await {
+            if let Some(next_due) = self.next_due_certificate(view).await {
                 self.order(next_due, view).await;
             }
             // Give the replica time to apply the writes before the next check.
@@ -195,8 +198,8 @@ impl AcmeClient {
         }
     }
 
-    /// Finds the next certificate to order. Ingresses may name a million hosts, so this uses another thread.
-    async fn next_due(&mut self, view: &View) -> Option<DueCertificate> {
+    /// Finds the next certificate to order. Ingresses may name a million hosts, so the search runs on another thread.
+    async fn next_due_certificate(&mut self, view: &View) -> Option<DueCertificate> {
         let find_class = |class: &str| {
             let class = self.classes.get(&ObjectKey::new("", class));
             class.map(AsRef::as_ref)
@@ -208,7 +211,7 @@ impl AcmeClient {
         let served_ingresses =
             served_ingresses.map(|(key, ingress)| (key.clone(), ingress.clone()));
         let served_ingresses: Vec<_> = served_ingresses.collect();
-        let (view, wall_time, now) = (view.clone(), self.deps.clock.wall(), Instant::now());
+        let (view, wall_time, now) = (view.clone(), self.deps.clock.wall_time(), Instant::now());
         let mut backoffs = self.backoffs.clone();
         let search = move || {
             let ingresses = served_ingresses
@@ -291,7 +294,7 @@ impl AcmeClient {
             kind: "Ingress",
             meta: &ingress.metadata,
         };
-        let now = self.deps.clock.wall();
+        let now = self.deps.clock.wall_time();
         let event = event(source, level, reason, message, now, &mut self.deps.entropy);
         self.deps.submit.do_send(Submit(vec![event]));
     }
@@ -353,12 +356,12 @@ mod tests {
             store::write(&mut store, &key, Some(&secret.to_string()));
         };
         // A Secret without the annotation was created by a user, and is never replaced.
-        put("own", None);
+        put("user-made", None);
         put("fresh", Some("2026-03-01T00:00:00Z"));
         put("old", Some("2026-01-01T00:00:00Z"));
         let tls = |secret: &str, host: &str| json!({"secretName": secret, "hosts": [host]});
         let tls = [
-            tls("own", "a"),
+            tls("user-made", "a"),
             tls("fresh", "b"),
             tls("old", "c"),
             tls("new", "D"),
@@ -371,6 +374,7 @@ mod tests {
         let key = ObjectKey::new("default", "web");
         let now = "2026-02-01T00:00:00Z".parse().unwrap();
         let due = due_certificates(std::iter::once((&key, &ingress)), &store.view(), now);
+        // Each tuple: the Secret's name, the hosts, and whether the order is a renewal.
         let found: Vec<_> = due
             .iter()
             .map(|due| {

@@ -10,8 +10,8 @@ use kagero_ingress::{AddressRanges, Protocol};
 
 use crate::resource::validate::ingress::{NGINX_PREFIX, restricts_access};
 
-/// The longest reason why an Ingress is closed (refuses all requests), in bytes. The reason may quote a user's text,
-/// and each path has a copy.
+/// The maximum length of the message that explains why an Ingress is closed, in bytes. The limit is needed because the
+/// message may quote a user's text, and is copied for each path of the Ingress.
 pub(super) const REASON_BYTES_MAX: usize = 512;
 /// The default timeout for a backend that sends no data. nginx uses a minute, which is too short for slow responses and
 /// long polling.
@@ -20,8 +20,8 @@ const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(300);
 const READ_TIMEOUT_SECONDS_MAX: u64 = 86_400;
 /// The longest value of the annotations in [`LENGTH_LIMITED`], in bytes. A longer value closes the Ingress.
 const VALUE_BYTES_MAX: usize = 1_024;
-/// The annotations whose length is limited, because a long value would use much memory. Either the value is copied for
-/// each path, or it contains variables, each of which a request can expand to kilobytes.
+/// The annotations whose length is limited, because a long value would use much memory. Some of these values are copied
+/// for each path. Others contain variables such as `$host`, and a request can make each variable expand to kilobytes.
 const LENGTH_LIMITED: [&str; 4] = [
     "auth-signin",
     "auth-url",
@@ -38,12 +38,12 @@ pub(super) struct AnnotationSettings {
     pub(super) https_redirect: HttpsRedirect,
     pub(super) allowed_from: Option<AddressRanges>,
     pub(super) denied_from: Option<AddressRanges>,
-    pub(super) passwords: Option<BasicAuthSettings>,
+    pub(super) basic_auth: Option<BasicAuthSettings>,
     pub(super) external_auth: Option<ExternalAuthSettings>,
-    /// The `Host` header for the backend, if it is not the client's.
+    /// The `Host` header to send to the backend. If `None`, the client's header is passed on.
     pub(super) host: Option<String>,
     /// Whether the Ingress's paths are regular expressions.
-    pub(super) has_patterns: bool,
+    pub(super) paths_are_regexes: bool,
     /// The path that the backend receives in place of the matched path.
     pub(super) rewrite: Option<String>,
     /// If set, all requests are refused with this reason.
@@ -67,15 +67,15 @@ pub(super) struct BasicAuthSettings {
 pub(super) struct ExternalAuthSettings {
     pub(super) url: String,
     pub(super) sign_in: Option<String>,
-    pub(super) answer_headers: String,
+    pub(super) auth_response_headers: String,
 }
 
 /// Which clients are redirected to HTTPS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HttpsRedirect {
-    /// No clients. As in k3s, hosts with a certificate are also served by plain HTTP.
+    /// No clients. This is the default: as in k3s, even hosts that have a certificate are also served by plain HTTP.
     Never,
-    /// Clients of hosts that have a certificate.
+    /// Clients that ask for a host that has a certificate.
     HostsWithCertificate,
     /// All clients.
     Always,
@@ -92,10 +92,10 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         let text = get(name).filter(|text| !text.is_empty() && !is_too_long(name));
         text.map(str::to_owned)
     };
-    let too_long = LENGTH_LIMITED.into_iter().find(|name| is_too_long(name));
-    let unsupported = annotations.and_then(unsupported_restriction);
-    let mut closed_reason = unsupported.or(too_long.map(too_long_reason));
-    let mut reject_invalid = |name: &str| {
+    let too_long_name = LENGTH_LIMITED.into_iter().find(|name| is_too_long(name));
+    let unsupported_reason = annotations.and_then(unsupported_restriction);
+    let mut closed_reason = unsupported_reason.or(too_long_name.map(too_long_reason));
+    let mut close_as_invalid = |name: &str| {
         let reason =
             || format!("closed: the value of the annotation {NGINX_PREFIX}{name} cannot be read");
         closed_reason.get_or_insert_with(reason);
@@ -103,7 +103,7 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
     let mut ranges = |name: &str| {
         let ranges = AddressRanges::parse(&text(name)?);
         if ranges.is_none() {
-            reject_invalid(name);
+            close_as_invalid(name);
         }
         ranges
     };
@@ -112,11 +112,12 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         ranges("allowlist-source-range").or_else(|| ranges("whitelist-source-range"));
     let denied_from = ranges("denylist-source-range");
     if !matches!(get("auth-type"), None | Some("basic" | "")) {
-        reject_invalid("auth-type");
+        close_as_invalid("auth-type");
     }
-    // `auth-type` without `auth-secret` yields an empty Secret name, which closes the Ingress later.
+    // If `auth-type` is set without `auth-secret`, the Secret's name is empty. Loading that Secret fails later, and the
+    // failure closes the Ingress.
     let secret = text("auth-secret").or_else(|| text("auth-type").map(|_| String::new()));
-    let passwords = secret.map(|secret| BasicAuthSettings {
+    let basic_auth = secret.map(|secret| BasicAuthSettings {
         secret,
         has_key_per_user: get("auth-secret-type") == Some("auth-map"),
         realm: text("auth-realm").unwrap_or_else(|| "Authentication Required".to_owned()),
@@ -124,12 +125,12 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
     let external_auth = text("auth-url").map(|url| ExternalAuthSettings {
         url,
         sign_in: text("auth-signin"),
-        answer_headers: text("auth-response-headers").unwrap_or_default(),
+        auth_response_headers: text("auth-response-headers").unwrap_or_default(),
     });
     let protocol = text("backend-protocol").and_then(|text| {
         let protocol = parse_protocol(&text);
         if protocol.is_none() {
-            reject_invalid("backend-protocol");
+            close_as_invalid("backend-protocol");
         }
         protocol
     });
@@ -143,10 +144,10 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         https_redirect: https_redirect(is_true),
         allowed_from,
         denied_from,
-        passwords,
+        basic_auth,
         external_auth,
         host: text("upstream-vhost"),
-        has_patterns: is_true("use-regex") || rewrite.is_some(),
+        paths_are_regexes: is_true("use-regex") || rewrite.is_some(),
         rewrite,
         closed_reason,
     }
@@ -208,7 +209,7 @@ fn parse_size(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::validate::ingress::NGINX_SUPPORTED;
+    use crate::resource::validate::ingress::SUPPORTED_NGINX_ANNOTATIONS;
 
     fn settings_of(pairs: &[(&str, &str)]) -> AnnotationSettings {
         let pairs = pairs.iter();
@@ -219,7 +220,7 @@ mod tests {
 
     #[test]
     fn each_supported_annotation_has_an_effect() {
-        // One value for each name in `NGINX_SUPPORTED`, in the same order.
+        // One value for each name in `SUPPORTED_NGINX_ANNOTATIONS`, in the same order.
         let values = [
             "10.0.0.0/8",
             "family",
@@ -240,7 +241,7 @@ mod tests {
             "true",
             "10.0.0.0/8",
         ];
-        for (name, value) in NGINX_SUPPORTED.iter().zip(values) {
+        for (name, value) in SUPPORTED_NGINX_ANNOTATIONS.iter().zip(values) {
             // Some annotations have an effect only together with another annotation.
             let prerequisite = match *name {
                 "auth-realm" | "auth-secret-type" => ("auth-secret", "users"),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::networking::v1::Ingress;
-use kagero_ingress::{CertificateError, Certificates, parse};
+use kagero_ingress::{CertificateError, Certificates, parse_certificate};
 use rustls::sign::CertifiedKey;
 use serde::Deserialize;
 
@@ -24,6 +24,7 @@ struct TlsSecret {
 /// The key pair parsed from a Secret, and the Secret's revision (0 if the Secret does not exist).
 struct CachedKeyPair {
     revision: Revision,
+    /// `None` if the Secret is missing or unusable.
     key: Option<Arc<CertifiedKey>>,
 }
 
@@ -78,8 +79,8 @@ impl TlsSecretCache {
         })
     }
 
-    /// Whether one of these Secrets was read, and has changed since then.
-    pub(super) fn have_changed(&self, view: &View, secrets: &BTreeSet<ObjectKey>) -> bool {
+    /// Whether one of these Secrets has changed since it was cached. Secrets that are not cached are ignored.
+    pub(super) fn has_stale_entry(&self, view: &View, secrets: &BTreeSet<ObjectKey>) -> bool {
         secrets.iter().any(|key| {
             let entry = self.cache.get(key);
             entry.is_some_and(|entry| revision(view, key) != entry.revision)
@@ -92,10 +93,9 @@ impl TlsSecretCache {
         view: &View,
         ingresses: impl Iterator<Item = (&'a ObjectKey, &'a Arc<Ingress>)>,
     ) -> (Certificates, Vec<UnusableSecret>) {
-        let (mut hosts, mut unusable) = (BTreeMap::new(), Vec::new());
+        let (mut key_pairs_by_host, mut unusable) = (BTreeMap::new(), Vec::new());
         let mut old_cache = std::mem::take(&mut self.cache);
-        // The oldest Ingress comes first, so that a newer Ingress cannot replace the certificate of a host that an
-        // older Ingress has.
+        // If several Ingresses name the same host, the oldest one provides its certificate.
         for (ingress_key, ingress) in oldest_first(ingresses.collect()) {
             for (secret, secret_hosts) in tls_secrets_of(ingress_key, ingress) {
                 let current_revision = revision(view, &secret);
@@ -124,13 +124,13 @@ impl TlsSecretCache {
                 });
                 if let Some(key) = &entry.key {
                     for name in secret_hosts {
-                        hosts.entry(name).or_insert_with(|| key.clone());
+                        key_pairs_by_host.entry(name).or_insert_with(|| key.clone());
                     }
                 }
             }
         }
         (
-            Certificates::new(hosts, self.default_certificate.clone()),
+            Certificates::new(key_pairs_by_host, self.default_certificate.clone()),
             unusable,
         )
     }
@@ -147,7 +147,7 @@ fn load_key_pair(view: &View, secret: &ObjectKey) -> Result<Option<Arc<Certified
         let field = tls_secret.data.get(name).map(|bytes| bytes.0.as_slice());
         field.ok_or_else(|| format!("it has no {name}"))
     };
-    let key = parse(field("tls.crt")?, field("tls.key")?);
+    let key = parse_certificate(field("tls.crt")?, field("tls.key")?);
     key.map(Some).map_err(|error| error.to_string())
 }
 
@@ -159,25 +159,26 @@ mod tests {
     use crate::actors::testing::store::write;
     use crate::store::Store;
 
-    fn put(store: &mut Store, value: &serde_json::Value) {
+    fn put_secret(store: &mut Store, value: &serde_json::Value) {
         let value = value.to_string();
         write(store, "secrets/default/cert", Some(&value));
     }
 
     #[test]
     fn the_oldest_ingress_takes_precedence() {
-        let created_at = |name: &str, time: &str| {
+        let ingress_created_at = |name: &str, time: &str| {
             let spec = json!({"tls": [{"hosts": ["a"], "secretName": "cert"}]});
             let object = json!({"metadata": {"creationTimestamp": time}, "spec": spec});
             let ingress: Ingress = serde_json::from_value(object).unwrap();
             (ObjectKey::new("default", name), Arc::new(ingress))
         };
         let old_and_new = [
-            created_at("new", "2026-02-01T00:00:00Z"),
-            created_at("old", "2026-01-01T00:00:00Z"),
+            ingress_created_at("new", "2026-02-01T00:00:00Z"),
+            ingress_created_at("old", "2026-01-01T00:00:00Z"),
         ];
         let (mut store, mut secrets) = (Store::new(), TlsSecretCache::new().unwrap());
-        put(&mut store, &json!({}));
+        // The Secret is unusable, so the report shows which Ingress was handled first.
+        put_secret(&mut store, &json!({}));
         let view = store.view();
         let ingresses = old_and_new.iter().map(|(key, ingress)| (key, ingress));
         let (_, unusable) = secrets.certificates(&view, ingresses);
@@ -202,7 +203,7 @@ mod tests {
         // Returns whether the Secret has changed, and the newly reported problems.
         let mut refresh = |store: &Store| {
             let changed =
-                secrets.have_changed(&store.view(), &[ObjectKey::new("default", "cert")].into());
+                secrets.has_stale_entry(&store.view(), &[ObjectKey::new("default", "cert")].into());
             let ingresses = std::iter::once((&key, &ingress));
             let view = store.view();
             let (_, unusable) = secrets.certificates(&view, ingresses);
@@ -219,13 +220,13 @@ mod tests {
             (false, vec![]),
             "a missing Secret should not be reported"
         );
-        put(&mut store, &json!({"data": {"tls.crt": "eA=="}}));
+        put_secret(&mut store, &json!({"data": {"tls.crt": "eA=="}}));
         assert_eq!(
             refresh(&store),
             (true, vec!["it has no tls.key".to_owned()])
         );
         assert_eq!(refresh(&store), (false, vec![]));
-        put(
+        put_secret(
             &mut store,
             &json!({"data": {"tls.crt": "eA==", "tls.key": "eA=="}}),
         );

@@ -1,4 +1,5 @@
-//! Serves Ingresses on this node: follows the node's replica of the state, and gives the proxy its routing table.
+//! Serves Ingresses on this node: watches the node's replica of the cluster's state, and builds the routing table for
+//! the HTTP proxy.
 //!
 //! The proxy is a separate crate, `src/ingress`. The HTTP and HTTPS ports are bound only while there is an Ingress to
 //! serve, and only if the ports are free. In this way, a web server that already runs on the machine is disturbed as
@@ -48,7 +49,8 @@ use crate::store::{Revision, View};
 use certificates::UnusableSecret;
 use sources::Sources;
 
-/// How often the server tries again to bind a busy port, and repeats a write that had no effect.
+/// How often the server tries again to bind a busy port, and checks that its Node object says whether it serves
+/// Ingresses.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a port may be busy before an Event reports it. The delay gives another node on this machine, which may hold
 /// the port, time to announce that it serves Ingresses.
@@ -59,9 +61,8 @@ const REBUILD_DELAY_MAX: Duration = Duration::from_secs(1);
 const THREADS_MAX: usize = 4;
 /// The maximum number of client connections.
 const CONNECTIONS_MAX: usize = 10_000;
-/// The connection limit is at most `open_files_max / OPEN_FILES_DIVISOR`. The value is 8 because the proxy may
-/// use a quarter of the process's open files, and each connection may need two files. The API server gets half of the
-/// open files.
+/// The connection limit is at most `open_files_max / OPEN_FILES_DIVISOR`. The proxy may use a quarter of the process's
+/// open files (the API server may use half), and each connection may need two files.
 const OPEN_FILES_DIVISOR: u64 = 8;
 /// The connection limit is at most `memory_bytes / MEMORY_BYTES_PER_CONNECTION`. A connection with an unfinished
 /// request uses about 256 KiB, and the node must survive a flood of such connections.
@@ -90,7 +91,7 @@ pub struct Dependencies {
     pub incarnation: PeerId,
     /// The node's name.
     pub node_name: String,
-    /// The node's replica.
+    /// This node's copy of the cluster's state, and whether this node is the leader.
     pub cluster_view: watch::Receiver<Option<ClusterView>>,
     /// Submits writes.
     pub submit: Recipient<Submit>,
@@ -135,8 +136,8 @@ struct IngressServer {
     proxy: Option<Proxy>,
     /// While the ports cannot be bound: since when, and whether an Event has reported the problem.
     ports_busy: Option<(Instant, bool)>,
-    /// The revision of this node's Node object at the last check by [`Self::announce`].
-    announced_revision: Revision,
+    /// The revision of this node's Node object when [`Self::update_node_annotation`] last checked it.
+    checked_node_revision: Revision,
 }
 
 /// The metadata of a Node, without its spec and status.
@@ -167,7 +168,7 @@ impl IngressServer {
             sources: Arc::new(Mutex::new(Sources::new()?)),
             proxy: None,
             ports_busy: None,
-            announced_revision: 0,
+            checked_node_revision: 0,
         })
     }
 
@@ -183,24 +184,24 @@ impl IngressServer {
                     let Some(state_update) = state_update else { return };
                     let affects_proxy = self.sources.lock().await.apply_changes(&state_update).await;
                     if affects_proxy {
-                        let began = Instant::now();
+                        let started_at = Instant::now();
                         self.update_proxy(&state_update.view).await;
                         // Pause for as long as the rebuild took, so that rebuilding uses at most half of a processor's
                         // time.
-                        sleep(began.elapsed().min(REBUILD_DELAY_MAX)).await;
+                        sleep(started_at.elapsed().min(REBUILD_DELAY_MAX)).await;
                     }
                     newest_view = Some(state_update.view);
                 }
                 _ = retry.tick() => {
-                    // Make `announce` check again, in case its last write was lost.
-                    self.announced_revision = 0;
+                    // Make `update_node_annotation` check again, in case its last write was lost.
+                    self.checked_node_revision = 0;
                     if let Some(view) = newest_view.as_ref().filter(|_| self.ports_busy.is_some()) {
                         self.update_proxy(view).await;
                     }
                 }
             }
             if let Some(view) = &newest_view {
-                self.announce(view);
+                self.update_node_annotation(view);
             }
         }
     }
@@ -209,7 +210,7 @@ impl IngressServer {
     async fn update_proxy(&mut self, view: &View) {
         let mut sources = self.sources.clone().lock_owned().await;
         // Without any Ingress, there is nothing to build, so no thread is started.
-        if sources.is_empty() {
+        if sources.has_no_ingress() {
             return self.stop_proxy();
         }
         let job_view = view.clone();
@@ -217,11 +218,11 @@ impl IngressServer {
             clippy::disallowed_methods,
             reason = "no simulation has an Ingress, and users' Ingresses may need seconds"
         )]
-        let built = tokio::task::spawn_blocking(move || sources.build(&job_view)).await;
-        let Ok(built) = built else {
+        let build_result = tokio::task::spawn_blocking(move || sources.build(&job_view)).await;
+        let Ok(build_result) = build_result else {
             return tracing::error!("Ingresses cannot be read; the previous routes stay in use");
         };
-        let Some((state, unusable)) = built else {
+        let Some((state, unusable)) = build_result else {
             return self.stop_proxy();
         };
         match &self.proxy {
@@ -280,7 +281,8 @@ impl IngressServer {
         }
     }
 
-    /// Reports once that the ports cannot be used, unless another node on this machine serves Ingresses.
+    /// Reports that the ports cannot be bound, unless another node on this machine serves Ingresses. The report is made
+    /// only once, after [`PORT_BUSY_REPORT_DELAY`].
     fn on_ports_busy(&mut self, reason: &str, view: &View) {
         if self.ports_busy.is_some_and(|(_, is_reported)| is_reported) {
             return;
@@ -292,8 +294,9 @@ impl IngressServer {
         if nodes.any(|node: NodeMetadata| {
             serves_ingresses(&node.metadata) && host_of(&node.metadata) == host
         }) {
-            // Restart the wait. When the serving node exits, the node that takes over has the full delay to bind the
-            // ports and to announce that it serves Ingresses.
+            // Another node on this machine has the ports, so restart the delay before the report. If that node exits,
+            // its successor then has all of `PORT_BUSY_REPORT_DELAY` to bind the ports and to announce that it serves
+            // Ingresses.
             self.ports_busy = Some((Instant::now(), false));
             return;
         }
@@ -313,20 +316,22 @@ impl IngressServer {
         }
     }
 
-    /// Records in this node's Node object whether it serves Ingresses, if the stored value differs.
-    fn announce(&mut self, view: &View) {
+    /// Records in an annotation of this node's Node object whether the node serves Ingresses. Writes nothing if the
+    /// annotation is already correct.
+    fn update_node_annotation(&mut self, view: &View) {
         let key = format!("nodes//{}", self.deps.node_name);
         let revision = view.get(&key).map_or(0, |record| record.mod_revision);
-        if revision == self.announced_revision {
+        if revision == self.checked_node_revision {
             return;
         }
-        self.announced_revision = revision;
+        self.checked_node_revision = revision;
         let Some(meta) = self.own_node_metadata(view) else {
             return;
         };
         let id = self.deps.incarnation.to_string();
         let get = |name: &str| meta.annotations.as_ref()?.get(name);
-        // Another process may have taken over this node's name, or this process may not be registered yet.
+        // `INCARNATION` names the process that owns the Node object. It differs from `id` if another process has taken
+        // over this node's name, or if this process is not registered yet.
         if get(INCARNATION) != Some(&id) || serves_ingresses(&meta) == self.proxy.is_some() {
             return;
         }
@@ -345,17 +350,17 @@ impl IngressServer {
 
     /// Writes an Event for each unusable Secret. Only the leader does so, because all nodes see the same Secrets.
     async fn report_unusable_secrets(&mut self, unusable: &[UnusableSecret]) {
-        let leads = {
+        let is_leader = {
             let cluster_view = self.deps.cluster_view.borrow();
             cluster_view
                 .as_ref()
-                .is_some_and(|cluster_view| cluster_view.soft_state.leads)
+                .is_some_and(|cluster_view| cluster_view.soft_state.is_leading)
         };
         for UnusableSecret {
             secret,
             ingress,
             reason,
-        } in unusable.iter().filter(|_| leads)
+        } in unusable.iter().filter(|_| is_leader)
         {
             let message =
                 format!("Secret {secret} does not contain a certificate and its key: {reason}");
@@ -387,14 +392,14 @@ impl IngressServer {
             kind,
             meta,
         };
-        let now = self.deps.clock.wall();
+        let now = self.deps.clock.wall_time();
         let entropy = &mut self.deps.entropy;
         let event = event(source, Level::Warning, reason, message, now, entropy);
         self.write(event);
     }
 
-    /// Submits a write without waiting for the reply. If the write of [`Self::announce`] is lost, it is repeated after
-    /// [`RETRY_INTERVAL`]. A lost Event is not repeated.
+    /// Submits a write without waiting for the reply. If a write from [`Self::update_node_annotation`] is lost, it is
+    /// repeated after [`RETRY_INTERVAL`]. A lost Event is not repeated.
     fn write(&self, request: Request) {
         self.deps.submit.do_send(Submit(vec![request]));
     }

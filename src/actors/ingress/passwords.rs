@@ -23,7 +23,7 @@ struct SecretData {
     data: BTreeMap<String, ByteString>,
 }
 
-/// An Ingress's namespace and its password settings.
+/// Identifies a user list: an Ingress's namespace and its settings for basic authentication.
 type ListKey = (String, BasicAuthSettings);
 /// The users of an Ingress, or the reason why they cannot be read.
 pub(super) type UsersResult = Result<Arc<Users>, String>;
@@ -32,19 +32,20 @@ pub(super) type UsersResult = Result<Arc<Users>, String>;
 #[derive(Default)]
 pub(super) struct UserLists {
     /// The users in each Secret. The `bool` is [`BasicAuthSettings::has_key_per_user`].
-    parsed: BTreeMap<(ObjectKey, bool), (Revision, UsersResult)>,
-    /// The same users for each Ingress's settings, combined with its realm (the text in the browser's password dialog).
-    lists: BTreeMap<ListKey, (Revision, UsersResult)>,
+    by_secret: BTreeMap<(ObjectKey, bool), (Revision, UsersResult)>,
+    /// The users for each Ingress's settings. Each list also has the Ingress's realm, which is the text in the
+    /// browser's password dialog.
+    by_settings: BTreeMap<ListKey, (Revision, UsersResult)>,
 }
 
 impl UserLists {
-    /// Whether one of these Secrets was read, and has changed since then.
-    pub(super) fn have_changed(&self, view: &View, secrets: &BTreeSet<ObjectKey>) -> bool {
+    /// Whether one of these Secrets has changed since it was cached. Secrets that are not cached are ignored.
+    pub(super) fn has_stale_entry(&self, view: &View, secrets: &BTreeSet<ObjectKey>) -> bool {
         secrets.iter().any(|secret| {
             let entries = [false, true]
-                .map(|has_key_per_user| self.parsed.get(&(secret.clone(), has_key_per_user)));
+                .map(|has_key_per_user| self.by_secret.get(&(secret.clone(), has_key_per_user)));
             let mut entries = entries.into_iter().flatten();
-            entries.any(|(revision_read, _)| *revision_read != revision(view, secret))
+            entries.any(|(cached_revision, _)| *cached_revision != revision(view, secret))
         })
     }
 
@@ -55,28 +56,30 @@ impl UserLists {
             let secret = match secret_key(&list_key) {
                 Ok(secret) => secret,
                 Err(reason) => {
-                    self.lists.insert(list_key, (0, Err(reason)));
+                    self.by_settings.insert(list_key, (0, Err(reason)));
                     continue;
                 }
             };
             let current_revision = revision(view, &secret);
             let is_current = |entry: &(Revision, UsersResult)| entry.0 == current_revision;
-            let parsed = self.parsed.entry((secret, list_key.1.has_key_per_user));
-            let (_, users) = parsed.or_insert_with_key(|key| {
-                let cached = previous.parsed.remove(key).filter(is_current);
+            let secret_entry = self.by_secret.entry((secret, list_key.1.has_key_per_user));
+            let (_, users) = secret_entry.or_insert_with_key(|key| {
+                let cached = previous.by_secret.remove(key).filter(is_current);
                 cached.unwrap_or_else(|| (current_revision, load_users(view, &key.0, key.1)))
             });
-            self.lists.entry(list_key).or_insert_with_key(|key| {
+            self.by_settings.entry(list_key).or_insert_with_key(|key| {
                 let with_realm = |users: Arc<Users>| users.with_realm(&key.1.realm).map(Arc::new);
-                let cached = previous.lists.remove(key).filter(is_current);
+                let cached = previous.by_settings.remove(key).filter(is_current);
                 cached.unwrap_or_else(|| (current_revision, users.clone().and_then(with_realm)))
             });
         }
     }
 
     /// Returns the users that [`Self::read`] has loaded for these settings.
-    pub(super) fn get(&self, namespace: &str, passwords: &BasicAuthSettings) -> UsersResult {
-        let entry = self.lists.get(&(namespace.to_owned(), passwords.clone()));
+    pub(super) fn get(&self, namespace: &str, basic_auth: &BasicAuthSettings) -> UsersResult {
+        let entry = self
+            .by_settings
+            .get(&(namespace.to_owned(), basic_auth.clone()));
         entry.map_or_else(
             || Err("not read yet".to_owned()),
             |(_, users)| users.clone(),
@@ -84,13 +87,14 @@ impl UserLists {
     }
 }
 
-/// The Secret's key. As in ingress-nginx, an Ingress may not use a Secret of another namespace.
-fn secret_key((namespace, passwords): &ListKey) -> Result<ObjectKey, String> {
+/// The namespace and name of the Secret that holds the users. As in ingress-nginx, an Ingress may not use a Secret of
+/// another namespace.
+fn secret_key((namespace, basic_auth): &ListKey) -> Result<ObjectKey, String> {
     let namespace_prefix = format!("{namespace}/");
-    let name = passwords
+    let name = basic_auth
         .secret
         .strip_prefix(&namespace_prefix)
-        .unwrap_or(&passwords.secret);
+        .unwrap_or(&basic_auth.secret);
     if name.is_empty() {
         return Err("the annotation auth-secret is missing".to_owned());
     }
@@ -149,16 +153,17 @@ mod tests {
         ];
         // Returns whether the Secret has changed, and the error for each of the settings (empty if there is none).
         let mut refresh = |store: &Store| {
-            let changed = lists.have_changed(&store.view(), &[ObjectKey::new("a", "users")].into());
+            let changed =
+                lists.has_stale_entry(&store.view(), &[ObjectKey::new("a", "users")].into());
             lists.read(
                 &store.view(),
                 all_settings
                     .iter()
-                    .map(|passwords| ("a".to_owned(), passwords.clone())),
+                    .map(|basic_auth| ("a".to_owned(), basic_auth.clone())),
             );
             let errors = all_settings
                 .iter()
-                .map(|passwords| lists.get("a", passwords).err().unwrap_or_default());
+                .map(|basic_auth| lists.get("a", basic_auth).err().unwrap_or_default());
             (changed, errors.collect::<Vec<_>>())
         };
         let missing = "there is no Secret a/users";
@@ -177,8 +182,8 @@ mod tests {
                     .collect()
             )
         );
-        // Read as an `htpasswd` file, this is `me:{SHA}…`. Read with one key per user, it is a user `auth` whose
-        // password has an unknown format.
+        // The value is `me:{SHA}…` in base64, which is a valid `htpasswd` file. With one key per user, the same Secret
+        // means a user named `auth` whose password has an unknown format.
         let secret = json!({"data": {"auth": "bWU6e1NIQX01ZW42RzZNZXpScm9UM1hLcWtkUE9tWS9CZlE9"}});
         write(&mut store, "secrets/a/users", Some(&secret.to_string()));
         let (changed, errors) = refresh(&store);
@@ -193,15 +198,15 @@ mod tests {
     #[test]
     fn a_secret_is_parsed_once_for_all_realms() {
         let list_key = |realm: u8| {
-            let passwords = BasicAuthSettings {
+            let basic_auth = BasicAuthSettings {
                 secret: "users".to_owned(),
                 has_key_per_user: false,
                 realm: realm.to_string(),
             };
-            ("a".to_owned(), passwords)
+            ("a".to_owned(), basic_auth)
         };
         let mut lists = UserLists::default();
         lists.read(&View::default(), (0..5).map(list_key));
-        assert_eq!((lists.parsed.len(), lists.lists.len()), (1, 5));
+        assert_eq!((lists.by_secret.len(), lists.by_settings.len()), (1, 5));
     }
 }

@@ -25,10 +25,10 @@ use crate::resource::limits::without_middle;
 
 /// The timeout for the external authentication server.
 const AUTH_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The limit for the number of endpoints in the lists of all Service ports together. That many take about 60 MB.
-/// Without a limit, one EndpointSlice of 30 KB with 100 ports would take 6 MB.
+/// Each Service port has its own list of endpoints. This is the limit for all these lists together, which then take
+/// about 60 MB. Without a limit, one EndpointSlice of 30 KB with 100 ports would take 6 MB.
 const ALL_ENDPOINTS_MAX: usize = 1_000_000;
-/// The number of endpoints that each further Service port gets after [`ALL_ENDPOINTS_MAX`] is reached.
+/// A Service port may list this many endpoints even after [`ALL_ENDPOINTS_MAX`] is reached.
 const PORT_ENDPOINTS_MIN: usize = 16;
 
 /// Looks up Services, their endpoints, and the users for basic authentication.
@@ -37,8 +37,8 @@ pub(super) trait ObjectLookup {
     fn service(&self, key: &ObjectKey) -> Option<Arc<Service>>;
     /// The EndpointSlices of a Service.
     fn slices(&self, key: &ObjectKey) -> Vec<Arc<EndpointSlice>>;
-    /// The users for an Ingress in this namespace with these password settings.
-    fn users(&self, namespace: &str, passwords: &BasicAuthSettings) -> UsersResult;
+    /// The users that may access an Ingress, given its namespace and its settings for basic authentication.
+    fn users(&self, namespace: &str, basic_auth: &BasicAuthSettings) -> UsersResult;
 }
 
 /// The name of the Service that an EndpointSlice belongs to.
@@ -91,7 +91,7 @@ fn service_of_dns_name(name: &str) -> Option<ObjectKey> {
     (!namespace.contains('.')).then(|| ObjectKey::new(namespace, service))
 }
 
-/// Sorts Ingresses for [`Rules`]: oldest first, so that a new Ingress cannot take over the paths of an existing one.
+/// Sorts Ingresses with the oldest first, so that a new Ingress cannot take over the paths of an existing one.
 pub(super) fn oldest_first<'a>(
     mut ingresses: Vec<(&'a ObjectKey, &'a Arc<Ingress>)>,
 ) -> Vec<(&'a ObjectKey, &'a Arc<Ingress>)> {
@@ -103,26 +103,26 @@ pub(super) fn oldest_first<'a>(
 }
 
 /// Endpoint addresses, by Service and port name.
-type EndpointsOfPorts = BTreeMap<(ObjectKey, String), Arc<[String]>>;
+type EndpointsByPort = BTreeMap<(ObjectKey, String), Arc<[String]>>;
 
-/// The proxy rules of all Ingresses.
-pub(super) struct Rules<'a> {
+/// Collects the proxy rules of all Ingresses.
+pub(super) struct RulesBuilder<'a> {
     lookup: &'a dyn ObjectLookup,
-    for_paths: Vec<Rule>,
-    for_default_backends: Vec<Rule>,
+    path_rules: Vec<Rule>,
+    default_backend_rules: Vec<Rule>,
     /// A cache, so that all paths to the same Service port share one list of endpoints.
-    endpoints: RefCell<EndpointsOfPorts>,
+    endpoints: RefCell<EndpointsByPort>,
     /// How many more endpoints may be listed before [`ALL_ENDPOINTS_MAX`] is reached.
     endpoint_budget: Cell<usize>,
 }
 
-impl<'a> Rules<'a> {
+impl<'a> RulesBuilder<'a> {
     /// Creates an empty set of rules.
     pub(super) fn new(lookup: &'a dyn ObjectLookup) -> Self {
         Self {
             lookup,
-            for_paths: Vec::new(),
-            for_default_backends: Vec::new(),
+            path_rules: Vec::new(),
+            default_backend_rules: Vec::new(),
             endpoints: RefCell::default(),
             endpoint_budget: Cell::new(ALL_ENDPOINTS_MAX),
         }
@@ -132,14 +132,15 @@ impl<'a> Rules<'a> {
     pub(super) fn into_rules(mut self) -> Vec<Rule> {
         // Among equally specific rules, the first one wins. So default backends go last, and get only the requests that
         // no other rule matches.
-        self.for_paths.append(&mut self.for_default_backends);
-        self.for_paths
+        self.path_rules.append(&mut self.default_backend_rules);
+        self.path_rules
     }
 
     /// Adds the rules of an Ingress.
     pub(super) fn add(&mut self, key: &ObjectKey, ingress: &Ingress) {
         let Some(spec) = &ingress.spec else { return };
         let mut settings = annotations::read(ingress.metadata.annotations.as_ref());
+        // If the access restrictions cannot be built, the Ingress is closed: it refuses all requests.
         let access_control = self
             .access_control(key, &settings)
             .unwrap_or_else(|reason| {
@@ -169,7 +170,7 @@ impl<'a> Rules<'a> {
                 let route = self.route(key, &path.backend, &settings);
                 let route = access_control.apply_to(route, needs_tls(&host));
                 let (path, rewrite) = path_match(path, &settings);
-                self.for_paths.push(Rule {
+                self.path_rules.push(Rule {
                     host: host.clone(),
                     path,
                     rewrite,
@@ -184,7 +185,7 @@ impl<'a> Rules<'a> {
         for host in hosts {
             let route = self.route(key, backend, &settings);
             let route = access_control.apply_to(route, needs_tls(&host));
-            self.for_default_backends.push(Rule {
+            self.default_backend_rules.push(Rule {
                 host,
                 path: PathMatch::Prefix("/".to_owned()),
                 rewrite: None,
@@ -199,15 +200,15 @@ impl<'a> Rules<'a> {
         ingress: &ObjectKey,
         settings: &AnnotationSettings,
     ) -> Result<AccessControl, String> {
-        let users = settings.passwords.as_ref();
-        let users = users.map(|passwords| self.lookup.users(&ingress.namespace, passwords));
+        let users = settings.basic_auth.as_ref();
+        let users = users.map(|basic_auth| self.lookup.users(&ingress.namespace, basic_auth));
         let external_auth = settings.external_auth.as_ref().map(|auth| {
-            let server = |scheme: &str, host: &str| self.auth_server_route(scheme, host);
+            let find_route = |scheme: &str, host: &str| self.auth_server_route(scheme, host);
             let external_auth = ExternalAuth::new(
                 &auth.url,
                 auth.sign_in.as_deref(),
-                &auth.answer_headers,
-                server,
+                &auth.auth_response_headers,
+                find_route,
             );
             external_auth.ok_or("the address of an auth-… annotation cannot be used")
         });
@@ -267,10 +268,10 @@ impl<'a> Rules<'a> {
         let compute = |(service, port): &(ObjectKey, String)| {
             let mut slices = self.lookup.slices(service);
             // A pod appears in one slice per IP family of its Service. Only the first family is used.
-            let object = self.lookup.service(service);
-            let first_family = object
-                .as_ref()
-                .and_then(|object| object.spec.as_ref()?.ip_families.as_ref()?.first());
+            let service_object = self.lookup.service(service);
+            let first_family = service_object.as_ref().and_then(|service_object| {
+                service_object.spec.as_ref()?.ip_families.as_ref()?.first()
+            });
             let is_first_family =
                 |slice: &Arc<EndpointSlice>| Some(&slice.address_type) == first_family;
             if slices.iter().any(is_first_family) {
@@ -301,29 +302,30 @@ impl<'a> Rules<'a> {
             closed_reason: settings.closed_reason.clone(),
             ..Route::default()
         };
-        if let Err(reason) = self.find_endpoints(ingress, backend, settings, &mut route) {
+        if let Err(reason) = self.fill_in_backend(ingress, backend, settings, &mut route) {
             route.closed_reason.get_or_insert(reason);
         }
         route
     }
 
-    /// Fills in a route's endpoints from its Service. The error explains why the route has no backend.
-    fn find_endpoints(
+    /// Fills in a route's name, protocol and endpoints from its Service. The error explains why the route has no
+    /// backend.
+    fn fill_in_backend(
         &self,
         ingress: &ObjectKey,
         backend: &IngressBackend,
         settings: &AnnotationSettings,
         route: &mut Route,
     ) -> Result<(), String> {
-        let reference = backend.service.as_ref();
-        let reference =
-            reference.ok_or("this Ingress leads to a resource that is not a Service")?;
-        let key = ObjectKey::new(&ingress.namespace, &reference.name);
+        let service_ref = backend.service.as_ref();
+        let service_ref =
+            service_ref.ok_or("this Ingress leads to a resource that is not a Service")?;
+        let key = ObjectKey::new(&ingress.namespace, &service_ref.name);
         route.name = format!("Service {key}");
         let service = self.lookup.service(&key);
         let spec = service.as_ref().and_then(|service| service.spec.as_ref());
         let spec = spec.ok_or_else(|| format!("there is no {}", route.name))?;
-        let backend_port = reference.port.as_ref();
+        let backend_port = service_ref.port.as_ref();
         let name = backend_port.and_then(|port| port.name.as_deref());
         let number = backend_port.and_then(|port| port.number);
         let port = spec.ports.iter().flatten().find(|port| match name {
@@ -385,7 +387,7 @@ fn path_match(
     let rewrite = settings.rewrite.clone().filter(|target| *target != text);
     let path_match = match path.path_type.as_str() {
         "Exact" => PathMatch::Exact(text),
-        _ if rewrite.is_some() || (settings.has_patterns && settings.rewrite.is_none()) => {
+        _ if rewrite.is_some() || (settings.paths_are_regexes && settings.rewrite.is_none()) => {
             PathMatch::Pattern(text)
         }
         _ => PathMatch::Prefix(text),

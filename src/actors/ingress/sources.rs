@@ -1,4 +1,5 @@
-//! [`Sources`] holds the objects from which the proxy's state is built, and builds that state.
+//! [`Sources`] holds the Ingresses and the objects that they refer to. From these objects, it builds the state of the
+//! Ingress proxy: its routing table, its certificates, and its responses to ACME challenges.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use kagero_ingress::{CertificateError, State, Table};
 
 use super::certificates::{TlsSecretCache, UnusableSecret};
 use super::passwords::{UserLists, UsersResult};
-use super::routes::{self, Rules};
+use super::routes::{self, RulesBuilder};
 use super::{acme, annotations, secrets};
 use crate::actors::replica::{Objects, StateUpdate};
 use crate::actors::services::slices::SliceIndex;
@@ -19,9 +20,9 @@ use crate::resource::cache::ingresses::is_served_by_kagero;
 use crate::resource::limits::{CAUSE_BYTES_MAX, without_middle};
 use crate::store::{Revision, View};
 
-/// The maximum number of paths with an invalid regular expression that one build logs. There may be thousands, and each
-/// build finds them again.
-const LOGGED_PATHS_MAX: usize = 10;
+/// How many invalid regular expressions [`Sources::build`] logs at most. There may be thousands, and each call finds
+/// them again.
+const LOGGED_PATTERNS_MAX: usize = 10;
 
 /// The Ingresses, and the objects that they refer to.
 pub(super) struct Sources {
@@ -34,6 +35,7 @@ pub(super) struct Sources {
     /// The Services that the served Ingresses route to.
     used_services: BTreeSet<ObjectKey>,
     tls_secrets: TlsSecretCache,
+    /// The users for basic authentication.
     users: UserLists,
     /// The revision of the ACME challenge responses that the proxy has.
     challenges_revision: Revision,
@@ -55,7 +57,7 @@ impl Sources {
     }
 
     /// Whether the cluster has no Ingress.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(super) fn has_no_ingress(&self) -> bool {
         self.ingresses.iter().next().is_none()
     }
 
@@ -63,7 +65,7 @@ impl Sources {
         self.ingresses.get(key).cloned()
     }
 
-    /// Applies the changes of the state. Returns whether they affect the proxy.
+    /// Applies changes of the cluster's state. Returns whether the proxy's state must be built again.
     pub(super) async fn apply_changes(&mut self, state_update: &StateUpdate) -> bool {
         let mut affects_proxy = !self
             .ingresses
@@ -77,23 +79,24 @@ impl Sources {
             let service = slice.and_then(|slice| routes::service_of(slice));
             changed_services.extend(self.slice_index.assign(&key, service));
         }
-        // Ingresses may name a million Secrets, so only the changed Secrets are looked up.
+        // Ingresses may name a million Secrets, so only the changed Secrets are looked up. `None` means that any Secret
+        // may have changed.
         let Some(changed_secrets) = secrets::changed_secrets(state_update) else {
             return true;
         };
         affects_proxy
             || self
                 .tls_secrets
-                .have_changed(&state_update.view, &changed_secrets)
+                .has_stale_entry(&state_update.view, &changed_secrets)
             || self
                 .users
-                .have_changed(&state_update.view, &changed_secrets)
+                .has_stale_entry(&state_update.view, &changed_secrets)
             || acme::challenges_revision(&state_update.view) != self.challenges_revision
             || !self.used_services.is_disjoint(&changed_services)
     }
 
     /// Builds the proxy's state, and lists the Secrets that were newly found to be unusable. `None` if Kagero serves no
-    /// Ingress. This may take seconds, so it must not run on the node's thread.
+    /// Ingress. This may take seconds, so it must not run on the node's main thread.
     pub(super) fn build(&mut self, view: &View) -> Option<(State, Vec<UnusableSecret>)> {
         let classes = &self.classes;
         let find_class = |class: &str| classes.get(&ObjectKey::new("", class)).map(AsRef::as_ref);
@@ -102,19 +105,19 @@ impl Sources {
             .iter()
             .filter(|(_, ingress)| is_served_by_kagero(ingress, find_class));
         let served_ingresses: Vec<_> = served_ingresses.collect();
-        let password_settings = served_ingresses.iter().filter_map(|(key, ingress)| {
+        let basic_auth_settings = served_ingresses.iter().filter_map(|(key, ingress)| {
             let settings = annotations::read(ingress.metadata.annotations.as_ref());
-            Some((key.namespace.clone(), settings.passwords?))
+            Some((key.namespace.clone(), settings.basic_auth?))
         });
-        self.users.read(view, password_settings);
-        let (mut rules, mut used_services) = (Rules::new(&*self), BTreeSet::new());
+        self.users.read(view, basic_auth_settings);
+        let (mut rules, mut used_services) = (RulesBuilder::new(&*self), BTreeSet::new());
         for (key, ingress) in routes::oldest_first(served_ingresses.clone()) {
             used_services.extend(routes::used_services(key, ingress, &*self));
             rules.add(key, ingress);
         }
         let (table, invalid_patterns) = Table::new(rules.into_rules());
         self.used_services = used_services;
-        for pattern in invalid_patterns.into_iter().take(LOGGED_PATHS_MAX) {
+        for pattern in invalid_patterns.into_iter().take(LOGGED_PATTERNS_MAX) {
             let pattern = without_middle(pattern, CAUSE_BYTES_MAX);
             tracing::warn!(
                 pattern,
@@ -147,7 +150,7 @@ impl routes::ObjectLookup for Sources {
             .collect()
     }
 
-    fn users(&self, namespace: &str, passwords: &annotations::BasicAuthSettings) -> UsersResult {
-        self.users.get(namespace, passwords)
+    fn users(&self, namespace: &str, basic_auth: &annotations::BasicAuthSettings) -> UsersResult {
+        self.users.get(namespace, basic_auth)
     }
 }

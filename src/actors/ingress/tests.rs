@@ -1,5 +1,5 @@
-//! Tests the server with a real store and real sockets. The test simulates the rest of the node.
-#![expect(clippy::disallowed_types, reason = "real sockets are what is tested")]
+//! Tests the Ingress server with a real store and real sockets. The rest of the node is simulated.
+#![expect(clippy::disallowed_types, reason = "these tests need real sockets")]
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,13 +18,13 @@ use crate::resource::{Reply, Request, Status, Verb};
 use crate::store::Store;
 
 /// Collects what the server writes.
-struct Writes(mpsc::UnboundedSender<Request>);
+struct WriteRecorder(mpsc::UnboundedSender<Request>);
 
-impl Actor for Writes {
+impl Actor for WriteRecorder {
     type Context = Context<Self>;
 }
 
-impl Handler<Submit> for Writes {
+impl Handler<Submit> for WriteRecorder {
     type Result = MessageResult<Submit>;
 
     fn handle(&mut self, Submit(requests): Submit, _: &mut Self::Context) -> Self::Result {
@@ -43,7 +43,7 @@ struct TestNode {
     writes: mpsc::UnboundedReceiver<Request>,
 }
 
-async fn free_port() -> SocketAddr {
+async fn free_address() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     listener.local_addr().unwrap()
 }
@@ -56,14 +56,14 @@ impl TestNode {
             incarnation: PeerId(10),
             node_name: "n1".to_owned(),
             cluster_view: receiver,
-            submit: Writes(sender).start().recipient(),
+            submit: WriteRecorder(sender).start().recipient(),
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),
             metrics: IngressMetrics::new(&prometheus::Registry::new()).unwrap(),
         };
         let options = IngressOptions {
             http: vec![http],
-            https: vec![free_port().await],
+            https: vec![free_address().await],
             acme: None,
         };
         start(options, &deps, None, 1 << 30);
@@ -143,7 +143,7 @@ async fn start_backend(text: &'static str) -> SocketAddr {
 
 #[actix::test]
 async fn a_node_serves_the_ingresses_in_its_replica() {
-    let mut node = TestNode::start(free_port().await).await;
+    let mut node = TestNode::start(free_address().await).await;
     let node_object =
         json!({"metadata": {"name": "n1", "annotations": {INCARNATION: PeerId(10).to_string()}}});
     node.set("nodes//n1", Some(&node_object));
@@ -158,14 +158,15 @@ async fn a_node_serves_the_ingresses_in_its_replica() {
     node.wait_for_response("first").await;
     node.add_ingress(start_backend("second").await);
     node.wait_for_response("second").await;
-    let (mut has_event, mut has_announced) = (false, false);
-    while !(has_event && has_announced) {
+    // The server should write an Event about the broken Secret, and should annotate its Node as serving Ingresses.
+    let (mut has_event, mut has_annotation) = (false, false);
+    while !(has_event && has_annotation) {
         let write = node.writes.recv().await.unwrap();
         match write.verb {
             Verb::Create(event) => has_event |= event["reason"] == "BadCertificate",
             Verb::Patch(_, patch) => {
                 let serves = &patch["metadata"]["annotations"][SERVES_INGRESS];
-                has_announced |= *serves == PeerId(10).to_string();
+                has_annotation |= *serves == PeerId(10).to_string();
             }
             other => panic!("{other:?}"),
         }

@@ -35,7 +35,8 @@ pub(super) fn validity(certificate: &[u8]) -> Option<(Timestamp, Timestamp)> {
 /// Splits off the first DER element. Returns its tag, its content, and the remaining bytes.
 fn split_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, rest) = der.split_first()?;
-    // A first byte below 0x80 is the length itself. Otherwise its low 7 bits say how many bytes hold the length.
+    // If the byte after the tag is below 0x80, it is the content's length. Otherwise its low 7 bits say how many of the
+    // following bytes hold the length.
     let (&first_byte, rest) = rest.split_first()?;
     let (length, rest) = if first_byte < 0x80 {
         (usize::from(first_byte), rest)
@@ -57,6 +58,7 @@ fn split_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 fn parse_time(tag: u8, text: &[u8]) -> Option<Timestamp> {
     let text = std::str::from_utf8(text).ok()?;
     let text = if tag == UTC_TIME_TAG {
+        // RFC 5280: two-digit years mean 1950 to 2049.
         let century = if text.get(..2)? < "50" { "20" } else { "19" };
         format!("{century}{text}")
     } else {
@@ -72,8 +74,8 @@ mod tests {
 
     #[test]
     fn times_with_two_digit_and_four_digit_years_are_parsed() {
-        // The certificate has rcgen's default validity. Years before 2050 are encoded with two digits, and later years
-        // with four.
+        // The certificate has the default validity period of the `rcgen` crate. Years before 2050 are encoded with two
+        // digits, and later years with four.
         let key = kagero_ingress::self_signed().unwrap();
         let (not_before, not_after) = validity(&key.cert[0]).unwrap();
         assert_eq!(not_before.to_string(), "1975-01-01T00:00:00Z");

@@ -1,5 +1,5 @@
-//! Adopts pods after a recovery. If a node runs a pod that the recovered store does not have, the leader writes the pod
-//! to the store again instead of killing it.
+//! Adopts pods after a recovery from the loss of a majority of the voters. If a node runs a pod that the recovered
+//! store does not have, the leader writes the pod to the store again instead of killing it.
 //!
 //! This module does no I/O. When a majority of the voters is lost, the newest acknowledged writes may be lost too. But
 //! the containers that those writes started still run. If the store has such a pod without a node name, only the
@@ -24,7 +24,7 @@ use crate::resource::request::names;
 use crate::resource::{Cache, ObjectKey};
 use crate::store::{Compare, Operation, Revision, Transaction};
 
-/// Annotation of an adopted pod: the epoch that adopted it.
+/// Annotation of an adopted pod: the epoch in which it was adopted. (Each recovery begins a new epoch.)
 const ADOPTED_ANNOTATION: &str = "kagero.dev/adopted-in-epoch";
 
 /// A lost pod that the leader writes to the store again.
@@ -36,12 +36,12 @@ pub(super) struct Adoption {
     pub(super) lost_part: &'static str,
     /// The pod as it will be stored.
     pub(super) pod: Pod,
-    /// The write. A conflict means that another write came first.
+    /// The transaction that writes the pod. It fails with a conflict if the pod has changed in the store meanwhile.
     pub(super) transaction: Transaction,
 }
 
 impl Adoption {
-    /// Whether the store has the pod as this adoption wanted to write it.
+    /// Whether the store now has this pod, with the same UID and bound to the same node.
     pub(super) fn is_stored(&self, cache: &Cache) -> bool {
         let stored = cache.get::<Pod>(&self.key);
         stored.is_some_and(|stored| {
@@ -51,8 +51,9 @@ impl Adoption {
     }
 }
 
-/// Returns an adoption for each lost pod among `held`, the pods that a node reports. Skips pods that are already
-/// stored, were deleted, have ended, were about to be deleted, or cannot be decoded.
+/// Returns an adoption for each lost pod among `held`, the pods that a node reports. `initial_pods` records which pods
+/// the store had right after the recovery. Skips pods that are already stored, were deleted, have ended, were about to
+/// be deleted, or cannot be decoded.
 pub(super) fn adoptions(
     cache: &Cache,
     node: &str,
@@ -80,10 +81,10 @@ fn plan_adoption(
 ) -> Result<Option<Adoption>, serde_json::Error> {
     let reported_pod: Pod = serde_json::from_slice(&held.pod)?;
     let status: PodStatus = serde_json::from_slice(&held.status)?;
-    let text = |text: &Option<String>| text.clone().unwrap_or_default();
+    let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
     let (namespace, name) = (
-        text(&reported_pod.metadata.namespace),
-        text(&reported_pod.metadata.name),
+        or_empty(&reported_pod.metadata.namespace),
+        or_empty(&reported_pod.metadata.name),
     );
     let key = ObjectKey::new(namespace, name);
     let is_same_pod = |pod: &Pod| pod.metadata.uid.as_ref() == Some(&held.uid);
@@ -110,7 +111,8 @@ fn plan_adoption(
     remove_dead_owners(cache, &key.namespace, &mut pod);
     let expected_revision = stored.map_or(0, |stored| revision(stored));
     let mut object = serde_json::to_value(&pod)?;
-    // In a `Pod`, placeholders stand for `podCertificate` volume sources. The stored object needs the real sources.
+    // The `Pod` type cannot hold `podCertificate` volume sources, so it has placeholders instead. Turn the placeholders
+    // back into the real sources.
     carrier::restore_sources(&mut object);
     Ok(Some(Adoption {
         transaction: put_if_unchanged(
@@ -130,7 +132,7 @@ fn plan_adoption(
     }))
 }
 
-/// The writes that create the namespaces of these pods, if they are missing too.
+/// The writes that create the namespaces of the adopted pods, if the recovery lost those namespaces too.
 pub(super) fn missing_namespace_writes(
     cache: &Cache,
     adoptions: &[Adoption],
@@ -193,7 +195,9 @@ fn put_if_unchanged(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::epoch::initial_state::{EndedEpoch, InitialState, initial_state_writes};
+    use crate::actors::epoch::initial_state::{
+        EpochTransition, InitialState, initial_state_writes,
+    };
     use crate::env::entropy::Entropy;
     use crate::store::{Command, Outcome, ProposalId, Store};
 
@@ -250,7 +254,7 @@ mod tests {
             operations.push(put(&format!("pods/default/{name}"), pod));
         }
         store.begin_epoch(0, &operations);
-        let ended = EndedEpoch {
+        let ended = EpochTransition {
             epoch: 1,
             committed: LAST_KEPT_REVISION,
             tail: &[],
@@ -268,6 +272,7 @@ mod tests {
         adoptions(&cache, NODE, 1, held, &initial_pods)
     }
 
+    /// Plans the adoptions for a store whose only pod is named `known`.
     fn adopt(held: &[HeldPod]) -> Vec<Adoption> {
         adopt_into(&store(&[pod("known", None)]), held)
     }
@@ -286,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn running_unknown_pod_is_written_with_its_newest_state() {
+    fn a_lost_pod_is_stored_again_with_the_status_that_its_node_reports() {
         let mut store = store(&[]);
         let adopted = adopt_into(&store, &[held_pod(&pod("lost", None), "Running")]);
         assert_eq!(adopted.len(), 1);
@@ -304,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn known_ended_terminating_or_moved_pod_is_not_adopted() {
+    fn a_pod_is_not_adopted_if_it_is_stored_has_ended_is_terminating_or_is_on_another_node() {
         let mut terminating = pod("going", None);
         terminating["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         let mut elsewhere = pod("elsewhere", None);
@@ -346,7 +351,7 @@ mod tests {
         assert_eq!(names, ["lost"]);
     }
 
-    /// The log that the recovery chose has the pod, but not the pod's binding.
+    /// The recovered store has the pod, but not the pod's binding.
     #[test]
     fn a_pod_that_lost_only_its_binding_is_bound_to_the_node_that_runs_it() {
         let mut unbound = pod("unbound", None);
@@ -384,7 +389,8 @@ mod tests {
 
     #[test]
     fn adoption_removes_only_references_to_owners_that_are_gone() {
-        let cases = [("living", 1), ("another", 0)];
+        // `living` is the UID of the stored ReplicaSet. No object has the UID `gone`.
+        let cases = [("living", 1), ("gone", 0)];
         for (uid, references_kept) in cases {
             let adopted = adopt(&[held_pod(&pod("lost", Some(uid)), "Running")]);
             let owners = adopted[0].pod.metadata.owner_references.as_ref();
@@ -395,13 +401,13 @@ mod tests {
     #[test]
     fn a_lost_namespace_is_created_again_for_its_adopted_pods() {
         let store = store(&[]);
-        let mut other = pod("lost", None);
-        other["metadata"]["namespace"] = json!("other");
-        let both = [
+        let mut pod_in_lost_namespace = pod("lost", None);
+        pod_in_lost_namespace["metadata"]["namespace"] = json!("other");
+        let held_pods = [
             held_pod(&pod("lost", None), "Running"),
-            held_pod(&other, "Running"),
+            held_pod(&pod_in_lost_namespace, "Running"),
         ];
-        let adopted = adopt_into(&store, &both);
+        let adopted = adopt_into(&store, &held_pods);
         let (cache, _) = Cache::fill(&store.view());
         let entropy = &mut Entropy::from_seed(1);
         let writes = missing_namespace_writes(&cache, &adopted, "2026-01-01T00:00:00Z", entropy);

@@ -8,13 +8,14 @@ use serde_json::{Value, json};
 
 use crate::actors::metrics::ClusterMetrics;
 
-/// A difference above this many seconds is reported. Tokens are still accepted up to twice this difference.
+/// A difference above this many seconds is reported. Authentication tokens keep working until the difference is twice
+/// as large.
 const SKEW_REPORT_SECONDS: u64 = 30;
-/// The report is cleared when the difference falls to this value. The value is lower than [`SKEW_REPORT_SECONDS`], so
-/// that the condition does not flap.
+/// A reported skew counts as resolved when the difference falls to this value. The value is lower than
+/// [`SKEW_REPORT_SECONDS`], so that the condition does not flap.
 const SKEW_CLEAR_SECONDS: u64 = 20;
 
-/// The result of the recent comparisons with one node's clock.
+/// Tracks whether one node's clock differs from the leader's.
 #[derive(Default)]
 pub(super) struct ClockSkewMonitor {
     /// Whether the last measurement was over the limit.
@@ -90,6 +91,7 @@ mod tests {
         let metrics = ClusterMetrics::new(&Registry::new()).unwrap();
         let now = Timestamp::from_second(1_000_000).unwrap();
         let mut monitor = ClockSkewMonitor::default();
+        // Each step: how far the node's clock is ahead, then the expected condition status and metric value.
         for (seconds_ahead, status, gauge) in [
             (86_400, None, 0),
             (86_400, Some("True"), 86_400),
@@ -110,7 +112,7 @@ mod tests {
             assert_eq!(condition["status"].as_str(), status, "{seconds_ahead}");
             assert_eq!(metrics.clock_offsets.with_label_values(&["n"]).get(), gauge);
         }
-        // A worker may report any value, so an extreme one must not cause an overflow.
+        // An untrusted node may report any value, so an extreme one must not cause an overflow.
         monitor.compare("n", i64::MIN, now, &metrics);
         assert_eq!(monitor.is_skewed, Some(true));
     }

@@ -45,13 +45,15 @@ use rand::RngCore;
 use reconciling::{Reconciled, Round, RoundEnded, scan_cost_bytes};
 use writing::{AdmissionBacklog, AdmissionClient};
 
-/// The maximum number of keys reconciled in one round.
+/// The maximum number of keys in one *round*, a batch of keys that one job reconciles.
 const KEYS_PER_ROUND_MAX: usize = 256;
+// The writes from reconciling one key must fit into one `Submit` message.
 const _: () = assert!(OUTCOME_WRITES_MAX == SUBMIT_REQUESTS_MAX);
-/// The time budget per [`ControllerHost::advance`] for finding the keys that changes affect. Two other searches each
-/// get the same budget: for an owner's dependents, and for owners that may adopt an object.
+/// [`ControllerHost::advance`] maps changes to keys in three searches: for the keys that a change affects, for an
+/// owner's dependents, and for owners that may adopt an object. This is the time budget of each search.
 const MAPPING_BUDGET: Duration = Duration::from_millis(3);
-/// The maximum number of submits in flight. A few submits hide the commit latency; more would only queue up.
+/// The maximum number of [`Submit`] messages that await their replies. A few parallel submits hide the commit latency;
+/// more would only queue up.
 const SUBMITS_IN_FLIGHT_MAX: usize = 4;
 /// Shortest wait of the timer, so that the actor does not busy-loop while the clock does not advance.
 const TIMER_DELAY_MIN: Duration = Duration::from_millis(1);
@@ -67,11 +69,13 @@ pub struct ControllerHost {
     submit: Recipient<Submit>,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
-    rate_limit: EventFilter,
+    event_rate_limiter: EventFilter,
     /// Incremented when leadership begins and when it ends. A message with an older value is stale and is ignored.
     leadership_id: u64,
-    /// The leader state while the cache is still being filled. Never set together with `leading`.
+    /// The leader state while the cache is still being filled. When the cache is complete, the state moves to
+    /// `leading`.
     loading: Option<LeaderState>,
+    /// The leader state while the controllers run.
     leading: Option<LeaderState>,
     timer: Option<SpawnHandle>,
     /// The current resource usage of pods.
@@ -85,9 +89,10 @@ pub struct ControllerHost {
 /// The state that exists only while this node is the leader.
 struct LeaderState {
     cache: Cache,
+    /// One queue for each controller.
     queues: Vec<WorkQueue<ObjectKey>>,
     /// The revision up to which `cache` reflects the store.
-    applied: Revision,
+    cache_revision: Revision,
     /// Keys whose writes have committed at a revision that the cache has not reached.
     ///
     /// Until the cache has caught up, a reconciler would not see its own writes and would repeat them (a ReplicaSet
@@ -95,14 +100,15 @@ struct LeaderState {
     /// reconciled. Kubernetes' controllers keep "expectations" for the same reason.
     awaiting_cache: BTreeMap<Revision, Vec<KeyWork>>,
     /// Keys that are paused after expensive work, so that other work can run.
-    pace: Pacer,
+    pacer: Pacer,
     /// Delays an owner, such as a ReplicaSet, if its new pods are deleted right after their creation.
     churn: PodChurn,
-    /// Changes for which no keys were queued yet.
+    /// Changes whose affected keys have not been queued yet.
     pending_changes: PendingChanges,
+    /// Notices slow work, so that further work moves to another thread.
     slow_steps: SlowStepDetector,
-    /// Whether a round (the reconciling of one batch of keys) is in progress.
-    reconciling: bool,
+    /// Whether a round is in progress.
+    is_round_running: bool,
     /// Keys that did not fit into the time budget of the last round, each with the index of its controller.
     leftover_keys: VecDeque<(usize, ObjectKey)>,
     submits_in_flight: usize,
@@ -110,16 +116,18 @@ struct LeaderState {
     admission_backlog: AdmissionBacklog,
     /// The controller whose turn is next.
     next_controller: usize,
-    events: EventTtl,
+    /// Tracks the age of Events, so that a periodic *sweep* can delete the expired ones.
+    event_ttl: EventTtl,
     next_sweep: Duration,
-    /// The deletes of a sweep are in flight.
+    /// Whether the deletions of a sweep are in flight.
     is_sweeping: bool,
 }
 
 impl LeaderState {
-    /// Releases a key once the cache contains its writes. After expensive work, the key is first paused for a while.
+    /// Allows a key to be reconciled again. The cache must already contain the key's writes. After expensive work, the
+    /// key is first paused for a while.
     fn release_key(&mut self, work: KeyWork, now: Duration) {
-        if let Some(work) = self.pace.pause_if_expensive(work, now) {
+        if let Some(work) = self.pacer.pause_if_expensive(work, now) {
             self.queues[work.controller].done(&work.key);
         }
     }
@@ -139,7 +147,7 @@ impl ControllerHost {
             submit,
             clock,
             entropy,
-            rate_limit: EventFilter::default(),
+            event_rate_limiter: EventFilter::default(),
             leadership_id: 0,
             loading: None,
             leading: None,
@@ -173,12 +181,12 @@ impl ControllerHost {
     /// Starts reconciling the keys that are due, and sets the timer for the others.
     fn advance(&mut self, ctx: &mut Context<Self>) {
         self.map_changes(ctx);
-        self.run_steps(PendingChanges::queue_dependents);
+        self.run_mapping_steps(PendingChanges::queue_dependents);
         let now = self.clock.now();
         self.sweep_events(now, ctx);
         self.resume_paused_keys(now);
         self.reconcile(now, ctx);
-        self.run_steps(PendingChanges::queue_adopters);
+        self.run_mapping_steps(PendingChanges::queue_adopters);
         self.set_timer(now, ctx);
     }
 
@@ -190,17 +198,17 @@ impl ControllerHost {
         let bytes = scan_cost_bytes(&leading.cache);
         let bytes = leading.slow_steps.work_size(bytes, self.clock.now());
         if bytes < LONG_BYTES_MIN {
-            return self.run_steps(PendingChanges::map_next);
+            return self.run_mapping_steps(PendingChanges::map_next);
         }
         let job = leading
             .pending_changes
             .take_job(&self.controllers, &leading.cache);
         let Some(job) = job else { return };
-        let (workers, me) = (self.workers.clone(), ctx.address());
+        let (workers, own_address) = (self.workers.clone(), ctx.address());
         let leadership_id = self.leadership_id;
         let mapping = async move {
             let mapped = workers.run(bytes, move || job.run()).await;
-            me.do_send(ChangesMapped {
+            own_address.do_send(ChangesMapped {
                 leadership_id,
                 mapped: mapped.unwrap_or_default(),
             });
@@ -209,7 +217,7 @@ impl ControllerHost {
     }
 
     /// Calls `step` until no change is pending or [`MAPPING_BUDGET`] has passed.
-    fn run_steps(&mut self, step: MapStep) {
+    fn run_mapping_steps(&mut self, step: MapStep) {
         let Some(leading) = &mut self.leading else {
             return;
         };
@@ -246,7 +254,7 @@ impl ControllerHost {
     /// Begins a round with the keys that are due, unless a round is already in progress.
     fn reconcile(&mut self, now: Duration, ctx: &mut Context<Self>) {
         let may_begin = |leading: &&mut LeaderState| {
-            !leading.reconciling && leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX
+            !leading.is_round_running && leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX
         };
         let Some(leading) = self.leading.as_mut().filter(may_begin) else {
             return;
@@ -263,7 +271,7 @@ impl ControllerHost {
         let Some(leading) = self.leading.as_mut().filter(|_| !keys.is_empty()) else {
             return;
         };
-        leading.reconciling = true;
+        leading.is_round_running = true;
         leading.cache.set_usage(self.usage.borrow().clone());
         let outside_metrics = self.outside_metrics.borrow().clone();
         leading.cache.set_outside_metrics(outside_metrics);
@@ -271,18 +279,19 @@ impl ControllerHost {
             controllers: self.controllers.clone(),
             cache: leading.cache.clone(),
             keys,
-            wall: self.clock.wall(),
+            wall_time: self.clock.wall_time(),
             seed: self.entropy.next_u64(),
         };
-        let (workers, me) = (self.workers.clone(), ctx.address());
+        let (workers, own_address) = (self.workers.clone(), ctx.address());
         let leadership_id = self.leadership_id;
         let run = async move {
-            // A panic is caught for each key separately, so no key is lost.
+            // `Round::run` catches a panic for each key separately, so the round itself does not fail and lose its
+            // keys.
             let ended = workers.run(LONG_BYTES_MIN, move || round.run()).await;
-            let (done, leftover_keys) = ended.unwrap_or_default();
-            me.do_send(RoundEnded {
+            let (results, leftover_keys) = ended.unwrap_or_default();
+            own_address.do_send(RoundEnded {
                 leadership_id,
-                done,
+                results,
                 leftover_keys,
             });
         };
@@ -308,7 +317,7 @@ impl ControllerHost {
             key: key.clone(),
             began: now.saturating_sub(took),
             reconcile_time: took,
-            writes: 0,
+            write_count: 0,
         };
         let queue = &mut leading.queues[controller];
         match outcome {
@@ -321,7 +330,7 @@ impl ControllerHost {
                 None
             }
             Ok(outcome) => {
-                work.writes = outcome.writes.len();
+                work.write_count = outcome.writes.len();
                 Some(batch.add(work, outcome))
             }
             Err(error) => {
@@ -345,14 +354,16 @@ impl ControllerHost {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        while let Some((controller, key)) = leading.pace.pop_due(now) {
+        while let Some((controller, key)) = leading.pacer.pop_due(now) {
             leading.queues[controller].done(&key);
         }
     }
 
     /// Submits Events without waiting for a reply. Drops Events that exceed the rate limit.
     fn submit_events(&mut self, requests: Vec<Request>) {
-        let mut requests = self.rate_limit.retain_allowed(requests, self.clock.now());
+        let mut requests = self
+            .event_rate_limiter
+            .retain_allowed(requests, self.clock.now());
         while !requests.is_empty() {
             let rest = requests.split_off(requests.len().min(SUBMIT_REQUESTS_MAX));
             self.submit.do_send(Submit(requests));
@@ -373,10 +384,10 @@ impl ControllerHost {
             leading.next_sweep
         };
         // While a round runs or all submit slots are taken, the queues need no timer: `advance` runs afterwards.
-        if leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX && !leading.reconciling {
+        if leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX && !leading.is_round_running {
             let queues = leading.queues.iter().filter_map(|q| q.next_due(now));
             due = queues
-                .chain(leading.pace.next_due())
+                .chain(leading.pacer.next_due())
                 .fold(due, Duration::min);
         }
         let wait = due.saturating_sub(now).max(TIMER_DELAY_MIN);
@@ -417,18 +428,23 @@ impl ControllerHost {
         if let Some(delay) = writes.requeue_after {
             queue.add_at(key.clone(), now + delay);
         }
-        let (events, failure_patch) =
-            events_of_replies(writes.events, replies, &leading.cache, self.clock.wall());
+        let (events, failure_patch) = events_of_replies(
+            writes.events,
+            replies,
+            &leading.cache,
+            self.clock.wall_time(),
+        );
         let revisions = replies.iter().flatten().map(|reply| reply.revision);
         let last_revision = revisions.max().unwrap_or_default();
-        if last_revision > leading.applied {
+        if last_revision > leading.cache_revision {
             let entry = leading.awaiting_cache.entry(last_revision);
             entry.or_default().push(writes.work);
         } else {
             leading.release_key(writes.work, now);
         }
         self.submit_events(events);
-        // The patch records a rejected write in the owner's status. If the patch fails, the next rejection is recorded.
+        // The patch records a rejected write in the owner's status. A failed patch is not retried, because the next
+        // rejected write produces a new patch.
         if let Some(failure_patch) = failure_patch {
             self.submit.do_send(Submit(vec![failure_patch]));
         }
@@ -451,25 +467,28 @@ impl Handler<CacheGrew> for ControllerHost {
                 .iter()
                 .map(|c| initial_queue(&**c))
                 .collect(),
-            applied: 0,
+            cache_revision: 0,
             awaiting_cache: BTreeMap::new(),
-            pace: Pacer::default(),
+            pacer: Pacer::default(),
             churn: PodChurn::default(),
             pending_changes: PendingChanges::default(),
             slow_steps: SlowStepDetector::default(),
-            reconciling: false,
+            is_round_running: false,
             leftover_keys: VecDeque::new(),
             submits_in_flight: 0,
             admission_backlog: AdmissionBacklog::default(),
             next_controller: 0,
-            events: EventTtl::default(),
+            event_ttl: EventTtl::default(),
             next_sweep: now,
             is_sweeping: false,
         });
-        leading.events.observe(&message.events, self.clock.wall());
+        leading
+            .event_ttl
+            .observe(&message.events, self.clock.wall_time());
         for (controller, queue) in self.controllers.iter().zip(&mut leading.queues) {
-            let is_own = |change: &&Change| change.prefix == controller.prefix();
-            for change in message.changes.iter().filter(is_own) {
+            let is_controlled_kind =
+                |change: &&Change| change.kind_prefix == controller.kind_prefix();
+            for change in message.changes.iter().filter(is_controlled_kind) {
                 queue.add(change.key.clone());
             }
         }
@@ -491,7 +510,7 @@ impl Handler<CacheCompleted> for ControllerHost {
     fn handle(&mut self, CacheCompleted { term, cache }: CacheCompleted, ctx: &mut Context<Self>) {
         self.leadership_id += 1;
         self.leading = self.loading.take().map(|leading| LeaderState {
-            applied: cache.revision(),
+            cache_revision: cache.revision(),
             cache,
             ..leading
         });
@@ -517,25 +536,27 @@ impl Handler<CacheChanged> for ControllerHost {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        let wall = self.clock.wall();
+        let wall_time = self.clock.wall_time();
         let (changes, old_cache) = (message.changes, &leading.cache);
         let churn = &mut leading.churn;
-        churn.count_lost_pods(&changes, old_cache, &message.cache, wall);
+        churn.record_lost_pods(&changes, old_cache, &message.cache, wall_time);
         leading.pending_changes.add(changes, &mut leading.queues);
         leading.cache = message.cache;
-        leading.events.observe(&message.events, wall);
-        if leading.events.is_overfull() {
+        leading.event_ttl.observe(&message.events, wall_time);
+        if leading.event_ttl.is_overfull() {
             let soon = self.clock.now() + SWEEP_DELAY;
             leading.next_sweep = leading.next_sweep.min(soon);
         }
-        leading.applied = leading.cache.revision();
-        let later = leading.awaiting_cache.split_off(&(leading.applied + 1));
-        let reached = std::mem::replace(&mut leading.awaiting_cache, later);
+        leading.cache_revision = leading.cache.revision();
+        let still_waiting = leading
+            .awaiting_cache
+            .split_off(&(leading.cache_revision + 1));
+        let caught_up = std::mem::replace(&mut leading.awaiting_cache, still_waiting);
         let now = self.clock.now();
-        for work in reached.into_values().flatten() {
+        for work in caught_up.into_values().flatten() {
             leading.release_key(work, now);
         }
-        let events = pod_events(&message.events, wall, &mut self.entropy);
+        let events = pod_events(&message.events, wall_time, &mut self.entropy);
         self.submit_events(events);
         self.advance(ctx);
     }

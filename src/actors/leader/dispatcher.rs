@@ -11,7 +11,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 
-use super::adoption::{Adoption, adoptions, missing_namespace_writes};
+use super::adoption::Adoption;
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use super::session::CloseSession;
 use super::session::notifications::{NodeReplied, SessionReady};
@@ -21,10 +21,9 @@ use crate::actors::metrics::ClusterMetrics;
 use crate::actors::periodic::every;
 use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::messages::Submit;
-use crate::actors::protocol::node_messages::WireAssignment;
+use crate::actors::protocol::node_messages::WirePod;
 use crate::actors::protocol::wire::Contact;
-use crate::actors::raft::peer::{GetStatus, Propose, RaftPeer};
-use crate::control::{EventSource, Level, event};
+use crate::actors::raft::peer::{GetStatus, RaftPeer};
 use crate::env::Env;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
@@ -34,10 +33,10 @@ use crate::resource::cache::Change;
 use crate::resource::cache::nodes::is_ready;
 use crate::resource::cache::pods::{has_finished_without_containers, is_unique, node_name};
 use crate::resource::cache::reads::{ReadTarget, objects_read_by};
-use crate::resource::request::time;
 use crate::resource::{Cache, ObjectKey};
 use crate::store::{Outcome, Revision};
 
+mod adopt;
 mod count;
 mod leases;
 mod readers;
@@ -72,23 +71,24 @@ struct LeaderState {
     sessions: BTreeMap<String, SessionHandle>,
     /// Nodes whose session may no longer match their Node object.
     changed_nodes: BTreeSet<String>,
-    /// The node of every bound pod. Invariant: each node has received its pods, or gets them when its session opens.
+    /// Every pod that is bound to a node. Invariant: each node has received its pods, or gets them when its session
+    /// opens.
     placed_pods: BTreeMap<ObjectKey, PlacedPod>,
     /// For each ConfigMap, Secret and PersistentVolumeClaim, the nodes whose pods read it.
     readers: Readers,
     /// Nodes whose adopted pods were written, but are not in the cache yet. Each of these nodes receives all its pods
     /// as soon as the cache reaches the revision of the write.
     pending_adoptions: BTreeMap<String, PendingAdoption>,
-    /// The state at the start of the epoch. Empty unless the epoch started with a recovery.
+    /// The pods that existed when this epoch (generation of the cluster) began. Empty unless it began with a recovery.
     initial_state: InitialState,
-    /// The leases for unique pods.
+    /// The nodes' leases for *unique* pods, which must never run on two machines at once.
     leases: Leases,
     /// UIDs of the unique pods that were bound when this node began to lead.
     inherited_pods: BTreeSet<String>,
-    /// Each session polls its node regularly for the node's description, and these are the replies. The leader
-    /// acknowledges them, which grants leases, once a quorum has confirmed that this node still leads.
+    /// The nodes' replies to their sessions' regular polls. Once a quorum has confirmed that this node still leads, the
+    /// dispatcher acknowledges each reply by granting the node a lease.
     unacknowledged_replies: Vec<NodeReplied>,
-    /// Whether such a confirmation is in flight for earlier replies.
+    /// Whether the dispatcher is waiting for a quorum to confirm that this node still leads.
     is_confirming: bool,
 }
 
@@ -118,7 +118,7 @@ pub struct Dispatcher {
     entropy: Entropy,
     submit: Recipient<Submit>,
     peer: Addr<RaftPeer>,
-    /// The actor that is notified whenever a node answers.
+    /// The actor that records when each node last answered.
     last_contact: Recipient<NodeContact>,
     metrics: ClusterMetrics,
     /// The state while a new leader fills its cache. When the cache is complete, the state moves to `leading`.
@@ -162,107 +162,6 @@ impl Dispatcher {
             next_batch: None,
         }
     }
-
-    /// Writes the pods that a node has but the store does not, and then sends the node all its pods.
-    fn adopt(&mut self, ready: SessionReady, ctx: &mut Context<Self>) {
-        let Some(leading) = &mut self.leading else {
-            return;
-        };
-        let epoch = leading.cluster.map_or(0, |cluster| cluster.epoch);
-        let initial_pods = leading.initial_state.of_node(&ready.name);
-        let cache = &leading.cache;
-        let adoptions = adoptions(cache, &ready.name, epoch, &ready.held, &initial_pods);
-        if adoptions.is_empty() {
-            return leading.assign_all(&ready.name);
-        }
-        let (term, now) = (leading.term, self.clock.wall());
-        let now_text = time::text(now);
-        // The pods' namespaces may have been lost too, so they are written first.
-        let mut transactions =
-            missing_namespace_writes(cache, &adoptions, &now_text, &mut self.entropy);
-        let namespace_writes = transactions.len();
-        transactions.extend(adoptions.iter().map(|a| a.transaction.clone()));
-        let proposed = self.peer.send(Propose {
-            time_ms: now.as_millisecond(),
-            term: None,
-            retry_planned_at: None,
-            transactions: transactions.into_iter().map(|t| (None, t)).collect(),
-        });
-        let me = ctx.address();
-        let writing = async move {
-            // No answer means that the node is stopping.
-            if let Ok(mut outcomes) = proposed.await {
-                outcomes.drain(..namespace_writes);
-                me.do_send(AdoptionFinished {
-                    term,
-                    ready,
-                    adoptions,
-                    outcomes,
-                });
-            }
-        };
-        ctx.spawn(writing.into_actor(self));
-    }
-
-    /// Sends all pods to the nodes whose adopted pods have arrived in the cache.
-    fn finish_adoptions(&mut self) {
-        let Some(leading) = &mut self.leading else {
-            return;
-        };
-        let cache_revision = leading.cache.revision();
-        let (in_cache, still_pending) = std::mem::take(&mut leading.pending_adoptions)
-            .into_iter()
-            .partition(|(_, pending)| pending.revision <= cache_revision);
-        leading.pending_adoptions = still_pending;
-        for (name, pending) in &in_cache {
-            let handle = leading.sessions.get(name);
-            if handle.is_some_and(|handle| handle.id == pending.id) {
-                leading.assign_all(name);
-            }
-        }
-        for (name, pending) in in_cache {
-            self.report_adoptions(&name, &pending.adoptions);
-        }
-    }
-
-    /// Writes an Event for each pod, saying whether the pod was adopted. The answer comes from the cache, not from the
-    /// write's result, because a retry may conflict with a first attempt that did succeed.
-    fn report_adoptions(&mut self, node: &str, adoptions: &[Adoption]) {
-        let Some(leading) = &self.leading else { return };
-        let now = self.clock.wall();
-        let mut events = Vec::new();
-        for adoption in adoptions {
-            let lost_part = adoption.lost_part;
-            let (level, reason, message) = if adoption.is_stored(&leading.cache) {
-                let message = format!(
-                    "ran here, but its {lost_part} was lost with the majority; it was written again"
-                );
-                (Level::Normal, "Adopted", message)
-            } else {
-                let message = format!(
-                    "ran here, but its {lost_part} was lost and another write came first; it is stopped"
-                );
-                (Level::Warning, "NotAdopted", message)
-            };
-            tracing::warn!(pod = %adoption.key.name, node, reason, "found a pod of an earlier epoch");
-            let source = EventSource {
-                component: "kagero-recovery",
-                api_version: "v1",
-                kind: "Pod",
-                meta: &adoption.pod.metadata,
-            };
-            events.push(event(
-                source,
-                level,
-                reason,
-                &message,
-                now,
-                &mut self.entropy,
-            ));
-        }
-        // If these Events are lost, an annotation on the pods still records the adoption.
-        self.submit.do_send(Submit(events));
-    }
 }
 
 /// Whether a node is ready according to the store.
@@ -272,7 +171,7 @@ fn is_stored_as_ready(cache: &Cache, node: &str) -> bool {
 }
 
 impl LeaderState {
-    /// Creates a state that contains only the initial state of the epoch.
+    /// Creates the state of a new leader, with an empty cache and no sessions.
     fn new(initial_state: InitialState, now: Duration) -> Self {
         Self {
             term: 0,
@@ -296,7 +195,7 @@ impl LeaderState {
     fn record_loaded_objects(&mut self, cache: Cache, changes: &[Change]) {
         self.cache = cache;
         for change in changes {
-            match change.prefix.as_str() {
+            match change.kind_prefix.as_str() {
                 "nodes" => drop(self.changed_nodes.insert(change.key.name.clone())),
                 "pods" => {
                     self.update_placement(&change.key);
@@ -359,17 +258,17 @@ impl LeaderState {
             old_node_and_reads.inspect(|(node, reads)| self.readers.remove_pod(node, reads));
             new_node_and_reads.inspect(|(node, reads)| self.readers.add_pod(node, reads));
         }
-        let is_unmoved = |before: &PlacedPod| {
+        let is_unchanged = |before: &PlacedPod| {
             let current = current
                 .as_ref()
                 .map(|current| (&current.node, &current.uid));
             current == Some((&before.node, &before.uid))
         };
-        before.filter(|before| !is_unmoved(before))
+        before.filter(|before| !is_unchanged(before))
     }
 
     /// The PersistentVolumeClaim that a volume is bound to.
-    fn claim_of(&self, volume: &ObjectKey) -> Option<ObjectKey> {
+    fn bound_claim(&self, volume: &ObjectKey) -> Option<ObjectKey> {
         let spec = self.cache.get::<PersistentVolume>(volume)?.spec.as_ref()?;
         let claim = spec.claim_ref.as_ref()?;
         Some(ObjectKey::new(
@@ -384,7 +283,7 @@ impl LeaderState {
         let (mut pods, mut objects) = (BTreeSet::new(), BTreeSet::new());
         for change in changes {
             let key = || change.key.clone();
-            match change.prefix.as_str() {
+            match change.kind_prefix.as_str() {
                 "pods" => drop(pods.insert(key())),
                 "configmaps" => drop(objects.insert(ReadTarget::ConfigMap(key()))),
                 "secrets" => {
@@ -393,7 +292,7 @@ impl LeaderState {
                 }
                 "persistentvolumeclaims" => drop(objects.insert(ReadTarget::Claim(key()))),
                 "persistentvolumes" => {
-                    objects.extend(self.claim_of(&change.key).map(ReadTarget::Claim));
+                    objects.extend(self.bound_claim(&change.key).map(ReadTarget::Claim));
                 }
                 "nodes" => drop(self.changed_nodes.insert(change.key.name.clone())),
                 _ => {}
@@ -429,7 +328,7 @@ impl LeaderState {
 /// The part of a batch of changes that affects one node.
 #[derive(Default)]
 struct NodeUpdate {
-    upsert: Vec<WireAssignment>,
+    upsert: Vec<WirePod>,
     /// UIDs of pods that the node must no longer run.
     remove: Vec<String>,
     /// The objects, such as ConfigMaps, that the node's pods read and that may have changed.
@@ -449,7 +348,7 @@ impl Actor for Dispatcher {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        every(ctx, count::INTERVAL, |this, _| this.count_batch());
+        every(ctx, count::INTERVAL, |this, _| this.count_pods());
     }
 }
 
@@ -534,11 +433,14 @@ impl Handler<SessionReady> for Dispatcher {
     type Result = ();
 
     fn handle(&mut self, ready: SessionReady, ctx: &mut Self::Context) {
-        let is_same_node = |handle: &SessionHandle| handle.id == ready.id;
+        let is_same_process = |handle: &SessionHandle| handle.id == ready.id;
         let leading = self.leading.as_ref();
-        if leading
-            .is_some_and(|leading| leading.sessions.get(&ready.name).is_some_and(is_same_node))
-        {
+        if leading.is_some_and(|leading| {
+            leading
+                .sessions
+                .get(&ready.name)
+                .is_some_and(is_same_process)
+        }) {
             self.adopt(ready, ctx);
         }
     }

@@ -27,14 +27,14 @@ const SWEEP_BATCH_DELAY: Duration = Duration::from_millis(10);
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct CacheGrew {
-    /// The newest state.
+    /// The newest view of the store.
     pub view: View,
     /// The objects that have been read so far.
     pub cache: Cache,
     /// The objects that were added, changed or deleted since the previous message.
     pub changes: Arc<Vec<Change>>,
-    /// The same changes as store events, including kinds that are not cached. The event for an object that is new to
-    /// the cache has no previous record.
+    /// The same changes as store events, including kinds that are not cached. If an object is new to the cache, its
+    /// event looks like a creation: it has no previous version.
     pub events: Arc<Vec<Event>>,
 }
 
@@ -48,7 +48,7 @@ pub struct CacheCompleted {
     pub cache: Cache,
 }
 
-/// Sent to a reader while this node leads, when changes were committed and are in the cache. No change is skipped.
+/// Sent to a reader after committed changes were applied to the complete cache. No change is skipped.
 /// `changes` may be empty, for example after a sweep.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
@@ -70,17 +70,17 @@ pub struct CacheEnded(
         dead_code,
         reason = "only held, so that the last reader frees the cache"
     )]
-    Arc<RetiredCache>,
+    Arc<CacheToFree>,
 );
 
-/// A former leader's cache. Freeing it takes a second with 150,000 pods, so it is freed on a worker thread when the
-/// last reader drops it.
-struct RetiredCache {
+/// The cache that is left after this node has lost its leadership. Freeing it takes a second with 150,000 pods, so it
+/// is freed on a worker thread when the last reader drops it.
+struct CacheToFree {
     state: State,
     workers: WorkerThreads,
 }
 
-impl Drop for RetiredCache {
+impl Drop for CacheToFree {
     fn drop(&mut self) {
         let state = std::mem::replace(&mut self.state, State::Idle);
         self.workers.discard(state);
@@ -118,7 +118,7 @@ impl CacheReader {
 enum State {
     /// This node does not lead.
     Idle,
-    /// This node leads in this term, and the cache is being filled from the newest state.
+    /// This node leads in this term, and the cache is being filled from `view`, the newest view of the store.
     Filling {
         term: Term,
         view: View,
@@ -307,12 +307,12 @@ impl Handler<LostLeadership> for Informer {
     fn handle(&mut self, _: LostLeadership, ctx: &mut Self::Context) {
         self.stop_filling(ctx);
         self.pod_release = PodRelease::default();
-        let retired = Arc::new(RetiredCache {
+        let cache_to_free = Arc::new(CacheToFree {
             state: std::mem::replace(&mut self.state, State::Idle),
             workers: self.workers.clone(),
         });
         for reader in &self.readers {
-            reader.ended.do_send(CacheEnded(retired.clone()));
+            reader.ended.do_send(CacheEnded(cache_to_free.clone()));
         }
     }
 }

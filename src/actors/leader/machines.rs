@@ -1,9 +1,9 @@
 //! [`MachineKeeper`] runs on the leader: it asks the cloud which machines exist, and starts and stops them as
 //! `control/machines.rs` decides. It also removes the Nodes of deleted machines, and tracks the monthly cost.
 //!
-//! If there is no leader for a minute, every member starts machines on its own. The cloud may have taken away most of
-//! the voters' machines, so any member may be the only survivor. The member writes Events about these starts once there
-//! is a leader again.
+//! The actor also runs on every other Raft member. If there is no leader for a minute, each member starts machines on
+//! its own, because the cloud may have taken away all other members' machines. The member writes Events about these
+//! starts once there is a leader again.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -36,8 +36,8 @@ const LEDGER_WRITE_INTERVAL: SignedDuration = SignedDuration::from_mins(10);
 /// The maximum number of unready nodes whose machines are looked up in one poll.
 const UNREADY_NODES_MAX: usize = 16;
 
-/// The maximum number of Events that wait for a leader. A machine that fails to start causes a few dozen Events per
-/// day.
+/// The maximum number of Events that wait for a leader. This is enough, because a machine that fails to start causes
+/// only a few dozen Events per day.
 const UNSENT_EVENTS_MAX: usize = 100;
 /// After this time without a leader, a node starts machines itself. A normal election takes only a second.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,7 +56,7 @@ pub struct Dependencies {
     pub voters: Box<dyn Fn() -> BTreeSet<String>>,
     /// Whether this node knows a leader.
     pub has_leader: Box<dyn Fn() -> bool>,
-    /// Returns the cost of the month so far, according to this node's state.
+    /// Returns what the machines have cost so far this month, according to this node's copy of the store.
     pub cost_this_month: Box<dyn Fn(Timestamp) -> f64>,
     /// The clock.
     pub clock: Rc<dyn Clock>,
@@ -70,8 +70,8 @@ pub struct Dependencies {
 #[derive(Message)]
 #[rtype(result = "()")]
 struct MachinesListed {
-    leadership: u64,
-    /// `Ok(None)` if no pool is configured, or if the cloud cannot start machines.
+    leadership_id: u64,
+    /// `Ok(None)` if no pool of machines is configured, or if the cloud cannot start machines.
     machines: Result<Option<Vec<Machine>>, CloudError>,
     /// Nodes whose machines no longer exist.
     nodes_to_delete: Vec<ObjectKey>,
@@ -81,11 +81,11 @@ struct MachinesListed {
 #[derive(Message)]
 #[rtype(result = "()")]
 struct StartFinished {
-    leadership: u64,
+    leadership_id: u64,
     /// Whether there was no leader when the request was sent.
     was_leaderless: bool,
     machine: Machine,
-    started: StartAnswer,
+    start_answer: StartAnswer,
 }
 
 /// These Events could not be written yet.
@@ -103,14 +103,17 @@ struct LeaderState {
     ledger: Ledger,
     ledger_written_at: Timestamp,
     /// How many machines ran when the ledger was last written. `usize::MAX` before the first write.
-    running_at_last_write: usize,
+    running_count_at_last_write: usize,
     /// Machines that this node has stopped, but that the ledger still counts as running.
-    stopped: BTreeSet<String>,
+    stopped_ids: BTreeSet<String>,
 }
 
 impl LeaderState {
     fn apply_changes(&mut self, cache: Cache, changes: &[Change]) {
-        for change in changes.iter().filter(|change| change.prefix == Pod::PREFIX) {
+        for change in changes
+            .iter()
+            .filter(|change| change.kind_prefix == Pod::KIND_PREFIX)
+        {
             let pod = cache.get::<Pod>(&change.key);
             self.pending.update(&change.key, pod.map(|pod| &**pod));
         }
@@ -118,7 +121,7 @@ impl LeaderState {
     }
 
     /// The number of pods that wait for capacity or are on a node that is not ready.
-    fn interrupted_pods(&self) -> usize {
+    fn interrupted_pod_count(&self) -> usize {
         let nodes = self.cache.list();
         let not_ready = nodes.filter(|(_, node)| !is_ready(node));
         let stranded_pods = not_ready.map(|(key, _)| {
@@ -133,12 +136,12 @@ impl LeaderState {
 pub struct MachineKeeper {
     deps: Dependencies,
     /// Incremented when leadership begins and ends, so that responses from an earlier leadership are recognised.
-    leadership: u64,
+    leadership_id: u64,
     leading: Option<LeaderState>,
     /// Whether this node leads and the cache in `leading` is complete.
     is_leading: bool,
-    /// Set while there is no leader: the time at which this node noticed that, and a `Fleet` that tracks the machines
-    /// that this node has tried to start since then.
+    /// Set while there is no leader. Contains the time since which this node has known no leader, and a `Fleet` that
+    /// tracks the machines that this node has tried to start since then.
     leaderless: Option<(Duration, Fleet)>,
     /// The Events about machines that were started while there was no leader. The Events are kept until a leader can
     /// write them.
@@ -149,11 +152,11 @@ pub struct MachineKeeper {
 }
 
 impl MachineKeeper {
-    /// Creates an idle keeper.
+    /// Creates the actor. It does nothing until its first poll.
     pub fn new(deps: Dependencies) -> Self {
         Self {
             deps,
-            leadership: 0,
+            leadership_id: 0,
             leading: None,
             is_leading: false,
             leaderless: None,
@@ -183,12 +186,12 @@ impl MachineKeeper {
         self.is_polling = true;
         let cache = self.leading.as_ref().filter(|_| self.is_leading);
         let cache = cache.map(|leading| &leading.cache);
-        let now = self.deps.clock.wall();
+        let now = self.deps.clock.wall_time();
         let unready = cache
             .map(|cache| unready_nodes(cache, now))
             .unwrap_or_default();
         let has_pools = !self.deps.options.pools.is_empty();
-        let (cloud, leadership) = (self.deps.cloud.clone(), self.leadership);
+        let (cloud, leadership_id) = (self.deps.cloud.clone(), self.leadership_id);
         let me = ctx.address();
         let task = async move {
             let unready = unready.into_iter().take(UNREADY_NODES_MAX);
@@ -207,7 +210,7 @@ impl MachineKeeper {
                 Ok(None)
             };
             me.do_send(MachinesListed {
-                leadership,
+                leadership_id,
                 machines,
                 nodes_to_delete,
             });
@@ -229,11 +232,19 @@ impl MachineKeeper {
         let Some(leading) = &mut self.leading else {
             return Vec::new();
         };
-        let now = clock.wall();
-        let interrupted_pods = leading.interrupted_pods();
+        let now = clock.wall_time();
+        let interrupted_pod_count = leading.interrupted_pod_count();
         let ledger = &mut leading.ledger;
-        ledger.add(options, machines, interrupted_pods, &leading.stopped, now);
-        leading.stopped.retain(|id| ledger.running_ids.contains(id));
+        ledger.update(
+            options,
+            machines,
+            interrupted_pod_count,
+            &leading.stopped_ids,
+            now,
+        );
+        leading
+            .stopped_ids
+            .retain(|id| ledger.running_ids.contains(id));
         let running = machines
             .iter()
             .filter(|machine| machine.power == Power::On)
@@ -244,10 +255,12 @@ impl MachineKeeper {
         metrics.set(running, stopped_machines.count(), ledger);
         let mut writes = Vec::new();
         let since_last_write = now.duration_since(leading.ledger_written_at);
-        if leading.running_at_last_write != running || since_last_write >= LEDGER_WRITE_INTERVAL {
+        if leading.running_count_at_last_write != running
+            || since_last_write >= LEDGER_WRITE_INTERVAL
+        {
             writes.push(ledger.write_request(&leading.cache));
             leading.ledger_written_at = now;
-            leading.running_at_last_write = running;
+            leading.running_count_at_last_write = running;
         }
         let snapshot = FleetSnapshot {
             cache: &leading.cache,
@@ -262,19 +275,20 @@ impl MachineKeeper {
         writes.extend(orders.writes);
         for order in &orders.machines {
             if let Order::Stop(machine) = order {
-                leading.stopped.insert(machine.id.clone());
+                leading.stopped_ids.insert(machine.id.clone());
             }
         }
         self.execute_orders(orders.machines, ctx);
         writes
     }
 
-    /// Starts machines while there is no leader. Nothing can be written, so Events wait and the ledger is unchanged.
+    /// Starts machines while there is no leader. Nothing can be written without a leader, so Events are queued and the
+    /// ledger is not updated.
     fn reconcile_without_leader(&mut self, machines: &[Machine], ctx: &mut Context<Self>) {
         let Some((_, fleet)) = &mut self.leaderless else {
             return;
         };
-        let now = self.deps.clock.wall();
+        let now = self.deps.clock.wall_time();
         let snapshot = FleetSnapshot {
             cache: &Cache::default(),
             machines,
@@ -294,15 +308,15 @@ impl MachineKeeper {
 
     fn execute_orders(&self, orders: Vec<Order>, ctx: &mut Context<Self>) {
         for order in orders {
-            let (cloud, leadership) = (self.deps.cloud.clone(), self.leadership);
+            let (cloud, leadership_id) = (self.deps.cloud.clone(), self.leadership_id);
             let (me, was_leaderless) = (ctx.address(), !self.is_leading);
             let task = async move {
-                if let Some((machine, started)) = execute_order(&*cloud, order).await {
+                if let Some((machine, start_answer)) = execute_order(&*cloud, order).await {
                     me.do_send(StartFinished {
-                        leadership,
+                        leadership_id,
                         was_leaderless,
                         machine,
-                        started,
+                        start_answer,
                     });
                 }
             };
@@ -332,15 +346,16 @@ impl MachineKeeper {
                 .zip(replies)
                 .filter_map(|(event, reply)| {
                     let status = reply.err()?;
-                    // Retry if the leader may have been lost. Other errors mean that the Event exists or is invalid.
-                    let may_succeed = status.code >= 500 || status.code == 429;
-                    if !may_succeed && status.reason != "AlreadyExists" {
+                    // Retry after temporary errors, such as a lost leader. Other errors mean that the Event already
+                    // exists or is invalid.
+                    let is_temporary = status.code >= 500 || status.code == 429;
+                    if !is_temporary && status.reason != "AlreadyExists" {
                         tracing::warn!(
                             reason = status.message,
                             "cannot write an Event about a machine"
                         );
                     }
-                    may_succeed.then_some(event)
+                    is_temporary.then_some(event)
                 });
             me.do_send(UnsentEvents(events_to_retry.collect()));
         };
@@ -364,9 +379,10 @@ async fn execute_order(cloud: &dyn Cloud, order: Order) -> Option<(Machine, Star
                 pool = machine.pool,
                 "starting a machine"
             );
-            let started = cloud.start(&machine).await;
-            let started = started.unwrap_or_else(|error| StartAnswer::Failed(error.to_string()));
-            Some((machine, started))
+            let start_answer = cloud.start(&machine).await;
+            let start_answer =
+                start_answer.unwrap_or_else(|error| StartAnswer::Failed(error.to_string()));
+            Some((machine, start_answer))
         }
         Order::Stop(machine) => {
             tracing::info!(
@@ -394,13 +410,13 @@ impl Handler<MachinesListed> for MachineKeeper {
     type Result = ();
 
     fn handle(&mut self, listed: MachinesListed, ctx: &mut Self::Context) {
-        if listed.leadership != self.leadership {
+        if listed.leadership_id != self.leadership_id {
             return;
         }
         self.is_polling = false;
         let mut writes = Vec::new();
         if let Some(leading) = &self.leading {
-            let (now, entropy) = (self.deps.clock.wall(), &mut self.deps.entropy);
+            let (now, entropy) = (self.deps.clock.wall_time(), &mut self.deps.entropy);
             for node in &listed.nodes_to_delete {
                 tracing::info!(
                     node = node.name,
@@ -439,13 +455,13 @@ impl Handler<StartFinished> for MachineKeeper {
 
     fn handle(&mut self, finished: StartFinished, _: &mut Self::Context) {
         let StartFinished {
-            leadership,
+            leadership_id,
             was_leaderless,
             machine,
-            started,
+            start_answer,
         } = finished;
-        tracing::info!(machine = machine.name, ?started, "asked for a machine");
-        let is_current = leadership == self.leadership;
+        tracing::info!(machine = machine.name, started = ?start_answer, "asked for a machine");
+        let is_current = leadership_id == self.leadership_id;
         let (no_voters, no_pods) = (BTreeSet::new(), PendingPods::default());
         let empty_cache = Cache::default();
         let mut throwaway_fleet = Fleet::default();
@@ -463,10 +479,10 @@ impl Handler<StartFinished> for MachineKeeper {
             machines: &[],
             pending: &no_pods,
             voters: &no_voters,
-            now: self.deps.clock.wall(),
+            now: self.deps.clock.wall_time(),
         };
         let entropy = &mut self.deps.entropy;
-        let events = fleet.on_start_answer(&machine, &started, snapshot, entropy);
+        let events = fleet.on_start_answer(&machine, &start_answer, snapshot, entropy);
         let events = events.into_iter().collect();
         if was_leaderless {
             self.queue_events(events);
@@ -494,8 +510,8 @@ impl Handler<CacheGrew> for MachineKeeper {
             fleet: Fleet::default(),
             ledger: Ledger::default(),
             ledger_written_at: Timestamp::default(),
-            running_at_last_write: usize::MAX,
-            stopped: BTreeSet::new(),
+            running_count_at_last_write: usize::MAX,
+            stopped_ids: BTreeSet::new(),
         });
         leading.apply_changes(cache, &changes);
     }
@@ -505,7 +521,7 @@ impl Handler<CacheCompleted> for MachineKeeper {
     type Result = ();
 
     fn handle(&mut self, _: CacheCompleted, _: &mut Self::Context) {
-        self.leadership += 1;
+        self.leadership_id += 1;
         self.is_polling = false;
         if let Some(leading) = &mut self.leading {
             leading.ledger = Ledger::read(&leading.cache);
@@ -528,7 +544,7 @@ impl Handler<CacheEnded> for MachineKeeper {
     type Result = ();
 
     fn handle(&mut self, _: CacheEnded, _: &mut Self::Context) {
-        self.leadership += 1;
+        self.leadership_id += 1;
         (self.is_leading, self.is_polling) = (false, false);
         self.leading = None;
         self.deps.metrics.reset();

@@ -1,5 +1,5 @@
-//! [`Manifests`] applies the operator's manifests after a cluster was bootstrapped or restored. The leader does this
-//! once per epoch.
+//! [`Manifests`] applies the operator's manifests after a cluster was bootstrapped or restored from a backup. The
+//! leader does this once per *epoch* (generation of the cluster).
 //!
 //! Each object is created, or merged into the existing object, by an ordinary write (RFC 7386: fields in the manifest
 //! win, other fields stay). The manifests are not enforced afterwards, so users can change the objects. Manifests are
@@ -45,7 +45,7 @@ const RETRY_DELAY_MS: u64 = 500;
 #[derive(Clone, Debug)]
 pub struct Manifest {
     /// The file and document from which the object was read, for use in messages. For example: `web.yaml, document 2`.
-    pub place: String,
+    pub origin: String,
     kind: &'static Kind,
     namespace: String,
     name: String,
@@ -70,24 +70,24 @@ pub enum ManifestError {
 
 impl Manifest {
     /// Reads a manifest from a document.
-    pub fn new(place: String, object: Value) -> Result<Self, ManifestError> {
-        let required_text = |pointer: &str, field| {
+    pub fn new(origin: String, object: Value) -> Result<Self, ManifestError> {
+        let text_at = |pointer: &str, field| {
             let text = object.pointer(pointer).and_then(Value::as_str);
             let text = text.filter(|text| !text.is_empty());
             text.map(str::to_owned).ok_or(ManifestError::Missing(field))
         };
-        let api_version = required_text("/apiVersion", "apiVersion")?;
-        let kind = required_text("/kind", "kind")?;
-        let name = required_text("/metadata/name", "metadata.name")?;
+        let api_version = text_at("/apiVersion", "apiVersion")?;
+        let kind = text_at("/kind", "kind")?;
+        let name = text_at("/metadata/name", "metadata.name")?;
         let mut kinds = registry::kinds().iter();
-        let served_kind = kinds.find(|row| row.kind == kind && row.api_version() == api_version);
+        let served_kind = kinds.find(|info| info.kind == kind && info.api_version() == api_version);
         let kind = served_kind.ok_or(ManifestError::NotServed { api_version, kind })?;
-        let namespace = match required_text("/metadata/namespace", "") {
+        let namespace = match text_at("/metadata/namespace", "metadata.namespace") {
             _ if !kind.namespaced => String::new(),
             specified => specified.unwrap_or_else(|_| NAMESPACE_DEFAULT.to_owned()),
         };
         Ok(Self {
-            place,
+            origin,
             kind,
             namespace,
             name,
@@ -101,7 +101,7 @@ impl Manifest {
     }
 
     /// Builds the create request. A ServiceAccount's UID is derived from `secret`, the cluster's secret. The account's
-    /// tokens contain the UID, so the tokens stay valid in every cluster with the same secret.
+    /// tokens contain the UID, so a fixed UID keeps them valid in every cluster with the same secret.
     fn create_request(&self, secret: Option<&ClusterSecret>) -> Request {
         let (resource, mut object) = (self.kind.resource_name(), self.object.clone());
         if let Some(metadata) = object["metadata"].as_object_mut() {
@@ -131,7 +131,7 @@ impl Manifest {
 pub struct Dependencies {
     /// The manifests, in the order in which they are applied.
     pub manifests: Vec<Manifest>,
-    /// Provides the current epoch.
+    /// The local Raft actor, which knows the current epoch.
     pub peer: Addr<RaftPeer>,
     /// Receives the writes.
     pub submit: Recipient<Submit>,
@@ -167,7 +167,8 @@ impl Handler<BecameLeader> for Manifests {
     type Result = ();
 
     fn handle(&mut self, BecameLeader { view, .. }: BecameLeader, ctx: &mut Self::Context) {
-        // A leader without manifests writes the marker too, so that a later leader with manifests does not apply them.
+        // The marker is written even if this leader has no manifests. Otherwise a later leader could apply its own
+        // manifests to a cluster that is already in use.
         let applying = self.deps.clone().apply_all(view);
         self.task = Some(ctx.spawn(applying.into_actor(self)));
     }
@@ -216,7 +217,7 @@ impl Dependencies {
         let mut refused = 0;
         for manifest in self.manifests.clone() {
             match self.apply(&manifest).await {
-                Ok(()) => tracing::info!(place = manifest.place, "applied a manifest"),
+                Ok(()) => tracing::info!(place = manifest.origin, "applied a manifest"),
                 Err(status) => {
                     refused += 1;
                     self.report_failure(&manifest, &status);
@@ -230,7 +231,7 @@ impl Dependencies {
             "kind": "ConfigMap",
             "metadata": { "name": marker, "namespace": MARKER_NAMESPACE },
             "data": if self.manifests.is_empty() { json!({ "said": NO_MANIFESTS_NOTE }) } else { json!({
-                "time": time::text(self.clock.wall()),
+                "time": time::text(self.clock.wall_time()),
                 "applied": applied.to_string(),
                 "refused": refused.to_string(),
             }) },
@@ -256,7 +257,7 @@ impl Dependencies {
                 Ok(reply) => {
                     for warning in reply.warnings {
                         tracing::warn!(
-                            place = manifest.place,
+                            place = manifest.origin,
                             warning,
                             "a manifest causes a warning"
                         );
@@ -278,7 +279,7 @@ impl Dependencies {
     }
 
     fn report_failure(&mut self, manifest: &Manifest, status: &Status) {
-        tracing::error!(place = manifest.place, %status, "a manifest is refused");
+        tracing::error!(place = manifest.origin, %status, "a manifest is refused");
         let namespace = (!manifest.namespace.is_empty()).then(|| manifest.namespace.clone());
         let meta = ObjectMeta {
             name: Some(manifest.name.clone()),
@@ -292,8 +293,8 @@ impl Dependencies {
             kind: manifest.kind.kind,
             meta: &meta,
         };
-        let message = format!("{}: {}", manifest.place, status.message);
-        let (level, now) = (Level::Warning, self.clock.wall());
+        let message = format!("{}: {}", manifest.origin, status.message);
+        let (level, now) = (Level::Warning, self.clock.wall_time());
         let event = event(
             source,
             level,
@@ -328,7 +329,7 @@ mod tests {
     /// A token contains its account's UID. If the UID were random, a token stored in a CI system would become invalid
     /// when the cluster is rebuilt after losing all machines.
     #[test]
-    fn a_service_accounts_uid_depends_only_on_its_name_and_the_cluster_secret() {
+    fn the_uid_of_a_service_account_depends_only_on_its_name_and_the_cluster_secret() {
         let uid = |name: &str, half_of_secret: &str| {
             let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name, "uid": "x"}});
             let manifest = Manifest::new(String::new(), account).unwrap();

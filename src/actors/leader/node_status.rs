@@ -1,8 +1,8 @@
 //! Converts a node's description (its reply to the leader's poll) into Kubernetes' `NodeStatus`, and into metrics.
 //!
-//! This module does no I/O. Heartbeats come every two seconds and are not replicated. So `lastHeartbeatTime` is the
-//! time of the last status write, not of the last heartbeat. Resource usage goes only to the metrics, because it
-//! changes all the time.
+//! This module does no I/O. A description arrives every two seconds, but the status is written only when it changes. So
+//! `lastHeartbeatTime` is the time of the last write, not of the last description. Resource usage goes only to the
+//! metrics, because it changes all the time.
 
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -19,7 +19,7 @@ pub(super) struct Machine {
     /// The machine id, which survives reboots.
     pub(super) id: String,
     /// The boot id, which changes at every reboot.
-    pub(super) boot: String,
+    pub(super) boot_id: String,
 }
 
 /// Builds the status, without the timestamps of its conditions.
@@ -27,7 +27,7 @@ pub(super) fn node_status(
     name: &str,
     machine: &Machine,
     description: &NodeDescription,
-    clock: &ClockSkewMonitor,
+    clock_skew: &ClockSkewMonitor,
 ) -> Value {
     let mut resources = json!({
         "cpu": format!("{}m", description.cpu_millis),
@@ -47,7 +47,7 @@ pub(super) fn node_status(
         (description.addresses.len() > 1).then(|| json!({ "$patch": "replace" }));
     let pressures = Resource::ALL.map(|resource| pressure_condition(resource, description));
     let conditions = [ready_condition(description)].into_iter().chain(pressures);
-    let conditions: Value = conditions.chain(clock.condition()).collect();
+    let conditions: Value = conditions.chain(clock_skew.condition()).collect();
     json!({
         "capacity": resources,
         "allocatable": resources,
@@ -55,7 +55,7 @@ pub(super) fn node_status(
         "conditions": conditions,
         "nodeInfo": {
             "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
-            "bootID": machine.boot,
+            "bootID": machine.boot_id,
             "containerRuntimeVersion": description.container_runtime_version,
             "kernelVersion": description.kernel_version,
             "kubeProxyVersion": "",
@@ -106,8 +106,8 @@ fn pressure_condition(resource: Resource, description: &NodeDescription) -> Valu
     json!({ "type": resource.condition(), "status": status, "reason": reason, "message": message })
 }
 
-/// Sets the conditions' heartbeat times, and the transition time of each condition that differs from the previous
-/// status, `before`. The exception is `Ready`, the first condition: the caller sets its transition time.
+/// Sets `lastHeartbeatTime` in every condition. Also sets `lastTransitionTime` in each condition that has changed since
+/// the previous status, `before`. For `Ready`, which is the first condition, the caller must set `lastTransitionTime`.
 pub(super) fn set_condition_times(status: &mut Value, before: Option<&Value>, now: &Value) {
     let conditions = status["conditions"].as_array_mut();
     for (index, condition) in conditions.into_iter().flatten().enumerate() {

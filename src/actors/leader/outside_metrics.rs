@@ -46,9 +46,9 @@ const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 /// The client for extension API servers that provide metrics.
 #[derive(Clone)]
-pub struct MetricServers {
-    /// Connects to the servers. They are reached in the same way as admission webhooks.
-    pub servers: Webhooks,
+pub struct MetricsClient {
+    /// The client for admission webhooks. The metrics servers are reached in the same way.
+    pub webhook_client: Webhooks,
     /// Signs the client certificate that the servers trust.
     pub signer: Signer,
     /// The clock.
@@ -57,7 +57,7 @@ pub struct MetricServers {
     pub entropy: Entropy,
 }
 
-impl MetricServers {
+impl MetricsClient {
     /// Reads a metric. `view` is used to find the APIService and the endpoints of its Service.
     pub async fn read(&self, view: &View, query: &MetricQuery) -> Readings {
         let (server, path) = query.server_and_path(view)?;
@@ -72,10 +72,15 @@ impl MetricServers {
             set_request_headers(request.headers_mut(), &server, &user)?;
             let client_certificate = self
                 .signer
-                .front_proxy_certificate(self.clock.wall().into(), &self.entropy)?;
-            let stream =
-                connect(&self.servers, view, &server, client_certificate.as_deref()).await?;
-            self.servers.request_json(stream, request).await
+                .front_proxy_certificate(self.clock.wall_time().into(), &self.entropy)?;
+            let stream = connect(
+                &self.webhook_client,
+                view,
+                &server,
+                client_certificate.as_deref(),
+            )
+            .await?;
+            self.webhook_client.request_json(stream, request).await
         };
         let answer: io::Result<Value> = fetch.await;
         let answer = answer.map_err(|error| format!("{}: {error}", server.name))?;
@@ -89,7 +94,7 @@ impl MetricServers {
         queries: Vec<MetricQuery>,
     ) -> BTreeMap<MetricQuery, Readings> {
         let deadline = Instant::now() + READ_TIMEOUT;
-        let read_group = async |queries: Vec<MetricQuery>| -> Vec<(MetricQuery, Readings)> {
+        let read_from_one_api = async |queries: Vec<MetricQuery>| -> Vec<(MetricQuery, Readings)> {
             let readings = stream::iter(queries).map(async |query| {
                 let readings = timeout_at(deadline, self.read(view, &query)).await;
                 let timed_out = || {
@@ -106,7 +111,7 @@ impl MetricServers {
         // Custom and external metrics come from different servers. If one server hangs, the other is still read.
         let is_external = |query: &MetricQuery| query.subject == Subject::External;
         let (external, custom) = queries.into_iter().partition(is_external);
-        let (external, custom) = join(read_group(external), read_group(custom)).await;
+        let (external, custom) = join(read_from_one_api(external), read_from_one_api(custom)).await;
         external.into_iter().chain(custom).collect()
     }
 }
@@ -115,19 +120,19 @@ impl MetricServers {
 #[derive(Message)]
 #[rtype(result = "()")]
 struct MetricsFetched {
-    leadership: u64,
+    leadership_id: u64,
     readings: BTreeMap<MetricQuery, Readings>,
 }
 
 /// The actor that fetches the metrics.
 pub struct MetricsReader {
-    servers: MetricServers,
+    client: MetricsClient,
     workers: WorkerThreads,
     /// Returns the newest view of the store, in which the APIServices are looked up.
     view: Box<dyn Fn() -> Option<View>>,
     publisher: watch::Sender<OutsideMetrics>,
     /// Incremented when leadership begins and ends, so that responses from an earlier leadership are recognised.
-    leadership: u64,
+    leadership_id: u64,
     /// The newest objects, while this node leads.
     cache: Option<Cache>,
     is_reading: bool,
@@ -139,18 +144,19 @@ pub struct MetricsReader {
 }
 
 impl MetricsReader {
-    /// Returns an idle reader, and the channel on which it publishes the metrics. `view` returns the newest state.
+    /// Returns an idle reader, and the channel on which it publishes the metrics. `view` returns the newest view of the
+    /// store.
     pub fn new(
-        servers: MetricServers,
+        client: MetricsClient,
         view: impl Fn() -> Option<View> + 'static,
     ) -> (Self, watch::Receiver<OutsideMetrics>) {
         let (publisher, receiver) = watch::channel(OutsideMetrics::default());
         let reader = Self {
-            servers,
+            client,
             workers: WorkerThreads::none(),
             view: Box::new(view),
             publisher,
-            leadership: 0,
+            leadership_id: 0,
             cache: None,
             is_reading: false,
             next_full_read: Duration::ZERO,
@@ -175,13 +181,14 @@ impl MetricsReader {
             self.publish(BTreeMap::new());
             return;
         }
-        let (cache, workers, leadership) = (cache.clone(), self.workers.clone(), self.leadership);
+        let (cache, workers, leadership_id) =
+            (cache.clone(), self.workers.clone(), self.leadership_id);
         self.is_reading = true;
-        // The size `LONG_BYTES_MIN` makes the job always run on a worker thread.
+        // `workers.run` uses a worker thread only for large jobs. Passing `LONG_BYTES_MIN` marks this job as large.
         let job = move || metric_queries(&cache);
         let queries = async move { workers.run(LONG_BYTES_MIN, job).await };
         ctx.spawn(queries.into_actor(self).map(move |queries, reader, ctx| {
-            if reader.leadership == leadership {
+            if reader.leadership_id == leadership_id {
                 reader.is_reading = false;
                 reader.send_due_queries(queries.unwrap_or_default(), ctx);
             }
@@ -195,11 +202,11 @@ impl MetricsReader {
         let view = (!queries.is_empty()).then(&self.view).flatten();
         let Some(view) = view else {
             self.publish(readings);
-            // Check again later, because an autoscaler's workload may not exist yet.
+            // Check again later. An autoscaler may have no queries only because its workload does not exist yet.
             self.schedule_read(READ_INTERVAL, ctx);
             return;
         };
-        let now = self.servers.clock.now();
+        let now = self.client.clock.now();
         let all_are_due = now >= self.next_full_read;
         if all_are_due {
             self.next_full_read = now + READ_INTERVAL;
@@ -212,11 +219,11 @@ impl MetricsReader {
             return;
         }
         self.is_reading = true;
-        let (servers, leadership, me) = (self.servers.clone(), self.leadership, ctx.address());
+        let (client, leadership_id, me) = (self.client.clone(), self.leadership_id, ctx.address());
         let read = async move {
-            let readings = servers.read_all(&view, due_queries).await;
+            let readings = client.read_all(&view, due_queries).await;
             me.do_send(MetricsFetched {
-                leadership,
+                leadership_id,
                 readings,
             });
         };
@@ -250,7 +257,7 @@ impl MetricsReader {
     }
 
     fn reset(&mut self, cache: Option<Cache>) {
-        self.leadership += 1;
+        self.leadership_id += 1;
         self.cache = cache;
         self.is_reading = false;
         self.next_full_read = Duration::ZERO;
@@ -266,7 +273,7 @@ impl Handler<MetricsFetched> for MetricsReader {
     type Result = ();
 
     fn handle(&mut self, message: MetricsFetched, ctx: &mut Context<Self>) {
-        if message.leadership != self.leadership {
+        if message.leadership_id != self.leadership_id {
             return;
         }
         self.is_reading = false;
@@ -299,7 +306,7 @@ impl Handler<CacheChanged> for MetricsReader {
         self.cache = Some(message.cache);
         let mut changes = message.changes.iter();
         let affects_autoscalers =
-            changes.any(|change| change.prefix == HorizontalPodAutoscaler::PREFIX);
+            changes.any(|change| change.kind_prefix == HorizontalPodAutoscaler::KIND_PREFIX);
         if affects_autoscalers {
             self.schedule_read(DEBOUNCE_DELAY, ctx);
         }

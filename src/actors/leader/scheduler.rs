@@ -3,6 +3,7 @@
 //!
 //! The rules of placement are in `crate::schedule`. On a node that does not lead, the scheduler is idle.
 
+mod bindings;
 mod events;
 #[cfg(test)]
 mod tests;
@@ -31,8 +32,8 @@ use crate::env::worker_threads::{WorkerThreads, catch_panic};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, Reply, Request, Status};
 use crate::schedule::{
-    AwaitedClaims, Cluster, PendingPods, Plan, Preemption, Retry, bind, estimate_checks, evict,
-    has_pod_rules, mark_unschedulable, plan, select_node, wants_node,
+    AwaitedClaims, Cluster, PendingPods, Plan, Preemption, Retry, bind, estimate_node_checks,
+    evict, has_pod_rules, mark_unschedulable, needs_scheduling, plan, select_node,
 };
 use crate::store::Revision;
 
@@ -43,11 +44,11 @@ const BYTES_PER_NODE_CHECK: usize = 32;
 /// The shortest delay of the timer, so that the actor does not run in a busy loop while the clock stands still.
 const TIMER_DELAY_MIN: Duration = Duration::from_millis(1);
 
-/// After a recovery, a new leader waits this long before it schedules pods that had no node when the epoch began. Such
-/// a pod may already run somewhere, because its binding may have been lost. After the wait, every node has reported its
-/// pods or counts as silent. The extra 2 s are for storing the last reported pods. The wait is shorter than the 15 s
-/// after which a silent node's pods are replaced.
-const RECOVERY_HOLD_MS: u64 = SILENCE_NOT_READY_MS + 2_000;
+/// After a recovery, a new leader waits this long before it schedules pods that had no node in the recovered state.
+/// Such a pod may already run somewhere, because its binding may have been lost. After the wait, every node has
+/// reported its pods or counts as silent. The extra 2 s are for storing the last reported pods. The wait is shorter
+/// than the 15 s after which a silent node's pods are replaced.
+const RECOVERY_WAIT_MS: u64 = SILENCE_NOT_READY_MS + 2_000;
 
 /// A plan is ready.
 #[derive(Message)]
@@ -69,7 +70,7 @@ struct Submitted {
     replies: Vec<Result<Reply, Status>>,
 }
 
-/// One request of a plan.
+/// Describes one request of a plan, so that its reply can be handled.
 struct Attempt {
     pod: ObjectKey,
     /// True if the request binds the pod. False if the request only records why the pod is unschedulable.
@@ -101,15 +102,15 @@ struct LeaderState {
     pending: PendingPods,
     /// The PersistentVolumeClaims of the pending pods.
     claims: AwaitedClaims,
-    /// Pods whose claims changed while they were being scheduled. If no node was found, they are retried at once.
+    /// Pods whose PersistentVolumeClaims changed during a plan. If the plan finds no node, they are retried at once.
     pods_with_changed_claims: BTreeSet<ObjectKey>,
     /// The revision up to which `cache` reflects the store.
     cache_revision: Revision,
-    /// Pods whose bindings were committed at a revision that the cache has not reached yet. If the pod has no node when
-    /// the cache gets there, it is a new pod with the same name, and is scheduled.
+    /// Pods whose bindings were committed at a revision that the cache has not reached yet. If such a pod has no node
+    /// once the cache has that revision, it is a new pod with the same name and must be scheduled.
     bound_by_revision: BTreeMap<Revision, Vec<ObjectKey>>,
-    /// UIDs of pods that are not scheduled before [`RECOVERY_HOLD_MS`] have passed.
-    held_pods: BTreeSet<String>,
+    /// UIDs of pods that are not scheduled before [`RECOVERY_WAIT_MS`] have passed.
+    deferred_uids: BTreeSet<String>,
     /// Whether a plan is being made.
     is_planning: bool,
     slow_steps: SlowStepDetector,
@@ -117,8 +118,8 @@ struct LeaderState {
 }
 
 impl LeaderState {
-    /// Creates an empty state. `held_pods` are the UIDs of the pods that must not be scheduled yet.
-    fn new(held_pods: BTreeSet<String>) -> Self {
+    /// Creates an empty state. `deferred_uids` are the UIDs of the pods that must not be scheduled yet.
+    fn new(deferred_uids: BTreeSet<String>) -> Self {
         Self {
             cache: Cache::default(),
             cluster: Cluster::default(),
@@ -127,7 +128,7 @@ impl LeaderState {
             pods_with_changed_claims: BTreeSet::new(),
             cache_revision: 0,
             bound_by_revision: BTreeMap::new(),
-            held_pods,
+            deferred_uids,
             is_planning: false,
             slow_steps: SlowStepDetector::default(),
             plans_in_flight: 0,
@@ -141,9 +142,9 @@ impl LeaderState {
         let mut retry = Retry::None;
         for change in changes {
             retry = retry.max(self.cluster.apply_change(change, &self.cache));
-            if change.prefix == Pod::PREFIX {
+            if change.kind_prefix == Pod::KIND_PREFIX {
                 self.update_queue(&change.key, now);
-            } else if change.prefix == PersistentVolumeClaim::PREFIX {
+            } else if change.kind_prefix == PersistentVolumeClaim::KIND_PREFIX {
                 for pod in self.claims.pods_of(&change.key) {
                     if !self.pending.wake(pod, now) {
                         self.pods_with_changed_claims.insert(pod.clone());
@@ -156,10 +157,11 @@ impl LeaderState {
 
     /// Adds a pod to the queue or removes it, according to its state in the cache.
     fn update_queue(&mut self, key: &ObjectKey, now: Duration) {
-        let is_held = |uid: &String| self.held_pods.contains(uid);
+        let must_wait = |uid: &String| self.deferred_uids.contains(uid);
         let pod = self.cache.get::<Pod>(key);
-        let pod =
-            pod.filter(|pod| wants_node(pod) && !pod.metadata.uid.as_ref().is_some_and(is_held));
+        let pod = pod.filter(|pod| {
+            needs_scheduling(pod) && !pod.metadata.uid.as_ref().is_some_and(must_wait)
+        });
         self.claims.set(key, pod);
         if pod.is_some() {
             self.pending.add(key.clone(), now);
@@ -172,7 +174,11 @@ impl LeaderState {
     fn take_due_pods(&mut self, now: Duration) -> Vec<(ObjectKey, Arc<Pod>)> {
         let mut pods = Vec::new();
         for key in self.pending.take(now) {
-            match self.cache.get::<Pod>(&key).filter(|pod| wants_node(pod)) {
+            match self
+                .cache
+                .get::<Pod>(&key)
+                .filter(|pod| needs_scheduling(pod))
+            {
                 Some(pod) => pods.push((key, pod.clone())),
                 None => self.pending.remove(&key),
             }
@@ -226,7 +232,7 @@ impl Scheduler {
         };
         let cluster = leading.cluster.with_cache(&leading.cache);
         let seed = self.entropy.clone().next_u64();
-        let bytes = estimate_checks(&cluster, &pods) * BYTES_PER_NODE_CHECK;
+        let bytes = estimate_node_checks(&cluster, &pods) * BYTES_PER_NODE_CHECK;
         let bytes = leading.slow_steps.work_size(bytes, self.clock.now());
         let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
         let run = async move {
@@ -235,7 +241,7 @@ impl Scheduler {
                 let plan = plan_catching_panics(cluster, &pods, &mut StdRng::seed_from_u64(seed));
                 (pods, plan, began.elapsed())
             };
-            // A panic is caught for each pod separately, so no pod is lost.
+            // The job catches the planner's panics itself, so it always returns its pods.
             let (pods, plan, took) = workers.run(bytes, job).await.unwrap_or_default();
             me.do_send(Planned {
                 leadership,
@@ -247,13 +253,13 @@ impl Scheduler {
         spawn_task(ctx, run);
     }
 
-    /// Returns the leader state, unless leadership has changed since the message with this `leadership` was sent.
-    fn state_of(&mut self, leadership: u64) -> Option<&mut LeaderState> {
+    /// Returns the leader state if `leadership`, taken from a message, is still the current leadership.
+    fn state_if_current(&mut self, leadership: u64) -> Option<&mut LeaderState> {
         let is_current = leadership == self.leadership;
         self.leading.as_mut().filter(|_| is_current)
     }
 
-    /// The requests of one plan, at most one per pod.
+    /// Records a plan's decisions in the leader state, and returns the requests to submit: at most one for each pod.
     fn build_attempts(
         &mut self,
         pods: &[(ObjectKey, Arc<Pod>)],
@@ -264,14 +270,14 @@ impl Scheduler {
             return Vec::new();
         };
         let by_key: BTreeMap<_, _> = pods.iter().map(|(key, pod)| (key, &**pod)).collect();
-        let wall = self.clock.wall();
+        let wall_time = self.clock.wall_time();
         let mut attempts = Vec::new();
         for binding in plan.bindings {
             let pod = by_key[&binding.pod];
             leading
                 .cluster
                 .assume(binding.pod.clone(), pod, &binding.node);
-            let event = events::scheduled(pod, &binding, wall, &mut self.entropy);
+            let event = events::scheduled(pod, &binding, wall_time, &mut self.entropy);
             let request = bind(pod, &binding);
             let attempt = Attempt {
                 pod: binding.pod,
@@ -296,13 +302,13 @@ impl Scheduler {
             let is_new_reason =
                 leading
                     .pending
-                    .unschedulable(&key, &reason, now, &mut self.entropy);
+                    .on_unschedulable(&key, &reason, now, &mut self.entropy);
             if has_pod_rules(pod) {
                 leading.pending.await_neighbours(&key);
             }
-            let request = mark_unschedulable(&key, pod, &reason, nominated_node, wall);
+            let request = mark_unschedulable(&key, pod, &reason, nominated_node, wall_time);
             if let Some(request) = request.filter(|_| is_new_reason || nominated_node.is_some()) {
-                let event = events::unschedulable(pod, &reason, wall, &mut self.entropy);
+                let event = events::unschedulable(pod, &reason, wall_time, &mut self.entropy);
                 let attempt = Attempt {
                     pod: key,
                     is_binding: false,
@@ -320,15 +326,16 @@ impl Scheduler {
     /// Evicts pods in favour of pods with a higher priority. If a write is lost, the next plan picks the same victims.
     fn preempt(&mut self, preemptions: &[Preemption]) {
         let Some(leading) = &self.leading else { return };
-        let wall = self.clock.wall();
+        let wall_time = self.clock.wall_time();
         let (mut requests, mut preemption_events) = (Vec::new(), Vec::new());
         for Preemption { pod, node, victims } in preemptions {
             let preemptor = leading.cache.get::<Pod>(pod);
             for key in victims {
                 if let Some(victim) = leading.cache.get::<Pod>(key) {
-                    requests.extend(evict(key, victim, wall));
+                    requests.extend(evict(key, victim, wall_time));
                     let preemptor = preemptor.map(|preemptor| &**preemptor);
-                    let event = events::preempted(victim, preemptor, node, wall, &mut self.entropy);
+                    let event =
+                        events::preempted(victim, preemptor, node, wall_time, &mut self.entropy);
                     preemption_events.push(event);
                 }
             }
@@ -378,8 +385,8 @@ impl Scheduler {
     }
 }
 
-/// Plans these pods. If the planner panics, each pod is planned alone. In this way, one bad pod cannot crash one leader
-/// after another, and cannot block the other pods.
+/// Plans these pods. If the planner panics, each pod is planned alone. In this way, a pod that causes a panic neither
+/// crashes every new leader nor blocks the other pods.
 fn plan_catching_panics(
     mut cluster: Cluster,
     pods: &[(ObjectKey, Arc<Pod>)],
@@ -415,7 +422,7 @@ impl Handler<CacheGrew> for Scheduler {
     type Result = ();
 
     fn handle(&mut self, message: CacheGrew, _: &mut Context<Self>) {
-        let unbound_at_start = || InitialState::of(&message.view).unbound();
+        let unbound_at_start = || InitialState::of(&message.view).unbound_pod_uids();
         let leading = self
             .loading
             .get_or_insert_with(|| LeaderState::new(unbound_at_start()));
@@ -429,14 +436,14 @@ impl Handler<CacheCompleted> for Scheduler {
     fn handle(&mut self, _: CacheCompleted, ctx: &mut Context<Self>) {
         self.leadership += 1;
         self.leading = self.loading.take();
-        let has_held_pods = |leading: &LeaderState| !leading.held_pods.is_empty();
-        if self.leading.as_ref().is_some_and(has_held_pods) {
+        let has_deferred = |leading: &LeaderState| !leading.deferred_uids.is_empty();
+        if self.leading.as_ref().is_some_and(has_deferred) {
             let leadership = self.leadership;
             ctx.run_later(
-                Duration::from_millis(RECOVERY_HOLD_MS),
+                Duration::from_millis(RECOVERY_WAIT_MS),
                 move |scheduler, ctx| {
                     if scheduler.leadership == leadership {
-                        scheduler.release_held_pods(ctx);
+                        scheduler.queue_deferred_pods(ctx);
                     }
                 },
             );
@@ -465,7 +472,7 @@ impl Handler<CacheChanged> for Scheduler {
         let now = self.clock.now();
         match leading.apply_changes(message.cache, &message.changes, now) {
             Retry::None => {}
-            Retry::WithPodRules => leading.pending.on_new_neighbour(now),
+            Retry::WithPodRules => leading.pending.on_other_pod_placed(now),
             Retry::All => leading.pending.on_capacity_freed(),
         }
         let next_revision = leading.cache_revision + 1;
@@ -483,12 +490,12 @@ impl Handler<Planned> for Scheduler {
 
     fn handle(&mut self, message: Planned, ctx: &mut Context<Self>) {
         let now = self.clock.now();
-        let Some(leading) = self.state_of(message.leadership) else {
+        let Some(leading) = self.state_if_current(message.leadership) else {
             return;
         };
         leading.is_planning = false;
         leading.slow_steps.record_step(message.took, now);
-        // A selection tells the provisioner on which node a claim needs its volume.
+        // A selection tells the volume provisioner on which node a PersistentVolumeClaim needs its volume.
         let selections = message.plan.selected_nodes.iter();
         let selections = selections.map(|(claim, node)| select_node(claim, node));
         let selections: Vec<Request> = selections.collect();
@@ -507,7 +514,7 @@ impl Handler<Submitted> for Scheduler {
     type Result = ();
 
     fn handle(&mut self, message: Submitted, ctx: &mut Context<Self>) {
-        let Some(leading) = self.state_of(message.leadership) else {
+        let Some(leading) = self.state_if_current(message.leadership) else {
             return;
         };
         leading.plans_in_flight -= 1;
@@ -541,57 +548,25 @@ impl Handler<Submitted> for Scheduler {
 }
 
 impl Scheduler {
-    /// Schedules the pods that were held back after a recovery.
-    fn release_held_pods(&mut self, ctx: &mut Context<Self>) {
+    /// Schedules the pods that were deferred after a recovery.
+    fn queue_deferred_pods(&mut self, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        let held_pods = std::mem::take(&mut leading.held_pods);
+        let deferred_uids = std::mem::take(&mut leading.deferred_uids);
         let pods = leading.cache.pod_summaries_after(None);
         let pods = pods.filter(|(_, pod)| pod.node_name().is_none());
         let pods = pods.filter_map(|(key, _)| Some((key, leading.cache.get::<Pod>(key)?)));
-        let is_held = |pod: &Pod| {
+        let is_deferred = |pod: &Pod| {
             let uid = pod.metadata.uid.as_ref();
-            uid.is_some_and(|uid| held_pods.contains(uid))
+            uid.is_some_and(|uid| deferred_uids.contains(uid))
         };
-        let pods = pods.filter(|(_, pod)| is_held(pod));
+        let pods = pods.filter(|(_, pod)| is_deferred(pod));
         let keys: Vec<_> = pods.map(|(key, _)| key.clone()).collect();
         let now = self.clock.now();
         for key in &keys {
             leading.update_queue(key, now);
         }
         self.schedule_due_pods(ctx);
-    }
-
-    /// Handles the result of a binding. `revision` is the revision of the commit, or `None` if the binding failed.
-    fn on_binding_result(&mut self, pod: ObjectKey, revision: Option<Revision>, now: Duration) {
-        let Some(leading) = &mut self.leading else {
-            return;
-        };
-        match revision {
-            Some(revision) if revision > leading.cache_revision => {
-                leading
-                    .bound_by_revision
-                    .entry(revision)
-                    .or_default()
-                    .push(pod);
-            }
-            _ => self.finish_binding(&pod, now),
-        }
-    }
-
-    /// Called when the cache contains the result of a binding. Retries the pod if it still has no node.
-    fn finish_binding(&mut self, pod: &ObjectKey, now: Duration) {
-        let Some(leading) = &mut self.leading else {
-            return;
-        };
-        leading.cluster.end_assumption(&leading.cache, pod);
-        if leading
-            .cache
-            .get::<Pod>(pod)
-            .is_some_and(|pod| wants_node(pod))
-        {
-            leading.pending.on_bind_failed(pod, now, &mut self.entropy);
-        }
     }
 }

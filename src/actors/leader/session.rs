@@ -17,14 +17,14 @@ use tokio::time::Instant;
 
 use super::clocks::ClockSkewMonitor;
 use super::node_status::{Machine, UsageMeter};
-use super::usage::PodMeter;
+use super::usage::PodUsageMeter;
 use crate::actors::membership::last_contact::NodeContact;
 use crate::actors::metrics::ClusterMetrics;
 use crate::actors::periodic::every;
 use crate::actors::protocol::dial::{Connection, DialError, dial_node};
 use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::actors::protocol::node_messages::{HeldPod, PodReport, WireAssignment, WireMap};
-use crate::actors::protocol::registration::{patch_status, remove_pod, report_pod};
+use crate::actors::protocol::node_messages::{HeldPod, PodReport, WireMap, WirePod};
+use crate::actors::protocol::registration::{patch_pod_status, patch_status, remove_pod};
 use crate::actors::protocol::wire::{ToLeader, ToNode};
 use crate::control::EventFilter;
 use crate::env::clock::Clock;
@@ -64,15 +64,15 @@ const CHECK_INTERVAL_MS: u64 = 500;
 const RETRY_DELAY_MS: u64 = 500;
 /// The longest pause between two attempts to dial. It is short, because a node that comes back needs its pods soon.
 const DIAL_DELAY_MS_MAX: u64 = 1_000;
-/// The longest dial delay if the wrong node answers at a worker's address. An attacker with a join token can register
-/// hundreds of fake Nodes, and each dial costs a TLS handshake. A real worker is not delayed, because it gets a new
-/// session when it restarts.
+/// The longest dial delay if the wrong node answers at the address of a *worker* (a node that is not a Raft member).
+/// The delay is long because an attacker with a join token can register hundreds of fake Nodes, and each dial costs a
+/// TLS handshake. A real worker is not delayed, because it gets a new session when it restarts.
 const WRONG_NODE_DELAY_MS_MAX: u64 = 60_000;
 
-/// The maximum number of *held* pods, which a node still runs from an earlier epoch. Real nodes have far fewer.
+/// The maximum number of *held* pods: pods that a node still runs from an earlier epoch (generation of the cluster).
 const HELD_PODS_MAX: usize = 10_000;
 
-/// The maximum number of messages queued for the node. An assignment with all its frames is one message. If the queue
+/// The maximum number of messages queued for the node. All frames of one [`Assign`] count as one message. If the queue
 /// is full, it is cheaper to reconnect and send everything again.
 const QUEUED_MESSAGES_MAX: usize = 1_024;
 
@@ -86,15 +86,16 @@ pub(super) struct Assign {
     /// New, changed or deleted objects that the node's pods read, such as ConfigMaps and Secrets.
     pub(super) maps: Vec<WireMap>,
     /// New or changed pods.
-    pub(super) upsert: Vec<WireAssignment>,
+    pub(super) upsert: Vec<WirePod>,
     /// UIDs of pods that the node must no longer run.
     pub(super) remove: Vec<String>,
     /// Whether to poll the node at once, because pods in this assignment wait for a lease.
     pub(super) poll: bool,
 }
 
-/// Grants the node a lease, which allows the node to run unique pods for a limited time. Sent after the node's
-/// description has arrived and a quorum has confirmed the leader. Ignored if the session is not open.
+/// Grants the node a lease, which allows it to run *unique* pods for a limited time. A unique pod must never run on two
+/// machines at once. Sent after the node's description has arrived and a quorum has confirmed the leader. Ignored if
+/// the session is not open.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct GrantLease {
@@ -111,21 +112,21 @@ pub(super) struct CloseSession;
 
 /// Identifies the node, and the leader that connects to it.
 #[derive(Clone)]
-pub(super) struct Target {
+pub(super) struct SessionTarget {
     pub(super) name: String,
     pub(super) id: PeerId,
     pub(super) address: String,
     /// The join token of the node, if the node is a worker.
     pub(super) token: Option<String>,
-    /// The address range of the node's pods, according to the store.
-    pub(super) pod_range: Option<String>,
+    /// The address ranges of the node's pods, according to the store.
+    pub(super) node_pod_cidrs: Option<String>,
     /// The address ranges of all pods in the cluster.
-    pub(super) pod_cidr: Option<String>,
+    pub(super) cluster_pod_cidrs: Option<String>,
     pub(super) machine: Machine,
     pub(super) cluster: ClusterId,
     pub(super) term: Term,
     /// The leader's own peer address.
-    pub(super) leader: String,
+    pub(super) leader_address: String,
     /// Whether the node is ready according to the store.
     pub(super) ready: bool,
     /// When the node's machine will be terminated, according to the store.
@@ -138,29 +139,29 @@ pub(super) struct SessionDependencies {
     pub(super) clock: Rc<dyn Clock>,
     pub(super) entropy: Entropy,
     pub(super) submit: Recipient<Submit>,
-    pub(super) ready: Recipient<SessionReady>,
-    pub(super) replies: Recipient<NodeReplied>,
+    pub(super) on_ready: Recipient<SessionReady>,
+    pub(super) on_reply: Recipient<NodeReplied>,
     pub(super) last_contact: Recipient<NodeContact>,
     pub(super) metrics: ClusterMetrics,
 }
 
 /// The actor for the leader's session with one node.
 pub(super) struct NodeSession {
-    target: Target,
+    target: SessionTarget,
     deps: SessionDependencies,
     /// The open connection. Dropping this sender closes it, and then the session dials again.
     outbox: Option<mpsc::Sender<Vec<ToNode>>>,
     opened_at: Instant,
     backoff: Backoff,
     /// Whether all the node's pods were sent on the open connection. Partial updates are sent only after that.
-    has_full_set: bool,
+    has_sent_all_pods: bool,
     last_heard: Instant,
     readiness: Readiness,
     /// The status that was last written from the node's own description.
     last_status: Option<Value>,
     clock_skew: ClockSkewMonitor,
     usage_meter: UsageMeter,
-    pod_meter: PodMeter,
+    pod_usage_meter: PodUsageMeter,
     /// The newest unwritten report of each pod, by UID.
     pending_reports: BTreeMap<String, PodReport>,
     /// The Node's status to write, if any.
@@ -172,7 +173,7 @@ pub(super) struct NodeSession {
     held_pods: Vec<HeldPod>,
     /// Rate-limits the Events about pods.
     event_filter: EventFilter,
-    /// When the node's machine will be terminated, as this session last wrote it.
+    /// When the node's machine will be terminated. This is the value that this session last wrote to the Node object.
     terminates_at: Option<Timestamp>,
     /// The task that writes `terminates_at` to the Node object.
     notice_task: Option<SpawnHandle>,
@@ -198,7 +199,7 @@ struct WriteFinished {
 }
 
 impl NodeSession {
-    pub(super) fn new(target: Target, deps: SessionDependencies) -> Self {
+    pub(super) fn new(target: SessionTarget, deps: SessionDependencies) -> Self {
         Self {
             readiness: Readiness {
                 written: target.ready,
@@ -210,12 +211,12 @@ impl NodeSession {
             outbox: None,
             opened_at: Instant::now(),
             backoff: Backoff::default(),
-            has_full_set: false,
+            has_sent_all_pods: false,
             last_heard: Instant::now(),
             last_status: None,
             clock_skew: ClockSkewMonitor::default(),
             usage_meter: UsageMeter::default(),
-            pod_meter: PodMeter::default(),
+            pod_usage_meter: PodUsageMeter::default(),
             pending_reports: BTreeMap::new(),
             pending_status: None,
             is_writing: false,
@@ -253,28 +254,27 @@ impl NodeSession {
                     cluster: self.target.cluster,
                     term: self.target.term,
                     to: self.target.id,
-                    leader: self.target.leader.clone(),
-                    pod_range: self.target.pod_range.clone(),
+                    leader: self.target.leader_address.clone(),
+                    pod_range: self.target.node_pod_cidrs.clone(),
                 });
                 let listening = listen(inbox, ctx.address(), self.guard.is_some());
                 ctx.spawn(listening.into_actor(self));
             }
             Err(error) => {
                 tracing::debug!(node = self.target.name, %error, "cannot reach a node");
-                // A member is always dialled again soon. If a restarted member heard from no leader, it could
-                // bootstrap a second cluster.
+                // Only a worker gets the long delay, which grows with its silence. A Raft member must be dialled again
+                // soon: if a restarted member heard from no leader, it could bootstrap a second cluster.
                 let is_wrong_node = error == DialError::OtherNode && self.target.token.is_some();
-                let limit_ms = u64::from(is_wrong_node) * WRONG_NODE_DELAY_MS_MAX;
-                // After a wrong node has answered, the delay grows with the silence. Otherwise the limit is 0.
-                let silence = self.last_heard.elapsed();
-                self.reconnect_later(silence.min(Duration::from_millis(limit_ms)), ctx);
+                let limit = Duration::from_millis(WRONG_NODE_DELAY_MS_MAX);
+                let long_delay = is_wrong_node.then(|| self.last_heard.elapsed().min(limit));
+                self.reconnect_later(long_delay.unwrap_or(Duration::ZERO), ctx);
             }
         }
     }
 
     fn reconnect_later(&mut self, delay_min: Duration, ctx: &mut Context<Self>) {
         self.outbox = None;
-        self.has_full_set = false;
+        self.has_sent_all_pods = false;
         self.held_pods.clear();
         let delay = self
             .backoff
@@ -331,7 +331,7 @@ impl NodeSession {
     fn now_text(&self) -> String {
         self.deps
             .clock
-            .wall()
+            .wall_time()
             .strftime("%Y-%m-%dT%H:%M:%SZ")
             .to_string()
     }
@@ -382,7 +382,7 @@ fn report_request(report: &PodReport) -> Result<Request, serde_json::Error> {
         return Ok(remove_pod(&key, &report.uid));
     }
     let status = Value::Object(serde_json::from_slice(&report.status)?);
-    Ok(report_pod(&key, &report.uid, status))
+    Ok(patch_pod_status(&key, &report.uid, status))
 }
 
 /// The reason in a response with the HTTP status 413. A retry fails in the same way until the object changes.
@@ -449,14 +449,14 @@ impl Handler<Received> for NodeSession {
         };
         self.last_heard = Instant::now();
         self.deps.last_contact.do_send(NodeContact(self.target.id));
-        // The sequence number is 0 only if the node runs a version without leases.
+        // `number` is the description's sequence number. It is 0 only if the node runs a version without leases.
         if let ToLeader::Opened(description) | ToLeader::Alive(description) = &message
             && description.number > 0
         {
-            self.deps.replies.do_send(NodeReplied {
+            self.deps.on_reply.do_send(NodeReplied {
                 name: self.target.name.clone(),
                 id: self.target.id,
-                home: format!("{} at {}", self.target.machine.boot, self.target.address),
+                location: format!("{} at {}", self.target.machine.boot_id, self.target.address),
                 number: description.number,
             });
         }
@@ -474,13 +474,13 @@ impl Handler<Received> for NodeSession {
                 self.store_description(&description, ctx);
                 let (name, id) = (self.target.name.clone(), self.target.id);
                 let held = std::mem::take(&mut self.held_pods);
-                self.deps.ready.do_send(SessionReady { name, id, held });
+                self.deps.on_ready.do_send(SessionReady { name, id, held });
             }
             ToLeader::Alive(description) => {
                 self.usage_meter
                     .observe(&self.target.name, &description, &self.deps.metrics);
-                let at_ms = self.deps.clock.wall().as_millisecond();
-                if let Some(usage) = self.pod_meter.measure(&description, at_ms) {
+                let at_ms = self.deps.clock.wall_time().as_millisecond();
+                if let Some(usage) = self.pod_usage_meter.measure(&description, at_ms) {
                     let node = self.target.name.clone();
                     let nodes = &self.deps.metrics.usage;
                     nodes.send_modify(|nodes| drop(nodes.insert(node, Arc::new(usage))));
@@ -507,8 +507,8 @@ impl Handler<Assign> for NodeSession {
 
     fn handle(&mut self, assign: Assign, _: &mut Self::Context) {
         let (full, mut upsert, remove) = (assign.full, assign.upsert, assign.remove);
-        self.has_full_set = self.outbox.is_some() && (self.has_full_set || full);
-        if self.has_full_set {
+        self.has_sent_all_pods = self.outbox.is_some() && (self.has_sent_all_pods || full);
+        if self.has_sent_all_pods {
             if let Some(guard) = &mut self.guard {
                 guard.record_sent(full, &mut upsert, &remove);
                 let changed = if full { &[][..] } else { &upsert[..] };
@@ -530,7 +530,7 @@ impl Handler<GrantLease> for NodeSession {
     type Result = ();
 
     fn handle(&mut self, GrantLease { number, start }: GrantLease, _: &mut Self::Context) {
-        if self.has_full_set {
+        if self.has_sent_all_pods {
             self.send(ToNode::Lease { number, start });
         }
     }

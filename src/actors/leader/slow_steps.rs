@@ -1,7 +1,7 @@
 //! [`SlowStepDetector`] decides whether the work of the controllers or the scheduler is too slow for Raft's thread.
 //!
-//! A *step* is one piece of that work, such as one reconciliation or one plan. Steps are slow in a large cluster. They
-//! can also be slow with a few objects that are large or affect each other.
+//! A *step* is one piece of that work, such as one reconciliation or one run of the scheduler. Steps are slow in a
+//! large cluster. In a small cluster, steps can be slow if the objects are large or affect each other.
 
 use std::time::Duration;
 
@@ -20,15 +20,15 @@ pub(super) struct SlowStepDetector {
 
 impl SlowStepDetector {
     /// Records how long a step took.
-    pub(super) fn record_step(&mut self, took: Duration, now: Duration) {
-        if took >= SLOW_STEP_THRESHOLD {
+    pub(super) fn record_step(&mut self, step_duration: Duration, now: Duration) {
+        if step_duration >= SLOW_STEP_THRESHOLD {
             self.slow_until = now + OFFLOAD_PERIOD;
         }
     }
 
     /// Returns the work size to pass to [`WorkerThreads::run`](crate::env::worker_threads::WorkerThreads::run).
     /// Normally the size is `bytes`, the caller's estimate. After a slow step, the size is raised to
-    /// [`LONG_BYTES_MIN`], so that the work runs on another thread.
+    /// [`LONG_BYTES_MIN`], the smallest size for which `run` uses another thread.
     pub(super) fn work_size(&self, bytes: usize, now: Duration) -> usize {
         if now < self.slow_until {
             bytes.max(LONG_BYTES_MIN)

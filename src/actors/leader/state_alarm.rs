@@ -1,4 +1,5 @@
-//! [`StateAlarm`] logs and writes Events when the cluster's state reaches its size quota, and when it has space again.
+//! [`StateAlarm`] writes a log line and an Event when the cluster's state reaches its size quota, and again when the
+//! state has free space.
 //!
 //! The alarm is like etcd's `NOSPACE` alarm, but clears itself. The alarm does not reject writes. Instead,
 //! `raft/state_quota.rs` checks each write, so a small write may still succeed while the alarm is on.
@@ -36,7 +37,7 @@ pub struct StateAlarm {
     quota_metrics: QuotaMetrics,
     timer: Option<SpawnHandle>,
     /// The numbers of refused writes at the last check.
-    refused: RefusedWrites,
+    refusals: RefusedWrites,
     /// The last time at which the state was too full, on the node's clock. `None` while the alarm is off.
     last_full_at: Option<Duration>,
 }
@@ -55,7 +56,7 @@ impl StateAlarm {
             entropy,
             quota_metrics,
             timer: None,
-            refused: RefusedWrites::default(),
+            refusals: RefusedWrites::default(),
             last_full_at: None,
         }
     }
@@ -66,18 +67,18 @@ impl StateAlarm {
             self.quota_metrics.used.get() as u64,
             self.quota_metrics.quota.get() as u64,
         );
-        let refused_before = std::mem::replace(&mut self.refused, self.quota_metrics.refused());
+        let old_refusals = std::mem::replace(&mut self.refusals, self.quota_metrics.refused());
         let is_above = |percent: u64| quota > 0 && used * 100 >= quota * percent;
         let usage_text = format!(
             "the cluster's state takes {} of {} MiB",
             used >> 20,
             quota >> 20
         );
-        let is_full = self.refused != refused_before || is_above(STATE_FULL_PERCENT);
+        let is_full = self.refusals != old_refusals || is_above(STATE_FULL_PERCENT);
         match self.last_full_at {
             None if is_full => {
                 self.last_full_at = Some(now);
-                let cause = if self.refused.memory > refused_before.memory {
+                let cause = if self.refusals.memory > old_refusals.memory {
                     "the leader's process has nearly used up its memory"
                 } else {
                     &usage_text
@@ -112,7 +113,7 @@ impl StateAlarm {
             kind: "Namespace",
             meta: &meta,
         };
-        let now = self.clock.wall();
+        let now = self.clock.wall_time();
         let event = event(source, level, reason, message, now, &mut self.entropy);
         self.submit.do_send(Submit(vec![event]));
     }
@@ -126,7 +127,7 @@ impl Handler<BecameLeader> for StateAlarm {
     type Result = ();
 
     fn handle(&mut self, _: BecameLeader, ctx: &mut Self::Context) {
-        self.refused = self.quota_metrics.refused();
+        self.refusals = self.quota_metrics.refused();
         self.last_full_at = None;
         let timer = self.timer.replace(every(ctx, CHECK_INTERVAL, Self::check));
         assert!(timer.is_none(), "`BecameLeader` arrived twice in a row");
@@ -163,7 +164,7 @@ mod tests {
     use crate::resource::{Reply, Status, Verb};
     use crate::store::View;
 
-    /// Receives Events, and passes on their reasons.
+    /// Receives Events, and sends the `reason` field of each Event to a channel.
     struct EventRecorder(mpsc::UnboundedSender<String>);
 
     impl Actor for EventRecorder {
@@ -181,7 +182,7 @@ mod tests {
                 let name = event["metadata"]["name"].as_str().unwrap();
                 assert!(
                     name.starts_with("kube-system."),
-                    "the Event's name should have the prefix by which the quota recognises it"
+                    "the quota check recognises the alarm's Events by this prefix"
                 );
                 assert_eq!(event["metadata"]["namespace"], "default");
                 let reason = event.get("reason").and_then(Value::as_str);

@@ -1,4 +1,4 @@
-//! [`PodMeter`] computes the current CPU usage of containers from their cumulative CPU time.
+//! [`PodUsageMeter`] computes the current CPU usage of a node and its containers from their cumulative CPU time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -24,15 +24,15 @@ struct Sample {
 
 /// Measures the usage of one node and its pods.
 #[derive(Default)]
-pub(super) struct PodMeter {
+pub(super) struct PodUsageMeter {
     /// The samples, oldest first. The first is about [`WINDOW`] old.
     samples: VecDeque<Sample>,
 }
 
-impl PodMeter {
-    /// Computes the usage of the node and its pods from the node's newest description. A container is left out if it is
-    /// too new to have an earlier sample. `at_ms` is the current wall-clock time. Returns `None` if the description has
-    /// no usage.
+impl PodUsageMeter {
+    /// Computes the usage of the node and its pods from the node's newest report, `description`. A container is left
+    /// out if it is too new to have an earlier sample. `at_ms` is the current wall-clock time. Returns `None` if the
+    /// description has no usage.
     pub(super) fn measure(
         &mut self,
         description: &NodeDescription,
@@ -80,17 +80,17 @@ impl PodMeter {
         Some(usage)
     }
 
-    /// Returns the CPU time used per second, since the oldest sample for which `sampled_nanos` returns a value. `nanos`
-    /// is the current cumulative CPU time. Samples with a value above `nanos` are skipped, because the counter of a
-    /// restarted container begins at zero.
+    /// Returns the average CPU time per second since the oldest usable sample. `current_nanos` is the cumulative CPU
+    /// time now, and `sampled_nanos` reads the same counter from a sample. A sample is not usable if its counter is
+    /// missing or is above `current_nanos`, which happens after a container has restarted.
     fn cpu_rate(
         &self,
         now: Instant,
-        nanos: u64,
+        current_nanos: u64,
         sampled_nanos: impl Fn(&Sample) -> Option<u64>,
     ) -> Option<u64> {
         self.samples.iter().find_map(|sample| {
-            let used = nanos.checked_sub(sampled_nanos(sample)?)?;
+            let used = current_nanos.checked_sub(sampled_nanos(sample)?)?;
             let seconds = (now - sample.at).as_secs_f64();
             (seconds > 0.0).then(|| (used as f64 / seconds) as u64)
         })
@@ -148,7 +148,7 @@ mod tests {
     #[actix::test]
     async fn cumulative_cpu_time_is_converted_to_a_recent_rate() {
         tokio::time::pause();
-        let mut meter = PodMeter::default();
+        let mut meter = PodUsageMeter::default();
         let first = meter.measure(&description(0, "c"), 0).unwrap();
         assert!(first.pods.is_empty(), "one measurement should give no rate");
         // The container uses half a CPU: 1 s of CPU time in every 2 s.
@@ -165,7 +165,7 @@ mod tests {
                 (usage.pods["u"]["c"], usage.machine),
                 (expected, Some(expected))
             );
-            // Samples are 6 s apart here. The oldest sample is kept until the second oldest is older than `WINDOW`.
+            // The window may be longer than `WINDOW` by up to two sample intervals, which are 6 s each in this test.
             assert!(usage.window_ms <= 27_000, "{}", usage.window_ms);
         }
         // The container is idle from now on, and the rate soon shows that.

@@ -1,13 +1,13 @@
-//! Decides which process may use a node's name. Only one process has the name at a time. Processes are distinguished by
-//! their incarnation ids. This module does no I/O.
+//! Decides which process may use a node's name. Only one process has the name at a time. Each process of a node is
+//! called an *incarnation*, and has an id of its own. This module does no I/O.
 //!
 //! The process that currently has the name is the *holder*. If a later process on the same machine gets the name, the
 //! cluster treats the holder as proven dead. The holder's vote is reassigned at once, and a recovery from a lost
-//! majority may assume that the holder is dead. So these rules ensure that the holder really is dead, as far as the
-//! leader can check:
+//! majority may assume that the holder is dead. So the leader uses the following rules to check that the holder really
+//! is dead:
 //!
 //! - If a new process listens at the holder's address, the holder is dead, because two processes cannot share an
-//!   address. So a restart at the same address does not have to wait. A worker must prove its address by responding
+//!   address. So a restart at the same address does not have to wait. A worker (a node with only a join token) must prove its address by responding
 //!   there, because an attacker could report a false address and machine id to get another worker's pods.
 //! - A new process on the holder's machine, at another address, is rejected while the holder responds or was in contact
 //!   recently. The holder may only be slow, and may be the leader and have running pods. The new process has nothing to
@@ -46,7 +46,7 @@ pub(super) struct Holder {
     pub(super) contact: Contact,
     /// Whether the leader has had contact with the holder recently.
     pub(super) has_recent_contact: bool,
-    /// Whether the holder is the leader, which is the process that makes this decision.
+    /// Whether the holder is the leader, and so is the process that runs this check.
     pub(super) is_leader: bool,
 }
 
@@ -61,10 +61,10 @@ impl Holder {
         self.is_on_machine_of(request) && (request.is_rejoin || !self.is_at_address_of(request))
     }
 
-    /// Returns the *occupant*: the process at the holder's address. `id` and `contact` are those of the process that
-    /// answered the probe. Members' certificates contain no node name, so an attacker on the network can redirect the
-    /// probe to a process with another address. Such an answer does not prove that the holder is gone, so the result is
-    /// `None`.
+    /// Returns the *occupant*: the process at the holder's address. `id` and `contact` describe the process that
+    /// answered the probe. Returns `None` if that process is not the holder and has another address. An attacker on the
+    /// network may have redirected the probe, which TLS cannot detect, because members' certificates contain no node
+    /// name.
     pub(super) fn occupant(&self, id: PeerId, contact: &Contact) -> Option<PeerId> {
         (id == self.id || contact.address == self.contact.address).then_some(id)
     }
@@ -127,6 +127,7 @@ impl Holder {
         Status::new(503, "ServiceUnavailable", reason)
     }
 
+    /// The error if the holder is alive. `holder_kind` describes the holder in the message, for example as "machine".
     fn name_taken_error(&self, request: &Admit, holder_kind: &str) -> Status {
         let (name, address) = (&request.contact.name, &self.contact.address);
         let reason = format!(
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_living_holder_keeps_its_name() {
+    fn a_new_process_gets_the_name_only_if_the_holder_is_dead() {
         let holder_is_leader = Case {
             is_leader: true,
             ..RESTART
@@ -258,7 +259,7 @@ mod tests {
         };
         let cases = [
             (
-                "a restart in place needs no probe",
+                "a restart at the same address needs no probe",
                 RESTART,
                 (ADMITTED, NO_PROBE),
             ),
@@ -318,7 +319,7 @@ mod tests {
         };
         let cases = [
             (
-                "a restart in place",
+                "a restart at the same address",
                 with_occupant(worker, NEWCOMER),
                 (ADMITTED, PROBE),
             ),
@@ -356,11 +357,11 @@ mod tests {
 
     #[test]
     fn returning_node_whose_name_was_taken_over_is_superseded() {
-        let elsewhere = Case {
+        let on_other_machine = Case {
             is_rejoin: true,
             ..OTHER_MACHINE
         };
-        let moved = Case {
+        let at_other_address = Case {
             is_rejoin: true,
             ..OTHER_ADDRESS
         };
@@ -375,8 +376,16 @@ mod tests {
                 RETURNING,
                 (UNDECIDED, PROBE),
             ),
-            ("the holder had another address", moved, (SUPERSEDED, PROBE)),
-            ("on another machine", elsewhere, (SUPERSEDED, NO_PROBE)),
+            (
+                "the holder had another address",
+                at_other_address,
+                (SUPERSEDED, PROBE),
+            ),
+            (
+                "on another machine",
+                on_other_machine,
+                (SUPERSEDED, NO_PROBE),
+            ),
             (
                 "the returning process responds",
                 with_occupant(RETURNING, NEWCOMER),

@@ -25,7 +25,7 @@ const JOIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The delay before a failed renewal is retried. The old certificate is still valid for many hours.
 const RENEW_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// The state that a worker needs to get and renew its certificate.
+/// Gets a worker's first certificate, and renews the certificate periodically.
 pub struct CertificateRenewer {
     token: JoinToken,
     join_request: JoinRequest,
@@ -63,7 +63,7 @@ impl CertificateRenewer {
         let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
         let network =
             TlsNetwork::for_worker(env.network.clone(), &credentials, clock, entropy.clone());
-        let mut worker = Self {
+        let mut renewer = Self {
             token,
             join_request,
             seeds,
@@ -73,8 +73,8 @@ impl CertificateRenewer {
         };
         let mut last_reason = String::new();
         loop {
-            let seeds = worker.seeds.clone();
-            match worker.obtain_certificate(&seeds).await {
+            let seeds = renewer.seeds.clone();
+            match renewer.obtain_certificate(&seeds).await {
                 Ok(()) => break,
                 Err(CertificateError::Refused(reason)) => {
                     return Err(JoinError::Refused(reason));
@@ -88,8 +88,8 @@ impl CertificateRenewer {
             sleep(JOIN_RETRY_DELAY).await;
         }
         info!("joins as a worker, without the cluster's secret");
-        env.network = worker.network.clone();
-        Ok(worker)
+        env.network = renewer.network.clone();
+        Ok(renewer)
     }
 
     /// Asks these members in turn until a member issues a certificate. Then installs the certificate.
@@ -129,14 +129,15 @@ impl CertificateRenewer {
         Ok(())
     }
 
-    /// Renews the certificate until the node stops.
-    pub fn spawn_renewal(mut self, replicas: Recipient<FindReplicas>) {
+    /// Renews the certificate periodically until the node stops. `member_finder` returns the current members'
+    /// addresses.
+    pub fn spawn_renewal(mut self, member_finder: Recipient<FindReplicas>) {
         tokio::task::spawn_local(async move {
             loop {
                 sleep(self.renew_after).await;
                 // Ask the current members first, because the seeds may be gone. No answer means that this node is
                 // stopping.
-                let mut members = replicas.send(FindReplicas).await.unwrap_or_default();
+                let mut members = member_finder.send(FindReplicas).await.unwrap_or_default();
                 members.extend(self.seeds.iter().cloned());
                 if let Err(reason) = self.obtain_certificate(&members).await {
                     warn!(%reason, "this node's certificate was not renewed");

@@ -1,5 +1,5 @@
-//! Asks the cloud about silent members. A member's process is proven dead if its machine was stopped or deleted after
-//! the process started.
+//! Asks the cloud provider whether the machines of silent (unresponsive) Raft members still run. A member's process is
+//! proven dead if its machine was stopped or deleted after the process started.
 //!
 //! Members that respond are not looked up, because they are alive whatever the cloud reports. If the cloud does not
 //! respond in time, no member is declared dead.
@@ -51,7 +51,7 @@ pub(crate) async fn gone_members<Id: Ord + Display>(
     join_all(queries).await.into_iter().flatten().collect()
 }
 
-/// The instance statuses that the leader has received from the cloud.
+/// Queries the cloud for the leader, and remembers which members' instances are gone.
 pub(super) struct InstanceStatuses {
     cloud: Rc<dyn Cloud>,
     /// Members whose instance is gone.
@@ -61,7 +61,7 @@ pub(super) struct InstanceStatuses {
 }
 
 impl InstanceStatuses {
-    /// Creates an empty table.
+    /// Creates a value in which no member is known to be gone.
     pub(super) fn new(cloud: Rc<dyn Cloud>) -> Self {
         Self {
             cloud,

@@ -17,23 +17,23 @@ use crate::raft::{ClusterId, Configuration, PeerId};
 const REQUEST_TIMEOUT_MS: u64 = 1_000;
 
 /// How long seeds without a cluster wait before they bootstrap a new cluster. All seeds may have restarted while their
-/// old cluster is still alive on other nodes. The old cluster's leader connects to a restarted node within 2 s (1 s for
-/// dialling and a 1 s pause, see `leader/session.rs`). An election may take another second.
+/// old cluster is still alive on other nodes. The delay gives the old cluster's leader time to connect to the seeds.
+/// The leader needs up to 2 s (see `leader/session.rs`), and an election may take another second.
 const BOOTSTRAP_DELAY_MS: u64 = 3_000;
 
-/// Makes a node wait until it has been ready to bootstrap a cluster for [`BOOTSTRAP_DELAY_MS`] without interruption.
+/// Delays a bootstrap until the node has been ready for it during [`BOOTSTRAP_DELAY_MS`], without interruption.
 #[derive(Debug, Default)]
 pub(super) struct BootstrapDelay {
-    since: Option<Instant>,
+    ready_since: Option<Instant>,
 }
 
 impl BootstrapDelay {
     /// Whether the node must still wait. `is_ready` says whether the node is ready to bootstrap a cluster. If the node
     /// is not ready, this returns false, and the delay starts from the beginning next time.
     pub(super) fn must_wait(&mut self, is_ready: bool) -> bool {
-        let since = self.since.take().unwrap_or_else(Instant::now);
-        self.since = is_ready.then_some(since);
-        is_ready && since.elapsed() < Duration::from_millis(BOOTSTRAP_DELAY_MS)
+        let ready_since = self.ready_since.take().unwrap_or_else(Instant::now);
+        self.ready_since = is_ready.then_some(ready_since);
+        is_ready && ready_since.elapsed() < Duration::from_millis(BOOTSTRAP_DELAY_MS)
     }
 }
 
@@ -61,7 +61,7 @@ pub(super) async fn ask_identity(rpc_client: &Addr<RpcClient>, address: &str) ->
 
 /// The seeds' replies to the request to form a new cluster.
 #[derive(Debug, Default)]
-pub(super) struct FormReplies {
+pub(super) struct BootstrapReplies {
     /// The seeds that have agreed to join the new cluster.
     pub(super) accepted: Vec<PeerId>,
     /// Whether a seed refused because it knows of a running cluster.
@@ -72,12 +72,12 @@ pub(super) struct FormReplies {
 pub(crate) const VETO_CODE: u16 = 409;
 
 /// Asks these nodes to become members of a new cluster.
-pub(super) async fn ask_to_form(
+pub(super) async fn ask_to_join_new_cluster(
     rpc_client: Addr<RpcClient>,
     others: BTreeMap<PeerId, String>,
     cluster: ClusterId,
     configuration: Configuration,
-) -> FormReplies {
+) -> BootstrapReplies {
     let requests = others.into_iter().map(async |(id, address)| {
         let request = RpcRequest {
             address,
@@ -89,7 +89,7 @@ pub(super) async fn ask_to_form(
         };
         (id, rpc_client.send(request).await)
     });
-    let mut replies = FormReplies::default();
+    let mut replies = BootstrapReplies::default();
     for (id, answer) in futures::future::join_all(requests).await {
         match answer {
             Ok(Ok(Answer::Bootstrapped)) => replies.accepted.push(id),
@@ -120,7 +120,7 @@ pub(super) fn first_configuration(
     configuration
 }
 
-/// Whether all seeds have answered.
+/// Whether all seeds have answered. `identities` holds the answers, by seed address.
 pub(super) fn all_have_answered(seeds: &[String], identities: &BTreeMap<String, Identity>) -> bool {
     silent_seeds(seeds, identities).next().is_none()
 }
@@ -141,7 +141,8 @@ pub(super) fn seed_conflict(identities: &BTreeMap<String, Identity>) -> Option<S
 
 /// Returns an error text if one process responds at two seed addresses. A certificate contains no address, so an
 /// attacker on the network could redirect a node's requests back to the node itself. The node would then conclude that
-/// no seed has a cluster, and would replace the running cluster with a snapshot from the archive.
+/// no seed has a cluster, and would replace the running cluster with a snapshot from the archive (the backups in the
+/// object store).
 fn duplicate_process(identities: &BTreeMap<String, Identity>) -> Option<String> {
     let mut address_by_id: BTreeMap<PeerId, &str> = BTreeMap::new();
     identities.iter().find_map(|(address, identity)| {

@@ -38,10 +38,11 @@ mod tests;
 
 /// `--init` waits this long for seeds that do not answer, because one of them may know a cluster.
 const INIT_TIMEOUT_MS: u64 = 5_000;
-/// `--init` waits this long for other seeds that are bootstrapping a cluster. Within this time, such a seed has claimed
-/// an epoch or has given up (`archive.rs`). The limit is needed because such a seed may wait forever for a dead seed.
+/// `--init` waits this long for a *rival*: another seed that is bootstrapping a cluster. The time is enough for a rival
+/// to reserve its epoch in the archive (the object store). The wait is limited because a rival may be stuck forever,
+/// waiting for a dead seed.
 const INIT_RIVAL_WAIT_MS: u64 = 60_000;
-/// Pause between two rounds of asking the seeds.
+/// The pause between two rounds. In a *round*, this node asks every seed for its identity and its cluster.
 const ROUND_INTERVAL_MS: u64 = 250;
 /// How long a cluster counts as alive after its leader tried to reach an earlier process of this node. A leader retries
 /// at least every 2 s, and a new leader tries as soon as it is elected. The value is three times the silence after
@@ -50,8 +51,8 @@ const LEADER_CONTACT_TTL_MS: u64 = 30_000;
 /// A node that had no session with a leader for this long asks for admission again.
 const REJOIN_DELAY_MS: u64 = 5_000;
 
-/// Joins this epoch if it is later than the node's current epoch. Sent when the epoch's leader connects to this node,
-/// or when this node starts the epoch.
+/// Joins this epoch (generation of the cluster) if it is later than the node's current epoch. Sent when the epoch's
+/// leader connects to this node, or when this node starts the epoch.
 #[derive(Message, Clone, Copy)]
 #[rtype(result = "()")]
 pub struct EnterEpoch(pub ClusterId);
@@ -130,7 +131,7 @@ pub struct Joiner {
     new_cluster: Option<(ClusterId, Configuration)>,
     started: Instant,
     bootstrap_delay: BootstrapDelay,
-    /// The address ("" if unknown) of the leader that tried to reach an earlier incarnation of this node, and when.
+    /// The address ("" if unknown) of a leader that tried to reach an earlier process of this node, and the time.
     leader_contact: Option<(String, Instant)>,
     /// The number of attempts to join so far. Each attempt asks a different seed.
     join_attempts: usize,
@@ -155,7 +156,7 @@ enum Action {
     Bootstrap,
     /// Start a new bootstrap attempt, because no seed accepted the last attempt and some seeds have restarted since.
     RestartBootstrap,
-    /// Abandon the outdated bootstrap attempt, because another node is about to bootstrap a cluster.
+    /// Abandon this node's outdated bootstrap attempt, because another node is about to bootstrap a cluster.
     Yield,
     /// Log this error instead of bootstrapping, because two seed addresses lead to the same node name or process.
     Refuse(String),
@@ -203,7 +204,7 @@ impl Joiner {
         }
     }
 
-    /// Sets the source of the pod gateway's address, so that the node requests the range that its pods already use.
+    /// Sets the channel that provides `gateway`. The node sends that address to keep the IP range that its pods use.
     #[must_use]
     pub fn with_pod_gateway(self, gateway: watch::Receiver<Option<Gateway>>) -> Self {
         Self { gateway, ..self }
@@ -323,10 +324,11 @@ impl Joiner {
                     .unwrap_or_else(|| self.fallback_address()),
             );
         }
-        let attempt = self.new_cluster.as_ref().map(|(cluster, _)| cluster.id);
-        let is_foreign =
-            |identity: &Identity| cluster_of(identity).is_some() && cluster_of(identity) != attempt;
-        if let Some(address) = self.seed_to_join(identities, is_foreign) {
+        let attempt_id = self.new_cluster.as_ref().map(|(cluster, _)| cluster.id);
+        let in_other_cluster = |identity: &Identity| {
+            cluster_of(identity).is_some() && cluster_of(identity) != attempt_id
+        };
+        if let Some(address) = self.seed_to_join(identities, in_other_cluster) {
             return Action::Join(address);
         }
         // If a leader tries to reach this node or a seed, the leader's cluster is still alive on other nodes.
@@ -338,10 +340,10 @@ impl Joiner {
         let none_has_cluster = identities
             .values()
             .all(|identity| identity.cluster.is_none());
-        // If the object store is slow, another seed may start an epoch long after claiming it in the archive.
+        // Wait for a rival. If the archive is slow, the rival may start its epoch long after reserving it.
         let has_rival = self.other_bootstrappers(identities).next().is_some();
-        let yield_limit = Duration::from_millis(INIT_RIVAL_WAIT_MS);
-        let should_yield = !self.config.init || self.started.elapsed() < yield_limit;
+        let rival_wait_limit = Duration::from_millis(INIT_RIVAL_WAIT_MS);
+        let should_yield = !self.config.init || self.started.elapsed() < rival_wait_limit;
         if has_rival && should_yield && self.new_cluster.is_none() {
             return Action::Wait;
         }
@@ -360,13 +362,13 @@ impl Joiner {
             .filter(|identity| identity.contact.may_vote);
         let first = voters.next().or(identities.values().next());
         let is_first_seed = first.is_some_and(|identity| identity.id == own);
-        let has_new_seed = |(_, attempt): &(ClusterId, Configuration)| {
+        let has_new_id = |(_, attempt): &(ClusterId, Configuration)| {
             let mut current_ids = identities.values().map(|identity| identity.id);
             !current_ids.all(|id| attempt.contacts.contains_key(&id))
         };
-        // An attempt continues, unless all seeds have answered, none has accepted it, and a seed has restarted.
+        // An attempt continues until it is outdated: all seeds have answered, none has accepted, and one has a new id.
         match (&self.new_cluster, seed_conflict(identities)) {
-            (Some(attempt), _) if !(all_answered && none_has_cluster && has_new_seed(attempt)) => {
+            (Some(attempt), _) if !(all_answered && none_has_cluster && has_new_id(attempt)) => {
                 Action::Bootstrap
             }
             (Some(_), _) if has_rival => Action::Yield,
@@ -438,10 +440,10 @@ impl Joiner {
     }
 
     fn start_raft(&self, message: StartRaft) {
-        let (accepted, exit_reason) = (self.peer.send(message), self.exit_reason.clone());
+        let (reply, exit_reason) = (self.peer.send(message), self.exit_reason.clone());
         tokio::task::spawn_local(async move {
             // `false` means that the Raft peer has refused to start. No answer means that the node is stopping.
-            if accepted.await == Ok(false) {
+            if reply.await == Ok(false) {
                 let reason = "it promised a later epoch than its cluster's";
                 request_exit(&exit_reason, format!("{reason}: it must be started again"));
             }

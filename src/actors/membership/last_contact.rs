@@ -1,12 +1,13 @@
-//! [`LastContact`] records when each node last responded in its session with this leader. A node may become a member
-//! only if it responded recently.
+//! [`LastContact`] records when each node last responded in its session with this leader. A node may become a Raft
+//! member only if it responded recently.
 //!
 //! The Node's Ready condition is not enough. The condition stays true for ten seconds after the process dies, and for
-//! ten more seconds if the leader changes meanwhile. In that time, a dead node could be chosen instead of a living
-//! node.
+//! ten more seconds if the leader changes meanwhile. In that time, a dead node could be chosen as a member instead of a
+//! living node.
 //!
 //! When a member is removed, its last response is forgotten, because the member may have been removed for not
-//! responding. The node must then respond again. A living node does so within one poll interval.
+//! responding. The node must respond again before it can become a member again. A living node responds to the leader's
+//! next poll.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

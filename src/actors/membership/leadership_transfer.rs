@@ -25,11 +25,11 @@ pub enum Leaving {
     /// No shutdown is expected.
     #[default]
     No,
-    /// The node's machine may be paused or terminated soon. Leadership is transferred only once. Otherwise leadership
-    /// would move from node to node forever if all machines are at risk.
+    /// The node's machine may be paused or terminated soon. In this state, the node tries only one transfer. Otherwise
+    /// leadership would move from node to node forever if all machines are at risk.
     AtRisk,
     /// The node's machine has received a termination notice.
-    Announced,
+    TerminationAnnounced,
     /// The node's process is about to end.
     Now,
 }
@@ -39,7 +39,7 @@ pub enum Leaving {
 #[rtype(result = "()")]
 pub struct SetLeaving(pub Leaving);
 
-/// Whether this node is about to go away, and when it last tried to transfer leadership.
+/// Remembers whether this node is about to go away, and when it last tried to transfer leadership.
 #[derive(Debug, Default)]
 pub(super) struct ShutdownTransfer {
     leaving: Leaving,
@@ -85,8 +85,8 @@ impl ShutdownTransfer {
 /// Chooses the voter to which a leader transfers leadership. A voter qualifies if it has responded recently, is not
 /// known to have exited, and is not about to shut down. Of these voters, the one with the longest log is chosen.
 ///
-/// With [`Leaving::Now`], a voter with a termination notice also qualifies, because any transfer is better than an
-/// election.
+/// With [`Leaving::Now`], a voter with a termination notice also qualifies, because a transfer to such a voter is still
+/// faster than an election after a timeout.
 pub(super) fn choose_successor(
     status: &Status,
     candidates: &BTreeMap<PeerId, MemberCandidate>,
@@ -155,10 +155,10 @@ mod tests {
     async fn an_exiting_process_does_not_wait_after_a_failed_attempt() {
         tokio::time::pause();
         let mut transfer = ShutdownTransfer::default();
-        transfer.set_leaving(Leaving::Announced);
+        transfer.set_leaving(Leaving::TerminationAnnounced);
         assert!(!transfer.must_wait());
         transfer.on_attempt();
-        transfer.set_leaving(Leaving::Announced);
+        transfer.set_leaving(Leaving::TerminationAnnounced);
         assert!(
             transfer.must_wait(),
             "a repeated notice should not end the delay"
@@ -182,23 +182,35 @@ mod tests {
         transfer.set_leaving(Leaving::AtRisk);
         transfer.on_attempt();
         assert_eq!(transfer.leaving(), Leaving::No);
-        transfer.set_leaving(Leaving::Announced);
+        transfer.set_leaving(Leaving::TerminationAnnounced);
         transfer.on_attempt();
-        assert_eq!(transfer.leaving(), Leaving::Announced);
+        assert_eq!(transfer.leaving(), Leaving::TerminationAnnounced);
     }
 
     #[test]
     fn the_successor_is_responsive_up_to_date_and_not_leaving() {
-        use Leaving::{Announced, Now};
+        use Leaving::{Now, TerminationAnnounced};
         for (voters, leaving, expected) in [
-            (vec![(2, 8, 0, false), (3, 9, 0, false)], Announced, Some(3)),
-            (vec![(2, 9, 0, true), (3, 8, 0, false)], Announced, Some(3)),
             (
-                vec![(2, 9, 600, false), (3, 8, 0, false)],
-                Announced,
+                vec![(2, 8, 0, false), (3, 9, 0, false)],
+                TerminationAnnounced,
                 Some(3),
             ),
-            (vec![(2, 9, 0, true), (3, 9, 0, true)], Announced, None),
+            (
+                vec![(2, 9, 0, true), (3, 8, 0, false)],
+                TerminationAnnounced,
+                Some(3),
+            ),
+            (
+                vec![(2, 9, 600, false), (3, 8, 0, false)],
+                TerminationAnnounced,
+                Some(3),
+            ),
+            (
+                vec![(2, 9, 0, true), (3, 9, 0, true)],
+                TerminationAnnounced,
+                None,
+            ),
             (vec![(2, 9, 0, true), (3, 9, 0, true)], Now, Some(2)),
             (vec![(2, 9, 0, true), (3, 8, 0, false)], Now, Some(3)),
             (vec![], Now, None),

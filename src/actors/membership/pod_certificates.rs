@@ -1,5 +1,5 @@
-//! Handles a node's request for a pod certificate on the leader: creates the PodCertificateRequest, and returns the
-//! signer's result.
+//! When a node asks for a pod's certificate, the leader creates a PodCertificateRequest object. The node repeats its
+//! call until a signer has issued or refused the certificate.
 //!
 //! An attacker may control the node, so the node may choose only the public key. The leader reads the pod's identity
 //! and the certificate's parameters from the store, as Kubernetes' `NodeRestriction` admission plugin requires.
@@ -57,9 +57,9 @@ fn read_object(view: &View, key: &str) -> Option<Value> {
     serde_json::from_slice(&view.get(key)?.value).ok()
 }
 
-/// Returns the stored pod and its `podCertificate` volume source. Returns `None` unless the pod is on the requesting
-/// node and has not ended.
-fn authorized_source(
+/// Returns the stored pod and the `podCertificate` volume source that `call` names. Returns `None` unless the pod is on
+/// the requesting node and has not ended.
+fn authorized_pod_and_source(
     view: &View,
     peer_role: &PeerRole,
     call: &PodCertificateCall,
@@ -70,7 +70,7 @@ fn authorized_source(
     );
     let pod = pod.filter(|pod| pod["metadata"]["uid"] == call.pod.uid)?;
     let node = pod["spec"]["nodeName"].as_str()?;
-    let is_from_pods_node = match peer_role {
+    let is_caller_allowed = match peer_role {
         PeerRole::Member => true,
         PeerRole::Worker(worker) => worker.node == node && owns_node_name(view, worker),
         PeerRole::Unauthenticated => false,
@@ -79,7 +79,7 @@ fn authorized_source(
         pod["status"]["phase"].as_str(),
         Some("Succeeded" | "Failed")
     );
-    let source = Source::find(&pod, call.source).filter(|_| is_from_pods_node && !has_ended);
+    let source = Source::find(&pod, call.source).filter(|_| is_caller_allowed && !has_ended);
     Some((pod, source?))
 }
 
@@ -90,7 +90,7 @@ fn plan_response(
     call: &PodCertificateCall,
 ) -> Result<(Verdict, Option<Request>), Status> {
     let not_found = || Status::new(404, "NotFound", "no such pod with that source on this node");
-    let (pod, source) = authorized_source(view, peer_role, call).ok_or_else(not_found)?;
+    let (pod, source) = authorized_pod_and_source(view, peer_role, call).ok_or_else(not_found)?;
     let namespace = &call.pod.namespace;
     if call.stub.len() > STUB_BYTES_MAX {
         return Err(Status::bad_request("the PKCS #10 request is too large"));
@@ -99,24 +99,26 @@ fn plan_response(
         ResourceName::new(GROUP, "v1", PLURAL),
         source.request_name(&pod),
     );
-    let stored = read_object(view, &format!("{PLURAL}.{GROUP}/{namespace}/{name}"));
-    if let Some(stored) = &stored {
-        if stored["spec"]["podUID"] != call.pod.uid {
+    let stored_request = read_object(view, &format!("{PLURAL}.{GROUP}/{namespace}/{name}"));
+    if let Some(stored_request) = &stored_request {
+        if stored_request["spec"]["podUID"] != call.pod.uid {
             let reason = format!("PodCertificateRequest {name:?} is another pod's");
             return Ok((Verdict::Refused(reason), None));
         }
-        if stored["spec"]["stubPKCS10Request"] == json!(ByteString(call.stub.to_vec())) {
-            return Ok((Verdict::of(stored), None));
+        if stored_request["spec"]["stubPKCS10Request"] == json!(ByteString(call.stub.to_vec())) {
+            return Ok((Verdict::of(stored_request), None));
         }
     }
     if !CertificateRequest::is_stub(&call.stub) {
         let reason = "the PKCS #10 request must be signed with its key, and name nothing else";
         return Err(Status::bad_request(reason));
     }
-    if let Some(stored) = stored {
+    if let Some(stored_request) = stored_request {
         // The stored request is for the pod's previous key, so delete it. The node's next call creates a new request.
         let precondition = Precondition {
-            uid: stored["metadata"]["uid"].as_str().map(str::to_owned),
+            uid: stored_request["metadata"]["uid"]
+                .as_str()
+                .map(str::to_owned),
             resource_version: None,
         };
         let verb = Verb::Delete(Deletion {

@@ -1,8 +1,8 @@
-//! Detects that this node is no longer a member. A removed node gets no notification, because a leader only contacts
-//! members.
+//! Detects that this node is no longer a Raft member. A removed node gets no notification, because a leader only
+//! contacts members.
 //!
-//! The leader replaces a member that is partitioned for long enough. The removed node then has an outdated state, and
-//! its Raft peer would wait for a leader forever. The only proof of removal is a leader whose member list does not
+//! The leader replaces a member that has been unreachable for a long time. The removed node then has an outdated state,
+//! and its Raft peer would wait for a leader forever. The only proof of removal is a leader whose member list does not
 //! include this node.
 //!
 //! To find the leader, this node asks the members that it last knew, and also itself. These nodes may no longer be
@@ -25,7 +25,7 @@ const ROUNDS_MAX: usize = 3;
 /// Then asks the leaders that those members name.
 pub(crate) async fn is_removed(cluster_view: ClusterView, rpc_client: Addr<RpcClient>) -> bool {
     let soft_state = &cluster_view.soft_state;
-    // A later epoch of the same cluster counts too, because that epoch began without this node.
+    // Also accept answers from a later epoch (the same cluster after a recovery), which may have left this node out.
     let is_our_cluster =
         |cluster| cluster == soft_state.cluster || soft_state.cluster.precedes(cluster);
     let mut addresses: BTreeSet<String> = cluster_view

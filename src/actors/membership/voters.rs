@@ -18,7 +18,10 @@ use super::cloud::InstanceStatuses;
 use super::formation::ask_identity;
 use super::last_contact::{LastContact, NodeContact};
 use super::leadership_transfer::{Leaving, SetLeaving, ShutdownTransfer, choose_successor};
-use super::workers::{check_unique_id, check_unique_key, check_worker_name, reject_member_name};
+use super::workers::{
+    check_name_not_in_configuration, check_name_not_of_trusted_node, check_unique_id,
+    check_unique_wireguard_key,
+};
 use crate::actors::periodic::{VaryingTimer, every_varying};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::errors::{not_leader, stopping};
@@ -44,7 +47,8 @@ mod token_limit;
 /// How often the leader checks whether the membership should change. A learner may be promoted one second after it has
 /// caught up, so this interval is much shorter than a second.
 const CHECK_INTERVAL_MS: u64 = 200;
-/// If there was no write and no lagging member for this long, the leader slows down to one check per [`timers::GRID`].
+/// If there was no write and no lagging member for this long, the leader slows down to one check every 500 ms
+/// ([`timers::GRID`]).
 const FAST_CHECK_PERIOD: Duration = Duration::from_secs(3);
 /// A node that has responded within this time keeps its name. A process on another machine that wants the same name
 /// must wait, or choose another name.
@@ -92,8 +96,8 @@ pub struct Membership {
     timer: Option<VaryingTimer>,
     /// Until this time, checks are [`CHECK_INTERVAL_MS`] apart.
     fast_checks_until: Instant,
-    /// Tracks a shutdown that this process announced itself. If another program announced the shutdown, the
-    /// announcement is in this node's Node object instead.
+    /// Tracks a shutdown that was reported with [`SetLeaving`]. A termination notice in this node's Node object is
+    /// checked separately.
     shutdown: ShutdownTransfer,
     instances: InstanceStatuses,
     last_contact: LastContact,
@@ -132,7 +136,8 @@ impl Membership {
     ///
     /// A node is proven dead if the cloud reports its machine as gone, or if a later process has registered with the
     /// same node name and the same machine id. The machine id alone is no proof, because a machine may run several
-    /// nodes, and cloned machines share their ids. The machine id that a worker reports is not trusted.
+    /// nodes, and cloned machines share their ids. A worker (a node that joined with a token) is not trusted, so its
+    /// machine id proves nothing.
     fn candidates(&self, status: &raft::Status) -> BTreeMap<PeerId, MemberCandidate> {
         let mut candidates = BTreeMap::new();
         for (id, bytes) in &status.configuration.contacts {
@@ -152,7 +157,7 @@ impl Membership {
                 MemberCandidate {
                     proven_dead: is_superseded || self.instances.is_gone(*id),
                     has_notice: current_node.is_some_and(|node| node.candidate.has_notice),
-                    ..candidate(&contact)
+                    ..healthy_candidate(&contact)
                 },
             );
         }
@@ -250,7 +255,7 @@ impl Membership {
         }
     }
 
-    /// Checks often from now on, for [`FAST_CHECK_PERIOD`].
+    /// Uses the short check interval for the next [`FAST_CHECK_PERIOD`].
     fn speed_up_checks(&mut self, ctx: &mut Context<Self>) {
         let now = Instant::now();
         if std::mem::replace(&mut self.fast_checks_until, now + FAST_CHECK_PERIOD) <= now {
@@ -264,19 +269,19 @@ impl Membership {
         }
         self.is_busy = true;
         let (peer, me) = (self.peer.clone(), ctx.address());
-        let read = async move {
+        let read_status = async move {
             // No answer means that the node is stopping.
             if let Ok(status) = peer.send(GetStatus).await {
                 let status = status.map(|(_, status)| status);
                 me.do_send(RaftStatusReceived { status });
             }
         };
-        ctx.spawn(read.into_actor(self));
+        ctx.spawn(read_status.into_actor(self));
     }
 }
 
 /// Builds a candidate that is alive and has no termination notice.
-fn candidate(contact: &Contact) -> MemberCandidate {
+fn healthy_candidate(contact: &Contact) -> MemberCandidate {
     MemberCandidate {
         proven_dead: false,
         silent: Duration::ZERO,
@@ -451,13 +456,13 @@ impl Handler<Admit> for Membership {
                 view
             };
             if request.contact.token.is_some() {
-                check_worker_name(&view, &request.contact.name)?;
-                reject_member_name(&status.configuration, &request.contact.name)?;
+                check_name_not_of_trusted_node(&view, &request.contact.name)?;
+                check_name_not_in_configuration(&status.configuration, &request.contact.name)?;
                 check_unique_id(&view, &request.contact.name, request.id)?;
-                check_unique_key(&view, &request.contact)?;
+                check_unique_wireguard_key(&view, &request.contact)?;
             }
-            let existing = stored_node(&view, &request.contact.name);
-            if let Some((node, _)) = &existing
+            let existing_node = stored_node(&view, &request.contact.name);
+            if let Some((node, _)) = &existing_node
                 && let Some((id, contact)) = read_registration(node)
             {
                 if id == request.id {
@@ -476,7 +481,7 @@ impl Handler<Admit> for Membership {
                 holder.check_takeover(&request, occupant)?;
             }
             let Admit { id, contact, .. } = request;
-            let registration = register(existing.as_ref(), id, &contact);
+            let registration = register(existing_node.as_ref(), id, &contact);
             let replies = submit
                 .send(Submit(vec![registration]))
                 .await

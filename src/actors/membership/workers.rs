@@ -93,8 +93,9 @@ fn forbidden(reason: impl Into<String>) -> Status {
 }
 
 /// Rejects a worker if its name belongs to a node with the cluster's secret, even if the worker's token allows the
-/// name. Otherwise the worker would get that node's pods and their tokens, and could make a voter count as dead.
-pub(super) fn check_worker_name(view: &View, name: &str) -> Result<(), Status> {
+/// name. Otherwise the worker would get that node's pods and their tokens, and could make the leader believe that a
+/// voter is dead.
+pub(super) fn check_name_not_of_trusted_node(view: &View, name: &str) -> Result<(), Status> {
     let holder = view.get(&format!("nodes//{name}"));
     let holder = holder.and_then(|record| decode_registered_node(&record.value));
     if holder.is_some_and(|(_, _, contact)| contact.token.is_none()) {
@@ -106,9 +107,12 @@ pub(super) fn check_worker_name(view: &View, name: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// Like [`check_worker_name`], but protects members whose Node object was deleted or is not written yet. If a worker took
+/// Like [`check_name_not_of_trusted_node`], but protects members whose Node object was deleted or is not written yet. If a worker took
 /// the name of such a member, the member would conclude that a later process had replaced it, and would exit.
-pub(super) fn reject_member_name(members: &Configuration, name: &str) -> Result<(), Status> {
+pub(super) fn check_name_not_in_configuration(
+    members: &Configuration,
+    name: &str,
+) -> Result<(), Status> {
     let contacts = members.contacts.values();
     let mut contacts = contacts.filter_map(|bytes| Contact::decode(bytes).ok());
     if contacts.any(|contact| contact.name == name && contact.may_vote) {
@@ -119,14 +123,15 @@ pub(super) fn reject_member_name(members: &Configuration, name: &str) -> Result<
     Ok(())
 }
 
-/// Rejects a worker that uses another node's incarnation id. The leader would confuse the two nodes' heartbeats.
+/// Rejects a worker that uses another node's incarnation id (the id of that node's current process). The leader would
+/// confuse the two nodes' heartbeats.
 pub(super) fn check_unique_id(view: &View, name: &str, id: PeerId) -> Result<(), Status> {
     let text = id.to_string();
     let finder = memmem::Finder::new(&text);
     let nodes = view.range("nodes/").map(|(_, record)| &record.value);
     let candidates = nodes.filter(|node| finder.find(node).is_some());
-    let mut holders = candidates.filter_map(|node| decode_registered_node(node));
-    if holders.any(|(_, other_id, other)| other_id == id && other.name != name) {
+    let mut matching_nodes = candidates.filter_map(|node| decode_registered_node(node));
+    if matching_nodes.any(|(_, other_id, other)| other_id == id && other.name != name) {
         return Err(forbidden(format!("another node has the incarnation {id}")));
     }
     Ok(())
@@ -135,7 +140,9 @@ pub(super) fn check_unique_id(view: &View, name: &str, id: PeerId) -> Result<(),
 /// Rejects invalid label values. When a node registers again, its Node object is written without validation. An invalid
 /// label would then make every client's update of that Node fail, for example `kubectl cordon`.
 fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), Status> {
-    let error = labels.values().find_map(|value| names::label_value(value));
+    let error = labels
+        .values()
+        .find_map(|value| names::label_value_error(value));
     error.map_or(Ok(()), |reason| {
         Err(forbidden(format!("--node-labels: {reason}")))
     })
@@ -143,7 +150,7 @@ fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), Status> {
 
 /// Rejects a worker that uses another worker's WireGuard key, because the other worker's pods would become unreachable.
 /// Members' keys need no check: if a worker reports a member's key, the nodes use that key only for the member.
-pub(super) fn check_unique_key(view: &View, contact: &Contact) -> Result<(), Status> {
+pub(super) fn check_unique_wireguard_key(view: &View, contact: &Contact) -> Result<(), Status> {
     let Some(key) = &contact.pod_network.public_key else {
         return Ok(());
     };
@@ -151,12 +158,12 @@ pub(super) fn check_unique_key(view: &View, contact: &Contact) -> Result<(), Sta
     let finder = memmem::Finder::new(key);
     let nodes = view.range("nodes/").map(|(_, record)| &record.value);
     let candidates = nodes.filter(|node| finder.find(node).is_some());
-    let mut holders = candidates.filter_map(|node| decode_registered_node(node));
+    let mut matching_nodes = candidates.filter_map(|node| decode_registered_node(node));
     let has_conflict = |other: &Contact| {
         let is_same_key = other.pod_network.public_key.as_ref() == Some(key);
         is_same_key && other.token.is_some() && other.name != contact.name
     };
-    match holders.find(|(_, _, other)| has_conflict(other)) {
+    match matching_nodes.find(|(_, _, other)| has_conflict(other)) {
         None => Ok(()),
         Some((_, _, Contact { name, .. })) => Err(forbidden(format!(
             "the worker {name:?} has the same WireGuard key, and one machine can be only one worker: if that was this machine's \
@@ -178,9 +185,9 @@ pub(super) fn owns_node_name(view: &View, worker: &WorkerCertificate) -> bool {
     })
 }
 
-/// Returns the keys that issue certificates for a token. During a rotation, a token that was signed with the old secret
-/// gets a certificate that is also signed with the old secret. That certificate becomes invalid when the old secret is
-/// removed, unless the node has joined and renewed its certificate by then.
+/// Returns the issuer that signs the certificate for a token. While the cluster's secret is being rotated, a token that
+/// was signed with the old secret gets a certificate that is also signed with the old secret. That certificate becomes
+/// invalid when the old secret is removed, unless the node has joined and renewed its certificate by then.
 fn issuer_for_token(secret: &ClusterSecret, token: &str) -> JoinTokenIssuer {
     // During a rotation, `split` returns the new secret and then the old one.
     let old = secret.split().get(1).map(JoinTokenIssuer::new);
@@ -188,20 +195,21 @@ fn issuer_for_token(secret: &ClusterSecret, token: &str) -> JoinTokenIssuer {
     old.unwrap_or_else(|| JoinTokenIssuer::new(secret))
 }
 
-/// Returns the token's permissions. Fails if the token has expired, or if it is invalid (`allowed` is `None`).
-fn check_token(allowed: Option<TokenScope>, now: SystemTime) -> Result<TokenScope, Status> {
-    let allowed = allowed.ok_or_else(|| {
+/// Returns the token's scope (what the token permits). Fails if the token has expired, or if it is invalid (`scope` is
+/// `None`).
+fn check_token(scope: Option<TokenScope>, now: SystemTime) -> Result<TokenScope, Status> {
+    let scope = scope.ok_or_else(|| {
         forbidden("this token is not of this cluster's secret: make a new one with `kagero token`")
     })?;
     let unix_time = now.duration_since(SystemTime::UNIX_EPOCH);
     let has_expired = |expiry: u64| unix_time.is_ok_and(|now| now.as_secs() > expiry);
-    if allowed.expires_at.is_some_and(has_expired) {
-        let token = &allowed.token;
+    if scope.expires_at.is_some_and(has_expired) {
+        let token = &scope.token;
         return Err(forbidden(format!(
             "the token {token:?} has expired: make a new one with `kagero token`"
         )));
     }
-    Ok(allowed)
+    Ok(scope)
 }
 
 impl WorkerService {
@@ -233,7 +241,7 @@ impl WorkerService {
             let revoked = self.revocations(&view);
             !revoked.nodes.contains(&worker.node) && !revoked.tokens.contains(&worker.token)
         });
-        if is_allowed && worker.is_valid(self.clock.wall().into()) {
+        if is_allowed && worker.is_valid(self.clock.wall_time().into()) {
             Role::Worker
         } else {
             Role::Unauthenticated
@@ -269,7 +277,7 @@ impl WorkerService {
         let secret = self.network.secret();
         let secret =
             secret.ok_or_else(|| forbidden("this cluster has no secret, and no tokens"))?;
-        let now = SystemTime::from(self.clock.wall());
+        let now = SystemTime::from(self.clock.wall_time());
         let node = &request.join_request.node;
         let cert = match peer_role {
             PeerRole::Worker(cert) if cert.node == *node => Some(&**cert),
@@ -280,19 +288,19 @@ impl WorkerService {
         // the node.
         let renewable_cert =
             cert.filter(|cert| self.view().is_ok_and(|view| owns_node_name(&view, cert)));
-        let (issuer, allowed) = if let Some(cert) = renewable_cert {
+        let (issuer, scope) = if let Some(cert) = renewable_cert {
             (JoinTokenIssuer::new(&secret), TokenScope::from(cert))
         } else {
             let issuer = issuer_for_token(&secret, &request.token);
-            let allowed = check_token(issuer.verify(&request.token), now)?;
-            (issuer, allowed)
+            let scope = check_token(issuer.verify(&request.token), now)?;
+            (issuer, scope)
         };
         let process = cert.map(|cert| cert.process.as_str());
         // Earlier versions did not send a process id.
         let process = process.filter(|process| !process.is_empty());
-        let token = &allowed.token;
+        let token = &scope.token;
         let view = self.view()?;
-        check_worker_name(&view, node)?;
+        check_name_not_of_trusted_node(&view, node)?;
         check_labels(&request.join_request.labels)?;
         let revoked = self.revocations(&view);
         if revoked.tokens.contains(token) {
@@ -305,10 +313,10 @@ impl WorkerService {
                 "the node {node:?} was revoked: give this one another --name"
             )));
         }
-        let request_with_limits = (&allowed, &request.join_request);
+        let scope_and_request = (&scope, &request.join_request);
         let key_and_process = (&*request.public_key, process);
         let random = self.entropy.bytes();
-        let chain = issuer.certify(request_with_limits, key_and_process, now, random);
+        let chain = issuer.certify(scope_and_request, key_and_process, now, random);
         let authorities = Authorities::new(&secret, Realm::Members);
         tracing::info!(node, token, "made a certificate for a worker");
         Ok(Answer::Certificate(IssuedCertificate {
@@ -325,9 +333,9 @@ impl WorkerService {
         }))
     }
 
-    /// Returns the contact with which a node joins. A worker gets the labels that its certificate allows, and no vote.
-    /// A worker's `pod_cidr` is copied from this member's contact. Otherwise the worker could name any address range,
-    /// and the other nodes would route all packets for that range to the worker.
+    /// Returns the contact (name, addresses and labels) to store for a joining node. A worker gets the labels that its
+    /// certificate allows, and no vote. A worker's `pod_cidr` is copied from this member's contact. Otherwise the
+    /// worker could name any address range, and the other nodes would route all packets for that range to the worker.
     pub fn trusted_contact(
         peer_role: &PeerRole,
         contact: Contact,
@@ -379,8 +387,8 @@ impl WorkerService {
             return Ok(Answer::Tokens(BTreeMap::new()));
         }
         let tokens = PodTokens::of(&pod).ok_or_else(not_found)?;
-        let claims = tokens.claims(&view, self.clock.wall(), &mut self.entropy);
-        let signed = self.signer.sign(claims.ok_or_else(not_found)?);
+        let jwt_claims = tokens.claims(&view, self.clock.wall_time(), &mut self.entropy);
+        let signed = self.signer.sign(jwt_claims.ok_or_else(not_found)?);
         Ok(Answer::Tokens(signed.unwrap_or_default()))
     }
 }
@@ -403,7 +411,7 @@ mod tests {
     }
 
     /// A state with two Nodes: the member n1 with the WireGuard key 1, and the worker n4 with the WireGuard key 4.
-    fn two_nodes() -> View {
+    fn view_with_two_nodes() -> View {
         let mut state = Store::new();
         for (number, token) in [(1_u8, None), (4, Some("spot".to_owned()))] {
             let mut contact = contact_with_key(number.into(), number);
@@ -421,35 +429,38 @@ mod tests {
 
     #[test]
     fn a_worker_never_gets_another_workers_key() {
-        let view = two_nodes();
+        let view = view_with_two_nodes();
         assert!(
-            check_unique_key(&view, &contact_with_key(4, 4)).is_ok(),
+            check_unique_wireguard_key(&view, &contact_with_key(4, 4)).is_ok(),
             "a worker may reuse its own key"
         );
-        assert!(check_unique_key(&view, &contact_with_key(5, 5)).is_ok());
+        assert!(check_unique_wireguard_key(&view, &contact_with_key(5, 5)).is_ok());
         assert!(
-            check_unique_key(&view, &contact_with_key(5, 1)).is_ok(),
+            check_unique_wireguard_key(&view, &contact_with_key(5, 1)).is_ok(),
             "a member's key is not checked"
         );
-        let refused = check_unique_key(&view, &contact_with_key(5, 4)).unwrap_err();
+        let refused = check_unique_wireguard_key(&view, &contact_with_key(5, 4)).unwrap_err();
         assert!(refused.message.contains("kubectl delete node n4"));
     }
 
     #[test]
     fn a_worker_never_gets_a_members_name() {
-        let view = two_nodes();
+        let view = view_with_two_nodes();
         assert!(
-            check_worker_name(&view, "n4").is_ok(),
+            check_name_not_of_trusted_node(&view, "n4").is_ok(),
             "a worker may reuse its own name"
         );
-        assert!(check_worker_name(&view, "n5").is_ok(), "the name is unused");
-        let refused = check_worker_name(&view, "n1").unwrap_err();
+        assert!(
+            check_name_not_of_trusted_node(&view, "n5").is_ok(),
+            "the name is unused"
+        );
+        let refused = check_name_not_of_trusted_node(&view, "n1").unwrap_err();
         assert!(refused.message.contains("kubectl delete node n1"));
     }
 
     #[test]
     fn a_worker_never_gets_another_nodes_incarnation() {
-        let view = two_nodes();
+        let view = view_with_two_nodes();
         assert!(
             check_unique_id(&view, "n4", PeerId(4)).is_ok(),
             "a worker may reuse its own id"
@@ -459,9 +470,9 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_handled_with_the_keys_of_the_secret_that_signed_it() {
+    fn the_issuer_for_a_token_uses_the_secret_that_signed_the_token() {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
-        let allowed = TokenScope {
+        let scope = TokenScope {
             token: "spot".to_owned(),
             nodes: Vec::new(),
             labels: BTreeMap::new(),
@@ -469,11 +480,8 @@ mod tests {
         };
         let both_secrets = ClusterSecret::parse(&format!("{new}\n{old}")).unwrap();
         for text in [old, new] {
-            let token = JoinTokenIssuer::new(&ClusterSecret::parse(&text).unwrap()).sign(&allowed);
-            assert_eq!(
-                issuer_for_token(&both_secrets, &token).sign(&allowed),
-                token
-            );
+            let token = JoinTokenIssuer::new(&ClusterSecret::parse(&text).unwrap()).sign(&scope);
+            assert_eq!(issuer_for_token(&both_secrets, &token).sign(&scope), token);
         }
     }
 
@@ -502,8 +510,8 @@ mod tests {
             contacts: BTreeMap::from([(PeerId(1), member.encode())]),
             ..Configuration::default()
         };
-        assert!(reject_member_name(&members, "n4").is_ok());
-        assert!(reject_member_name(&members, "n1").is_err());
+        assert!(check_name_not_in_configuration(&members, "n4").is_ok());
+        assert!(check_name_not_in_configuration(&members, "n1").is_err());
     }
 
     #[test]

@@ -22,12 +22,14 @@ use crate::env::data_plane::{DataPlane, PodPolicies};
 use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::ObjectKey;
 
-/// The task that enforces NetworkPolicies. Invariant: `sent_rules` holds the rules that the data plane last received.
+/// The task that enforces NetworkPolicies. Invariant: `sent_rules` holds the rules that the data plane (the machine's
+/// packet filter) last received.
 pub struct PolicyEnforcer {
     node: String,
+    /// Delivers the changes of the cluster's state.
     replica: Replica,
     data_plane: Rc<dyn DataPlane>,
-    workers: WorkerThreads,
+    worker_threads: WorkerThreads,
     policies: Objects<NetworkPolicy>,
     nodes: Objects<Node>,
     /// The nodes on this machine, including this one.
@@ -37,7 +39,7 @@ pub struct PolicyEnforcer {
     /// `None` if the cluster had no policy at the last update.
     sent_rules: Option<PodPolicies>,
     /// Whether the data plane has received any rules yet.
-    has_sent: bool,
+    has_sent_rules: bool,
 }
 
 /// The objects that policies can select.
@@ -83,19 +85,19 @@ impl PolicyEnforcer {
         node: String,
         replica: Replica,
         data_plane: Rc<dyn DataPlane>,
-        workers: WorkerThreads,
+        worker_threads: WorkerThreads,
     ) -> Self {
         Self {
             local_nodes: [node.clone()].into(),
             node,
             replica,
             data_plane,
-            workers,
+            worker_threads,
             policies: Objects::new("networkpolicies.networking.k8s.io"),
             nodes: Objects::new("nodes"),
             peers: None,
             sent_rules: None,
-            has_sent: false,
+            has_sent_rules: false,
         }
     }
 
@@ -122,7 +124,7 @@ impl PolicyEnforcer {
                 self.peers = Some(peers);
                 has_changed = true;
             }
-            if has_changed || !self.has_sent {
+            if has_changed || !self.has_sent_rules {
                 self.update_data_plane().await;
             }
         }
@@ -145,9 +147,9 @@ impl PolicyEnforcer {
                     nodes: self.local_nodes.clone(),
                 };
                 // A single policy may have thousands of selectors, so the node's main thread must not compute the
-                // rules. The size `LONG_BYTES_MIN` makes the job run on another thread.
+                // rules. `run` moves a job to another thread if the job's size is at least `LONG_BYTES_MIN`.
                 match self
-                    .workers
+                    .worker_threads
                     .run(LONG_BYTES_MIN, move || pod_policies(&cluster))
                     .await
                 {
@@ -159,9 +161,9 @@ impl PolicyEnforcer {
                 }
             }
         };
-        if self.sent_rules != new_rules || !self.has_sent {
+        if self.sent_rules != new_rules || !self.has_sent_rules {
             self.data_plane.set_policies(new_rules.clone()).await;
-            (self.sent_rules, self.has_sent) = (new_rules, true);
+            (self.sent_rules, self.has_sent_rules) = (new_rules, true);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Computes from all NetworkPolicies which connections each pod on one machine may have. This module does no I/O.
+//! Evaluates all NetworkPolicies, and returns the allowed connections of each pod on one machine. This module does no
+//! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -145,7 +146,7 @@ impl AddressSets {
 }
 
 /// An ingress or egress rule of a NetworkPolicy, with the pods that the rule's selectors match.
-struct Rule {
+struct ResolvedRule {
     /// The pods that the rule's selectors match. Each pod is stored once, even if thousands of selectors match it.
     pods: BTreeMap<IpAddr, Arc<Pod>>,
     /// The allowed peers.
@@ -154,6 +155,7 @@ struct Rule {
     ports: Vec<NetworkPolicyPort>,
 }
 
+/// What one peer of a rule selects: pods with their addresses, or an IP block.
 enum ResolvedPeer {
     Pods(Vec<(IpAddr, Arc<Pod>)>),
     Block(Peers),
@@ -175,7 +177,7 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
     let mut sets = AddressSets::default();
     let (mut budget, mut over_budget) = (SelectorBudget::default(), BTreeSet::new());
     // The number of kernel rules so far. The key is (pod address, is_egress).
-    let mut counts = BTreeMap::<(IpAddr, bool), usize>::new();
+    let mut rule_counts = BTreeMap::<(IpAddr, bool), usize>::new();
     for (key, policy) in &cluster.policies {
         let Some(spec) = &policy.spec else { continue };
         let selector = spec.pod_selector.as_ref().map(Labels::of);
@@ -207,13 +209,13 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
                     break;
                 }
                 let rule = cluster.resolve_rule(namespace, peers, ports, &mut sets);
-                let by_name = is_egress.then(|| rule.allowed_by_port_name(&mut sets));
+                let named_port_rules = is_egress.then(|| rule.allowed_by_port_name(&mut sets));
                 for (_, pod, address) in &selected {
                     let target: Option<&Pod> = if is_egress { None } else { Some(pod) };
                     let additions = rule
                         .allowed(target)
-                        .chain(by_name.iter().flatten().cloned());
-                    let count = counts.entry((*address, is_egress)).or_default();
+                        .chain(named_port_rules.iter().flatten().cloned());
+                    let count = rule_counts.entry((*address, is_egress)).or_default();
                     allow(isolate(&mut result, *address, is_egress), count, additions);
                 }
             }
@@ -232,10 +234,10 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
 
 /// The maximum number of kernel rules for one namespace's pods on a machine. All rules are written in one batch of at
 /// most about 35,000 rules. If the batch overflowed, the policies of all namespaces would stop being updated.
-const RULES_MAX: usize = 5_000;
+const KERNEL_RULES_MAX: usize = 5_000;
 
 /// The number of kernel rules that one allowed connection needs.
-fn rule_count(allowed: &AllowRule) -> usize {
+fn kernel_rule_count(allowed: &AllowRule) -> usize {
     let parts = match &allowed.peers {
         Peers::Block { except, .. } => except.len() + 1,
         Peers::All | Peers::Pods(_) => 1,
@@ -253,29 +255,31 @@ fn isolate(result: &mut PodPolicies, address: IpAddr, is_egress: bool) -> &mut B
     }
 }
 
-/// Adds to a pod's allowed connections, and counts their kernel rules in `rules`. Stops above [`RULES_MAX`], because the
-/// pod will be blocked anyway, and all combinations of one policy's peers and ports could take gigabytes.
+/// Adds `additions` to a pod's allowed connections, and adds the number of their kernel rules to `rules`. Stops once
+/// `rules` exceeds [`KERNEL_RULES_MAX`], because the pod will be blocked anyway, and all combinations of one policy's
+/// peers and ports could take gigabytes.
 fn allow(
     allowed_set: &mut BTreeSet<AllowRule>,
     rules: &mut usize,
     additions: impl Iterator<Item = AllowRule>,
 ) {
     for allowed in additions {
-        if *rules > RULES_MAX {
+        if *rules > KERNEL_RULES_MAX {
             return;
         }
-        let needed = rule_count(&allowed);
+        let needed = kernel_rule_count(&allowed);
         if allowed_set.insert(allowed) {
             *rules += needed;
         }
     }
 }
 
-/// Enforces [`RULES_MAX`]. If a pod's rules for one direction do not fit, all its connections in that direction are blocked.
+/// Enforces [`KERNEL_RULES_MAX`]. If a pod's rules for one direction do not fit, all of the pod's connections in that
+/// direction are blocked.
 fn enforce_rule_limit<'a>(result: &mut PodPolicies, pods: impl Iterator<Item = (&'a str, IpAddr)>) {
     let mut used = BTreeMap::<&str, usize>::new();
     // Pods with the same allowed connections share their rules. An entry is (namespace, is_egress, connections).
-    let mut counted = BTreeSet::<(&str, bool, BTreeSet<AllowRule>)>::new();
+    let mut already_counted = BTreeSet::<(&str, bool, BTreeSet<AllowRule>)>::new();
     for (namespace, address) in pods {
         let Some(policy) = result.get_mut(&address) else {
             continue;
@@ -285,16 +289,16 @@ fn enforce_rule_limit<'a>(result: &mut PodPolicies, pods: impl Iterator<Item = (
                 continue;
             };
             let entry = (namespace, is_egress, allowed_set.clone());
-            if counted.contains(&entry) {
+            if already_counted.contains(&entry) {
                 continue;
             }
-            let rules: usize = allowed_set.iter().map(rule_count).sum();
+            let rules: usize = allowed_set.iter().map(kernel_rule_count).sum();
             let used_rules = used.entry(namespace).or_default();
-            if *used_rules + rules <= RULES_MAX {
+            if *used_rules + rules <= KERNEL_RULES_MAX {
                 *used_rules += rules;
-                counted.insert(entry);
+                already_counted.insert(entry);
             } else {
-                tracing::error!(namespace, %address, "a pod is cut off: its namespace's NetworkPolicies need more than {RULES_MAX} rules");
+                tracing::error!(namespace, %address, "a pod is cut off: its namespace's NetworkPolicies need more than {KERNEL_RULES_MAX} rules");
                 allowed_set.clear();
             }
         }
@@ -309,7 +313,7 @@ impl Cluster {
         peers: Option<&[NetworkPolicyPeer]>,
         ports: Option<&[NetworkPolicyPort]>,
         sets: &mut AddressSets,
-    ) -> Rule {
+    ) -> ResolvedRule {
         let (mut pods, mut addresses) = (BTreeMap::new(), BTreeSet::new());
         for peer in peers.unwrap_or_default() {
             addresses.insert(match self.resolve_peer(namespace, peer) {
@@ -324,7 +328,7 @@ impl Cluster {
         if addresses.is_empty() {
             addresses.insert(Peers::All);
         }
-        Rule {
+        ResolvedRule {
             pods,
             addresses,
             ports: ports.unwrap_or_default().to_vec(),
@@ -375,16 +379,17 @@ impl Cluster {
     }
 }
 
-impl Rule {
-    /// The allowed peers with their ports. A named port is looked up in `target`, and is skipped if it is not found there.
+impl ResolvedRule {
+    /// The allowed peers with their ports. `target` is the destination pod. A named port is looked up in that pod, and
+    /// is skipped if it is not found there.
     fn allowed(&self, target: Option<&Pod>) -> impl Iterator<Item = AllowRule> {
         let numbers: BTreeSet<_> = self
             .ports
             .iter()
             .filter_map(|port| port_range(port, target))
             .collect();
-        let has_ports = self.ports.is_empty() || !numbers.is_empty();
-        let peers_list = self.addresses.iter().filter(move |_| has_ports);
+        let allows_some_port = self.ports.is_empty() || !numbers.is_empty();
+        let peers_list = self.addresses.iter().filter(move |_| allows_some_port);
         peers_list.map(move |peers| AllowRule {
             peers: peers.clone(),
             ports: numbers.clone(),
@@ -394,11 +399,11 @@ impl Rule {
     /// The connections that an egress rule allows to named ports. The number of a named port may differ between pods.
     fn allowed_by_port_name(&self, sets: &mut AddressSets) -> Vec<AllowRule> {
         let mut addresses_by_port: BTreeMap<PortRange, BTreeSet<IpAddr>> = BTreeMap::new();
-        let names = self
+        let named_ports = self
             .ports
             .iter()
             .filter(|port| matches!(port.port, Some(IntOrString::String(_))));
-        for port in names {
+        for port in named_ports {
             for (address, pod) in &self.pods {
                 if let Some(ports) = port_range(port, Some(pod)) {
                     addresses_by_port.entry(ports).or_default().insert(*address);

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 /// with all pods of the cluster. During that time, the new pods of all namespaces wait for their rules.
 pub(super) const SELECTORS_MAX: usize = 1_000;
 
-/// A large selector counts as several. Each group of this many labels and expressions adds one to its cost.
+/// A large selector counts as several selectors: one more for every this many requirements (labels and expressions).
 const REQUIREMENTS_PER_SELECTOR: usize = 8;
 
 /// The number of selectors that were evaluated so far, by namespace.
@@ -17,8 +17,9 @@ const REQUIREMENTS_PER_SELECTOR: usize = 8;
 pub(super) struct SelectorBudget<'a>(BTreeMap<&'a str, usize>);
 
 impl<'a> SelectorBudget<'a> {
-    /// Counts a rule's selectors. Returns false, and counts nothing, if they exceed the namespace's limit. A named port
-    /// of an egress rule counts as a selector, because the name is looked up in every pod that the rule selects.
+    /// Adds a rule's selectors to the namespace's total. Returns false, and adds nothing, if the total would exceed
+    /// [`SELECTORS_MAX`]. A named port of an egress rule counts as a selector, because the name is looked up in every
+    /// pod that the rule selects.
     pub(super) fn try_spend(
         &mut self,
         namespace: &'a str,

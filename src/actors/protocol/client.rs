@@ -3,9 +3,10 @@
 //!
 //! The error says whether a call was certainly not sent (safe to retry on another node) or may have been executed.
 //!
-//! A connection is closed when the secret that authenticated it is removed (`env/tls/recheck.rs`). The unanswered calls
-//! on that connection would be lost. So while the secret is being rotated, the client opens a new connection every
-//! second and sends new calls there. The old connection stays open until its calls are answered.
+//! Connections are authenticated with the cluster's secret. A connection is closed when its secret is removed
+//! (`env/tls/recheck.rs`). The unanswered calls on that connection would be lost. So while the secret is being rotated,
+//! the client opens a new connection every second and sends new calls there. The old connection stays open until its
+//! calls are answered.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,7 +18,7 @@ use kagero_trust::ClusterSecret;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::dial::{Connection, dial_any};
+use super::dial::{Connection, dial_any_role};
 use super::wire::{Answer, Call, FromDialler, FromListener};
 use crate::env::frames::{Inbox, Outbox, SendError};
 use crate::env::network::{Network, PeerRole};
@@ -25,7 +26,8 @@ use crate::resource::Status;
 
 /// The maximum number of calls waiting for one node. Further calls fail at once, because the node is overloaded.
 const CALLS_WAITING_MAX: usize = 4_096;
-/// Calls whose callers have given up are removed only once at least this many calls are in flight.
+/// A call is *abandoned* if its caller has given up. Abandoned calls are not removed while fewer than this many calls
+/// are in flight.
 const CLEANUP_CALLS_MIN: usize = 64;
 /// While the cluster's secret is being rotated, no call is sent on a connection that is older than this.
 pub const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,7 +36,7 @@ pub const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Message)]
 #[rtype(result = "Result<Answer, RpcError>")]
 pub struct RpcRequest {
-    /// `host:port` of its peer protocol.
+    /// The `host:port` at which the node listens for other nodes.
     pub address: String,
     /// The request.
     pub call: Call,
@@ -51,7 +53,7 @@ pub enum RpcError {
     /// The request does not fit into a frame; it was not sent.
     #[error("a request of {bytes} bytes cannot be passed on to the leader")]
     TooLarge {
-        /// Its encoded size.
+        /// The size of the encoded request.
         bytes: usize,
     },
     /// The request was certainly not received.
@@ -101,7 +103,8 @@ struct Channel {
     compared_at: Instant,
 }
 
-/// The fingerprints of a node's secrets. A worker has none, and there are two during a rotation.
+/// The fingerprints of a node's cluster secrets. A member has one secret, or two during a rotation. A worker (a node
+/// that joined with a token) has none.
 type SecretFingerprints = Vec<String>;
 
 fn secret_fingerprints(network: &dyn Network) -> SecretFingerprints {
@@ -159,7 +162,7 @@ pub struct RpcClient {
     network: Rc<dyn Network>,
     channels: BTreeMap<String, Channel>,
     /// Outdated channels that accept no new calls but still have unanswered calls, by their attempt number.
-    retired: BTreeMap<u64, Channel>,
+    draining_channels: BTreeMap<u64, Channel>,
     last_call_id: u64,
     last_attempt: u64,
 }
@@ -189,7 +192,7 @@ impl RpcClient {
         Self {
             network,
             channels: BTreeMap::new(),
-            retired: BTreeMap::new(),
+            draining_channels: BTreeMap::new(),
             last_call_id: 0,
             last_attempt: 0,
         }
@@ -198,7 +201,7 @@ impl RpcClient {
     fn connect(&mut self, address: &str, attempt: u64, ctx: &mut Context<Self>) {
         let (network, address) = (self.network.clone(), address.to_owned());
         let connecting = async move {
-            let result = dial_any(network.as_ref(), &address, None).await;
+            let result = dial_any_role(network.as_ref(), &address, None).await;
             let result = result.map_err(|error| format!("cannot reach {address}: {error}"));
             (address, attempt, result)
         };
@@ -271,25 +274,26 @@ impl RpcClient {
         }
     }
 
-    /// The current or retired channel of this connection attempt.
+    /// The current or draining channel of this connection attempt.
     fn channel(&mut self, address: &str, attempt: u64) -> Option<&mut Channel> {
         let current = self.channels.get_mut(address);
         let current = current.filter(|channel| channel.attempt == attempt);
-        current.or_else(|| self.retired.get_mut(&attempt))
+        current.or_else(|| self.draining_channels.get_mut(&attempt))
     }
 
-    /// Retires the open channel to an address if it is outdated, and closes retired channels that no caller waits for.
-    fn retire_if_outdated(&mut self, address: &str) {
+    /// Moves the open channel for `address` to `draining_channels` if it is outdated. Also closes the draining channels
+    /// on which no caller waits for an answer.
+    fn drain_if_outdated(&mut self, address: &str) {
         let open = self
             .channels
             .get_mut(address)
             .filter(|channel| channel.outbox.is_some());
         if open.is_some_and(|channel| channel.is_outdated(|| secret_fingerprints(&*self.network))) {
             let channel = self.channels.remove(address);
-            self.retired
+            self.draining_channels
                 .extend(channel.map(|channel| (channel.attempt, channel)));
         }
-        self.retired
+        self.draining_channels
             .retain(|_, channel| channel.has_waiting_caller());
     }
 }
@@ -311,7 +315,7 @@ impl Handler<RpcRequest> for RpcClient {
         ctx: &mut Self::Context,
     ) -> Self::Result {
         let (reply, answer) = oneshot::channel();
-        self.retire_if_outdated(&address);
+        self.drain_if_outdated(&address);
         let is_new = !self.channels.contains_key(&address);
         if is_new {
             self.last_attempt += 1;
@@ -431,7 +435,7 @@ impl Handler<Disconnected> for RpcClient {
             let _ = reply.send(Err(RpcError::Lost(reason.clone())));
         }
         // Channels to machines that no longer exist must not accumulate.
-        if self.retired.remove(&attempt).is_none() {
+        if self.draining_channels.remove(&attempt).is_none() {
             self.channels.remove(&address);
         }
     }
@@ -444,6 +448,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_is_renewed_during_and_after_a_secret_rotation() {
         let secrets = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+        // Each case is (the secrets when connecting, the secrets now, whether the connection is outdated).
         let cases: [(&[&str], &[&str], bool); 6] = [
             (&[], &[], false),
             (&["old"], &["old"], false),

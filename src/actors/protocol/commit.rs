@@ -1,4 +1,5 @@
-//! [`Commit`] carries planned transactions to the leader. [`ProposeError`] says why a transaction has no outcome.
+//! [`Commit`] carries a node's transactions to the leader, which proposes them to Raft. [`ProposeError`] says why a
+//! proposal was not executed, or why its outcome is unknown.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,9 +7,9 @@ use crate::raft::{Rejected, Term};
 use crate::resource::Status;
 use crate::store::{ProposalId, Revision, Transaction};
 
-/// The maximum number of Events in the state. New Events beyond this number are rejected. `control::EventTtl` deletes
-/// the Events above 10,000 at a rate of thousands per second. So only a client that creates Events even faster reaches
-/// this limit.
+/// The maximum number of Events in the state. New Events beyond this number are rejected. While there are more than
+/// 10,000 Events, the controller `control::EventTtl` deletes thousands of Events per second. So only a client that
+/// creates Events even faster reaches this limit.
 pub(crate) const EVENTS_MAX: usize = 20_000;
 /// Seconds after which a client may try a refused Event again.
 const EVENTS_RETRY_AFTER_SECONDS: u32 = 5;
@@ -29,7 +30,7 @@ pub struct Commit {
     pub transactions: Vec<(ProposalId, Transaction)>,
 }
 
-/// Why a proposal has no outcome.
+/// Why a proposal was not executed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ProposeError {
     /// The proposal was not accepted, so it was certainly not executed.
@@ -80,7 +81,7 @@ pub enum Refused {
     NoMemory {
         /// Bytes that the process takes.
         resident: u64,
-        /// Bytes that it may use.
+        /// Bytes that the process may use.
         limit: u64,
     },
     /// There are too many Events.

@@ -1,5 +1,7 @@
 //! Connects nodes: the dialling node opens a connection and sends a [`Hello`] with its protocol version, then both
 //! sides exchange frames. One deadline covers connecting and the hello.
+//!
+//! A *member* is a node that has the cluster's secret. A *worker* is a less trusted node that joined with a token.
 
 use std::time::Duration;
 
@@ -23,16 +25,16 @@ const WORKER_VALUES_MAX: usize = 1 << 16;
 struct Hello {
     /// The protocol version. It changes when the meaning of a frame changes, but not when fields or frames are added.
     protocol: u32,
-    /// The id and contact of the dialling Raft peer. A receiver that has no Raft configuration yet needs them to reply.
+    /// The id and the address of the dialling Raft peer. A receiver without a Raft configuration needs them to reply.
     from: Option<PeerIntroduction>,
 }
 
 /// The id of a Raft peer that dials, and how it is reached.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerIntroduction {
-    /// Its incarnation.
+    /// The peer's Raft id. Each process of a node has a new id.
     pub id: PeerId,
-    /// Its encoded contact.
+    /// The peer's `Contact` (its name and addresses), encoded.
     pub contact: Bytes,
 }
 
@@ -55,13 +57,13 @@ pub enum DialError {
 /// The two halves of a connection to another node.
 pub(crate) type Connection = (Outbox<FromDialler>, Inbox<FromListener>);
 
-/// Connects to a member's peer protocol. Must be called inside a `LocalSet`.
+/// Connects to the member at `address`. Fails if the node there is not a member. Must be called inside a `LocalSet`.
 pub(crate) async fn dial(
     network: &dyn Network,
     address: &str,
     from: Option<PeerIntroduction>,
 ) -> Result<Connection, DialError> {
-    match dial_any(network, address, from).await? {
+    match dial_any_role(network, address, from).await? {
         (connection, PeerRole::Member) => Ok(connection),
         _ => Err(io_error("the node there has no cluster secret")),
     }
@@ -78,7 +80,7 @@ pub(crate) async fn dial_node(
     node: &str,
     token: Option<&str>,
 ) -> Result<(Connection, PeerRole), DialError> {
-    let (connection, peer_role) = dial_any(network, address, None).await?;
+    let (connection, peer_role) = dial_any_role(network, address, None).await?;
     match &peer_role {
         PeerRole::Member if token.is_none() => Ok((connection, peer_role)),
         PeerRole::Worker(worker) if worker.node == node && token == Some(worker.token.as_str()) => {
@@ -94,7 +96,7 @@ fn io_error(reason: &str) -> DialError {
 }
 
 /// Like [`dial`], but the remote node need not be a member. Also returns the role of the remote node.
-pub(crate) async fn dial_any(
+pub(crate) async fn dial_any_role(
     network: &dyn Network,
     address: &str,
     from: Option<PeerIntroduction>,
@@ -133,12 +135,12 @@ pub struct AcceptedConnection {
 }
 
 /// Sets up an incoming connection: reads the dialling node's hello, and checks its protocol version.
-pub async fn greet(stream: BoxStream) -> Result<AcceptedConnection, ConnectionError> {
-    greet_with_budget(stream, &Budget::default()).await
+pub async fn receive_hello(stream: BoxStream) -> Result<AcceptedConnection, ConnectionError> {
+    receive_hello_with_budget(stream, &Budget::default()).await
 }
 
-/// Like [`greet`], but the connection shares a memory budget with other connections.
-pub async fn greet_with_budget(
+/// Like [`receive_hello`], but the connection shares a memory budget with other connections.
+pub async fn receive_hello_with_budget(
     mut stream: BoxStream,
     budget: &Budget,
 ) -> Result<AcceptedConnection, ConnectionError> {

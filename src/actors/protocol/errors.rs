@@ -10,7 +10,7 @@ const NOT_LEADER: &str = "NotLeader";
 /// A `Status` reason that only nodes exchange: a later process has taken over the node's name.
 const SUPERSEDED: &str = "Superseded";
 
-/// The node that was asked is not the leader. The caller should ask another node.
+/// The error of a node that was asked to act as the leader, but is not the leader. The caller should ask another node.
 pub(crate) fn not_leader() -> Status {
     Status::new(503, NOT_LEADER, "this node does not lead the cluster")
 }
@@ -36,7 +36,7 @@ pub(crate) fn no_leader() -> Status {
 }
 
 /// A unique pod (one that must never run on two machines at once) cannot be deleted yet, because its node may still run
-/// the pod for the time `remaining`. Only the leader uses this error.
+/// the pod. `remaining` is the time until the deletion is safe. Only the leader uses this error.
 pub(crate) fn too_early_to_delete(node: &str, remaining: Duration) -> Status {
     let seconds = u32::try_from(remaining.as_secs()).unwrap_or(u32::MAX);
     let message = format!("{node} may still run this pod, of which there must be only one");
@@ -55,8 +55,9 @@ pub(crate) fn outcome_unknown() -> Status {
     )
 }
 
-/// Whether an error is [`outcome_unknown`]. If so, the caller may ask a later leader for the outcome. The check compares
-/// the message text. If a node of another version uses another text, the check fails and the client gets the error.
+/// Whether an error is [`outcome_unknown`]. If so, the caller may ask a later leader for the outcome. This function
+/// compares the message text. So it returns false if a node of another version uses another text, and the error is then
+/// passed on to the client.
 pub(crate) fn is_outcome_unknown(status: &Status) -> bool {
     *status == outcome_unknown()
 }

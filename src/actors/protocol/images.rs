@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of bytes of a blob in one answer.
 pub const BLOB_CHUNK_BYTES: u64 = 256 << 10;
 
-/// A request to a node that has the cluster's secret. For all requests except `ReadBlob`, that node must also have a
-/// replica of the cluster's state.
+/// A request to a node that has the cluster's secret. Only a node that also has a replica of the cluster's state can
+/// answer `Tag`, `Resolve` and `Locate`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ImageCall {
-    /// Stores which image a name such as `app:1` refers to.
+    /// Makes a name such as `app:1` refer to this image.
     #[serde(rename = "Name")]
     Tag(PushedImage),
     /// Returns the digest of the manifest that a name such as `app:1` refers to.

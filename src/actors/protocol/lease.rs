@@ -5,8 +5,8 @@
 //! The lease always starts before the deletion delay:
 //!
 //! - The leader polls each node. A node's lease starts when it *sent* the newest reply that the leader acknowledged.
-//! - The leader's deletion delay starts later, when the leader acknowledges that reply.
-//! - Before the leader acknowledges a reply, a quorum confirms that it still leads. So any new leader is elected after
+//! - The deletion delay starts later, when the leader acknowledges that reply.
+//! - Before the leader acknowledges a reply, a quorum confirms its leadership. So any new leader is elected after
 //!   the reply was sent. The new leader's deletion delay starts at its election.
 //!
 //! No late or lost message, and no one-way partition, can make the lease longer or the delay shorter.
@@ -14,9 +14,9 @@
 
 use std::time::Duration;
 
-/// The length of a lease, by the node's clock. A lease is renewed every 2 s. A change of leader takes up to 5 s: the
-/// election, opening a new session, sending the node's pods, and the first acknowledgement. So a change of leader stops
-/// no pod.
+/// The length of a lease, by the node's clock. A lease is renewed every 2 s. A change of leader takes up to 5 s. In
+/// that time, the new leader is elected, connects to the node, sends the node's pods, and acknowledges the first reply.
+/// So a lease does not end during a change of leader.
 pub(super) const LEASE_MS: u64 = 10_000;
 /// How often a node checks whether a lease has ended.
 pub(crate) const LEASE_CHECK_INTERVAL_MS: u64 = 500;
@@ -25,8 +25,8 @@ pub(crate) const LEASE_CHECK_INTERVAL_MS: u64 = 500;
 const STOP_MS_MAX: u64 = 3_000;
 /// Extra time for a node that cannot stop its pods, because its process gets no CPU time or is being restarted.
 const STALL_MS_MAX: u64 = 8_000;
-/// The speed of the slowest and of the fastest clock, in percent of true time. Real clocks are about a thousand times
-/// more accurate than these limits. The simulation uses clocks that are far less accurate than real ones.
+/// The slowest and the fastest clock speed that leases tolerate, in percent of true time. Real clocks are about a
+/// thousand times more accurate. The limits are wide because the clocks in the simulation tests are very inaccurate.
 const CLOCK_RATE_PERCENT_MIN: u64 = 80;
 const CLOCK_RATE_PERCENT_MAX: u64 = 125;
 /// How long the leader waits before it deletes a node's unique pod without asking the node. The time is measured by the
@@ -34,8 +34,8 @@ const CLOCK_RATE_PERCENT_MAX: u64 = 125;
 pub(super) const DELETION_DELAY_MS: u64 = 30_000;
 
 const _: () = {
-    // With both clocks at their worst, the leader waits 24,000 ms of true time. The node needs at most 12,500 ms (lease)
-    // + 3,000 ms (stop) + 8,000 ms (stall) = 23,500 ms.
+    // In the worst case, the leader's clock is fast and the node's clock is slow. The leader then waits 24,000 ms of
+    // true time. The node needs at most 12,500 ms (lease) + 3,000 ms (stop) + 8,000 ms (stall) = 23,500 ms.
     let shortest_delay = DELETION_DELAY_MS * 100 / CLOCK_RATE_PERCENT_MAX;
     let longest_lease = LEASE_MS * 100 / CLOCK_RATE_PERCENT_MIN;
     assert!(longest_lease + STOP_MS_MAX + STALL_MS_MAX < shortest_delay);

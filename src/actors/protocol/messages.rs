@@ -1,6 +1,9 @@
 //! Messages between the actors of different modules. Requests are named in the imperative, events in the past tense.
 //!
 //! A message that only one actor understands is in that actor's file.
+//!
+//! An *epoch* is a generation of the cluster. A new epoch begins with each recovery from a lost majority, and with each
+//! restore from a backup. An *incarnation* is one process of a node, identified by its Raft id.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,14 +18,15 @@ use crate::resource::external_calls::Question;
 use crate::resource::{Reply, Request, Status};
 use crate::store::{Event, Revision, View};
 
-/// Plan and commit these writes, in order. Each write succeeds or fails independently. Any node accepts this message,
-/// and the leader commits the writes. The replies are in the order of the requests. Limit: [`SUBMIT_REQUESTS_MAX`].
+/// Turn these write requests into transactions, and commit them in order. Each write succeeds or fails independently.
+/// Any node accepts this message, and the leader commits the writes. The replies are in the order of the requests. One
+/// message may hold at most [`SUBMIT_REQUESTS_MAX`] requests.
 #[derive(Message, Debug)]
 #[rtype(result = "Vec<Result<Reply, Status>>")]
 pub struct Submit(pub Vec<Request>);
 
-/// Returns the webhook calls that are needed before this write can be planned, and a view in which to look up the
-/// webhooks' servers. An error in the answer is also the result of the write.
+/// Get the webhook calls (each is a `Question`) that must be made before this write. Also get a view of the state in
+/// which to look up the webhooks' servers. If the answer is an error, the write fails with that error.
 #[derive(Message, Debug)]
 #[rtype(result = "Result<(Vec<Question>, View), Status>")]
 pub struct GetWebhookCalls(pub Arc<Request>, pub Consistency);
@@ -54,11 +58,11 @@ pub struct Watch {
     pub after: Revision,
 }
 
-/// An open watch. The receiver ends when the watcher is too slow ([`WATCH_BATCHES_MAX`]) or the node stops; the client
-/// then lists and watches again.
+/// An open watch. The `events` channel closes when the watcher is too slow ([`WATCH_BATCHES_MAX`]) or the node stops;
+/// the client then lists and watches again.
 #[derive(Debug)]
 pub struct Subscription {
-    /// Changes between `after` and now, in order.
+    /// The changes between [`Watch::after`] and now, in order.
     pub backlog: Vec<Event>,
     /// The revision up to which `backlog` is complete.
     pub revision: Revision,
@@ -127,7 +131,7 @@ pub struct MeasureCluster;
 pub struct ClusterStatus {
     /// Cluster id, 16 hex digits.
     pub cluster_id: String,
-    /// The cluster's epoch: 0 at first, and higher after each recovery or restore.
+    /// The cluster's epoch. The first epoch is 0.
     pub epoch: u64,
     /// Current term.
     pub term: u64,
@@ -145,13 +149,13 @@ pub struct ClusterStatus {
     /// The record of the restore from a backup, if this epoch began with a restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Box<RestoreRecord>>,
-    /// The state of the backup in the object store, if there is one.
+    /// The status of the backup in the object store, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshots: Option<Box<SnapshotStatus>>,
-    /// How full the state is, if the members have a quota.
+    /// How much of its memory quota the cluster's state uses; `None` if the members have no quota.
     #[serde(rename = "room", default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<Box<StateQuotaStatus>>,
-    /// Every member, by name.
+    /// All members, sorted by name.
     pub members: Vec<MemberStatus>,
 }
 
@@ -175,7 +179,7 @@ impl StateQuotaStatus {
     }
 }
 
-/// Percentage of the quota from which the state counts as full.
+/// The state counts as full when it uses at least this percentage of the quota.
 pub const STATE_FULL_PERCENT: u64 = 95;
 
 /// The status of the backup in the object store. It covers only the time since the current leader was elected.
@@ -184,7 +188,7 @@ pub const STATE_FULL_PERCENT: u64 = 95;
 pub struct SnapshotStatus {
     /// The object store's URL.
     pub store: String,
-    /// When the backup was last known to be complete, RFC 3339; "" if it never was.
+    /// The last time at which the backup was known to be complete, RFC 3339; "" if there is no such time.
     pub time: String,
     /// The revision of the backup at that time.
     pub revision: u64,
@@ -200,7 +204,7 @@ pub struct Recover {
     /// The names of the members that the operator confirms to be permanently gone.
     #[serde(default)]
     pub dead: BTreeSet<String>,
-    /// The token of the plan that the operator agreed to.
+    /// The token ([`Recovery::confirm`]) of the plan that the operator agreed to.
     #[serde(default)]
     pub confirm: Option<String>,
     /// Set if the recovery is automatic, without an operator. An automatic recovery needs stronger evidence that the
@@ -256,7 +260,7 @@ pub struct RestoreRecord {
     /// The epoch that begins.
     #[serde(alias = "generation")] // its name in earlier versions
     pub epoch: u64,
-    /// When the founder claimed the epoch in the object store, RFC 3339.
+    /// When the node `founder` reserved the epoch for itself in the object store, RFC 3339.
     pub time: String,
     /// The node that began the epoch.
     pub founder: String,
@@ -289,7 +293,7 @@ pub struct RecoveryMember {
     pub name: String,
     /// Incarnation, 16 hex digits.
     pub incarnation: String,
-    /// `voter` or `standby`.
+    /// `voter`, or `standby` for a member without a vote.
     pub role: String,
     /// Why the member counts as dead; "" for a survivor.
     #[serde(rename = "dead")]
@@ -310,10 +314,10 @@ pub struct Evict {
     pub in_ms: u64,
 }
 
-/// The maximum time between an announcement and the termination: one day.
+/// The maximum time between an [`Evict`] announcement and the termination of the machine: one day.
 pub const EVICT_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
 
-/// The recorded announcement of a termination.
+/// The answer to [`Evict`]: the announcement as it was recorded. The machine has not been taken away yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Evicted {
@@ -349,8 +353,8 @@ pub struct MemberStatus {
     pub silent_ms: u64,
 }
 
-/// Sent to the actors that work only on the leader: this node leads from now on. `view` contains every entry of earlier
-/// terms.
+/// Sent to the actors that work only on the leader: this node leads from now on. All log entries of earlier terms have
+/// been applied to `view`.
 #[derive(Message, Clone, Debug)]
 #[rtype(result = "()")]
 pub struct BecameLeader {

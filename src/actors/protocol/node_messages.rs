@@ -1,5 +1,5 @@
-//! Messages between two actors of one node: the session with the leader, and the agent that runs the pods. Some of the
-//! messages are also sent between nodes.
+//! Messages between two actors of one node. The *session* actor is connected to the leader, and the *agent* runs the
+//! pods. Some of the messages are also sent between nodes.
 //!
 //! These types hold Kubernetes objects as JSON bytes, because the compact binary encodings cannot represent such objects.
 
@@ -19,16 +19,16 @@ use crate::resource::cache::reads::ReadTarget;
 #[derive(Message, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[rtype(result = "Result<(), AssignRefused>")]
 pub struct AssignPods {
-    /// The cluster's epoch.
+    /// The cluster's epoch: a number that grows with each recovery or restore of the cluster.
     pub epoch: u64,
     /// The leader's term.
     pub term: u64,
-    /// True if `upsert` is the full set: every pod that it does not name is stopped and removed.
+    /// True if `upsert` is the full set. The node then stops and removes all other pods.
     pub full: bool,
     /// New and changed ConfigMaps and Secrets that pods on this node read.
     pub maps: Vec<WireMap>,
     /// New and changed pods.
-    pub upsert: Vec<WireAssignment>,
+    pub upsert: Vec<WirePod>,
     /// UIDs of pods that no longer exist.
     pub remove: Vec<String>,
 }
@@ -59,7 +59,7 @@ impl WireMap {
 
 /// A pod that the node must run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WireAssignment {
+pub struct WirePod {
     /// The pod's UID.
     pub uid: String,
     /// The Pod as JSON, including its UID and status.
@@ -67,7 +67,8 @@ pub struct WireAssignment {
     /// True if it is certain that no other node has ever run this pod.
     #[serde(rename = "fresh", default)]
     pub never_ran: bool,
-    /// A signature with which a worker can prove to later leaders that it was assigned this pod. Empty for members.
+    /// A signature with which a worker (a node that joined with a token) can prove to later leaders that it was
+    /// assigned this pod. Empty for nodes that have the cluster's secret.
     #[serde(rename = "seal", default)]
     pub signature: Bytes,
 }
@@ -157,12 +158,12 @@ pub struct HeldPod {
     pub pod: Bytes,
     /// `PodStatus` as it was last reported.
     pub status: Bytes,
-    /// The signature that came with the assignment; see [`WireAssignment::signature`].
+    /// The signature that came with the assignment; see [`WirePod::signature`].
     #[serde(rename = "seal", default)]
     pub signature: Bytes,
 }
 
-/// Sets up the pods' address range, and then describes this node for its Node object and for metrics.
+/// Asks the agent to describe this node, for the Node object and for metrics. The agent first sets up `pod_range`.
 #[derive(Message, Clone, Debug, Default, Serialize, Deserialize)]
 #[rtype(result = "NodeDescription")]
 pub struct DescribeNode {
@@ -185,7 +186,7 @@ pub struct NodeDescription {
     pub memory_bytes: u64,
     /// The maximum number of pods that the node accepts.
     pub pods_max: u64,
-    /// Its addresses, the preferred one first.
+    /// The node's addresses. The preferred address comes first.
     pub addresses: Vec<std::net::IpAddr>,
     /// Why pods cannot run here now; `None` if they can.
     pub problem: Option<String>,
@@ -193,7 +194,7 @@ pub struct NodeDescription {
     pub active_pods: usize,
     /// The number of active pods that have a running container.
     pub running_pods: usize,
-    /// The number of pods that the agent found already running, and that no leader has assigned to this node since.
+    /// The number of pods that were already running when the agent started, and that no leader has assigned since then.
     pub unclaimed_pods: usize,
     /// The resource usage of each pod.
     pub usage: Vec<PodUsage>,
@@ -207,7 +208,7 @@ pub struct NodeDescription {
     /// The resources that the node is running out of.
     #[serde(default)]
     pub shortages: BTreeSet<Resource>,
-    /// The sequence number of this description, counted from 1; 0 from a version without leases.
+    /// The sequence number of this description, counted from 1; 0 from versions that do not support leases.
     #[serde(default)]
     pub number: u64,
     /// The size of the containers' disk, in bytes; 0 from versions that do not report it, and until it is measured.

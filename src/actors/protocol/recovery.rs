@@ -1,6 +1,6 @@
-//! The messages of a recovery from a lost majority. A recovery starts a new epoch of the cluster. The *winner* is the
-//! surviving peer whose log the new epoch starts with. First all survivors promise the epoch to the winner, and then the
-//! winner begins the epoch. `crate::raft::recovery` explains why this is safe.
+//! The messages of a recovery from a lost majority. A recovery starts a new *epoch* (generation) of the cluster. The
+//! new epoch continues the log of one surviving peer, the *winner*. First all survivors promise that only the winner
+//! may begin the epoch. Then the winner begins it. `crate::raft::recovery` explains why this is safe.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ pub struct MakePromise {
     pub cluster: u64,
     /// The epoch, and its winner.
     pub promise: Promise,
-    /// The peer that must answer. A member's certificate contains no node name, so without this field a proxy could
-    /// forward the call to another member unnoticed. Earlier versions do not send this field.
+    /// The peer that must answer. Without this field, a proxy could forward the call to another member unnoticed,
+    /// because a member's TLS certificate contains no node name. Earlier versions do not send this field.
     #[serde(default)]
     pub to: Option<PeerId>,
 }
@@ -63,7 +63,7 @@ pub struct BeginEpoch {
     pub cluster: ClusterId,
     /// A term that is at least as high as every survivor's term.
     pub term: Term,
-    /// The contacts of the survivors, including the receiving peer.
+    /// The encoded `Contact` (name and addresses) of each survivor, including the receiving peer.
     pub survivors: BTreeMap<PeerId, Bytes>,
     /// The writes that store a description of this recovery in the new epoch's state.
     pub record: Vec<Operation>,

@@ -2,7 +2,7 @@
 //! reads the registration from a Node.
 //!
 //! This module does no I/O. The Node's annotations hold the incarnation (the id of the node's current process) and the
-//! [`Contact`]. So a new leader needs only the store to reach every node.
+//! [`Contact`] (the node's addresses and properties). So a new leader needs only the store to reach every node.
 
 use k8s_openapi::api::core::v1::Node;
 use memchr::memmem;
@@ -11,17 +11,17 @@ use serde_json::{Value, json};
 use super::wire::Contact;
 use crate::raft::PeerId;
 use crate::resource::cache::nodes::{
-    CONTACT, EVICTION, INCARNATION, REGISTRAR, TerminationNotice, termination_notice_of,
+    CONTACT, INCARNATION, REGISTRAR, TERMINATION_NOTICE, TerminationNotice, termination_notice_of,
 };
 use crate::resource::{Deletion, ObjectKey, Options, PatchType, Request, ResourceName, Verb};
 use crate::store::{Revision, View};
 
 /// Pod conditions that a node reports only while they are true.
 const TRANSIENT_CONDITIONS: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
-/// The text with which the [`CONTACT`] annotation starts in the stored JSON of a Node. A client cannot put this text
-/// into a Node: a label cannot have such a value, quotes inside strings are escaped, and clients may not write this
-/// annotation.
-const CONTACT_FIELD: &str = "\"kagero.dev/contact\":\"{";
+/// The start of the [`CONTACT`] annotation in the stored JSON of a Node. A search for this text finds registered Nodes
+/// without decoding them. A client cannot put this text into a Node: a label cannot have such a value, quotes inside
+/// strings are escaped, and clients may not write this annotation.
+const CONTACT_ANNOTATION_START: &str = "\"kagero.dev/contact\":\"{";
 
 /// The Nodes that a Kagero process registered, each with its incarnation and contact. Other Nodes are not decoded,
 /// because clients may create any number of them, of any size. A Node that cannot be decoded is skipped; the informer
@@ -33,7 +33,7 @@ pub(crate) fn registered_nodes(view: &View) -> impl Iterator<Item = (Node, PeerI
 
 /// Decodes one stored Node, with its incarnation and contact; `None` if no Kagero process registered it.
 pub(crate) fn decode_registered_node(value: &[u8]) -> Option<(Node, PeerId, Contact)> {
-    memmem::find(value, CONTACT_FIELD.as_bytes())?;
+    memmem::find(value, CONTACT_ANNOTATION_START.as_bytes())?;
     let node = serde_json::from_slice(value).ok()?;
     let (id, contact) = read_registration(&node)?;
     Some((node, id, contact))
@@ -47,18 +47,18 @@ pub fn read_registration(node: &Node) -> Option<(PeerId, Contact)> {
     Some((PeerId(id), contact))
 }
 
-/// The write that registers an incarnation. The write creates the Node, or patches the `existing` Node if its revision is
-/// unchanged. So if two processes want the same name at the same time, one of the two writes is refused.
-///
-/// A termination notice of the earlier process is kept only if the machine is the same and has not rebooted. Without
-/// the notice, pods would move back to this node until the new process has announced the termination itself.
+/// The write that registers an incarnation. The write creates the Node, or patches the `existing` Node if its revision
+/// is unchanged. So if two processes want the same name at the same time, one of the two writes is refused. A
+/// termination notice says that the node's machine will soon be taken away. The notice of the earlier process is kept
+/// if the machine is the same and has not rebooted. If the notice were dropped, pods would move back to this node until
+/// the new process has announced the termination itself.
 pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Contact) -> Request {
     let annotations = json!({
         INCARNATION: id.to_string(),
         CONTACT: String::from_utf8_lossy(&contact.encode()),
     });
     let mut metadata =
-        json!({ "name": contact.name, "labels": labels(contact), "annotations": annotations });
+        json!({ "name": contact.name, "labels": node_labels(contact), "annotations": annotations });
     // Cloud integrations use the provider id to find the machine.
     let mut spec = json!({});
     if contact.machine_id.contains("://") {
@@ -73,8 +73,8 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
                 incarnation: id.to_string(),
                 ..notice
             });
-            // For a worker, remove the labels of the earlier process. Otherwise a worker could get the labels of
-            // another token, by taking the name of a node that is gone.
+            // For a worker (a node that joined with a token), remove the labels of the earlier process. Otherwise a
+            // worker could take the name of a node that is gone, and so get labels that its own token does not allow.
             let old_registration = read_registration(old_node).filter(|_| contact.token.is_some());
             for key in old_registration
                 .into_iter()
@@ -85,7 +85,7 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
                 }
             }
             metadata["resourceVersion"] = json!(revision.to_string());
-            metadata["annotations"][EVICTION] =
+            metadata["annotations"][TERMINATION_NOTICE] =
                 json!(notice.as_ref().map(TerminationNotice::encode));
             Verb::Patch(
                 PatchType::Merge,
@@ -108,7 +108,7 @@ fn inherited_notice(old_node: &Node, contact: &Contact) -> Option<TerminationNot
 /// is `None`.
 pub fn announce_termination(node: &str, termination_notice: Option<&TerminationNotice>) -> Request {
     let text = termination_notice.map(TerminationNotice::encode);
-    let patch = json!({ "metadata": { "annotations": { EVICTION: text } } });
+    let patch = json!({ "metadata": { "annotations": { TERMINATION_NOTICE: text } } });
     let verb = Verb::Patch(PatchType::Merge, patch);
     node_request(Some(node.to_owned()), None, verb)
 }
@@ -133,10 +133,10 @@ pub fn remove_pod(key: &ObjectKey, uid: &str) -> Request {
     pod_request(key, None, Verb::Delete(deletion))
 }
 
-/// The write of a pod's status as the pod's node reports it. The write contains the UID, so it cannot change a newer pod
-/// with the same name. Conditions that other clients have set, such as readiness gates, are kept. All other fields get
-/// the reported values. `status` must be a JSON object.
-pub fn report_pod(key: &ObjectKey, uid: &str, mut status: Value) -> Request {
+/// The write that stores the status that a node reported for a pod. The write contains the UID, so it cannot change a
+/// newer pod with the same name. Conditions that other clients have set, such as readiness gates, are kept. All other
+/// fields get the reported values. `status` must be a JSON object.
+pub fn patch_pod_status(key: &ObjectKey, uid: &str, mut status: Value) -> Request {
     if let Some(conditions) = status["conditions"].as_array_mut() {
         for name in TRANSIENT_CONDITIONS {
             if conditions.iter().all(|condition| condition["type"] != name) {
@@ -155,7 +155,7 @@ pub fn report_pod(key: &ObjectKey, uid: &str, mut status: Value) -> Request {
     pod_request(key, Some("status"), verb)
 }
 
-fn labels(contact: &Contact) -> Value {
+fn node_labels(contact: &Contact) -> Value {
     let mut labels = json!({
         "kubernetes.io/hostname": contact.name,
         "kubernetes.io/os": "linux",
@@ -208,7 +208,7 @@ mod tests {
         let annotations = json!({
             INCARNATION: PeerId(1).to_string(),
             CONTACT: String::from_utf8(contact(4).encode().to_vec()).unwrap(),
-            EVICTION: notice.encode(),
+            TERMINATION_NOTICE: notice.encode(),
         });
         let node = json!({ "metadata": { "name": "n4", "annotations": annotations } });
         let old_node = (serde_json::from_value(node).unwrap(), 7);
@@ -216,7 +216,7 @@ mod tests {
             let Verb::Patch(_, patch) = register(Some(&old_node), PeerId(2), contact).verb else {
                 panic!("expected a patch request");
             };
-            let text = patch["metadata"]["annotations"][EVICTION].as_str();
+            let text = patch["metadata"]["annotations"][TERMINATION_NOTICE].as_str();
             text.map(|text| serde_json::from_str::<TerminationNotice>(text).unwrap())
         };
         let expected = TerminationNotice {
@@ -237,16 +237,19 @@ mod tests {
         let mut old_contact = contact(4);
         old_contact
             .labels
-            .insert("pci".to_owned(), "yes".to_owned());
+            .insert("trusted".to_owned(), "yes".to_owned());
         let Verb::Create(node) = register(None, PeerId(1), &old_contact).verb else {
             panic!("expected a create request");
         };
         let old_node = (serde_json::from_value(node).unwrap(), 7);
         let mut new_contact = contact(4);
-        new_contact.token = Some("spot".to_owned());
+        new_contact.token = Some("worker-token".to_owned());
         let Verb::Patch(_, patch) = register(Some(&old_node), PeerId(2), &new_contact).verb else {
             panic!("expected a patch request");
         };
-        assert_eq!(patch["metadata"]["labels"].get("pci"), Some(&Value::Null));
+        assert_eq!(
+            patch["metadata"]["labels"].get("trusted"),
+            Some(&Value::Null)
+        );
     }
 }

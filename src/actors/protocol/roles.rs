@@ -1,8 +1,8 @@
-//! Defines which role a sender needs for each frame. `server.rs` checks every frame first, and rejects everything that
-//! is not allowed here.
+//! Defines which role a node needs in order to send each kind of frame (a message between nodes). `server.rs` checks
+//! every frame before handling it, and rejects everything that is not allowed here.
 //!
-//! This module does no I/O. `membership/workers.rs` and `membership/pod_certificates.rs` decide what a worker may report
-//! about itself, and which pods' data it receives.
+//! This module does no I/O. `membership/workers.rs` and `membership/pod_certificates.rs` add finer rules for workers:
+//! what a worker may report about itself, and for which pods it receives data.
 
 use super::images::ImageCall;
 use super::wire::{Answer, Call, Contact, FromDialler, Identity};
@@ -70,8 +70,8 @@ impl Call {
 
     /// Whether this call may be sent to a node with this role. A worker may only be asked about itself,
     /// because all other calls contain the cluster's data.
-    pub fn may_be_sent_to(&self, node: &PeerRole) -> bool {
-        match node {
+    pub fn may_be_sent_to(&self, receiver: &PeerRole) -> bool {
+        match receiver {
             PeerRole::Member => true,
             PeerRole::Worker(_) => matches!(self, Self::GetIdentity | Self::GetRecoveryReport),
             PeerRole::Unauthenticated => false,
@@ -81,16 +81,16 @@ impl Call {
 
 impl Answer {
     /// Returns the part of a node's answer that can be trusted. A worker is trusted only about its own identity, and
-    /// about whether it has a leader. Returns `None` if the answer contains neither. A worker that lies about having a
-    /// leader can only delay a recovery.
+    /// about whether it has a leader. Returns `None` if the answer contains neither. The second point is safe to trust:
+    /// at worst, a worker that lies can delay a recovery from a lost majority.
     pub fn trusted_part(self, sender: &PeerRole) -> Option<Self> {
-        let node = match sender {
+        let worker_name = match sender {
             PeerRole::Member => return Some(self),
             PeerRole::Worker(worker) => &worker.node,
             PeerRole::Unauthenticated => return None,
         };
         match self {
-            Self::Identity(reported) if reported.contact.name == *node => {
+            Self::Identity(reported) if reported.contact.name == *worker_name => {
                 Some(Self::Identity(Identity {
                     contact: Contact {
                         may_vote: false,
@@ -107,7 +107,7 @@ impl Answer {
                     ..reported
                 }))
             }
-            Self::RecoveryReport(mut reported) if reported.process.name == *node => {
+            Self::RecoveryReport(mut reported) if reported.process.name == *worker_name => {
                 let summary_with_leader = reported.summary.filter(|summary| summary.hears_leader);
                 reported.summary = summary_with_leader.map(|summary| RaftSummary {
                     position: Position::default(),

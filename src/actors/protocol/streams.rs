@@ -1,6 +1,6 @@
 //! The frames that two nodes exchange to connect a client to a pod, for `kubectl exec`, `attach` and `port-forward`.
 //!
-//! Each client has its own connection between the two nodes, separate from the leader's sessions. So its stream
+//! Each client has its own connection between the two nodes, which does not depend on the leader. So a client's stream
 //! survives a change of leader. Each side has at most [`STREAM_CHUNKS_MAX`] unacknowledged chunks in flight.
 
 use actix::prelude::*;
@@ -29,7 +29,7 @@ pub struct OpenStream {
     pub target: StreamTarget,
 }
 
-/// Like [`OpenStream`], for a pod on this node.
+/// Like [`OpenStream`], but the pod must be on the node that handles this message.
 #[derive(Message, Clone, Debug)]
 #[rtype(result = "Result<Exec, Status>")]
 pub struct ConnectStream(pub OpenStream);

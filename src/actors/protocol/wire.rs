@@ -1,5 +1,10 @@
 //! The frames that nodes exchange: one enum for each direction. `dial.rs` opens the connections, and `server.rs`
 //! answers.
+//!
+//! - A *session* is the leader's connection to one node, over which the leader assigns pods.
+//! - An *incarnation* is one process of a node, identified by its Raft id.
+//! - An *epoch* is a generation of the cluster. A new epoch begins with each recovery or restore.
+//! - A *worker* is a node that joined with a token, and has no replica of the cluster's state.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,9 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::commit::{Commit, ProposeError};
 use super::images::{ImageAnswer, ImageCall};
 use super::messages::{ClusterStatus, OpenLog};
-use super::node_messages::{
-    HeldPod, NodeDescription, PodEvent, PodReport, WireAssignment, WireMap,
-};
+use super::node_messages::{HeldPod, NodeDescription, PodEvent, PodReport, WireMap, WirePod};
 use super::recovery::{BeginEpoch, MakePromise};
 use super::streams::{FromPod, ToPod};
 use super::workers::{
@@ -68,11 +71,12 @@ pub struct Contact {
     /// admits the node sets this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// The process id from a worker's certificate. It tells apart processes whose certificates have the same node name.
+    /// The id that a worker's certificate gives to the worker's process. It distinguishes processes with the same node
+    /// name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<String>,
-    /// True if pods reach the API at their gateway address, with the port of `api`. Pods need this if `api` is a loopback
-    /// address, or if `api` is not in the pods' first address family.
+    /// True if pods reach the API server at the address of their gateway, with the port from the field `api`. Pods need
+    /// this if `api` is a loopback address, or if `api` is not in the pods' first address family.
     #[serde(default)]
     pub api_at_gateway: bool,
     /// How the node's pods are reached from other machines.
@@ -150,8 +154,8 @@ pub enum Call {
     /// Get the node's [`Identity`].
     #[serde(rename = "Who")]
     GetIdentity,
-    /// Become a member of this new cluster. The node that bootstraps the cluster sends this call, after every seed node
-    /// has answered that it is in no cluster.
+    /// Become a member of this new cluster. The node that bootstraps the cluster sends this call, after every seed (a
+    /// node whose address the operator configured) has answered that it is in no cluster.
     #[serde(rename = "Form")]
     Bootstrap {
         /// The new cluster.
@@ -165,15 +169,15 @@ pub enum Call {
         id: PeerId,
         /// How it is reached.
         contact: Contact,
-        /// True if this process was admitted before. In that case, it must not take its node name back from a later
-        /// process.
+        /// True if this process was admitted before. If a later process has since taken the node name, this process
+        /// must not take the name back.
         #[serde(rename = "again", default)]
         is_rejoin: bool,
         /// Whether the receiver may forward the call. False after one forwarding, so that two nodes with outdated
         /// information about the leader cannot send the call back and forth.
         forward: bool,
     },
-    /// Commit transactions that the sender has planned (leader only).
+    /// Commit transactions that the sender has prepared (leader only).
     Commit(Box<Commit>),
     /// Describe the cluster (leader only).
     #[serde(rename = "Describe")]
@@ -188,9 +192,9 @@ pub enum Call {
     /// Begin the epoch that was promised to the receiving node.
     #[serde(rename = "Begin")]
     BeginEpoch(BeginEpoch),
-    /// Give a worker a certificate for its token.
+    /// Issue a certificate to a worker that presents its join token.
     GetCertificate(Box<CertificateRequest>),
-    /// Create the tokens for one of the sender's pods.
+    /// Create the service account tokens for one of the sender's pods.
     GetTokens(PodName),
     /// A request about pushed images.
     Image(ImageCall),
@@ -198,40 +202,40 @@ pub enum Call {
     GetPodCertificate(Box<PodCertificateCall>),
 }
 
-/// The answer to a [`Call`]. "To `X`" in a variant's documentation means that the variant answers the call `X`.
+/// The answer to a [`Call`]. Each variant names the call that it answers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Answer {
-    /// To `GetIdentity`.
+    /// Answers `GetIdentity`.
     #[serde(rename = "Who")]
     Identity(Identity),
-    /// To `Bootstrap`: the node belongs to that cluster now.
+    /// Answers `Bootstrap`: the node now belongs to the new cluster.
     #[serde(rename = "Formed")]
     Bootstrapped,
-    /// To `Join`: the cluster that the incarnation joins.
+    /// Answers `Join`: the cluster that the incarnation joins.
     Joined(ClusterId),
-    /// To `Commit`: the outcome of each transaction, in order.
+    /// Answers `Commit`: the outcome of each transaction, in order.
     Committed(Vec<Result<Outcome, ProposeError>>),
-    /// To `GetClusterStatus`.
+    /// Answers `GetClusterStatus`.
     #[serde(rename = "Described")]
     ClusterStatus(ClusterStatus),
-    /// To `GetUsage`: the resource usage, by node name.
+    /// Answers `GetUsage`: the resource usage, by node name.
     #[serde(rename = "Measured")]
     Usage(Vec<(String, NodeUsage)>),
-    /// To `GetRecoveryReport`.
+    /// Answers `GetRecoveryReport`.
     #[serde(rename = "Testified")]
     RecoveryReport(RecoveryReport),
-    /// To `Promise`: the end of the node's log. After the promise, the log no longer changes.
+    /// Answers `Promise`: the end of the node's log. After the promise, the log no longer changes.
     Promised(Position),
-    /// To `BeginEpoch`: the epoch's first revision.
+    /// Answers `BeginEpoch`: the epoch's first revision.
     #[serde(rename = "Begun")]
     EpochBegun(Revision),
-    /// To `GetCertificate`.
+    /// Answers `GetCertificate`.
     Certificate(IssuedCertificate),
-    /// To `GetTokens`: the pod's tokens, by token name.
+    /// Answers `GetTokens`: the pod's tokens, by token name.
     Tokens(BTreeMap<String, String>),
-    /// To `Image`.
+    /// Answers `Image`.
     Image(ImageAnswer),
-    /// To `GetPodCertificate`.
+    /// Answers `GetPodCertificate`.
     PodCertificate(Verdict),
 }
 
@@ -254,8 +258,8 @@ pub struct Identity {
     /// that the earlier process's cluster still exists.
     #[serde(rename = "called", default)]
     pub contacted_by_leader: bool,
-    /// True if the node is in no cluster yet, but it has claimed or proposed a new cluster, and may start that cluster
-    /// at any time.
+    /// True if the node is in no cluster yet, but may start a new cluster at any time. The node has already proposed
+    /// that cluster, or reserved it in the object store.
     #[serde(rename = "bootstraps", default)]
     pub is_bootstrapping: bool,
     /// API addresses of the cluster's members, for nodes that hold no replica.
@@ -285,25 +289,27 @@ pub enum ToNode {
         #[serde(default)]
         pod_range: Option<String>,
     },
-    /// ConfigMaps and Secrets that the node's pods read. The pods are in the next `Assign` or in an earlier `Assign`.
+    /// ConfigMaps and Secrets that the node's pods read. These pods were assigned earlier, or follow in the next
+    /// `Assign`.
     Maps(Vec<WireMap>),
     /// Some of the pods for the `upsert` list of the next `Assign`. Used when the whole list does not fit into one frame.
     #[serde(rename = "Part")]
-    AssignPart(Vec<WireAssignment>),
+    AssignPart(Vec<WirePod>),
     /// Pods that this node must run.
     Assign {
         /// True if `upsert` is the full set, so that the node must remove all other pods.
         full: bool,
         /// New or changed pods.
-        upsert: Vec<WireAssignment>,
+        upsert: Vec<WirePod>,
         /// UIDs of pods that are not wanted any more.
         remove: Vec<String>,
     },
     /// Asks for the node's description, which also shows that the node is alive.
     Poll,
-    /// A lease for unique pods (see `lease.rs`). The leader received the description with this number, and afterwards a
-    /// quorum confirmed that the leader still leads. The lease starts at the time when the node sent the description.
-    /// Only nodes that number their descriptions get leases.
+    /// Allows the node to run unique pods (pods that must never run on two machines at once) for a limited time; see
+    /// `lease.rs`. The leader received the `NodeDescription` with this number, and afterwards a quorum confirmed that
+    /// the leader still leads. The lease starts at the time when the node sent the description. Only nodes that number
+    /// their descriptions get leases.
     Lease {
         /// The description's number.
         number: u64,

@@ -1,5 +1,5 @@
-//! The messages between members and nodes that have no replica of the state. Such nodes request certificates, pod tokens,
-//! and updates of the state.
+//! The messages with which a worker asks a member for certificates, pod tokens, and updates of the cluster's state. A
+//! worker is a node without a replica of the state.
 
 use bytes::Bytes;
 use kagero_trust::JoinRequest;
@@ -20,9 +20,10 @@ pub struct CertificateRequest {
 /// A worker's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IssuedCertificate {
-    /// The worker's certificate in DER, followed by the certificates that link it to an older certificate authority.
+    /// The worker's certificate in DER. If the certificate authority was replaced, further certificates follow. They
+    /// link the current authority to an older one.
     pub chain: Vec<Bytes>,
-    /// The certificates of the members' authorities, in DER.
+    /// The certificates of the authorities that sign the members' certificates, in DER.
     pub authorities: Vec<Bytes>,
     /// The worker should renew the certificate after this many seconds.
     pub renew_after_seconds: u64,

@@ -9,7 +9,7 @@ use crate::store::View;
 /// A peer's role, term and leader, and the members of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SoftState {
-    /// The cluster and epoch.
+    /// The cluster's id and its epoch (a number that grows with each recovery or restore).
     pub cluster: ClusterId,
     /// The Raft id of this process.
     pub id: PeerId,
@@ -23,7 +23,7 @@ pub struct SoftState {
     pub configuration: Arc<Configuration>,
     /// Whether this peer is the leader and has applied an entry of its own term. Only then is the peer's state known to
     /// contain all committed writes.
-    pub leads: bool,
+    pub is_leading: bool,
 }
 
 /// The store's state and the soft state, as this node's Raft peer last published them.
@@ -36,10 +36,10 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// The contact of a member.
+    /// The contact (name and addresses) of a member.
     pub fn contact(&self, id: PeerId) -> Option<Contact> {
         let bytes = self.soft_state.configuration.contacts.get(&id)?;
-        // `Contact::encode` wrote these bytes. If this version cannot decode them, it cannot reach the node either.
+        // A contact that cannot be decoded counts as missing, because this node cannot use it to reach the member.
         Contact::decode(bytes).ok()
     }
 

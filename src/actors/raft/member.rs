@@ -1,7 +1,8 @@
 //! [`Member`] is the state that a Raft peer has only while it is in a cluster: the Raft core, the store, and the pending
 //! requests.
 //!
-//! `peer.rs` handles the messages and performs the effects.
+//! An *epoch* is a generation of the cluster. A new epoch begins with a recovery from a lost majority, or with a
+//! restore from a backup. `peer.rs` has the actor that owns the `Member` and handles the messages.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use tokio::sync::oneshot;
 use super::cluster_view::SoftState;
 use super::pending::PendingProposals;
 use super::start_epoch::StartEpoch;
-use crate::actors::epoch::initial_state::{EndedEpoch, initial_state_writes};
+use crate::actors::epoch::initial_state::{EpochTransition, initial_state_writes};
 use crate::actors::protocol::commit::ProposeError;
 use crate::raft::{
     BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId, Config, Configuration, Entry, Index, Payload,
@@ -28,21 +29,23 @@ pub(super) struct Member {
     pub(super) cluster: ClusterId,
     pub(super) raft: Raft,
     pub(super) store: Store,
+    /// The encoded name and addresses of each member.
     pub(super) contacts: Arc<BTreeMap<PeerId, Bytes>>,
     pub(super) configuration: Arc<Configuration>,
     /// Proposals that are in the log, and whose callers wait until the entries are applied.
     pub(super) pending: PendingProposals,
-    /// Requests that the Raft core has not answered yet, by tag.
+    /// Requests that the Raft core has not answered yet. The tag is a request id, which the core repeats in its answer.
     pub(super) pending_requests: BTreeMap<Tag, PendingRequest>,
     pub(super) last_tag: Tag,
     /// The sequence number of the last id from [`Self::next_proposal_id`].
     pub(super) last_proposal_sequence: u64,
     /// The term in which this peer leads. `None` unless the peer is the leader and has applied an entry of that term.
     pub(super) leading_term: Option<Term>,
-    /// The soft state that was last published.
+    /// The role, term, leader and configuration that were last published to other actors.
     pub(super) last_published: Option<SoftState>,
     /// Reads that wait for an index to be applied.
     pub(super) reads: VecDeque<(Index, oneshot::Sender<Result<View, ProposeError>>)>,
+    /// The index of the last entry that was applied to the store.
     pub(super) applied: Index,
     /// The term of the entry at `applied`.
     pub(super) applied_term: Term,
@@ -54,16 +57,16 @@ pub(super) struct Member {
     history: HistoryBounds,
 }
 
-/// The inputs for a new epoch, in addition to the log that the recovery chose.
+/// What is needed to begin a new epoch after a recovery, apart from the log that the epoch continues.
 pub(super) struct RecoveredEpoch {
     pub(super) cluster: ClusterId,
     /// All terms of the new epoch are higher than this term.
     pub(super) term: Term,
     pub(super) configuration: Configuration,
     /// The writes that store a description of the recovery.
-    pub(super) record: Vec<Operation>,
+    pub(super) record_writes: Vec<Operation>,
     /// Computes further writes from the state at the end of the log.
-    pub(super) extra_operations: fn(&EndedEpoch<'_>) -> Vec<Operation>,
+    pub(super) compute_extra_writes: fn(&EpochTransition<'_>) -> Vec<Operation>,
 }
 
 /// A request that the core has not answered yet.
@@ -143,20 +146,21 @@ impl Member {
         now: Duration,
         entropy: StdRng,
     ) -> Self {
-        let (committed, uncommitted) = (self.store.revision(), self.raft.uncommitted());
+        let committed_revision = self.store.revision();
+        let uncommitted_entries = self.raft.uncommitted();
         // These changes are not sent to watchers, because all watches restart in a new epoch.
-        let tail = self.apply(uncommitted);
+        let uncommitted_changes = self.apply(uncommitted_entries);
         let RecoveredEpoch {
             cluster,
             term,
             configuration,
-            record: mut operations,
-            extra_operations,
+            record_writes: mut operations,
+            compute_extra_writes,
         } = epoch_start;
-        operations.extend(extra_operations(&EndedEpoch {
+        operations.extend(compute_extra_writes(&EpochTransition {
             epoch: cluster.epoch,
-            committed,
-            tail: &tail,
+            committed: committed_revision,
+            tail: &uncommitted_changes,
             state: &self.store.view(),
         }));
         self.store.begin_epoch(cluster.epoch, &operations);
@@ -203,7 +207,7 @@ impl Member {
             term,
             record: mut operations,
         } = start_epoch;
-        operations.extend(initial_state_writes(&EndedEpoch {
+        operations.extend(initial_state_writes(&EpochTransition {
             epoch: cluster.epoch,
             committed: store.revision(),
             tail: &[],
@@ -247,11 +251,9 @@ impl Member {
     }
 
     /// Replaces the state with a snapshot. If the snapshot cannot be decoded, the process stops, because the replicas
-    /// would otherwise diverge.
-    ///
-    /// Unlike encoding, decoding does not yield to other tasks, because the next entries must be applied to the decoded
-    /// state. Only a learner, or a voter that lags far behind, is blocked in this way. If the leader needs that
-    /// voter for its quorum in the meantime, there may be one extra election.
+    /// would otherwise diverge. Decoding blocks the thread, because the next entries must be applied to the decoded
+    /// state. This is acceptable, because only learners and voters that lag far behind receive snapshots. At worst, the
+    /// leader needs the blocked voter for its quorum, and there is one extra election.
     pub(super) fn restore(&mut self, snapshot: &Snapshot) {
         self.store = match Store::restore(&snapshot.data) {
             Ok(store) => store.with_history(self.history),
@@ -285,7 +287,7 @@ impl Member {
         events
     }
 
-    /// Executes one command. If this version cannot decode it, the process stops, so that the replica does not diverge.
+    /// Executes one command. If the command cannot be decoded, the process stops, so that the replica does not diverge.
     fn execute(&mut self, index: Index, bytes: &[u8], events: &mut Vec<Event>) -> Outcome {
         let command = match Command::decode(bytes) {
             Ok(command) => command,
@@ -302,8 +304,8 @@ impl Member {
     /// until the entries are applied. If the proposals were rejected, their callers get the error.
     pub(super) fn on_proposed(&mut self, tag: Tag, accepted: Result<(Index, Term), Rejected>) {
         match (self.pending_requests.remove(&tag), accepted) {
-            (Some(PendingRequest::Propose(answers)), Ok((first, term))) => {
-                for (index, answer) in (first..).zip(answers) {
+            (Some(PendingRequest::Propose(answers)), Ok((first_index, term))) => {
+                for (index, answer) in (first_index..).zip(answers) {
                     self.pending.wait(index, term, answer);
                 }
             }
@@ -325,7 +327,7 @@ impl Member {
     /// Handles the core's answer to a read. An accepted read waits until `index` is applied.
     pub(super) fn on_read_index(&mut self, tag: Tag, index: Result<Index, Rejected>) {
         let Some(PendingRequest::Read(answer)) = self.pending_requests.remove(&tag) else {
-            unreachable!("the core answers a read's tag once")
+            unreachable!("the core answers each read only once")
         };
         match index {
             Ok(index) => self.reads.push_back((index, answer)),

@@ -1,8 +1,11 @@
-//! [`RaftPeer`], the actor around the consensus core and the store: it feeds the core, applies committed entries to the
-//! store, and publishes the changes.
+//! [`RaftPeer`] is the actor that owns the Raft core and the store. It passes inputs to the core, applies committed
+//! entries to the store, and publishes the changes.
 //!
 //! The actor handles each [`Ready`] in the order that the documentation of `Ready` requires: restore, apply, answer,
 //! send. Messages to other peers (envelopes) leave through [`SendEnvelopes`]. The connections are in `transport.rs`.
+//!
+//! An *epoch* is a generation of the cluster; a recovery from a lost majority begins a new one. A peer's *contact* is
+//! its name and its addresses.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -46,14 +49,14 @@ pub mod snapshot;
 mod tests;
 pub mod transfer;
 
-/// The timer's interval while the Raft core does not tick, for example because this node is in no cluster.
-const IDLE_INTERVAL_MS: u64 = 50;
-/// The maximum number of contacts kept for peers outside of the configuration. No cluster has this many members. These
-/// contacts are dropped when the configuration changes.
+/// The interval of the tick timer while the Raft core needs no ticks, for example because this node is in no cluster.
+const INACTIVE_TIMER_INTERVAL_MS: u64 = 50;
+/// The maximum number of contacts kept for peers outside of the configuration. It exceeds the size of any real
+/// configuration. These contacts are dropped when the configuration changes.
 const EXTRA_CONTACTS_MAX: usize = 64;
 
-/// Take part in a cluster: bootstrap it or join it. The answer is false if this peer has promised a later epoch, and so
-/// refuses.
+/// Take part in a cluster: bootstrap it or join it. The answer is false if this peer refuses, because it has promised
+/// in a recovery to move to a later epoch.
 #[derive(Message, Debug)]
 #[rtype(result = "bool")]
 pub struct StartRaft {
@@ -113,7 +116,7 @@ pub struct SendEnvelopes {
     pub contacts: Arc<BTreeMap<PeerId, Bytes>>,
 }
 
-/// Sent by the peer: the state or the role has changed. Sent in order and without gaps.
+/// Sent by the peer: the state or the role has changed. These messages arrive in order, and none is lost.
 #[derive(Message, Clone, Debug)]
 #[rtype(result = "()")]
 pub struct Published {
@@ -166,7 +169,7 @@ impl LeaderListener {
 
 /// The actor that drives the Raft core. Invariants:
 ///
-/// - While `inputs` or `proposals` is not empty, a `Flush` is queued.
+/// - While `inputs` or `proposals` is not empty, a `Flush` message is queued, which will pass them to the core.
 /// - Everything in `proposals` arrived after everything in `inputs`.
 /// - `member.leading_term` is set only between `BecameLeader` and `LostLeadership`.
 /// - `member.contacts` holds the contacts of the newest configuration in the log.
@@ -182,11 +185,12 @@ pub struct RaftPeer {
     metrics: RaftMetrics,
     /// Decides which writes fit into the members' memory.
     quota: StateQuota,
+    /// The Raft core and the store; `None` while this peer takes part in no epoch.
     member: Option<Member>,
     inputs: Vec<Input>,
     proposals: Proposals,
-    /// This peer's state from an earlier epoch, in which the peer no longer takes part. Reads use this state until the
-    /// state of the current epoch has arrived. A recovery may also start from this state.
+    /// The value of `member` from an earlier epoch, in which this peer no longer takes part. Reads use this state until
+    /// the state of the current epoch has arrived. A recovery may also start from this state.
     previous: Option<Member>,
     /// The latest promise that this peer made in a recovery.
     promise: Option<Promise>,
@@ -250,14 +254,19 @@ impl RaftPeer {
 
     /// Sets the timer for the core's next deadline.
     fn set_timer(&mut self, ctx: &mut Context<Self>) {
-        let idle = Duration::from_millis(IDLE_INTERVAL_MS);
+        let inactive_interval = Duration::from_millis(INACTIVE_TIMER_INTERVAL_MS);
         let ticking_member = self.member.as_ref().filter(|_| !self.elections_stopped);
-        let wait = ticking_member.map_or(idle, |member| {
+        let wait = ticking_member.map_or(inactive_interval, |member| {
             let wait = member.raft.deadline().saturating_sub(self.clock.now());
-            // `timers::delay` aligns the timer with the node's other timers, so it may fire early. A leader would then
-            // need a second tick to send its heartbeat, so a leader waits the exact time.
-            let leads = member.raft.role() == Role::Leader;
-            if leads { wait } else { timers::delay(wait) }
+            // `timers::delay` aligns the timer with the node's other timers, so the timer may fire early. A leader
+            // waits the exact time instead, because after an early tick it would need a second tick to send its
+            // heartbeat.
+            let is_leading = member.raft.role() == Role::Leader;
+            if is_leading {
+                wait
+            } else {
+                timers::delay(wait)
+            }
         });
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
@@ -432,8 +441,8 @@ impl Handler<GetHistory> for RaftPeer {
 }
 
 impl RaftPeer {
-    /// Handles the core's output, in the order that the documentation of [`Ready`] requires. The metrics are updated only
-    /// at ticks and role changes, which is still more often than they are scraped.
+    /// Handles the core's output, in the order that the documentation of [`Ready`] requires. To save work, the metrics
+    /// are updated only at ticks and role changes.
     fn handle_ready(&mut self, ready: Ready, has_ticked: bool, ctx: &mut Context<Self>) {
         let now = self.clock.now();
         let Some(member) = &mut self.member else {
@@ -443,7 +452,7 @@ impl RaftPeer {
         if let Some(snapshot) = ready.restore {
             member.restore(&snapshot);
         }
-        // Register the callers before applying, because a single voter commits a proposal in the same step.
+        // Register the callers before applying. With only one voter, one `Ready` both accepts and commits a proposal.
         for (tag, accepted) in ready.proposed {
             member.on_proposed(tag, accepted);
         }
@@ -451,7 +460,7 @@ impl RaftPeer {
         if restored {
             self.quota.recount_events(&member.store.view());
         } else {
-            self.quota.count_events(&events);
+            self.quota.update_event_count(&events);
         }
         for (tag, index) in ready.reads {
             member.on_read_index(tag, index);
@@ -517,7 +526,7 @@ impl RaftPeer {
             term,
             leader: member.raft.leader(),
             configuration: member.configuration.clone(),
-            leads: leading_term.is_some(),
+            is_leading: leading_term.is_some(),
         };
         let events = Arc::new(events);
         let view = member.store.view();
@@ -549,7 +558,7 @@ impl RaftPeer {
     }
 }
 
-/// The error to log if this message begins a snapshot that is too large for this node.
+/// The error to log if this message is the first chunk of a snapshot that is too large for this node.
 fn snapshot_size_error(id: PeerId, message: &raft::Message) -> Option<String> {
     let raft::Message::Chunk(chunk) = message else {
         return None;

@@ -23,6 +23,7 @@ type ReplySender = oneshot::Sender<Result<Outcome, ProposeError>>;
 /// Waiting callers by log index. Invariant: every index is higher than the applied index.
 #[derive(Default)]
 pub(super) struct PendingProposals {
+    /// For each index, the term in which the entry was proposed, and the channel to the caller.
     waiting: BTreeMap<Index, (Term, ReplySender)>,
 }
 
@@ -62,7 +63,7 @@ impl PendingProposals {
 mod tests {
     use super::*;
 
-    fn waiter(
+    fn add_waiting_caller(
         pending: &mut PendingProposals,
         index: Index,
         term: Term,
@@ -73,9 +74,9 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_gets_the_outcome_if_the_applied_entry_has_its_term() {
+    fn a_caller_gets_the_outcome_if_the_applied_entry_has_the_expected_term() {
         let mut pending = PendingProposals::default();
-        let mut receiver = waiter(&mut pending, 5, 2);
+        let mut receiver = add_waiting_caller(&mut pending, 5, 2);
         pending.on_applied(4, 2, None);
         pending.on_applied(5, 2, Some(Outcome::Committed { revision: 9 }));
         assert_eq!(
@@ -87,7 +88,7 @@ mod tests {
     #[test]
     fn a_caller_gets_an_error_if_the_applied_entry_has_another_term() {
         let mut pending = PendingProposals::default();
-        let mut receiver = waiter(&mut pending, 5, 2);
+        let mut receiver = add_waiting_caller(&mut pending, 5, 2);
         pending.on_applied(5, 3, Some(Outcome::Committed { revision: 9 }));
         assert_eq!(receiver.try_recv(), Ok(Err(ProposeError::Replaced)));
     }
@@ -95,7 +96,10 @@ mod tests {
     #[test]
     fn a_snapshot_fails_the_callers_up_to_its_index_and_later_callers_keep_waiting() {
         let mut pending = PendingProposals::default();
-        let (mut early, mut late) = (waiter(&mut pending, 5, 2), waiter(&mut pending, 9, 2));
+        let (mut early, mut late) = (
+            add_waiting_caller(&mut pending, 5, 2),
+            add_waiting_caller(&mut pending, 9, 2),
+        );
         pending.on_snapshot_installed(7);
         assert_eq!(early.try_recv(), Ok(Err(ProposeError::Unknown)));
         assert!(late.try_recv().is_err());

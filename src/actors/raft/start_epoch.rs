@@ -1,4 +1,4 @@
-//! [`StartEpoch`]: the message that starts a new epoch from a backup.
+//! [`StartEpoch`]: the message that starts a new epoch (a generation of the cluster) from a backup.
 
 use actix::Message;
 
@@ -13,7 +13,7 @@ pub struct StartEpoch {
     pub cluster: ClusterId,
     /// The first configuration of the new epoch.
     pub configuration: Configuration,
-    /// The state from the archive.
+    /// The state from the backup.
     pub store: Store,
     /// The log begins after this index.
     pub index: Index,

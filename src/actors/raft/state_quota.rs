@@ -19,20 +19,20 @@ use crate::actors::protocol::wire::Contact;
 use crate::env::machine::Machine;
 use crate::raft::{Configuration, PeerId};
 use crate::resource::rbac::REVOKED_KEY;
-use crate::store::{Event, Operation, RECORD_BYTES, Transaction, View};
+use crate::store::{Event as StoreChange, Operation, RECORD_BYTES, Transaction, View};
 
 use pressure::{MemoryMonitor, MemoryPressure};
 
 mod pressure;
 
-/// By default, the state may take 1/12 of a machine's memory. If the state consists only of pods, a leader needs 7.8
-/// times the size of the state. For a full state, that is two thirds of the memory. The leader needs that much because
-/// it also keeps a decoded copy of each pod, and an encoded copy of the state while it sends a snapshot.
+/// By default, the state may take 1/12 of a machine's memory. A leader needs much more memory than the state itself: it
+/// also keeps a decoded copy of each pod, and an encoded copy of the state while it sends a snapshot. For a state that
+/// consists only of pods, the factor is 7.8. So with a full state, a leader uses two thirds of the memory.
 /// `tests/cache_memory.rs` prints the measured factors.
 const MEMORY_DIVISOR: u64 = 12;
 /// The largest default quota, in bytes. It is etcd's default. Larger states have not been tested.
 const DEFAULT_BYTES_MAX: u64 = 2 << 30;
-/// The smallest allowed quota, in bytes. Even under load, the uncommitted writes are smaller than this.
+/// The smallest allowed quota, in bytes. Even under load, all uncommitted writes together are smaller than this.
 pub const QUOTA_BYTES_MIN: u64 = 16 << 20;
 
 /// Writes that keep the cluster running may exceed the quota by 1/16. This extra space is called the reserve.
@@ -44,7 +44,7 @@ const RESERVE_WRITE_BYTES_MAX: i64 = 8 << 10;
 const VITAL_PREFIXES: [&str; 2] = ["nodes/", "leases.coordination.k8s.io/"];
 
 const EVENTS_PREFIX: &str = "events/";
-/// Events that warn about a full state are attached to this Namespace object, so their names start with this name.
+/// The Events that warn about a full state refer to this Namespace object. So each Event's name starts with this text.
 pub(crate) const ALARM_NAMESPACE: &str = "kube-system";
 
 /// The quota of a node that was started without `--state-quota`. `memory_bytes` is the process's memory limit.
@@ -125,8 +125,8 @@ impl StateQuota {
         self.smallest.as_ref()
     }
 
-    /// Updates the number of Kubernetes Events. `changes` are changes of the store (the type [`Event`]).
-    pub(super) fn count_events(&mut self, changes: &[Event]) {
+    /// Updates the number of Kubernetes Events after these changes of the store.
+    pub(super) fn update_event_count(&mut self, changes: &[StoreChange]) {
         for change in changes.iter().filter(|c| c.key.starts_with(EVENTS_PREFIX)) {
             match (&change.previous, &change.current) {
                 (None, Some(_)) => self.event_count += 1,
@@ -151,10 +151,10 @@ impl StateQuota {
             return Ok(());
         };
         let used = view.memory_bytes();
-        let size = operations.iter().map(max_growth).sum();
-        let memory_check = self.memory.record_write(size);
+        let growth_max = operations.iter().map(max_growth).sum();
+        let memory_check = self.memory.record_write(growth_max);
         // The fast path, which nearly all writes take. It needs no lookups.
-        if memory_check.is_ok() && used + size <= *quota {
+        if memory_check.is_ok() && used + growth_max <= *quota {
             return Ok(());
         }
         let growth: i64 = operations.iter().map(|op| view.memory_growth(op)).sum();
@@ -194,7 +194,7 @@ enum Priority {
     Upkeep,
     /// Nodes need the write to count as alive. The write may use all of the reserve.
     Vital,
-    /// The write frees space now or later, or revokes a worker. It is always accepted.
+    /// The write frees space now or later, or revokes the credentials of a worker node. It is always accepted.
     Removal,
 }
 
@@ -204,7 +204,7 @@ fn priority(view: &View, operation: &Operation) -> Priority {
     };
     let old_record = view.get(key);
     let growth = view.memory_growth(operation);
-    // An object is marked for deletion only once, and the mark has a bounded size, so such writes add a bounded amount.
+    // It is safe to always accept a write that marks an object for deletion: the mark is small, and is added only once.
     let starts_deletion = |old_value: &Bytes| !is_terminating(old_value) && is_terminating(value);
     if growth <= 0 {
         Priority::Removal

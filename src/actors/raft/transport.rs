@@ -1,5 +1,5 @@
-//! [`RaftTransport`] sends Raft envelopes to other peers. It has one outgoing connection per peer, and dials when there is
-//! something to send.
+//! [`RaftTransport`] sends envelopes (Raft messages with their sender and receiver) to other peers. It has one outgoing
+//! connection per peer, and dials when there is something to send.
 //!
 //! Raft tolerates lost envelopes, so nothing is queued beyond the connection's own bounded buffer. If a connection is
 //! refused or reset, this actor reports to the local Raft peer that the remote process is gone. A timeout is not
@@ -27,19 +27,19 @@ use commit_notices::{DelayedNotices, NOTICE_DELAY_MS};
 /// partition ends.
 const DIAL_DELAY_MS_MAX: u64 = 400;
 
-/// A connection to one peer.
+/// The link to one peer: its address, and the current connection, if there is one.
 struct Link {
     address: String,
     /// Identifies this link, so that late messages from an earlier link to the same peer can be ignored.
     id: u64,
-    state: State,
+    state: LinkState,
     backoff: Backoff,
 }
 
-enum State {
-    /// Dialling. The envelopes in `latest` are sent as soon as the connection is open. Older envelopes are dropped.
+enum LinkState {
+    /// Dialling. Only the latest batch of envelopes is kept, and it is sent as soon as the connection is open.
     Connecting {
-        latest: Vec<Envelope>,
+        latest_batch: Vec<Envelope>,
     },
     Open(Outbox<FromDialler>),
     /// Pausing before the next attempt to dial.
@@ -56,9 +56,10 @@ pub struct RaftTransport {
     raft_peer: Recipient<PeerGone>,
     links: BTreeMap<PeerId, Link>,
     last_link_id: u64,
-    /// Delayed messages that only carry a new commit index. While there are such notices, one timer is set to send them.
-    /// The timer is not cancelled when the notices become unnecessary. Otherwise every write would set a new timer.
+    /// Commit notices: messages that only carry a new commit index. They are delayed, because the next append usually
+    /// carries the same index and makes the notice unnecessary.
     notices: DelayedNotices,
+    /// Whether the timer that sends `notices` is set. It is never cancelled, so that not every write sets a new timer.
     is_notice_timer_set: bool,
 }
 
@@ -118,10 +119,11 @@ impl RaftTransport {
         match result {
             Ok((outbox, inbox)) => {
                 link.backoff = Backoff::default();
-                let previous = std::mem::replace(&mut link.state, State::Open(outbox));
-                if let (State::Connecting { latest }, State::Open(outbox)) = (previous, &link.state)
+                let previous = std::mem::replace(&mut link.state, LinkState::Open(outbox));
+                if let (LinkState::Connecting { latest_batch }, LinkState::Open(outbox)) =
+                    (previous, &link.state)
                 {
-                    transmit(peer, outbox, latest);
+                    transmit(peer, outbox, latest_batch);
                 }
                 ctx.spawn(
                     wait_for_disconnect(inbox, peer, link_id, ctx.address()).into_actor(self),
@@ -137,6 +139,7 @@ impl RaftTransport {
         }
     }
 
+    /// Returns the link to a peer, unless that link has been removed or replaced.
     fn link(&mut self, peer: PeerId, link_id: u64) -> Option<&mut Link> {
         let link = self.links.get_mut(&peer);
         link.filter(|link| link.id == link_id)
@@ -148,14 +151,14 @@ impl RaftTransport {
         let Some(link) = self.link(peer, link_id) else {
             return;
         };
-        link.state = State::BackingOff;
+        link.state = LinkState::BackingOff;
         let delay = link
             .backoff
             .next_delay(&mut entropy)
             .min(Duration::from_millis(DIAL_DELAY_MS_MAX));
         ctx.run_later(delay, move |transport, _| {
             if let Some(link) = transport.link(peer, link_id) {
-                link.state = State::Idle;
+                link.state = LinkState::Idle;
             }
         });
     }
@@ -164,15 +167,19 @@ impl RaftTransport {
     fn send_notices(&mut self) {
         self.is_notice_timer_set = false;
         for (peer, notice) in self.notices.take() {
-            if let Some(State::Open(outbox)) = self.links.get(&peer).map(|link| &link.state) {
+            if let Some(LinkState::Open(outbox)) = self.links.get(&peer).map(|link| &link.state) {
                 transmit(peer, outbox, vec![notice]);
             }
         }
     }
 
-    /// Returns the link to a peer, and creates the link if needed. The contact is decoded only for a new link, because
-    /// the contact of a peer id never changes.
-    fn link_to(&mut self, peer: PeerId, contact: &[u8]) -> Result<&mut Link, serde_json::Error> {
+    /// Returns the link to a peer, and creates the link if needed. `contact` is the peer's encoded name and addresses.
+    /// It is decoded only for a new link, because it never changes for a peer id.
+    fn get_or_create_link(
+        &mut self,
+        peer: PeerId,
+        contact: &[u8],
+    ) -> Result<&mut Link, serde_json::Error> {
         match self.links.entry(peer) {
             Entry::Occupied(link) => Ok(link.into_mut()),
             Entry::Vacant(vacant) => {
@@ -181,7 +188,7 @@ impl RaftTransport {
                 Ok(vacant.insert(Link {
                     address,
                     id: self.last_link_id,
-                    state: State::Idle,
+                    state: LinkState::Idle,
                     backoff: Backoff::default(),
                 }))
             }
@@ -195,16 +202,18 @@ impl RaftTransport {
         envelopes: Vec<Envelope>,
         ctx: &mut Context<Self>,
     ) {
-        let link = match self.link_to(peer, contact) {
+        let link = match self.get_or_create_link(peer, contact) {
             Ok(link) => link,
             Err(error) => return tracing::warn!(%peer, %error, "a member's contact cannot be read"),
         };
         match &mut link.state {
-            State::Open(outbox) => transmit(peer, outbox, envelopes),
-            State::Connecting { latest } => *latest = envelopes,
-            State::BackingOff => {}
-            State::Idle => {
-                link.state = State::Connecting { latest: envelopes };
+            LinkState::Open(outbox) => transmit(peer, outbox, envelopes),
+            LinkState::Connecting { latest_batch } => *latest_batch = envelopes,
+            LinkState::BackingOff => {}
+            LinkState::Idle => {
+                link.state = LinkState::Connecting {
+                    latest_batch: envelopes,
+                };
                 let (link_id, address) = (link.id, link.address.clone());
                 self.dial(peer, link_id, address, ctx);
             }
@@ -257,8 +266,8 @@ impl Handler<SendEnvelopes> for RaftTransport {
     }
 }
 
-/// Sends envelopes in one frame, or in separate frames if they do not fit into one. Otherwise an oversized batch would
-/// be dropped at every retry.
+/// Sends envelopes in one frame, or in separate frames if they do not fit into one. Without this splitting, an
+/// oversized batch would be dropped at every retry.
 fn transmit(peer: PeerId, outbox: &Outbox<FromDialler>, envelopes: Vec<Envelope>) {
     let frame = FromDialler::Raft(envelopes);
     match (outbox.send(&frame), frame) {
@@ -320,7 +329,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::actors::protocol::dial::greet;
+    use crate::actors::protocol::dial::receive_hello;
     use crate::actors::testing::host::contact;
     use crate::actors::testing::network::TestNet;
     use crate::env::frames;
@@ -329,6 +338,7 @@ mod tests {
     /// An envelope of this size fits into a frame, but two such envelopes do not.
     const LARGE_BYTES: usize = 5 << 20;
 
+    /// An append with one entry of this size.
     fn envelope(bytes: usize) -> Envelope {
         let payload = Payload::Command(vec![0; bytes].into());
         let entry = Entry {
@@ -386,7 +396,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_commit_notice_is_sent_by_itself_if_no_append_follows() {
+    async fn a_delayed_commit_notice_is_sent_if_no_append_follows() {
         let network = TestNet::default().network();
         let to = contact(2);
         let mut listener = network.listen(&to.address).await.unwrap();
@@ -407,7 +417,7 @@ mod tests {
         let append = envelope(1);
         send(append.clone());
         let stream = listener.accept().await.unwrap().0;
-        let mut connection = greet(stream).await.unwrap();
+        let mut connection = receive_hello(stream).await.unwrap();
         let mut next = async || match connection.inbox.next().await {
             Some(Ok(FromDialler::Raft(envelopes))) => envelopes,
             other => panic!("{other:?}"),

@@ -2,15 +2,14 @@
 //! up-to-date log (the winner) carries out the same plan that an operator would confirm.
 //!
 //! No operator checks the plan, so it is not enough that the members known to this node are dead. Before those members
-//! died, they may have admitted other nodes while this node was cut off. So this node checks every node in its own state
-//! and in the archive's node list. Each of these nodes must report that it has no leader, or must be proven dead. If two
-//! recoveries compete, the first one to claim the epoch in the archive wins.
+//! died, they may have admitted other nodes while this node was cut off. So this node checks every node in its copy of
+//! the cluster's state. It also checks the node list that the leader saves in the archive (the object store with the
+//! backups). Each of these nodes must report that it has no leader, or must be proven dead. If two recoveries compete,
+//! only the first one can reserve the cluster's next epoch (generation) in the archive.
 //!
 //! One risk remains. Suppose that a node registered after this node was cut off, and that the leader then failed to
-//! write a new node list to the archive. That node is not checked.
-//!
-//! If a proof is missing, the check is repeated later. Only the winner acts, so that survivors do not compete for
-//! promises.
+//! write a new node list to the archive. That node is not checked. If a node is not yet proven dead, the check is
+//! repeated later. Only the winner confirms the plan, so that the survivors do not start competing recoveries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -119,7 +118,7 @@ impl Handler<AttemptEnded> for RecoveryCoordinator {
 }
 
 impl Dependencies {
-    /// All nodes in this node's state and in the archive's newest node list, by incarnation.
+    /// All nodes in this node's state and in the archive's newest node list, by the Raft id of their process.
     pub(super) async fn known_nodes(&self) -> Result<BTreeMap<String, ListedNode>, Status> {
         let no_archive = || conflict("--auto-recover needs --snapshots");
         let archive_owner = self.archive_owner.as_ref().ok_or_else(no_archive)?;
@@ -141,8 +140,8 @@ impl Dependencies {
         Ok(known_nodes)
     }
 
-    /// Fails unless each node in `silent` is proven dead. A node is proven dead if another process answers in its place,
-    /// or if the cloud reports its machine as gone.
+    /// Fails unless each node in `silent` (the nodes that did not answer) is proven dead. A node is proven dead if a
+    /// new process with the same name and machine answers at its address, or if the cloud reports its machine as gone.
     pub(super) async fn ensure_dead(
         &self,
         mut silent: BTreeMap<String, ListedNode>,

@@ -1,4 +1,4 @@
-//! [`ImageService`] handles nodes' requests about pushed images.
+//! [`ImageService`] answers the requests of nodes about images that were pushed to the cluster's built-in registry.
 //!
 //! Each image name is stored as a ConfigMap in `kube-system`. So names are included in backups, and `kubectl` can list
 //! and delete them.
@@ -25,13 +25,14 @@ const WRITER: Writer = Writer {
 };
 /// The key prefix of the ConfigMaps that store image names. The rest of the key is the hash of the image's name.
 pub(super) const IMAGE_KEY_PREFIX: &str = "configmaps/kube-system/kagero-image-";
-const LABEL: &str = "kagero.dev/pushed-image";
+const IMAGE_LABEL: &str = "kagero.dev/pushed-image";
 /// The maximum number of image names in a cluster. Each blob lookup scans all names, on the thread that also runs Raft.
-const NAMES_MAX: usize = 2_000;
+const IMAGE_NAMES_MAX: usize = 2_000;
 /// The maximum number of attempts to store an image name. An attempt fails if another push writes the same name at the
 /// same time. After the first attempt the ConfigMap exists, so the second attempt almost always succeeds.
-const NAME_ATTEMPTS_MAX: usize = 5;
-/// The maximum number of nodes to ask for a blob. Each unreachable node adds a delay of one second.
+const WRITE_ATTEMPTS_MAX: usize = 5;
+/// The maximum number of holders (nodes that may have a blob) to ask for the blob. Each unreachable node adds a delay
+/// of one second.
 const HOLDERS_MAX: usize = 12;
 
 /// Serves the image names and the blobs that this node has.
@@ -92,29 +93,29 @@ impl ImageService {
 
     /// Stores an image name. If one name is pushed several times at once, all pushes succeed and the last one wins.
     async fn store_name(&self, image: PushedImage) -> Result<Digest, Status> {
-        for _ in 1..NAME_ATTEMPTS_MAX {
-            match self.write_name(&image).await {
+        for _ in 1..WRITE_ATTEMPTS_MAX {
+            match self.try_store_name(&image).await {
                 // The ConfigMap was created, changed or deleted meanwhile.
                 Err(status) if matches!(status.code, 404 | 409) => {}
                 result => return result,
             }
         }
-        self.write_name(&image).await
+        self.try_store_name(&image).await
     }
 
-    async fn write_name(&self, image: &PushedImage) -> Result<Digest, Status> {
+    async fn try_store_name(&self, image: &PushedImage) -> Result<Digest, Status> {
         let (view, key) = (self.view().await?, image_key(&image.image));
         let name = key.rsplit('/').next();
-        let metadata = json!({"name": name, "labels": {LABEL: "true"}});
+        let metadata = json!({"name": name, "labels": {IMAGE_LABEL: "true"}});
         let object =
             json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": image});
         let (name, verb) = if view.get(&key).is_some() {
             (name, Verb::Update(object))
-        } else if view.range(IMAGE_KEY_PREFIX).count() < NAMES_MAX {
+        } else if view.range(IMAGE_KEY_PREFIX).count() < IMAGE_NAMES_MAX {
             (None, Verb::Create(object))
         } else {
             let text = format!(
-                "the cluster has {NAMES_MAX} pushed images: delete some of `kubectl -n kube-system get configmaps -l {LABEL}`"
+                "the cluster has {IMAGE_NAMES_MAX} pushed images: delete some of `kubectl -n kube-system get configmaps -l {IMAGE_LABEL}`"
             );
             return Err(Status::new(403, "Forbidden", text));
         };
@@ -151,7 +152,7 @@ impl ImageService {
             .filter_map(|record| {
                 let node = view.get(&format!("nodes//{}", decode_image(record)?.node))?;
                 let node: Node = serde_json::from_slice(&node.value).ok()?;
-                Some(read_registration(&node)?.1)
+                read_registration(&node).map(|(_, contact)| contact)
             });
         let cluster_view = self.cluster_view.borrow();
         let cluster_view = cluster_view.as_ref().ok_or_else(stopping)?;

@@ -1,10 +1,10 @@
 //! [`Registry`] stores images that are pushed to one node, so that all nodes can pull them (`--registry-port`).
 //! `http/registry.rs` serves the HTTP API for Docker.
 //!
-//! Image names are in the cluster's state (module `desk`). Blobs are on the disk of the node that received the push, and
-//! the voters copy the blobs (module `upkeep`). A push completes when a second node has a copy. Other nodes stream blobs
-//! to their clients without storing the blobs. A worker cannot push and is never asked for blobs, because an attacker
-//! may control a worker.
+//! Image names are in the cluster's state (module `image_service`). Blobs are on the disk of the node that received the
+//! push, and the voters copy the blobs (module `upkeep`). A push completes when a second node has a copy. Other nodes
+//! stream blobs to their clients without storing the blobs. A worker (a node that joined with a token) cannot push and
+//! is never asked for blobs, because an attacker may control it.
 
 pub mod image_service;
 mod upkeep;
@@ -91,8 +91,9 @@ impl Registry {
                     Err(error) => tracing::debug!(%digest, %error, "cannot get a blob from a node"),
                 }
             }
-            // A node without a replica does not know which workers were revoked, so that node refuses all workers. If the
-            // image was pushed to such a node, a worker must wait until a voter has a copy.
+            // Only a worker retries. A node without a replica of the state refuses all workers, because it does not
+            // know which workers were revoked. If the image was pushed to such a node, a worker must wait until a voter
+            // has a copy.
             if !self.is_worker || self.clock.now() >= deadline {
                 break;
             }
@@ -115,7 +116,7 @@ impl Registry {
     /// Returns the size of a blob on this node's disk. Also resets the blob's age, so that garbage collection does not
     /// remove the blob during a push that needs it.
     pub async fn renew(&self, digest: &Digest) -> Result<u64, Status> {
-        let (digest, now) = (digest.clone(), self.clock.wall().into());
+        let (digest, now) = (digest.clone(), self.clock.wall_time().into());
         with_blobs(&self.blobs, move |blobs| blobs.renew(&digest, now)).await
     }
 
@@ -211,7 +212,8 @@ impl Registry {
 
     /// Copies a blob to this node's disk.
     async fn copy(self: &Rc<Self>, digest: &Digest) -> Result<(), Status> {
-        self.write(digest, self.open(digest).await?.1).await
+        let (_size, chunks) = self.open(digest).await?;
+        self.write(digest, chunks).await
     }
 
     /// The addresses of the nodes that may have a blob. Empty if the blob is not part of any image.
@@ -239,13 +241,16 @@ impl Registry {
                 }
             }
         };
-        let (size, first) = read(0).await?;
+        let (size, first_chunk) = read(0).await?;
         let offsets = stream::iter((BLOB_CHUNK_BYTES..size).step_by(BLOB_CHUNK_BYTES as usize));
         let rest = offsets
             .map(read)
             .buffered(PARALLEL_READS_MAX)
             .map_ok(|(_, chunk)| chunk);
-        Ok((size, stream::iter([Ok(first)]).chain(rest).boxed_local()))
+        Ok((
+            size,
+            stream::iter([Ok(first_chunk)]).chain(rest).boxed_local(),
+        ))
     }
 
     /// Asks a node that has the cluster's state.

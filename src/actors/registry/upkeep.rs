@@ -1,5 +1,5 @@
-//! Copies and removes blobs. A voter copies all blobs, so that an image survives the loss of the machine that it was
-//! pushed to. Every node removes the blobs that no image name refers to.
+//! Copies and removes the blobs of pushed images. Each Raft voter copies all blobs, so that an image survives the loss
+//! of the machine that it was pushed to. Every node removes the blobs that no image name refers to.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ use crate::store::View;
 
 /// Time between two checks for new images.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time until a copy that has failed is tried again.
+/// The delay before a failed copy is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The time between two garbage collections. A blob that no image name refers to is kept at least this long, because the
 /// blob's push may still be running.
@@ -37,6 +37,7 @@ impl Registry {
         let mut last_error = String::new();
         let all_copied = async {
             for blob in blobs {
+                // `renew` returns the blob's size, and protects the blob from garbage collection.
                 let size = self.renew(blob).await?;
                 while let Err(error) = self.check_copy_exists(blob, size).await {
                     last_error = error;
@@ -76,6 +77,7 @@ impl Registry {
                 .flatten()
                 .map(|voter| voter.address)
                 .collect(),
+            // This node has no replica of the state, so it does not know the voters. It asks the members instead.
             None => self.replicas.send(FindReplicas).await.unwrap_or_default(),
         };
         // Read at the end of the blob. This shows that the blob exists, without transferring any content.
@@ -93,7 +95,7 @@ impl Registry {
         let (mut last_revision, mut retry_at) = (None, None);
         loop {
             timers::sleep(CHECK_INTERVAL).await;
-            let view = self
+            let view_if_voter = self
                 .service
                 .cluster_view
                 .borrow()
@@ -106,7 +108,7 @@ impl Registry {
                         .contains(&soft_state.id)
                         .then(|| cluster.view.clone())
                 });
-            let Some(view) = view else { continue };
+            let Some(view) = view_if_voter else { continue };
             let newest_revision = view
                 .range(IMAGE_KEY_PREFIX)
                 .map(|(_, record)| record.mod_revision)
@@ -152,7 +154,7 @@ impl Registry {
     }
 
     async fn remove_unused_blobs(&self) -> Result<(), Status> {
-        let cutoff = (self.clock.wall() - GC_INTERVAL).into();
+        let cutoff = (self.clock.wall_time() - GC_INTERVAL).into();
         let mut unused = Vec::new();
         for digest in with_blobs(&self.blobs, |blobs| Ok(blobs.list())).await? {
             if self.locate(&digest).await?.is_empty() {

@@ -2,7 +2,7 @@
 //! machine has pods of the Service. With `externalTrafficPolicy: Local`, a load balancer may send the Service's
 //! connections only to machines that have such pods.
 //!
-//! The port is open to any client, so slow clients must not block others.
+//! Any client can connect to the port, so connections are limited in number and time. Slow clients cannot block others.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -31,7 +31,7 @@ const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The open health check ports, by Service.
 pub(super) struct HealthChecks {
     network: Rc<dyn Network>,
-    open: BTreeMap<ObjectKey, OpenPort>,
+    open_ports: BTreeMap<ObjectKey, OpenPort>,
 }
 
 struct OpenPort {
@@ -44,7 +44,7 @@ impl HealthChecks {
     pub(super) fn new(network: Rc<dyn Network>) -> Self {
         Self {
             network,
-            open: BTreeMap::new(),
+            open_ports: BTreeMap::new(),
         }
     }
 
@@ -52,22 +52,22 @@ impl HealthChecks {
     /// port.
     pub(super) fn set(&mut self, service: &ObjectKey, wanted: Option<(SocketAddr, usize)>) {
         let Some((address, ready_pods)) = wanted else {
-            self.open.remove(service);
+            self.open_ports.remove(service);
             return;
         };
-        match self.open.get(service) {
-            Some(open) if open.address == address => {
-                open.ready_pods.send_replace(ready_pods);
+        match self.open_ports.get(service) {
+            Some(open_port) if open_port.address == address => {
+                open_port.ready_pods.send_replace(ready_pods);
             }
             _ => {
                 let (sender, receiver) = watch::channel(ready_pods);
                 let (network, name) = (self.network.clone(), service.clone());
                 tokio::task::spawn_local(serve(network, name, address, receiver));
-                let open = OpenPort {
+                let open_port = OpenPort {
                     address,
                     ready_pods: sender,
                 };
-                self.open.insert(service.clone(), open);
+                self.open_ports.insert(service.clone(), open_port);
             }
         }
     }
@@ -164,9 +164,9 @@ mod tests {
     #[actix::test]
     async fn health_check_reports_whether_there_are_pods() {
         // Find a free port.
-        let probe = Tcp.listen("127.0.0.1:0").await.unwrap();
-        let port = probe.local_addr().unwrap().port();
-        drop(probe);
+        let listener = Tcp.listen("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        drop(listener);
         let mut checks = HealthChecks::new(Rc::new(Tcp));
         let service = ObjectKey::new("default", "web");
         for (ready_pods, code) in [(2, "200"), (0, "503")] {

@@ -47,17 +47,18 @@ const WORK_UNITS_MAX: usize = 100;
 const ENDPOINTS_PER_UNIT: usize = 100;
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// The services that the proxy uses.
+/// The parts of the node that the proxy uses.
 pub struct Dependencies {
     /// This node's name.
     pub node: String,
     /// The node's replica of the state.
     pub replica: Replica,
-    /// Applies the routes.
+    /// Applies the routes and DNS names on this machine.
     pub data_plane: Rc<dyn DataPlane>,
     /// Opens the health check ports for load balancers.
     pub network: Rc<dyn Network>,
-    /// The agent, which puts Services into the environment variables of containers.
+    /// The node's agent (its kubelet), which puts the addresses of Services into the environment variables of
+    /// containers.
     pub agent: Recipient<ServicesChanged>,
     /// Submits Events.
     pub submit: Recipient<Submit>,
@@ -67,8 +68,8 @@ pub struct Dependencies {
     pub entropy: Entropy,
 }
 
-/// The task that keeps the routes of Services up to date. Invariant: the data plane last received `table`, and the
-/// agent last received `links`.
+/// The task that keeps the routes of Services up to date. Invariant: the data plane has the routes in `table`, and the
+/// agent has a copy of `service_links`.
 pub struct ServiceProxy {
     deps: Dependencies,
     services: Objects<Service>,
@@ -80,7 +81,7 @@ pub struct ServiceProxy {
     location: NodeLocation,
     table: ServiceTable,
     /// The data for the Services' environment variables in containers.
-    links: ServiceLinks,
+    service_links: ServiceLinks,
     health_checks: HealthChecks,
 }
 
@@ -97,7 +98,7 @@ impl ServiceProxy {
             slice_index: SliceIndex::default(),
             location: NodeLocation::default(),
             table: ServiceTable::default(),
-            links: ServiceLinks::default(),
+            service_links: ServiceLinks::default(),
         }
     }
 
@@ -105,19 +106,19 @@ impl ServiceProxy {
     pub async fn run(mut self) {
         let data_plane = self.deps.data_plane.clone();
         let mut problems = data_plane.problems();
-        let mut is_first = true;
+        let mut is_first_update = true;
         loop {
             tokio::select! {
                 state_update = self.deps.replica.next() => {
                     let Some(state_update) = state_update else { return };
                     let changes = self.update(&state_update).await;
-                    if is_first || !changes.services.is_empty() {
+                    if is_first_update || !changes.services.is_empty() {
                         data_plane.update_services(changes.services).await;
                     }
-                    if is_first || !changes.names.is_empty() {
+                    if is_first_update || !changes.names.is_empty() {
                         data_plane.update_names(changes.names).await;
                     }
-                    is_first = false;
+                    is_first_update = false;
                 }
                 Ok(()) = problems.changed() => {
                     let current_problems = problems.borrow_and_update().clone();
@@ -150,16 +151,17 @@ impl ServiceProxy {
             }
             let service = self.services.get(&key);
             let service_link = service.and_then(|service| service_link(service));
-            have_links_changed |= self.links.set(&key, service_link);
+            have_links_changed |= self.service_links.set(&key, service_link);
             let slices = self.slice_index.slices_for(&key);
             let slices: Vec<_> = slices
                 .filter_map(|slice| self.slices.get(slice).map(|slice| &**slice))
                 .collect();
-            let check =
+            let health_check =
                 service.and_then(|service| health_check_port(service, &slices, &self.location));
-            self.health_checks.set(&key, check);
-            let free = self.table.free_backends(&key);
-            let routes = service.map(|service| routes(service, &slices, &self.location, free));
+            self.health_checks.set(&key, health_check);
+            let free_backends = self.table.free_backends(&key);
+            let routes =
+                service.map(|service| routes(service, &slices, &self.location, free_backends));
             let routes = routes.unwrap_or_default();
             let endpoint_count: usize = slices.iter().copied().map(Slice::endpoint_count).sum();
             work_units += 1 + routes.backend_count().max(endpoint_count) / ENDPOINTS_PER_UNIT;
@@ -174,36 +176,37 @@ impl ServiceProxy {
         }
         self.write_events("TooManyEndpoints", &warnings);
         if have_links_changed {
-            let links = ServicesChanged(self.links.clone());
+            let links = ServicesChanged(self.service_links.clone());
             self.deps.agent.do_send(links);
         }
         changes
     }
 
-    /// Updates the addresses that Services may not use, and this node's own location, after `nodes` have changed. Returns
-    /// the Services whose routes must be computed again.
+    /// Updates the addresses that Services may not use, and this node's location (its zone and the nodes on its
+    /// machine), after `nodes` have changed. Returns the Services whose routes must be computed again.
     fn update_location(&mut self, nodes: BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
-        let mut has_reserved_changed = false;
+        let mut have_reserved_ports_changed = false;
         for key in nodes {
             let old = self.reserved.remove(&key).unwrap_or_default();
             let new = self.nodes.get(&key).map(|node| reserved_ports(node));
             let new_addresses = new.as_deref().unwrap_or_default();
-            has_reserved_changed |= self.location.replace_reserved(&old, new_addresses);
+            have_reserved_ports_changed |= self.location.replace_reserved(&old, new_addresses);
             self.reserved.extend(new.map(|new| (key, new)));
         }
         let (local_nodes, zone) = (
             nodes_on_same_machine(&self.nodes, &self.deps.node),
             self.own_zone(),
         );
-        let has_moved = local_nodes != self.location.nodes || zone != self.location.zone;
-        if !has_moved && !has_reserved_changed {
+        let has_location_changed = local_nodes != self.location.nodes || zone != self.location.zone;
+        if !has_location_changed && !have_reserved_ports_changed {
             return Vec::new();
         }
         (self.location.nodes, self.location.zone) = (local_nodes, zone);
         // Each new node reserves more addresses. The reserved addresses only affect Services that have addresses outside
         // the cluster, such as a load balancer's address.
-        let is_affected =
-            |service: &Service| has_moved || external_addresses(service).next().is_some();
+        let is_affected = |service: &Service| {
+            has_location_changed || external_addresses(service).next().is_some()
+        };
         let services = self.services.iter();
         let affected = services.filter(|(_, service)| is_affected(service));
         affected.map(|(key, _)| key.clone()).collect()
@@ -241,7 +244,7 @@ impl ServiceProxy {
             kind: "Node",
             meta: &node.metadata,
         };
-        let (now, entropy) = (self.deps.clock.wall(), &mut self.deps.entropy);
+        let (now, entropy) = (self.deps.clock.wall_time(), &mut self.deps.entropy);
         let requests = messages
             .iter()
             .map(|message| event(source, Level::Warning, reason, message, now, entropy));
@@ -287,8 +290,8 @@ fn service_link(service: &Service) -> Option<ServiceLink> {
     })
 }
 
-/// The nodes on the same machine as this node, including itself. Nodes with the same address share a machine
-/// (`kagero dev`).
+/// The nodes on the same machine as this node, including itself. Nodes with the same address share a machine, as they
+/// do under `kagero dev`.
 pub(super) fn nodes_on_same_machine(nodes: &Objects<Node>, node: &str) -> BTreeSet<String> {
     let own_node = nodes.get(&ObjectKey::new("", node));
     let own_address = own_node.and_then(|node| address_of(node, "InternalIP"));

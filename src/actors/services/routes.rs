@@ -21,8 +21,8 @@ use crate::resource::cache::SERVICE_NAME_LABEL;
 /// may hold 5,000 pods. Pods beyond the limit get no connections, and the node reports a warning.
 const BACKENDS_MAX: usize = 200_000;
 /// A Service is guaranteed this many backends for each endpoint in its slices, even if the other Services have used up
-/// the node's limit (`ALL_BACKENDS_MAX`). That is enough for five ports with three addresses each, and the memory stays
-/// proportional to the stored objects.
+/// the node's limit (`ALL_BACKENDS_MAX`). That is enough for five ports with three addresses each, and memory use stays
+/// proportional to the size of the slices.
 const GUARANTEED_BACKENDS_PER_ENDPOINT: usize = 16;
 /// The value of `clusterIP` for a Service without an address.
 pub(super) const HEADLESS: &str = "None";
@@ -46,7 +46,8 @@ pub(super) struct Slice {
     address_type: String,
     #[serde(default)]
     endpoints: Option<Vec<Endpoint>>,
-    /// Sorted by name, because each of a thousand ports of the Service is searched in each slice.
+    /// Sorted by name for a binary search. A Service may have a thousand ports, and each port is looked up in each
+    /// slice.
     #[serde(default, deserialize_with = "sorted_by_name")]
     ports: Option<Vec<EndpointPort>>,
 }
@@ -106,13 +107,13 @@ impl Slice {
 /// The facts about this node and its cluster that the routes depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeLocation {
-    /// The nodes on this machine, including this one. They share one set of rules.
+    /// The nodes on this machine, including this one. They share one set of forwarding rules.
     pub(super) nodes: BTreeSet<String>,
     /// The zone, if the node has one.
     pub(super) zone: Option<String>,
     /// The addresses and ports on which the cluster's own processes listen. A Service may not use these as external
-    /// addresses, because the processes could then no longer reach each other. The value counts how often Nodes list the
-    /// address and port, and is never 0.
+    /// addresses, because the processes could then no longer reach each other. The map's value is the number of times
+    /// that Nodes list the address and port. It is never 0.
     pub(super) reserved: BTreeMap<(IpAddr, u16), usize>,
 }
 
@@ -168,7 +169,7 @@ impl Routes {
     }
 
     /// Whether the binding is for an external address or a node port, and not for a cluster IP of this Service. If two
-    /// Services want the same binding, the Service whose cluster IP is the binding's address gets the binding.
+    /// Services want the same binding, a cluster IP wins over an external address.
     pub(super) fn is_external(&self, binding: Binding) -> bool {
         binding
             .address
@@ -279,8 +280,11 @@ fn families(spec: &ServiceSpec) -> impl Iterator<Item = IpFamily> {
 /// The Service's cluster IPs.
 fn cluster_addresses(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> {
     let cluster_ips = spec.cluster_ips.iter().flatten();
-    let is_other = |text: &&String| Some(*text) != spec.cluster_ip.as_ref();
-    let texts = spec.cluster_ip.iter().chain(cluster_ips.filter(is_other));
+    let is_secondary = |text: &&String| Some(*text) != spec.cluster_ip.as_ref();
+    let texts = spec
+        .cluster_ip
+        .iter()
+        .chain(cluster_ips.filter(is_secondary));
     texts.filter_map(|text| text.parse().ok())
 }
 
@@ -347,7 +351,7 @@ fn load_balancer_ips(service: &Service) -> impl Iterator<Item = &String> {
     direct.filter_map(|ingress| ingress.ip.as_ref())
 }
 
-/// The endpoints of a slice, with their addresses.
+/// The endpoints of a slice that may get connections, each with its IP address.
 struct SliceEndpoints<'a> {
     slice: &'a Slice,
     endpoints: Vec<(IpAddr, &'a Endpoint)>,
@@ -387,7 +391,7 @@ fn usable_endpoints_by_slice<'a>(
     // endpoints, so that `max_endpoints` also limits the number of slices in the result.
     let endpoints_by_slice = slices.iter().map(endpoints_of);
     let endpoints_by_slice = endpoints_by_slice
-        .filter(|of_slice| !of_slice.endpoints.is_empty())
+        .filter(|slice_endpoints| !slice_endpoints.endpoints.is_empty())
         .collect();
     (endpoints_by_slice, dropped_endpoints)
 }
@@ -405,8 +409,8 @@ fn candidates<'a>(
 ) -> Vec<Candidate<'a>> {
     let name = port.name.as_deref().unwrap_or_default();
     let mut found = Vec::new();
-    for of_slice in endpoints_by_slice {
-        let ports = of_slice.slice.ports_named(name).iter();
+    for slice_endpoints in endpoints_by_slice {
+        let ports = slice_endpoints.slice.ports_named(name).iter();
         let matching = ports.filter(|slice_port| {
             protocol(slice_port.protocol.as_deref()) == protocol(port.protocol.as_deref())
         });
@@ -414,10 +418,15 @@ fn candidates<'a>(
             .filter_map(|slice_port| u16::try_from(slice_port.port?).ok())
             .collect();
         for port in numbers {
-            found.extend(of_slice.endpoints.iter().map(|&(ip, endpoint)| Candidate {
-                address: (ip, port),
-                endpoint,
-            }));
+            found.extend(
+                slice_endpoints
+                    .endpoints
+                    .iter()
+                    .map(|&(ip, endpoint)| Candidate {
+                        address: (ip, port),
+                        endpoint,
+                    }),
+            );
         }
     }
     found
@@ -474,7 +483,7 @@ fn is_terminating_and_serving(endpoint: &Endpoint) -> bool {
     })
 }
 
-/// The ready endpoints, each with its named ports.
+/// The DNS entries of a headless Service: its ready endpoints, each with its named ports.
 fn headless_endpoints(slices: &[&Slice]) -> Vec<DnsEndpoint> {
     let mut ports_by_endpoint = BTreeMap::<(IpAddr, Option<String>), Vec<Arc<[DnsPort]>>>::new();
     for slice in slices {
@@ -531,7 +540,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slices_beyond_the_limit_are_not_searched_for_ports() {
+    fn slices_beyond_the_endpoint_limit_are_left_out() {
         let slice = json!({"addressType": "IPv4", "endpoints": [{"addresses": ["10.42.1.2"]}]});
         let slice: Slice = serde_json::from_value(slice).unwrap();
         let (endpoints_by_slice, dropped_endpoints) =

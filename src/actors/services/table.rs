@@ -1,4 +1,5 @@
-//! [`ServiceTable`] holds a node's routes for all Services, and computes the differences after each change. No I/O.
+//! [`ServiceTable`] holds a node's routes for all Services, and computes the differences after each change. This module
+//! does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,22 +10,22 @@ use crate::env::data_plane::{NameChanges, ServiceChanges};
 use crate::resource::ObjectKey;
 
 /// The maximum number of backends of all Services together. This many backends take about 100 MB. Beyond this limit, a
-/// Service with many ports or addresses gets fewer endpoints. Without the limit, each Service of 20 KB could take 5 MB
-/// on every node.
+/// Service with many ports or addresses gets fewer endpoints. Without the limit, a Service object of only 20 KB could
+/// use 5 MB of memory on every node.
 pub(super) const ALL_BACKENDS_MAX: usize = 2_000_000;
 
 /// The routes of all Services.
 ///
-/// Invariant: `owners` has exactly the bindings that occur in `routes`. For each binding, it lists all Services that
-/// want the binding.
+/// A binding is an address, a protocol and a port. Invariant: `services_by_binding` has exactly the bindings that occur
+/// in `routes`.
 #[derive(Debug, Default)]
 pub(super) struct ServiceTable {
     routes: BTreeMap<ObjectKey, Routes>,
-    /// The Services that want each binding. The first Service in the set gets the binding.
+    /// The Services that want each binding. The first Service in the set owns the binding.
     ///
     /// The `bool` is false if the address is the Service's cluster IP, and `false` sorts first. So a cluster IP wins
     /// over an external address. Otherwise any user who may write a Service could steal other Services' connections.
-    owners: BTreeMap<Binding, BTreeSet<(bool, ObjectKey)>>,
+    services_by_binding: BTreeMap<Binding, BTreeSet<(bool, ObjectKey)>>,
     /// The number of backends in `routes`.
     backend_count: usize,
 }
@@ -49,13 +50,13 @@ impl ServiceTable {
         let affected: BTreeSet<Binding> = affected.copied().collect();
         for binding in affected {
             let before = self.owner_backends(binding, key, &previous).cloned();
-            let owners = self.owners.entry(binding).or_default();
-            owners.remove(&(previous.is_external(binding), key.clone()));
+            let services = self.services_by_binding.entry(binding).or_default();
+            services.remove(&(previous.is_external(binding), key.clone()));
             if routes.bindings.contains_key(&binding) {
-                owners.insert((routes.is_external(binding), key.clone()));
+                services.insert((routes.is_external(binding), key.clone()));
             }
-            if owners.is_empty() {
-                self.owners.remove(&binding);
+            if services.is_empty() {
+                self.services_by_binding.remove(&binding);
             }
             let after = self.owner_backends(binding, key, &routes).cloned();
             if before != after {
@@ -67,7 +68,8 @@ impl ServiceTable {
         }
     }
 
-    /// The part of [`ALL_BACKENDS_MAX`] that the other Services do not use.
+    /// The number of backends that are left for the Service `key`: [`ALL_BACKENDS_MAX`] minus those of all other
+    /// Services.
     pub(super) fn free_backends(&self, key: &ObjectKey) -> usize {
         let own = self.routes.get(key).map_or(0, Routes::backend_count);
         ALL_BACKENDS_MAX.saturating_sub(self.backend_count - own)
@@ -91,7 +93,7 @@ impl ServiceTable {
         key: &ObjectKey,
         service_routes: &'a Routes,
     ) -> Option<&'a Backends> {
-        let (_, owner) = self.owners.get(&binding)?.first()?;
+        let (_, owner) = self.services_by_binding.get(&binding)?.first()?;
         let routes = if owner == key {
             service_routes
         } else {

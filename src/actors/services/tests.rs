@@ -29,8 +29,8 @@ fn slice(endpoints: &[(u8, u8, &str)]) -> Slice {
         let conditions = match *state {
             "ready" => json!({"ready": true, "serving": true, "terminating": false}),
             "starting" => json!({"ready": false, "serving": false, "terminating": false}),
-            "ending" => json!({"ready": false, "serving": true, "terminating": true}),
-            "ended" => json!({"ready": false, "serving": false, "terminating": true}),
+            "terminating" => json!({"ready": false, "serving": true, "terminating": true}),
+            "terminated" => json!({"ready": false, "serving": false, "terminating": true}),
             _ => json!({}),
         };
         json!({"addresses": [format!("10.42.{node}.{last_octet}")], "nodeName": format!("n{node}"),
@@ -42,7 +42,7 @@ fn slice(endpoints: &[(u8, u8, &str)]) -> Slice {
     serde_json::from_value(slice).unwrap()
 }
 
-/// Node n1 in zone z1.
+/// Node n1 in zone z1. Its API address, 10.0.0.1:6443, is reserved, so no Service may use that address.
 fn location() -> NodeLocation {
     NodeLocation {
         nodes: ["n1".to_owned()].into(),
@@ -80,7 +80,7 @@ fn connections_go_to_ready_endpoints() {
         (1, 2, "ready"),
         (2, 3, "no conditions"),
         (2, 4, "starting"),
-        (2, 5, "ending"),
+        (2, 5, "terminating"),
     ];
     assert_eq!(
         route_lines(&plain, &endpoints),
@@ -193,7 +193,11 @@ fn tcp_and_udp_can_share_a_port_number() {
 
 #[test]
 fn terminating_endpoints_serve_if_no_other_is_ready() {
-    let endpoints = [(1, 2, "ending"), (2, 3, "ended"), (2, 4, "starting")];
+    let endpoints = [
+        (1, 2, "terminating"),
+        (2, 3, "terminated"),
+        (2, 4, "starting"),
+    ];
     assert_eq!(
         route_lines(&service(json!({})), &endpoints),
         ["10.43.0.20:80 10.42.1.2:8080"]
@@ -232,7 +236,7 @@ fn health_check_counts_the_ready_pods_of_this_machine() {
     let endpoints = [
         (1, 2, "ready"),
         (1, 3, "starting"),
-        (1, 4, "ending"),
+        (1, 4, "terminating"),
         (2, 5, "ready"),
     ];
     let health_check =
@@ -259,8 +263,10 @@ fn prefer_close_prefers_endpoints_in_the_same_zone() {
 }
 
 /// The DNS records of a Service with a cluster IP, of a headless Service, and of an `ExternalName` Service.
+///
+/// Conformance: `dns-externalname`.
 #[test]
-fn dns_externalname_and_the_names_of_other_services() {
+fn each_type_of_service_gets_its_dns_record() {
     let port = |port| DnsPort {
         name: "http".to_owned(),
         protocol: Protocol::Tcp,
@@ -304,13 +310,18 @@ fn dns_externalname_and_the_names_of_other_services() {
 #[test]
 fn only_differences_are_sent_and_an_address_has_one_owner() {
     let mut table = ServiceTable::default();
+    // Gives a Service one pod on `node`, or deletes the Service if `node` is `None`. Returns the changed routes.
     let mut set = |name: &str, node: Option<u8>| {
         let mut changes = Changes::default();
         let routes = node.map(|node| {
             let external_only =
                 json!({"clusterIP": null, "clusterIPs": null, "externalIPs": ["192.0.2.7"]});
-            let requesting = service(external_only);
-            routes(&requesting, &[&slice(&[(node, 2, "ready")])], &location())
+            let external_service = service(external_only);
+            routes(
+                &external_service,
+                &[&slice(&[(node, 2, "ready")])],
+                &location(),
+            )
         });
         let key = ObjectKey::new("default", name);
         table.set(&key, routes.unwrap_or_default(), &mut changes);
@@ -335,7 +346,7 @@ fn only_differences_are_sent_and_an_address_has_one_owner() {
     assert_eq!(set("b", None), ["192.0.2.7:80"], "no backend should remain");
 }
 
-/// A user who may write a Service requests the address of another Service, or of a node. Compare CVE-2020-8554.
+/// A user who may write a Service could try to steal the address of another Service or of a node, as in CVE-2020-8554.
 #[test]
 fn a_service_cannot_take_the_address_of_another_service_or_of_a_node() {
     let mut table = ServiceTable::default();
@@ -364,9 +375,9 @@ fn a_service_cannot_take_the_address_of_another_service_or_of_a_node() {
         ]
     );
     let ports = json!([{"name": "http", "port": 6443}]);
-    let node = service(json!({"externalIPs": ["10.0.0.1", "10.0.0.2"], "ports": ports}));
+    let node_thief = service(json!({"externalIPs": ["10.0.0.1", "10.0.0.2"], "ports": ports}));
     assert_eq!(
-        route_lines(&node, &[(1, 2, "ready")]),
+        route_lines(&node_thief, &[(1, 2, "ready")]),
         [
             "10.0.0.2:6443 10.42.1.2:8080",
             "10.43.0.20:6443 10.42.1.2:8080"
@@ -375,7 +386,7 @@ fn a_service_cannot_take_the_address_of_another_service_or_of_a_node() {
 }
 
 #[test]
-fn each_family_of_a_service_leads_to_the_endpoints_of_that_family() {
+fn each_address_is_routed_to_the_endpoints_of_its_ip_family() {
     let ipv6_slice = json!({"addressType": "IPv6", "ports": [{"name": "http", "port": 8080}],
         "endpoints": [{"addresses": ["fd42::2"], "nodeName": "n1"}]});
     let slices = [
@@ -418,7 +429,7 @@ fn the_pod_network_ports_are_reserved() {
 }
 
 #[test]
-fn a_node_without_free_backends_limits_only_services_with_many_addresses() {
+fn at_the_backend_limit_only_services_with_many_addresses_lose_endpoints() {
     let endpoints: Vec<_> = (1..=100)
         .map(|last_octet| (2, last_octet, "ready"))
         .collect();

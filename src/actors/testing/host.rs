@@ -1,4 +1,5 @@
-//! Runs whole nodes in one process. Each node has its own task set, so dropping a [`Host`] ends the node like SIGKILL.
+//! Runs whole nodes in one process. Each node has its own set of tasks, so dropping a [`Host`] ends the node at once,
+//! as SIGKILL would.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -38,7 +39,7 @@ pub(crate) struct Host {
     tasks: JoinHandle<()>,
 }
 
-/// The peer address of the machine with this number.
+/// The address at which other nodes reach the machine with this number.
 pub(crate) fn peer_address(number: u16) -> String {
     format!("[fd00::{number:x}]:7443")
 }
@@ -147,11 +148,11 @@ impl Host {
     }
 
     /// Whether the node leads.
-    pub(crate) fn leads(&self) -> bool {
-        let replica = self.node.cluster_view.borrow();
-        replica
+    pub(crate) fn is_leading(&self) -> bool {
+        let cluster_view = self.node.cluster_view.borrow();
+        cluster_view
             .as_ref()
-            .is_some_and(|replica| replica.soft_state.leads)
+            .is_some_and(|cluster_view| cluster_view.soft_state.is_leading)
     }
 }
 
@@ -161,7 +162,7 @@ impl Drop for Host {
     }
 }
 
-/// Waits until a condition holds; panics if it takes too long.
+/// Waits until a condition holds; panics after [`TIMEOUT`].
 pub(crate) async fn eventually(what: &str, condition: impl Fn() -> bool) {
     let mut waited = Duration::ZERO;
     while !condition() {
@@ -171,7 +172,7 @@ pub(crate) async fn eventually(what: &str, condition: impl Fn() -> bool) {
     }
 }
 
-/// Repeats an attempt until it succeeds; panics with the last error if it takes too long.
+/// Repeats an attempt until it succeeds; panics with the last error after [`TIMEOUT`].
 pub(crate) async fn retry_until_ok<T, E: std::fmt::Debug>(
     what: &str,
     attempt: impl AsyncFn() -> Result<T, E>,

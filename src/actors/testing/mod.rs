@@ -1,7 +1,7 @@
 //! Test doubles for actor tests: in-memory networks, hosts that can be stopped, and a runtime that runs nothing.
 //!
-//! With these doubles, a host responds, stays silent or is gone. Faults inside a stream, such as lost data, are tested
-//! only in the simulation (`sim/`).
+//! These doubles simulate only simple faults: a host can stop responding, or it can disappear. Faults inside a stream,
+//! such as lost data, are tested only in the simulation (`sim/`).
 
 pub(crate) mod host;
 pub(crate) mod network;

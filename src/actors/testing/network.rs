@@ -1,7 +1,8 @@
 //! An in-memory network: streams between addresses in one process.
 //!
-//! A connection is refused if nothing listens at the address, or if either node is cut off. Data is never lost.
-//! [`TestNet::network_as`] gives a node a role, such as member or worker. Other nodes trust that role without TLS.
+//! A connection is refused if nothing listens at the address, or if the test has cut either node off from the network.
+//! Data is never lost. [`TestNet::network_as`] gives a node a role, such as member or worker. Other nodes trust that
+//! role without TLS.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +33,7 @@ pub(crate) struct TestNet {
 type Listeners = BTreeMap<String, (mpsc::UnboundedSender<(DuplexStream, PeerRole)>, PeerRole)>;
 
 impl TestNet {
-    /// This network, for a node's environment.
+    /// Returns this network as a trait object, for a node's `Env`.
     pub(crate) fn network(&self) -> Rc<dyn Network> {
         Rc::new(self.clone())
     }
@@ -74,7 +75,7 @@ impl TestNet {
             .listeners
             .borrow_mut()
             .insert(address.to_owned(), (sender, peer_role));
-        if previous.is_some_and(|(earlier, _)| !earlier.is_closed()) {
+        if previous.is_some_and(|(old_sender, _)| !old_sender.is_closed()) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
         Ok(Box::new(MemoryListener { local, incoming }))
@@ -145,7 +146,7 @@ impl Listener for AdminListener {
     }
 }
 
-/// The network of a node that may be cut off.
+/// The network as one node sees it. It knows the node's own address, so that a test can cut the node off.
 struct NodeNetwork {
     net: TestNet,
     own_address: String,

@@ -25,13 +25,13 @@ pub(crate) struct MemoryObjectStore {
     /// Writes are stored, but return only after this delay.
     pub(crate) response_delay: Rc<Cell<Duration>>,
     /// If true, reads fail.
-    pub(crate) unreadable: Rc<Cell<bool>>,
+    pub(crate) fails_reads: Rc<Cell<bool>>,
     /// Number of operations so far.
     pub(crate) operation_count: Rc<Cell<usize>>,
 }
 
 impl MemoryObjectStore {
-    /// This store, for a node's environment.
+    /// Returns this store as a trait object, for a node's `Env`.
     pub(crate) fn as_objects(&self) -> Rc<dyn Objects> {
         Rc::new(self.clone())
     }
@@ -43,7 +43,7 @@ impl MemoryObjectStore {
         names.cloned().collect()
     }
 
-    /// Flips a bit of an object.
+    /// Flips one bit in the middle of an object.
     pub(crate) fn damage(&self, name: &str) {
         let mut objects = self.objects.borrow_mut();
         let content = objects.get_mut(name).unwrap();
@@ -63,7 +63,7 @@ impl MemoryObjectStore {
         tokio::time::sleep(self.delay.get()).await;
         let should_fail = match operation {
             "delete" => self.fails_deletes.get(),
-            "read" => self.unreadable.get(),
+            "read" => self.fails_reads.get(),
             _ => false,
         };
         if !(should_fail || self.broken.get()) {

@@ -1,4 +1,4 @@
-//! A Raft peer that belongs to no cluster, for actors that need one.
+//! A Raft peer that belongs to no cluster, for tests of actors that need the address of a peer.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -15,13 +15,13 @@ use crate::raft::{ClusterId, Config, Message, PeerId};
 /// A record of what a peer has sent.
 #[derive(Debug, Default)]
 pub(crate) struct SendRecord {
-    /// Number of envelopes sent.
+    /// The number of envelopes (addressed Raft messages) that the peer has sent.
     pub(crate) envelopes: Cell<usize>,
     /// Whether the peer has sent [`Message::Idle`].
-    pub(crate) has_idled: Cell<bool>,
+    pub(crate) has_sent_idle: Cell<bool>,
     /// The other peers whose addresses the peer knew when it last sent envelopes.
     pub(crate) reachable: RefCell<Vec<PeerId>>,
-    /// The cluster and epoch that the peer last published to its store service.
+    /// The cluster id in the peer's latest [`Published`] message.
     pub(crate) published: RefCell<Option<ClusterId>>,
 }
 
@@ -44,7 +44,7 @@ impl Handler<SendEnvelopes> for Recorder {
         envelopes.set(envelopes.get() + sent.envelopes.len());
         let mut messages = sent.envelopes.iter().map(|envelope| &envelope.message);
         if messages.any(|message| matches!(message, Message::Idle)) {
-            self.0.has_idled.set(true);
+            self.0.has_sent_idle.set(true);
         }
         reachable.replace(sent.contacts.keys().copied().collect());
     }

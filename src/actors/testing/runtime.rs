@@ -34,7 +34,7 @@ pub(crate) struct IdleRuntime {
 }
 
 impl IdleRuntime {
-    /// A runtime that answers after a delay.
+    /// Creates a runtime whose `version` and `list` return after `delay`.
     pub(crate) fn new(delay: Rc<Cell<Duration>>) -> Self {
         let changed = watch::Sender::new(0);
         Self {

@@ -13,10 +13,10 @@ use crate::env::network::{BoxStream, Listener, Network};
 use crate::resource::{Reply, Request, Status};
 
 /// A network that provides a cluster secret, but can neither listen nor connect.
-pub(crate) struct TlsNetwork;
+pub(crate) struct SecretOnlyNetwork;
 
 #[async_trait(?Send)]
-impl Network for TlsNetwork {
+impl Network for SecretOnlyNetwork {
     async fn listen(&self, _address: &str) -> io::Result<Box<dyn Listener>> {
         Err(io::ErrorKind::Unsupported.into())
     }

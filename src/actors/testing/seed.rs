@@ -1,6 +1,6 @@
 //! A fake seed (a node that others contact to join a cluster). It only responds with its identity.
 
-use crate::actors::protocol::dial::greet;
+use crate::actors::protocol::dial::receive_hello;
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
 use crate::actors::testing::network::TestNet;
 
@@ -14,7 +14,7 @@ pub(crate) fn serve_identity(net: &TestNet, identity: Identity) {
             let stream = listener.accept().await.unwrap().0;
             let identity = identity.clone();
             tokio::task::spawn_local(async move {
-                let mut connection = greet(stream).await.unwrap();
+                let mut connection = receive_hello(stream).await.unwrap();
                 while let Some(Ok(frame)) = connection.inbox.next().await {
                     let FromDialler::Call {
                         id,

@@ -41,7 +41,7 @@ pub(crate) fn published(store: &Store, id: PeerId, role: Role) -> ClusterView {
         term: 1,
         leader: None,
         configuration: Arc::new(Configuration::default()),
-        leads: role == Role::Leader,
+        is_leading: role == Role::Leader,
     };
     let view = store.view();
     ClusterView { view, soft_state }

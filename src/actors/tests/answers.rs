@@ -1,5 +1,5 @@
-//! Tests of writes whose leader fails before the commit, or between commit and response. The client must receive the
-//! true outcome.
+//! Tests of writes whose leader fails before the commit, or between commit and response. The client must learn whether
+//! its write was committed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -94,8 +94,8 @@ impl AsyncWrite for FaultyStream {
     }
 }
 
-/// A cluster of three nodes: the leader, the entry node that receives the client's requests, and an observer through
-/// which the test reads the state.
+/// A cluster of three nodes. The entry node receives the client's requests, and forwards writes to the leader. The test
+/// reads the state through the third node, the observer.
 struct TestCluster {
     net: TestNet,
     leader: Host,
@@ -107,12 +107,12 @@ struct TestCluster {
 }
 
 impl TestCluster {
-    async fn start(seed: u64) -> Self {
+    async fn start(random_seed: u64) -> Self {
         let net = TestNet::default();
         let mut hosts = Vec::new();
         for number in 1..=3 {
             let faults = Rc::<Faults>::default();
-            let mut node_env = env(&net, seed + u64::from(number));
+            let mut node_env = env(&net, random_seed + u64::from(number));
             node_env.network = Rc::new(FaultyNetwork {
                 net: net.clone(),
                 faults: faults.clone(),
@@ -120,9 +120,9 @@ impl TestCluster {
             let host = Host::start_in(node_env, options(number)).await;
             hosts.push((host, faults, number));
         }
-        let leads = |(host, ..): &(Host, _, _)| host.leads();
-        eventually("a leader", || hosts.iter().any(leads)).await;
-        let leader_index = hosts.iter().position(leads).unwrap();
+        let is_leading = |(host, ..): &(Host, _, _)| host.is_leading();
+        eventually("a leader", || hosts.iter().any(is_leading)).await;
+        let leader_index = hosts.iter().position(is_leading).unwrap();
         let (leader, leader_faults, leader_number) = hosts.remove(leader_index);
         let (entry, entry_faults, _) = hosts.remove(0);
         let (observer, ..) = hosts.remove(0);
@@ -203,14 +203,14 @@ impl TestCluster {
     }
 }
 
-/// With one of these seeds, the entry node becomes the next leader. With the other, the observer becomes the leader.
+/// With one of these random seeds, the entry node wins the next election. With the other seed, the observer wins.
 const RANDOM_SEEDS: [u64; 2] = [10, 20];
 
 #[actix::test]
 async fn a_create_is_answered_if_its_leader_dies_before_responding() {
     tokio::time::pause();
-    for seed in RANDOM_SEEDS {
-        let mut cluster = TestCluster::start(seed).await;
+    for random_seed in RANDOM_SEEDS {
+        let mut cluster = TestCluster::start(random_seed).await;
         let create_task = cluster.commit_create_without_response().await;
         // Kill the leader by dropping its `Host`. A new node replaces it.
         let other = Host::start(&cluster.net, options(4), 4).await;
@@ -222,8 +222,8 @@ async fn a_create_is_answered_if_its_leader_dies_before_responding() {
 #[actix::test]
 async fn a_create_is_answered_if_leadership_is_transferred_before_the_response() {
     tokio::time::pause();
-    for seed in RANDOM_SEEDS {
-        let mut cluster = TestCluster::start(seed).await;
+    for random_seed in RANDOM_SEEDS {
+        let mut cluster = TestCluster::start(random_seed).await;
         let create_task = cluster.commit_create_without_response().await;
         assert!(
             cluster
@@ -239,18 +239,18 @@ async fn a_create_is_answered_if_leadership_is_transferred_before_the_response()
 #[actix::test]
 async fn the_next_leader_commits_a_create_that_the_old_leader_could_not_commit() {
     tokio::time::pause();
-    for seed in RANDOM_SEEDS {
-        let cluster = TestCluster::start(seed).await;
+    for random_seed in RANDOM_SEEDS {
+        let cluster = TestCluster::start(random_seed).await;
         (cluster.block_leader_responses)();
         cluster.leader_faults.is_sending_blocked.set(true);
         let create_task = cluster.spawn_create();
         cluster.assert_created_once(create_task).await;
-        assert!(!cluster.leader.leads());
+        assert!(!cluster.leader.is_leading());
     }
 }
 
 #[actix::test]
-async fn a_delete_is_answered_though_its_object_is_gone_already() {
+async fn a_committed_delete_reports_success_after_a_leader_change() {
     tokio::time::pause();
     let mut cluster = TestCluster::start(30).await;
     (cluster.block_leader_responses)();
@@ -317,7 +317,7 @@ async fn a_partitioned_leader_rejects_writes_beyond_its_uncommitted_limit() {
     let refused_count = || writes.iter().filter(|write| write.is_finished()).count();
     eventually("a refused write", || refused_count() > 0).await;
     assert!(
-        cluster.leader.leads(),
+        cluster.leader.is_leading(),
         "the leader should not have noticed the partition yet"
     );
     assert_eq!(refused_count(), 17, "only 83 of 100 writes should fit");

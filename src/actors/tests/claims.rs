@@ -1,5 +1,6 @@
 //! Tests of claims. A claim is an object in the archive (the object store) that gives one node the right to begin an
-//! epoch. That node is the claimant.
+//! epoch. That node is the claimant. An epoch is a generation of the cluster; each recovery or restore begins a new
+//! epoch. A seed is a node that other nodes contact to join the cluster.
 //!
 //! The tests check which cluster owns the archive, and what happens if an epoch is claimed but never begins.
 
@@ -7,8 +8,8 @@ use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 
 use super::restore::{
-    RECOVERY, epoch, exists, snapshots, start, start_seeds, start_three, status, wait_for_snapshot,
-    wait_for_voters, write,
+    RECOVERY, config_map_exists, epoch, snapshots, start, start_seeds, start_three, status,
+    wait_for_snapshot, wait_for_voters, write,
 };
 use crate::actors::testing::host::{Host, env, eventually, options, peer_address, retry_until_ok};
 use crate::actors::testing::network::TestNet;
@@ -43,14 +44,14 @@ async fn start_seed(net: &TestNet, bucket: &MemoryObjectStore, random_seed: u64)
 }
 
 /// Starts a cluster of one seed and two other nodes. The seed then restarts while it is cut off from the other nodes,
-/// which keep running. The seed finds no cluster, so it claims the next epoch. Returns the other nodes and the seed
-/// after the claim is written, but before the object store has responded.
+/// which keep running. The seed finds no cluster, so it claims the next epoch. Returns the other nodes and the seed. At
+/// that moment the claim is stored, but the object store has not responded yet.
 async fn claim_while_the_cluster_runs(
     net: &TestNet,
     bucket: &MemoryObjectStore,
 ) -> (Vec<Host>, Host) {
     let first = start_seed(net, bucket, 1).await;
-    eventually("the node leads", || first.leads()).await;
+    eventually("the node leads", || first.is_leading()).await;
     let mut others = Vec::new();
     for number in [2, 3] {
         others.push(start(net, bucket, single_seed_options(number), number.into()).await);
@@ -60,9 +61,9 @@ async fn claim_while_the_cluster_runs(
     let write_revision = write(&client, "before").await;
     wait_for_snapshot(bucket, write_revision).await;
     drop(first);
-    eventually("another leader", || others.iter().any(Host::leads)).await;
+    eventually("another leader", || others.iter().any(Host::is_leading)).await;
     // Wait until everything is saved. Otherwise a newer snapshot could appear while the seed loads the state, and the
-    // seed would begin again.
+    // seed would load the state again.
     sleep(Duration::from_secs(60)).await;
     net.cut_off.borrow_mut().insert(peer_address(1));
     let seed = start_seed(net, bucket, 11).await;
@@ -99,10 +100,10 @@ async fn assert_claim_had_no_effect(
     let mut request = json!({"dead": ["n2", "n3"]});
     request["confirm"] = client.post(RECOVERY, &request).await.unwrap()["confirm"].clone();
     client.post(RECOVERY, &request).await.unwrap();
-    eventually("the node leads", || seed.leads()).await;
+    eventually("the node leads", || seed.is_leading()).await;
     assert_eq!(epoch(&seed), Some(2), "epoch 1 should be skipped");
     assert_eq!(read_claim(bucket, 2).unwrap()["purpose"], "recovery");
-    assert!(exists(&client, "after").await);
+    assert!(config_map_exists(&client, "after").await);
 }
 
 /// The running cluster's leader connects to the claimant while the claim is being written.
@@ -114,15 +115,14 @@ async fn an_interrupted_bootstrap_does_not_block_the_running_cluster() {
     assert_claim_had_no_effect(&net, &bucket, others, seed).await;
 }
 
-/// The node that claims the epoch dies at once.
+/// The claimant dies before it begins its epoch. The cluster saves snapshots again after the claimant's node restarts.
 #[actix::test]
-async fn a_bootstrap_whose_claimant_dies_blocks_nothing() {
+async fn a_dead_claimant_blocks_snapshots_only_until_it_restarts() {
     tokio::time::pause();
     let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
     let (others, claimant) = claim_while_the_cluster_runs(&net, &bucket).await;
     drop(claimant);
-    // The claimant may still be alive, so the cluster must respect the claim until it has proof of the claimant's
-    // death.
+    // The cluster cannot know that the claimant is dead, so it must respect the claim until it has proof.
     bucket.delay.set(Duration::ZERO);
     let write_revision = write(&others[0].client(&net), "meanwhile").await;
     sleep(Duration::from_secs(60)).await;
@@ -131,7 +131,7 @@ async fn a_bootstrap_whose_claimant_dies_blocks_nothing() {
         newest.revision < write_revision,
         "nothing should be saved while the claimed epoch may begin"
     );
-    let leader = others.iter().find(|host| host.leads()).unwrap();
+    let leader = others.iter().find(|host| host.is_leading()).unwrap();
     let problem = status(&leader.client(&net)).await["snapshots"]["problem"].clone();
     let problem = problem.as_str().unwrap().to_owned();
     assert!(problem.contains("start Kagero on n1 again"), "{problem}");
@@ -154,14 +154,14 @@ async fn no_node_skips_a_claim_whose_epoch_may_still_begin() {
     let claimant = start(&net, &bucket, own_options, 2).await;
     eventually("a claim", || read_claim(&bucket, 0).is_some()).await;
     bucket.response_delay.set(Duration::ZERO);
-    let two_seed_options = Options {
+    let second_node_options = Options {
         seeds: seeds(&[1, 2]),
         ..options(1)
     };
-    let other = start(&net, &bucket, two_seed_options, 1).await;
+    let other = start(&net, &bucket, second_node_options, 1).await;
     sleep(Duration::from_secs(17)).await;
     assert_eq!((epoch(&claimant), epoch(&other)), (None, None));
-    eventually("the claimant leads", || claimant.leads()).await;
+    eventually("the claimant leads", || claimant.is_leading()).await;
     eventually("the other joins", || epoch(&other) == Some(0)).await;
     assert_eq!(read_claim(&bucket, 1), None);
 }
@@ -172,7 +172,7 @@ async fn a_bootstrap_interrupted_while_loading_claims_nothing() {
     tokio::time::pause();
     let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
     let first = start_seed(&net, &bucket, 1).await;
-    eventually("the node leads", || first.leads()).await;
+    eventually("the node leads", || first.is_leading()).await;
     let second = start(&net, &bucket, single_seed_options(2), 2).await;
     let third = start(&net, &bucket, single_seed_options(3), 3).await;
     let client = first.client(&net);
@@ -180,7 +180,10 @@ async fn a_bootstrap_interrupted_while_loading_claims_nothing() {
     let write_revision = write(&client, "kept").await;
     wait_for_snapshot(&bucket, write_revision).await;
     drop(first);
-    eventually("another leader", || second.leads() || third.leads()).await;
+    eventually("another leader", || {
+        second.is_leading() || third.is_leading()
+    })
+    .await;
     net.cut_off.borrow_mut().insert(peer_address(1));
     let restarted = start_seed(&net, &bucket, 11).await;
     // The restarted seed waits for 3 s before it reads the archive. Make that read slow.
@@ -198,8 +201,9 @@ async fn a_bootstrap_interrupted_while_loading_claims_nothing() {
     );
 }
 
-/// Starts a cluster whose first node has no archive. Then kills that node, so that a node with an archive leads.
-async fn cluster_with_late_archive(
+/// Starts a cluster whose first node is configured without an archive, and so claims nothing. Then kills that node, so
+/// that the next leader uses the archive.
+async fn start_cluster_founded_without_archive(
     net: &TestNet,
     bucket: &MemoryObjectStore,
     numbers: [u16; 3],
@@ -209,14 +213,14 @@ async fn cluster_with_late_archive(
         ..options(number)
     };
     let first = Host::start(net, own_options(numbers[0]), numbers[0].into()).await;
-    eventually("the node leads", || first.leads()).await;
+    eventually("the node leads", || first.is_leading()).await;
     let mut others = Vec::new();
     for number in &numbers[1..] {
         others.push(start(net, bucket, own_options(*number), (*number).into()).await);
     }
     wait_for_voters(&first.client(net), 3).await;
     drop(first);
-    eventually("another leader", || others.iter().any(Host::leads)).await;
+    eventually("another leader", || others.iter().any(Host::is_leading)).await;
     others
 }
 
@@ -242,25 +246,27 @@ async fn a_cluster_claims_its_archive_and_another_cluster_cannot_save_there() {
         TestNet::default(),
         MemoryObjectStore::default(),
     );
-    let hosts = cluster_with_late_archive(&net, &bucket, [1, 2, 3]).await;
+    let hosts = start_cluster_founded_without_archive(&net, &bucket, [1, 2, 3]).await;
     let client = hosts[0].client(&net);
     let write_revision = write(&client, "kept").await;
     wait_for_snapshot(&bucket, write_revision).await;
     let first_claim = read_claim(&bucket, 0).unwrap();
+    // The purpose "keeping" means that a running cluster claimed the archive to save its snapshots there.
     assert_eq!(first_claim["purpose"], "keeping");
     let cluster = snapshots(&bucket).pop().unwrap().1.cluster;
     assert_eq!(first_claim["cluster"], cluster);
 
-    let others = cluster_with_late_archive(&other_net, &bucket, [7, 8, 9]).await;
+    let others = start_cluster_founded_without_archive(&other_net, &bucket, [7, 8, 9]).await;
     let client = others[0].client(&other_net);
     write(&client, "other").await;
     let message = wait_for_event(&client, "SnapshotFailed").await;
     let id = format!("{cluster:016x}");
+    // The Event explains that two clusters cannot save their snapshots at the same URL.
     assert!(
         message.contains("one URL holds one cluster") && message.contains(&id),
         "{message}"
     );
-    let leader = others.iter().find(|host| host.leads()).unwrap();
+    let leader = others.iter().find(|host| host.is_leading()).unwrap();
     let metrics = leader.client(&other_net).text("/metrics").await.unwrap();
     assert!(
         metrics.contains("\nkagero_snapshot_refused 1\n"),
@@ -289,28 +295,28 @@ async fn a_cluster_claims_its_archive_and_another_cluster_cannot_save_there() {
     wait_for_event(&client, "SnapshotSaved").await;
 }
 
-/// All nodes except a standby are lost. This survivor registered after the newest snapshot, so the restarted seeds can
-/// learn about the survivor only from the archive's node list (`rosters/`).
+/// All nodes are lost except a standby (a non-voter that has the state). This survivor registered after the newest
+/// snapshot, so the restarted seeds can learn about the survivor only from the archive's node list (`rosters/`).
 #[actix::test]
 async fn no_restore_begins_while_a_survivor_that_registered_late_is_alive() {
     tokio::time::pause();
     let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
-    let slow_snapshot_options = |number| Options {
+    let rare_snapshot_options = |number| Options {
         snapshot_interval: LONG_SNAPSHOT_INTERVAL,
         ..options(number)
     };
     let mut hosts = Vec::new();
     for number in 1..=3 {
-        hosts.push(start(&net, &bucket, slow_snapshot_options(number), number.into()).await);
+        hosts.push(start(&net, &bucket, rare_snapshot_options(number), number.into()).await);
     }
     eventually("a snapshot", || !snapshots(&bucket).is_empty()).await;
     let before = snapshots(&bucket);
-    let standby = start(&net, &bucket, slow_snapshot_options(4), 4).await;
+    let standby = start(&net, &bucket, rare_snapshot_options(4), 4).await;
     let write_revision = write(&hosts[0].client(&net), "late").await;
     let has_write = || {
-        let replica = standby.node.cluster_view.borrow();
-        let replica = replica.as_ref();
-        replica.is_some_and(|replica| replica.view.revision() >= write_revision)
+        let cluster_view = standby.node.cluster_view.borrow();
+        let cluster_view = cluster_view.as_ref();
+        cluster_view.is_some_and(|cluster_view| cluster_view.view.revision() >= write_revision)
     };
     eventually("the standby has the write", has_write).await;
     // The node list is written once a second at most.
@@ -331,8 +337,8 @@ async fn no_restore_begins_while_a_survivor_that_registered_late_is_alive() {
     assert!(hosts.iter().all(|host| epoch(host).is_none()));
     assert!(has_write(), "the survivor should still have the write");
     drop(standby);
-    eventually("a leader", || hosts.iter().any(Host::leads)).await;
-    assert!(!exists(&hosts[0].client(&net), "late").await);
+    eventually("a leader", || hosts.iter().any(Host::is_leading)).await;
+    assert!(!config_map_exists(&hosts[0].client(&net), "late").await);
 }
 
 /// Before a node claims the next epoch, it must contact the previous claimant, even if that claimant is not a seed.
@@ -349,7 +355,7 @@ async fn a_claim_lists_the_address_of_its_claimant() {
         ..options(9)
     };
     let standalone = start(&other_net, &bucket, standalone, 9).await;
-    eventually("the node leads", || standalone.leads()).await;
+    eventually("the node leads", || standalone.is_leading()).await;
     let claim_seeds = read_claim(&bucket, 0).unwrap()["seeds"].clone();
     let claim_seeds = claim_seeds.as_array().unwrap();
     assert!(
@@ -386,7 +392,7 @@ async fn a_lone_voter_saves_its_state_before_it_exits() {
     assert_eq!(host.node.save_state(timeout).await, timed_out);
 
     let mut hosts = start_three(&TestNet::default(), &MemoryObjectStore::default(), 100).await;
-    let leader = hosts.iter().position(Host::leads).unwrap();
+    let leader = hosts.iter().position(Host::is_leading).unwrap();
     let mut leader = hosts.swap_remove(leader);
     assert!(
         leader

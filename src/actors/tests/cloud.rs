@@ -1,5 +1,5 @@
-//! Tests of automatic recovery, with a cloud that reports which machines are gone. They check when a recovery begins,
-//! and when it must wait.
+//! Tests of automatic recovery after a majority of the voters is lost. A fake cloud reports which machines are gone.
+//! The tests check when a recovery begins a new epoch (a new generation of the cluster), and when it must wait.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -18,13 +18,17 @@ use crate::node::Options;
 /// How long a test waits to see whether a recovery begins. It is several times the delay before an automatic recovery.
 const WAIT_TIME: Duration = Duration::from_secs(60);
 
-/// A fake cloud. The test stores `Ok` with the ids of the machines that are gone, or `Err` to make every query fail.
+/// A fake cloud.
 #[derive(Clone)]
-struct FakeCloud(Rc<RefCell<Result<BTreeSet<String>, CloudError>>>);
+struct FakeCloud {
+    /// The ids of the machines that are gone. A test stores `Err` here to make every query fail.
+    gone_machines: Rc<RefCell<Result<BTreeSet<String>, CloudError>>>,
+}
 
 impl Default for FakeCloud {
     fn default() -> Self {
-        Self(Rc::new(RefCell::new(Ok(machine_ids(&[])))))
+        let gone_machines = Rc::new(RefCell::new(Ok(machine_ids(&[]))));
+        Self { gone_machines }
     }
 }
 
@@ -39,7 +43,7 @@ impl Cloud for FakeCloud {
         machine_id: &str,
         _: &str,
     ) -> Result<InstanceStatus, CloudError> {
-        let gone = self.0.borrow().clone()?;
+        let gone = self.gone_machines.borrow().clone()?;
         Ok(if gone.contains(machine_id) {
             InstanceStatus::Stopped
         } else {
@@ -48,7 +52,7 @@ impl Cloud for FakeCloud {
     }
 
     async fn machines(&self) -> Result<Option<Vec<Machine>>, CloudError> {
-        let gone = self.0.borrow().clone()?;
+        let gone = self.gone_machines.borrow().clone()?;
         let machines = (1..=3).map(|number| {
             let id = format!("machine-{number}");
             let power = if gone.contains(&id) {
@@ -69,14 +73,14 @@ impl Cloud for FakeCloud {
     }
 
     async fn start(&self, machine: &Machine) -> Result<StartAnswer, CloudError> {
-        if let Ok(gone) = &mut *self.0.borrow_mut() {
+        if let Ok(gone) = &mut *self.gone_machines.borrow_mut() {
             gone.remove(&machine.id);
         }
         Ok(StartAnswer::Yes)
     }
 }
 
-/// Starts a node with this cloud, and with an object store in which the node can claim epochs.
+/// Starts a node with this cloud, and with an object store, in which a recovery reserves the number of its epoch.
 async fn start_node(
     net: &TestNet,
     cloud: &FakeCloud,
@@ -96,28 +100,28 @@ async fn start_three(
     bucket: &MemoryObjectStore,
     auto_recover: bool,
 ) -> Vec<Host> {
-    let change = |options: &mut Options| options.auto_recover = auto_recover;
-    start_three_with(net, cloud, bucket, change).await
+    let change_options = |options: &mut Options| options.auto_recover = auto_recover;
+    start_three_with(net, cloud, bucket, change_options).await
 }
 
-/// Starts three voters. `change` modifies the options of each node.
+/// Starts three voters. `change_options` modifies the options of each node.
 async fn start_three_with(
     net: &TestNet,
     cloud: &FakeCloud,
     bucket: &MemoryObjectStore,
-    change: impl Fn(&mut Options),
+    change_options: impl Fn(&mut Options),
 ) -> Vec<Host> {
     let mut hosts = Vec::new();
     for number in 1..=3 {
         let mut options = options(number);
-        change(&mut options);
+        change_options(&mut options);
         hosts.push(start_node(net, cloud, bucket, options).await);
     }
     let has_three_voters = |host: &Host| {
-        let replica = host.node.cluster_view.borrow();
-        let voters = replica
+        let cluster_view = host.node.cluster_view.borrow();
+        let voters = cluster_view
             .as_ref()
-            .map(|replica| replica.soft_state.configuration.voters.len());
+            .map(|cluster_view| cluster_view.soft_state.configuration.voters.len());
         voters == Some(3)
     };
     eventually("three voters", || hosts.iter().all(has_three_voters)).await;
@@ -125,10 +129,10 @@ async fn start_three_with(
 }
 
 fn epoch(host: &Host) -> u64 {
-    let replica = host.node.cluster_view.borrow();
-    replica
+    let cluster_view = host.node.cluster_view.borrow();
+    cluster_view
         .as_ref()
-        .map_or(0, |replica| replica.soft_state.cluster.epoch)
+        .map_or(0, |cluster_view| cluster_view.soft_state.cluster.epoch)
 }
 
 fn machine_ids(numbers: &[u16]) -> BTreeSet<String> {
@@ -151,7 +155,7 @@ async fn last_node_recovers_once_the_cloud_says_that_all_others_are_gone() {
         Ok(machine_ids(&[2])),
         Err(CloudError("busy".into())),
     ] {
-        *cloud.0.borrow_mut() = response;
+        *cloud.gone_machines.borrow_mut() = response;
         sleep(WAIT_TIME).await;
         assert_eq!(
             epoch(&hosts[0]),
@@ -159,9 +163,9 @@ async fn last_node_recovers_once_the_cloud_says_that_all_others_are_gone() {
             "recovered although a node may be alive"
         );
     }
-    *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
+    *cloud.gone_machines.borrow_mut() = Ok(machine_ids(&[2, 3]));
     eventually("a new epoch", || epoch(&hosts[0]) == 1).await;
-    eventually("a leader", || hosts[0].leads()).await;
+    eventually("a leader", || hosts[0].is_leading()).await;
 }
 
 #[actix::test]
@@ -178,17 +182,19 @@ async fn no_recovery_begins_while_an_unreachable_node_may_still_have_a_leader() 
     worker.may_vote = false;
     let worker = start_node(&net, &cloud, &bucket, worker).await;
     let is_registered = || {
-        let replica = hosts[0].node.cluster_view.borrow();
-        let view = replica.as_ref().map(|replica| replica.view.clone());
+        let cluster_view = hosts[0].node.cluster_view.borrow();
+        let view = cluster_view
+            .as_ref()
+            .map(|cluster_view| cluster_view.view.clone());
         view.is_some_and(|view| view.get("nodes//n4").is_some())
     };
     eventually("the worker is registered", is_registered).await;
     drop(worker);
     hosts.truncate(1);
-    *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
+    *cloud.gone_machines.borrow_mut() = Ok(machine_ids(&[2, 3]));
     sleep(WAIT_TIME).await;
     assert_eq!(epoch(&hosts[0]), 0, "the worker should block a recovery");
-    *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3, 4]));
+    *cloud.gone_machines.borrow_mut() = Ok(machine_ids(&[2, 3, 4]));
     eventually("a new epoch", || epoch(&hosts[0]) == 1).await;
 }
 
@@ -201,7 +207,7 @@ async fn no_recovery_begins_without_the_auto_recover_flag() {
         MemoryObjectStore::default(),
     );
     let mut hosts = start_three(&net, &cloud, &bucket, false).await;
-    *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
+    *cloud.gone_machines.borrow_mut() = Ok(machine_ids(&[2, 3]));
     hosts.truncate(1);
     sleep(WAIT_TIME).await;
     assert_eq!(epoch(&hosts[0]), 0);
@@ -220,18 +226,19 @@ async fn a_voter_that_the_cloud_reports_gone_is_replaced_before_the_timeout() {
     fourth.seeds = options(1).seeds;
     let fourth = start_node(&net, &cloud, &bucket, fourth).await;
     let has_replica = |host: &Host| host.node.cluster_view.borrow().is_some();
-    eventually("a standby", || has_replica(&fourth)).await;
+    eventually("n4 has a replica", || has_replica(&fourth)).await;
     sleep(WAIT_TIME).await;
-    let follower_index = usize::from(hosts[0].leads());
+    let follower_index = usize::from(hosts[0].is_leading());
     let id = hosts[follower_index].node.id;
-    *cloud.0.borrow_mut() = Ok(machine_ids(&[u16::try_from(follower_index).unwrap() + 1]));
+    *cloud.gone_machines.borrow_mut() =
+        Ok(machine_ids(&[u16::try_from(follower_index).unwrap() + 1]));
     drop(hosts.remove(follower_index));
     let start_time = tokio::time::Instant::now();
     let is_replaced = |host: &Host| {
-        let replica = host.node.cluster_view.borrow();
-        let configuration = replica
+        let cluster_view = host.node.cluster_view.borrow();
+        let configuration = cluster_view
             .as_ref()
-            .map(|replica| replica.soft_state.configuration.clone());
+            .map(|cluster_view| cluster_view.soft_state.configuration.clone());
         configuration.is_some_and(|config| {
             !config.is_voter(id) && config.voters.len() == 3 && !config.is_joint()
         })
@@ -240,10 +247,10 @@ async fn a_voter_that_the_cloud_reports_gone_is_replaced_before_the_timeout() {
     let elapsed = start_time.elapsed();
     // The lost voter must not be added again, although its Node object stays Ready for some seconds.
     let is_member = |host: &Host| {
-        let replica = host.node.cluster_view.borrow();
-        replica
+        let cluster_view = host.node.cluster_view.borrow();
+        cluster_view
             .as_ref()
-            .is_some_and(|replica| replica.soft_state.configuration.is_member(id))
+            .is_some_and(|cluster_view| cluster_view.soft_state.configuration.is_member(id))
     };
     for _ in 0..90 {
         assert!(!is_member(&fourth), "the lost voter was added again");
@@ -266,25 +273,25 @@ async fn a_surviving_node_restarts_the_machines_that_the_cloud_evicted() {
         options.auto_recover = true;
     };
     let mut hosts = start_three_with(&net, &cloud, &bucket, configure_pool).await;
-    let are_all_running = || *cloud.0.borrow() == Ok(machine_ids(&[]));
+    let are_all_running = || *cloud.gone_machines.borrow() == Ok(machine_ids(&[]));
     let lose_machine = |hosts: &mut Vec<Host>, index: usize| {
-        let replica = hosts[index].node.cluster_view.borrow().clone();
+        let cluster_view = hosts[index].node.cluster_view.borrow().clone();
         let id = hosts[index].node.id;
-        let name = replica
-            .and_then(|replica| replica.contact(id))
+        let name = cluster_view
+            .and_then(|cluster_view| cluster_view.contact(id))
             .unwrap()
             .name;
         let number: u16 = name.trim_start_matches('n').parse().unwrap();
-        *cloud.0.borrow_mut() = Ok(machine_ids(&[number]));
+        *cloud.gone_machines.borrow_mut() = Ok(machine_ids(&[number]));
         drop(hosts.remove(index));
         number
     };
-    let follower_index = usize::from(hosts[0].leads());
+    let follower_index = usize::from(hosts[0].is_leading());
     let follower_number = lose_machine(&mut hosts, follower_index);
     assert!(!are_all_running());
     sleep(WAIT_TIME).await;
     assert!(are_all_running(), "the leader should restart the machine");
-    let leader_index = usize::from(hosts[1].leads());
+    let leader_index = usize::from(hosts[1].is_leading());
     let leader_number = lose_machine(&mut hosts, leader_index);
     sleep(WAIT_TIME / 2).await;
     assert!(
@@ -308,8 +315,8 @@ async fn a_surviving_node_restarts_the_machines_that_the_cloud_evicted() {
     }
     let message = format!("Started machine machine-{leader_number}\"");
     let has_event = || {
-        let replica = hosts[0].node.cluster_view.borrow();
-        let view = &replica.as_ref().unwrap().view;
+        let cluster_view = hosts[0].node.cluster_view.borrow();
+        let view = &cluster_view.as_ref().unwrap().view;
         let mut events = view.range("events/kube-system/");
         events.any(|(_, event)| String::from_utf8_lossy(&event.value).contains(&message))
     };

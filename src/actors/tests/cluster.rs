@@ -27,7 +27,7 @@ async fn start_three(net: &TestNet) -> Vec<Host> {
     for number in 1..=3 {
         hosts.push(Host::start(net, options(number), number.into()).await);
     }
-    eventually("a leader", || hosts.iter().any(Host::leads)).await;
+    eventually("a leader", || hosts.iter().any(Host::is_leading)).await;
     hosts
 }
 
@@ -68,7 +68,7 @@ async fn three_seeds_form_a_cluster_and_each_seed_serves_the_api() {
     tokio::time::pause();
     let net = TestNet::default();
     let hosts = start_three(&net).await;
-    let follower = hosts.iter().find(|host| !host.leads()).unwrap();
+    let follower = hosts.iter().find(|host| !host.is_leading()).unwrap();
     let client = follower.client(&net);
     let mut watch = client
         .watch(&format!("{CONFIG_MAPS}?watch=true&resourceVersion=0"))
@@ -94,20 +94,24 @@ async fn a_cluster_survives_the_loss_of_its_leader_and_admits_the_restarted_node
     tokio::time::pause();
     let net = TestNet::default();
     let mut hosts = start_three(&net).await;
-    let leader = hosts.iter().position(Host::leads).unwrap();
+    let leader = hosts.iter().position(Host::is_leading).unwrap();
     write(&hosts[leader].client(&net), "before").await;
     let number = u16::try_from(leader).unwrap() + 1;
     drop(hosts.remove(leader));
-    eventually("another leader", || hosts.iter().any(Host::leads)).await;
+    eventually("another leader", || hosts.iter().any(Host::is_leading)).await;
     write(&hosts[0].client(&net), "after").await;
 
     let restarted = Host::start(&net, options(number), 100).await;
     let id = restarted.node.id;
     eventually("the restarted node is a member", || {
-        let replica = restarted.node.cluster_view.borrow();
-        replica
-            .as_ref()
-            .is_some_and(|replica| replica.soft_state.configuration.contacts.contains_key(&id))
+        let cluster_view = restarted.node.cluster_view.borrow();
+        cluster_view.as_ref().is_some_and(|cluster_view| {
+            cluster_view
+                .soft_state
+                .configuration
+                .contacts
+                .contains_key(&id)
+        })
     })
     .await;
     for name in ["before", "after"] {
@@ -124,7 +128,7 @@ async fn a_leader_hands_over_before_its_process_ends() {
     tokio::time::pause();
     let net = TestNet::default();
     let mut hosts = start_three(&net).await;
-    let leader = hosts.iter().position(Host::leads).unwrap();
+    let leader = hosts.iter().position(Host::is_leading).unwrap();
     let mut old_leader = hosts.remove(leader);
     let pre_vote_count = |hosts: &[Host]| -> u64 {
         let events = hosts
@@ -141,9 +145,9 @@ async fn a_leader_hands_over_before_its_process_ends() {
             .transfer_leadership(Duration::from_secs(1))
             .await
     );
-    eventually("another leader", || hosts.iter().any(Host::leads)).await;
+    eventually("another leader", || hosts.iter().any(Host::is_leading)).await;
     assert!(began.elapsed() < Duration::from_millis(100));
-    assert!(!old_leader.leads());
+    assert!(!old_leader.is_leading());
     drop(old_leader);
     write(&hosts[0].client(&net), "after").await;
     sleep(Duration::from_secs(3)).await;
@@ -188,7 +192,7 @@ async fn a_running_node_registers_again_after_its_node_object_is_deleted() {
     assert_ne!(uid(&before), uid(&recreated));
 }
 
-/// The id of the process (the incarnation) that is registered under this node name.
+/// The id of the process that is registered under this node name. The Node's annotation calls this id the incarnation.
 async fn registered_process_id(client: &Client, name: &str) -> String {
     let path = format!("/api/v1/nodes/{name}");
     let node = retry_until_ok("the Node", || client.get(&path)).await;
@@ -197,9 +201,9 @@ async fn registered_process_id(client: &Client, name: &str) -> String {
 }
 
 fn members(host: &Host) -> Vec<PeerId> {
-    let replica = host.node.cluster_view.borrow();
-    let replica = replica.as_ref().expect("the node should be a member");
-    replica
+    let cluster_view = host.node.cluster_view.borrow();
+    let cluster_view = cluster_view.as_ref().expect("the node should be a member");
+    cluster_view
         .soft_state
         .configuration
         .contacts
@@ -214,7 +218,8 @@ async fn a_cluster_forms_although_the_bootstrapping_seed_dies() {
     let net = TestNet::default();
     let n2 = Host::start(&net, options(2), 2).await;
     let n3 = Host::start(&net, options(3), 3).await;
-    // Act as seed n1 (id 99), which dies after it has asked only n2 to form the cluster.
+    // The test acts as the seed (founding node) n1, with id 99. It asks n2 to form the cluster, and dies before it asks
+    // n3.
     let founders = [(PeerId(99), 1), (n2.node.id, 2), (n3.node.id, 3)];
     let configuration = Configuration {
         voters: founders.iter().map(|(id, _)| *id).collect(),
@@ -225,7 +230,7 @@ async fn a_cluster_forms_although_the_bootstrapping_seed_dies() {
         ..Configuration::default()
     };
     let cluster = ClusterId { id: 7, epoch: 0 };
-    let form = RpcRequest {
+    let request = RpcRequest {
         address: contact(2).address,
         call: Call::Bootstrap {
             cluster,
@@ -233,10 +238,10 @@ async fn a_cluster_forms_although_the_bootstrapping_seed_dies() {
         },
         deadline: Instant::now() + Duration::from_secs(1),
     };
-    let answer = RpcClient::new(net.network()).start().send(form).await;
+    let answer = RpcClient::new(net.network()).start().send(request).await;
     assert!(matches!(answer, Ok(Ok(Answer::Bootstrapped))));
 
-    eventually("a leader", || n2.leads() || n3.leads()).await;
+    eventually("a leader", || n2.is_leading() || n3.is_leading()).await;
     let n1 = Host::start(&net, options(1), 1).await;
     let id = n1.node.id;
     eventually("the restarted seed is a member", || {
@@ -255,7 +260,7 @@ async fn nodes_with_the_same_machine_id_all_stay_members() {
         options.machine_id = "clone".to_owned();
         hosts.push(Host::start(&net, options, number.into()).await);
     }
-    eventually("a leader", || hosts.iter().any(Host::leads)).await;
+    eventually("a leader", || hosts.iter().any(Host::is_leading)).await;
     assert_eq!(wait_for_nodes(&hosts[0].client(&net), 3).await.len(), 3);
     let before = members(&hosts[0]);
     sleep(Duration::from_secs(20)).await;
@@ -272,7 +277,7 @@ async fn wait_for_process(client: &Client, node: &str, expected: &str) {
     retry_until_ok("the process is registered under the name", is_registered).await;
 }
 
-/// The options of two worker processes that have the same node name and run on the same machine.
+/// The options of two workers (nodes that never vote) that have the same node name and run on the same machine.
 fn same_name_options() -> (Options, Options) {
     let (mut first, mut second) = (options(4), options(5));
     (first.may_vote, second.may_vote) = (false, false);
@@ -342,30 +347,31 @@ async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
     assert_eq!(*second.node.exit_reason.borrow(), None);
 }
 
-/// The restored Node object refers to the previous process, which is dead. The new process listens at the same address.
+/// The cluster is restored from a snapshot whose Node object refers to a dead process. The node's current process
+/// listens at the same address as the dead process.
 #[actix::test]
 async fn a_running_process_keeps_its_node_name_after_a_restore() {
-    assert_keeps_its_name(options(4)).await;
+    assert_worker_keeps_its_name_after_a_restore(options(4)).await;
 }
 
-/// Like the previous test, but the new process has another address.
+/// Like the previous test, but the current process has another address.
 #[actix::test]
 async fn a_process_at_a_new_address_keeps_its_node_name_after_a_restore() {
     let (_, new_address_options) = same_name_options();
-    assert_keeps_its_name(new_address_options).await;
+    assert_worker_keeps_its_name_after_a_restore(new_address_options).await;
 }
 
-/// Like the previous test, but the new process runs on another machine.
+/// Like the previous test, but the current process runs on another machine.
 #[actix::test]
 async fn a_process_on_a_new_machine_keeps_its_node_name_after_a_restore() {
     let (_, mut new_machine_options) = same_name_options();
     new_machine_options.machine_id = options(5).machine_id;
-    assert_keeps_its_name(new_machine_options).await;
+    assert_worker_keeps_its_name_after_a_restore(new_machine_options).await;
 }
 
 /// After the last snapshot, a new worker process replaces an earlier process of the same name. Then the cluster is lost
 /// and restored from that snapshot. Checks that the new process gets the node name again.
-async fn assert_keeps_its_name(mut worker: Options) {
+async fn assert_worker_keeps_its_name_after_a_restore(mut worker: Options) {
     tokio::time::pause();
     let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
     let mut old_worker = options(4);
@@ -374,8 +380,8 @@ async fn assert_keeps_its_name(mut worker: Options) {
     let hosts = restore::start_three(&net, &bucket, 0).await;
     let client = hosts[0].client(&net);
     wait_for_process(&client, "n4", &old_worker.node.id.to_string()).await;
-    let written = restore::write(&client, "kept").await;
-    restore::wait_for_snapshot(&bucket, written).await;
+    let write_revision = restore::write(&client, "kept").await;
+    restore::wait_for_snapshot(&bucket, write_revision).await;
     // From now on nothing is saved.
     bucket.broken.set(true);
     drop(old_worker);

@@ -1,10 +1,12 @@
-//! Tests that a node gets certificates for its own pods, but not for the pods of other nodes.
+//! Tests that a node gets certificates for its own pods, but not for the pods of other nodes. Node n1 is a member of
+//! the Raft cluster. Node n4 is a worker, which only runs pods.
 
 use kagero_trust::{PodKey, certificate_pem};
 use serde_json::{Value, json};
 
 use super::workers::{
-    PODS, ask, member_and_worker, secret, wait_for_worker_node, worker, worker_process_identity,
+    PODS, ask_member, secret, start_member_and_worker, wait_for_worker_node, worker,
+    worker_identity_with_key,
 };
 use crate::actors::protocol::wire::Call;
 use crate::actors::protocol::workers::{PodCertificateCall, PodName};
@@ -13,7 +15,8 @@ use crate::actors::testing::network::TestNet;
 use crate::cli::client::{Client, Patch};
 use crate::resource::pod_certificate::Source;
 
-const REQUESTS: &str = "/apis/certificates.k8s.io/v1/namespaces/default/podcertificaterequests";
+const CERTIFICATE_REQUESTS: &str =
+    "/apis/certificates.k8s.io/v1/namespaces/default/podcertificaterequests";
 
 /// A `podCertificate` source for a projected volume.
 fn source() -> Value {
@@ -41,12 +44,17 @@ async fn wait_for_items(
     .await
 }
 
-/// Acts as the signer: writes `status` to the request, with a condition of the type `kind`.
-async fn answer_request(client: &Client, request: &Value, kind: &str, mut status: Value) {
-    status["conditions"] = json!([{"type": kind, "status": "True", "reason": "Policy", "message": "test message",
+/// Writes `status` to the PodCertificateRequest, together with a condition of type `condition_type`.
+async fn answer_as_signer(
+    client: &Client,
+    request: &Value,
+    condition_type: &str,
+    mut status: Value,
+) {
+    status["conditions"] = json!([{"type": condition_type, "status": "True", "reason": "Policy", "message": "test message",
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]);
     let path = format!(
-        "{REQUESTS}/{}/status",
+        "{CERTIFICATE_REQUESTS}/{}/status",
         request["metadata"]["name"].as_str().unwrap()
     );
     let body = json!({ "status": status });
@@ -66,7 +74,7 @@ async fn a_pod_waits_for_its_certificate_on_a_member_and_on_a_worker() {
     tokio::time::pause();
     for name in ["n1", "n4"] {
         let net = TestNet::default();
-        let (member, _worker) = member_and_worker(&net).await;
+        let (member, _worker) = start_member_and_worker(&net).await;
         let client = member.client(&net);
         wait_for_worker_node(&client).await;
         let labels = json!({"app": "web"});
@@ -78,22 +86,22 @@ async fn a_pod_waits_for_its_certificate_on_a_member_and_on_a_worker() {
             is_waiting_with(pod, "has not answered")
         })
         .await[0];
-        let request = &wait_for_items(&client, REQUESTS, 1, |_| true).await[0];
+        let request = &wait_for_items(&client, CERTIFICATE_REQUESTS, 1, |_| true).await[0];
         assert_eq!(request["spec"]["nodeName"], name);
         assert_eq!(request["spec"]["serviceAccountName"], "default");
         assert_eq!(request["spec"]["podUID"], pod["metadata"]["uid"]);
 
-        answer_request(&client, request, "Denied", json!({})).await;
+        answer_as_signer(&client, request, "Denied", json!({})).await;
         wait_for_items(&client, PODS, 1, |pod| {
             is_waiting_with(pod, "Denied (Policy): test message")
         })
         .await;
         let path = format!(
-            "{REQUESTS}/{}",
+            "{CERTIFICATE_REQUESTS}/{}",
             request["metadata"]["name"].as_str().unwrap()
         );
         client.delete(&path).await.unwrap();
-        let request = &wait_for_items(&client, REQUESTS, 1, |item| {
+        let request = &wait_for_items(&client, CERTIFICATE_REQUESTS, 1, |item| {
             item["status"]["conditions"].is_null()
         })
         .await[0];
@@ -102,7 +110,7 @@ async fn a_pod_waits_for_its_certificate_on_a_member_and_on_a_worker() {
         let stub = request["spec"]["stubPKCS10Request"].clone();
         let der: k8s_openapi::ByteString = serde_json::from_value(stub).unwrap();
         let status = json!({"certificateChain": certificate_pem(&der.0), "beginRefreshAt": "2100-01-01T00:00:00Z"});
-        answer_request(&client, request, "Issued", status).await;
+        answer_as_signer(&client, request, "Issued", status).await;
         wait_for_items(&client, PODS, 1, |pod| !is_waiting_with(pod, "certificate")).await;
     }
 }
@@ -111,7 +119,7 @@ async fn a_pod_waits_for_its_certificate_on_a_member_and_on_a_worker() {
 async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
     tokio::time::pause();
     let net = TestNet::default();
-    let (member, _worker) = member_and_worker(&net).await;
+    let (member, _worker) = start_member_and_worker(&net).await;
     let client = member.client(&net);
     // Wait for both nodes, because a pod whose node is not registered yet would be deleted.
     let is_ready = |node: &Value| node["status"]["conditions"][0]["status"] == "True";
@@ -126,11 +134,12 @@ async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
             uid: created["metadata"]["uid"].as_str().unwrap().to_owned(),
         });
     }
-    wait_for_items(&client, REQUESTS, 2, |_| true).await;
+    wait_for_items(&client, CERTIFICATE_REQUESTS, 2, |_| true).await;
     let source_id = serde_json::from_value::<Source>(source()).unwrap().id();
+    // A stub is the PKCS #10 request that contains the pod's public key.
     let stub = PodKey::ed25519([1; 32]).stub;
-    // The last field is the expected status code; 0 means success.
-    for (what, peer_role, pod, source, stub, expected) in [
+    // `expected_code` is the status code of the answer; 0 means success.
+    for (what, peer_role, pod, source, stub, expected_code) in [
         (
             "another node's pod",
             worker(),
@@ -149,7 +158,7 @@ async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
         ),
         (
             "another process with the same node name",
-            worker_process_identity(2),
+            worker_identity_with_key(2),
             &pods[0],
             source_id,
             &stub[..],
@@ -167,10 +176,10 @@ async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
     ] {
         let (pod, stub) = (pod.clone(), stub.to_vec().into());
         let call = Call::GetPodCertificate(Box::new(PodCertificateCall { pod, source, stub }));
-        let answer = ask(&*net.network_as(peer_role, &secret()), call).await;
+        let answer = ask_member(&*net.network_as(peer_role, &secret()), call).await;
         assert_eq!(
             answer.map_or_else(|status| status.code, |_| 0),
-            expected,
+            expected_code,
             "{what}"
         );
     }

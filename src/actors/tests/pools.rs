@@ -19,7 +19,8 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const PRICE_PER_HOUR: f64 = 3.0;
 
-/// A cloud with one machine in a pool. It is also the nodes' [`Clock`], whose wall time follows the simulated time.
+/// A cloud with one machine in a pool. The nodes also use it as their [`Clock`], so that wall time advances with the
+/// simulated time.
 struct FakeCloud {
     power: Cell<Power>,
     clock: SystemClock,
@@ -30,7 +31,7 @@ impl Clock for FakeCloud {
         self.clock.now()
     }
 
-    fn wall(&self) -> Timestamp {
+    fn wall_time(&self) -> Timestamp {
         Timestamp::constant(1_800_000_000, 0) + self.now()
     }
 
@@ -92,7 +93,7 @@ async fn start(net: &TestNet, cloud: &Rc<FakeCloud>, number: u16) -> Host {
 }
 
 #[actix::test]
-async fn a_machine_starts_for_a_pending_pod_stops_when_idle_and_its_cost_is_counted() {
+async fn a_machine_runs_only_while_needed_and_its_cost_is_counted() {
     tokio::time::pause();
     let net = TestNet::default();
     let cloud = Rc::new(FakeCloud {

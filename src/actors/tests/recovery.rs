@@ -1,7 +1,7 @@
 //! Tests of recovery after a majority of the voters is lost: when it succeeds, when it is refused, and what it keeps.
 //!
-//! A recovery begins a new epoch from the log of one survivor, the winner. First, each survivor promises to leave the
-//! old epoch. The node that runs the recovery is the coordinator.
+//! A recovery begins a new epoch (a new generation of the cluster) from the log of one survivor, the winner. Before
+//! that, each survivor promises to leave the old epoch. The node that runs the recovery is the coordinator.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::actors::protocol::client::{RpcClient, RpcRequest};
-use crate::actors::protocol::dial::{Connection, dial, greet};
+use crate::actors::protocol::dial::{Connection, dial, receive_hello};
 use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, ToNode};
 use crate::actors::testing::host::{Host, eventually, options, peer_address, retry_until_ok};
@@ -37,11 +37,13 @@ async fn start_three(net: &TestNet) -> Vec<Host> {
     for number in 1..=3 {
         hosts.push(Host::start(net, options(number), number.into()).await);
     }
-    eventually("a leader", || hosts.iter().any(Host::leads)).await;
+    eventually("a leader", || hosts.iter().any(Host::is_leading)).await;
     write(&hosts[0].client(net), "before").await;
     let has_config_map = |host: &Host| {
-        let replica = host.node.cluster_view.borrow();
-        let view = replica.as_ref().map(|replica| replica.view.clone());
+        let cluster_view = host.node.cluster_view.borrow();
+        let view = cluster_view
+            .as_ref()
+            .map(|cluster_view| cluster_view.view.clone());
         view.is_some_and(|view| view.get("configmaps/default/before").is_some())
     };
     eventually("every node has the write", || {
@@ -62,10 +64,10 @@ async fn start_lone_survivor(net: &TestNet) -> Host {
 
 async fn wait_until_leaderless(host: &Host) {
     eventually("no leader", || {
-        let replica = host.node.cluster_view.borrow();
-        replica
+        let cluster_view = host.node.cluster_view.borrow();
+        cluster_view
             .as_ref()
-            .is_some_and(|replica| replica.soft_state.leader.is_none())
+            .is_some_and(|cluster_view| cluster_view.soft_state.leader.is_none())
     })
     .await;
 }
@@ -76,7 +78,7 @@ async fn recover(client: &Client, request: Value) -> Result<Value, ClientError> 
 }
 
 /// Asks for a recovery plan that declares the nodes in `dead` to be dead, and confirms the plan.
-async fn recover_without(client: &Client, dead: &[&str]) -> Value {
+async fn recover_declaring_dead(client: &Client, dead: &[&str]) -> Value {
     let plan = recover(client, json!({ "dead": dead })).await.unwrap();
     let confirmed = json!({ "dead": dead, "confirm": plan["confirm"] });
     recover(client, confirmed).await.unwrap()
@@ -127,7 +129,7 @@ async fn the_last_survivor_recovers_the_cluster_and_new_nodes_join() {
     // Keep the node that was the leader. The next epoch remembers the ids of this node's old proposals, and must not
     // confuse new proposals with the old ones.
     let mut hosts = start_three(&net).await;
-    let leader = hosts.iter().position(Host::leads).unwrap();
+    let leader = hosts.iter().position(Host::is_leading).unwrap();
     let survivor = hosts.swap_remove(leader);
     drop(hosts);
     wait_until_leaderless(&survivor).await;
@@ -140,7 +142,7 @@ async fn the_last_survivor_recovers_the_cluster_and_new_nodes_join() {
         .unwrap();
     let names: Vec<String> = dead.iter().copied().map(name).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let result = recover_without(&client, &names).await;
+    let result = recover_declaring_dead(&client, &names).await;
     assert_eq!(result["revision"], EPOCH_1_REVISION);
     assert_eq!(result["record"]["winner"], name(leader + 1));
     assert_eq!(result["record"]["epoch"], 1);
@@ -232,12 +234,12 @@ async fn a_silent_member_blocks_recovery_but_a_restarted_member_does_not() {
             .epoch,
         0
     );
-    recover_without(&client, &["n3"]).await;
+    recover_declaring_dead(&client, &["n3"]).await;
     // Two voters tolerate no more failures than one voter. So the new node stays a learner until a third node joins.
     wait_for_members(&client, &["n1 leader", "n2 learner"]).await;
 }
 
-/// Asks a node over the peer protocol.
+/// Sends a call to the node with this number, as another node would. Returns `None` if the call fails.
 async fn ask(net: &TestNet, number: u16, call: Call) -> Option<Answer> {
     let request = RpcRequest {
         address: peer_address(number),
@@ -248,7 +250,7 @@ async fn ask(net: &TestNet, number: u16, call: Call) -> Option<Answer> {
     answer.unwrap().ok()
 }
 
-/// Opens a session with n1, pretending to be a leader of its cluster.
+/// Pretends to be the leader of n1's cluster, and opens a session (a leader's connection to a node) with n1.
 async fn open_session(net: &TestNet, n1: &Host) -> (Connection, ClusterId) {
     let cluster = n1
         .node
@@ -281,7 +283,7 @@ fn promise(cluster: ClusterId, winner: PeerId) -> Call {
     })
 }
 
-/// The voters were replaced by machines that n1 does not know. The leader of those voters still has a session with n1.
+/// Suppose that the voters were replaced by nodes that n1 does not know, and that their leader has a session with n1.
 #[actix::test]
 async fn a_node_with_a_leader_session_refuses_recovery() {
     tokio::time::pause();
@@ -303,10 +305,10 @@ async fn a_node_with_a_leader_session_refuses_recovery() {
     recover(&client, dead).await.unwrap();
 }
 
-/// The leader was declared dead but is in fact alive, and the recovery stopped after the promises. The promised epoch
-/// is void: it never begins. n1 must not return to the old epoch, so it exits.
+/// The leader was declared dead but is in fact alive, and the recovery stopped after the promises. So the promised
+/// epoch never begins. n1 must not return to the old epoch, so it exits.
 #[actix::test]
-async fn a_node_that_promised_a_void_epoch_exits_when_its_leader_returns() {
+async fn a_node_that_promised_a_new_epoch_exits_when_its_old_leader_returns() {
     tokio::time::pause();
     for opens_new_session in [false, true] {
         let net = TestNet::default();
@@ -394,7 +396,9 @@ async fn start_slow_winner(
     let mut listener = network.listen(&report.process.address).await.unwrap();
     tokio::task::spawn_local(async move {
         loop {
-            let mut connection = greet(listener.accept().await.unwrap().0).await.unwrap();
+            let mut connection = receive_hello(listener.accept().await.unwrap().0)
+                .await
+                .unwrap();
             let report = report.clone();
             tokio::task::spawn_local(async move {
                 while let Some(Ok(FromDialler::Call { id, call })) = connection.inbox.next().await {
@@ -438,7 +442,7 @@ async fn a_recovery_waits_for_a_slow_winner_and_reports_a_timeout() {
         hosts.truncate(1);
         wait_until_leaderless(&hosts[0]).await;
         let summary = report.summary.as_mut().unwrap();
-        // Pretend that n2 has promised in an earlier recovery. Then n2 cannot vote, so n1 and n2 are no majority.
+        // Pretend that n2 made a promise in an earlier recovery. Then n2 cannot vote, so the voters have no majority.
         (summary.hears_leader, summary.frozen, summary.promised) = (false, true, 1);
         // The longer log makes n2 the winner.
         summary.position.index += 1_000;
@@ -489,10 +493,10 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
         hosts.push(Host::start(&net, options(number), number.into()).await);
     }
     let member_count = |host: &Host| {
-        let replica = host.node.cluster_view.borrow();
-        replica
-            .as_ref()
-            .map_or(0, |replica| replica.soft_state.configuration.contacts.len())
+        let cluster_view = host.node.cluster_view.borrow();
+        cluster_view.as_ref().map_or(0, |cluster_view| {
+            cluster_view.soft_state.configuration.contacts.len()
+        })
     };
     eventually("five members", || {
         hosts.iter().all(|host| member_count(host) == 5)
@@ -512,7 +516,7 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
         "{error}"
     );
 
-    let result = recover_without(&client, &["n2", "n3"]).await;
+    let result = recover_declaring_dead(&client, &["n2", "n3"]).await;
     assert_eq!(
         result["record"]["winner"], "n1",
         "with equal logs, a voter should win over a standby"
@@ -520,13 +524,14 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
     assert_eq!(result["record"]["coordinator"], "n5");
     write(&client, "after").await;
     wait_for_voters(&client, 3).await;
-    // The recovered store still shows dead nodes as ready, so they are added as members and then removed again.
+    // The dead nodes are still Ready in the recovered store, so the leader adds them as members for a short time.
     wait_for_members(&client, &["n1 leader", "n4 voter", "n5 voter"]).await;
     for host in &hosts {
         eventually("the node is in the new epoch", || {
-            let replica = host.node.cluster_view.borrow();
-            replica.as_ref().is_some_and(|replica| {
-                replica.soft_state.cluster.epoch == 1 && replica.view.revision() > EPOCH_1_REVISION
+            let cluster_view = host.node.cluster_view.borrow();
+            cluster_view.as_ref().is_some_and(|cluster_view| {
+                cluster_view.soft_state.cluster.epoch == 1
+                    && cluster_view.view.revision() > EPOCH_1_REVISION
             })
         })
         .await;
@@ -539,20 +544,20 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
         assert_eq!(list["items"].as_array().unwrap().len(), 3);
     }
     // Now only one of three voters is lost, so the cluster continues without a recovery.
-    let leader = hosts.iter().position(Host::leads).unwrap();
+    let leader = hosts.iter().position(Host::is_leading).unwrap();
     drop(hosts.remove(leader));
-    eventually("another leader", || hosts.iter().any(Host::leads)).await;
+    eventually("another leader", || hosts.iter().any(Host::is_leading)).await;
     write(&hosts[0].client(&net), "last").await;
 }
 
 /// The winner of a first recovery dies soon afterwards. The last survivor then runs a second recovery, into epoch 2.
 #[actix::test]
-async fn an_epoch_whose_winner_dies_at_once_is_skipped() {
+async fn a_second_recovery_succeeds_after_the_first_winner_dies() {
     tokio::time::pause();
     let net = TestNet::default();
     let n1 = start_lone_survivor(&net).await;
     let client = n1.client(&net);
-    recover_without(&client, &["n2", "n3"]).await;
+    recover_declaring_dead(&client, &["n2", "n3"]).await;
     let n2 = Host::start(&net, options(2), 22).await;
     let n3 = Host::start(&net, options(3), 33).await;
     wait_for_voters(&client, 3).await;
@@ -561,7 +566,7 @@ async fn an_epoch_whose_winner_dies_at_once_is_skipped() {
     drop(n2);
     wait_until_leaderless(&n3).await;
     let client = n3.client(&net);
-    let result = recover_without(&client, &["n1", "n2"]).await;
+    let result = recover_declaring_dead(&client, &["n1", "n2"]).await;
     assert_eq!(result["record"]["epoch"], 2);
     assert_eq!(result["revision"], 2_u64 << 40);
     let status = retry_until_ok("the status", || client.get(STATUS)).await;

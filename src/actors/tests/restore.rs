@@ -1,5 +1,8 @@
 //! Tests of a restart after all nodes were lost: which state is restored from the archive (the object store), when a
 //! restore is refused, and how manifests are applied.
+//!
+//! Each restore begins a new epoch (a generation of the cluster). A node first reserves the epoch by writing a claim to
+//! the archive's folder `generations/`. Seeds are the nodes that form a new cluster.
 
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
@@ -61,7 +64,7 @@ pub(super) async fn start_three(
     rng_seed: u64,
 ) -> Vec<Host> {
     let hosts = start_seeds(net, bucket, rng_seed).await;
-    eventually("a leader", || hosts.iter().any(Host::leads)).await;
+    eventually("a leader", || hosts.iter().any(Host::is_leading)).await;
     hosts
 }
 
@@ -107,7 +110,7 @@ pub(super) async fn wait_for_voters(client: &Client, wanted: usize) {
     .await;
 }
 
-pub(super) async fn exists(client: &Client, name: &str) -> bool {
+pub(super) async fn config_map_exists(client: &Client, name: &str) -> bool {
     let path = format!("{CONFIG_MAPS}/{name}");
     retry_until_ok("an answer", async || match client.get(&path).await {
         Ok(_) => Ok(true),
@@ -118,8 +121,8 @@ pub(super) async fn exists(client: &Client, name: &str) -> bool {
 }
 
 pub(super) fn epoch(host: &Host) -> Option<u64> {
-    let replica = host.node.cluster_view.borrow();
-    Some(replica.as_ref()?.soft_state.cluster.epoch)
+    let cluster_view = host.node.cluster_view.borrow();
+    Some(cluster_view.as_ref()?.soft_state.cluster.epoch)
 }
 
 #[actix::test]
@@ -138,8 +141,8 @@ async fn after_a_total_loss_the_newest_snapshot_is_restored() {
     let hosts = start_three(&net, &bucket, 100).await;
     let client = hosts[1].client(&net);
     wait_for_voters(&client, 3).await;
-    assert!(exists(&client, "kept").await);
-    assert!(!exists(&client, "lost").await);
+    assert!(config_map_exists(&client, "kept").await);
+    assert!(!config_map_exists(&client, "lost").await);
     let after = status(&client).await;
     assert_eq!(after["clusterId"], before["clusterId"]);
     assert_eq!(after["epoch"], 1);
@@ -210,8 +213,8 @@ async fn a_damaged_snapshot_is_skipped_and_reported() {
         skipped.starts_with(&newer) && skipped.contains("checksum"),
         "{skipped}"
     );
-    assert!(exists(&client, "older").await);
-    assert!(!exists(&client, "newer").await);
+    assert!(config_map_exists(&client, "older").await);
+    assert!(!config_map_exists(&client, "newer").await);
 }
 
 #[actix::test]
@@ -293,7 +296,7 @@ async fn a_failing_archive_is_reported_and_retried() {
         (4..=12).contains(&attempts),
         "{attempts} attempts in a minute"
     );
-    let leader = hosts.iter().find(|host| host.leads()).unwrap();
+    let leader = hosts.iter().find(|host| host.is_leading()).unwrap();
     let metrics = leader.client(&net).text("/metrics").await.unwrap();
     let failures = metrics
         .lines()
@@ -319,8 +322,8 @@ async fn no_cluster_forms_while_the_archive_cannot_be_read() {
     sleep(Duration::from_secs(60)).await;
     assert!(hosts.iter().all(|host| epoch(host).is_none()));
     bucket.broken.set(false);
-    eventually("a leader", || hosts.iter().any(Host::leads)).await;
-    assert!(exists(&hosts[0].client(&net), "kept").await);
+    eventually("a leader", || hosts.iter().any(Host::is_leading)).await;
+    assert!(config_map_exists(&hosts[0].client(&net), "kept").await);
 }
 
 /// A node on another network, with other seeds, uses the same archive. It cannot tell if the first cluster is dead.
@@ -349,18 +352,18 @@ async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
 
     // `--init` forces the restore. From then on the first cluster saves nothing, so that the two states do not mix.
     let other = start(&other_net, &bucket, single_node_options(true), 99).await;
-    eventually("the node leads", || other.leads()).await;
+    eventually("the node leads", || other.is_leading()).await;
     assert_eq!(epoch(&other), Some(1));
     let client = other.client(&other_net);
-    assert!(exists(&client, "kept").await);
+    assert!(config_map_exists(&client, "kept").await);
     let last_write = write(&client, "second").await;
     wait_for_snapshot(&bucket, last_write).await;
     let last_write = write(&hosts[0].client(&net), "first").await;
     sleep(Duration::from_secs(60)).await;
     let saved = snapshots(&bucket);
     assert_eq!(saved.last().unwrap().1.epoch, 1);
-    let first = saved.iter().filter(|(_, header)| header.epoch == 0);
-    let saved_late = first.filter(|(_, header)| header.revision >= last_write);
+    let epoch_0_snapshots = saved.iter().filter(|(_, header)| header.epoch == 0);
+    let saved_late = epoch_0_snapshots.filter(|(_, header)| header.revision >= last_write);
     assert_eq!(
         saved_late.count(),
         0,
@@ -382,7 +385,7 @@ async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
     );
 }
 
-/// While the archive's cluster is running, even a node with `--init` does not restore, because the snapshot may be old.
+/// While the cluster runs, not even a node with `--init` restores its snapshot, because the snapshot may be outdated.
 #[actix::test]
 async fn no_restore_begins_while_the_cluster_is_running() {
     tokio::time::pause();
@@ -404,7 +407,7 @@ async fn no_restore_begins_while_the_cluster_is_running() {
     );
 }
 
-/// All seeds are lost. A standby that is not a seed survives, and its state may be newer than the archive's state.
+/// All seeds are lost. A standby (a non-voter with a replica) survives. Its state may be newer than the archive's.
 #[actix::test]
 async fn restarted_seeds_do_not_restore_while_a_survivor_is_alive() {
     tokio::time::pause();
@@ -413,9 +416,9 @@ async fn restarted_seeds_do_not_restore_while_a_survivor_is_alive() {
     let standby = start(&net, &bucket, options(4), 4).await;
     let last_write = write(&hosts[0].client(&net), "kept").await;
     let has_write = || {
-        let replica = standby.node.cluster_view.borrow();
-        let replica = replica.as_ref();
-        replica.is_some_and(|replica| replica.view.revision() >= last_write)
+        let cluster_view = standby.node.cluster_view.borrow();
+        let cluster_view = cluster_view.as_ref();
+        cluster_view.is_some_and(|cluster_view| cluster_view.view.revision() >= last_write)
     };
     eventually("the standby has the write", has_write).await;
     // Wait until the standby's registration is saved too.
@@ -426,8 +429,8 @@ async fn restarted_seeds_do_not_restore_while_a_survivor_is_alive() {
     assert!(hosts.iter().all(|host| epoch(host).is_none()));
     assert!(has_write(), "the survivor should still have the write");
     drop(standby);
-    eventually("a leader", || hosts.iter().any(Host::leads)).await;
-    assert!(exists(&hosts[0].client(&net), "kept").await);
+    eventually("a leader", || hosts.iter().any(Host::is_leading)).await;
+    assert!(config_map_exists(&hosts[0].client(&net), "kept").await);
 }
 
 /// Both nodes have `--init`, and read the archive at the same time.
@@ -444,7 +447,7 @@ async fn one_of_two_simultaneous_single_node_restores_wins() {
         hosts.push(start(&net, &bucket, options, number.into()).await);
     }
     sleep(Duration::from_secs(60)).await;
-    let leader_count = hosts.iter().filter(|host| host.leads()).count();
+    let leader_count = hosts.iter().filter(|host| host.is_leading()).count();
     let claims = bucket.names("generations/").len();
     assert_eq!((leader_count, claims), (1, 1));
 }
@@ -470,7 +473,7 @@ async fn a_recovery_claims_its_epoch() {
     assert!(error.contains("no recovery was started"), "{error}");
     bucket.broken.set(false);
     client.post(RECOVERY, &request).await.unwrap();
-    eventually("the node leads", || hosts[0].leads()).await;
+    eventually("the node leads", || hosts[0].is_leading()).await;
     assert_eq!(epoch(&hosts[0]), Some(1));
     let claims = bucket.names("generations/");
     let claim: Value = serde_json::from_slice(&bucket.objects.borrow()[&claims[1]]).unwrap();
@@ -515,17 +518,17 @@ async fn manifests_are_applied_once_after_each_bootstrap() {
             options.manifests = manifests();
             hosts.push(start(&net, &bucket, options, rng_seed + u64::from(number)).await);
         }
-        eventually("a leader", || hosts.iter().any(Host::leads)).await;
+        eventually("a leader", || hosts.iter().any(Host::is_leading)).await;
         hosts
     };
-    let wait_for_marker = async |client: &Client, epoch: u64| {
+    let wait_for_applied_marker = async |client: &Client, epoch: u64| {
         let path = format!("/api/v1/namespaces/kube-system/configmaps/kagero-manifests-{epoch}");
         retry_until_ok("the marker", || client.get(&path)).await
     };
     let map_path = format!("{CONFIG_MAPS}/two");
     let mut hosts = start_with_manifests(0).await;
     let client = hosts[0].client(&net);
-    let marker = wait_for_marker(&client, 0).await;
+    let marker = wait_for_applied_marker(&client, 0).await;
     assert_eq!(
         (&marker["data"]["applied"], &marker["data"]["refused"]),
         (&json!("3"), &json!("1"))
@@ -549,9 +552,9 @@ async fn manifests_are_applied_once_after_each_bootstrap() {
     // A new leader does not apply the manifests again, so a user's change stays.
     let patch = json!({ "data": { "a": "mine", "b": "mine" } });
     let patched = client.patch(&map_path, Patch::Merge, &patch).await.unwrap();
-    let leader = hosts.iter().position(Host::leads).unwrap();
+    let leader = hosts.iter().position(Host::is_leading).unwrap();
     drop(hosts.remove(leader));
-    eventually("another leader", || hosts.iter().any(Host::leads)).await;
+    eventually("another leader", || hosts.iter().any(Host::is_leading)).await;
     sleep(Duration::from_secs(20)).await;
     let client = hosts[0].client(&net);
     assert_eq!(client.get(&map_path).await.unwrap()["data"]["a"], "mine");
@@ -561,7 +564,7 @@ async fn manifests_are_applied_once_after_each_bootstrap() {
     // The next bootstrap merges the manifests into the restored state.
     let hosts = start_with_manifests(100).await;
     let client = hosts[0].client(&net);
-    wait_for_marker(&client, 1).await;
+    wait_for_applied_marker(&client, 1).await;
     let merged = client.get(&map_path).await.unwrap();
     assert_eq!(merged["data"], json!({ "a": "manifest", "b": "mine" }));
 }
@@ -587,7 +590,7 @@ async fn a_later_leader_does_not_apply_its_manifests() {
         let path = "/kagero/v1/evictions";
         retry_until_ok("a notice", || client.post(path, &notice)).await;
     }
-    eventually("the node leads", || n4.leads()).await;
+    eventually("the node leads", || n4.is_leading()).await;
     sleep(Duration::from_secs(20)).await;
-    assert!(!exists(&n4.client(&net), "two").await);
+    assert!(!config_map_exists(&n4.client(&net), "two").await);
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use crate::actors::membership::workers::WorkerService;
 use crate::actors::protocol::client::{RpcClient, RpcError, RpcRequest};
 use crate::actors::protocol::commit::Commit;
-use crate::actors::protocol::dial::{Connection, dial, dial_node, greet};
+use crate::actors::protocol::dial::{Connection, dial, dial_node, receive_hello};
 use crate::actors::protocol::images::{ImageCall, PushedImage};
 use crate::actors::protocol::messages::{LogOptions, OpenLog};
 use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
@@ -48,18 +48,18 @@ fn token_scope() -> TokenScope {
     }
 }
 
-/// The certified identity of the worker n4 that [`member_and_worker`] starts.
+/// The certified identity of the worker n4 that [`start_member_and_worker`] starts.
 pub(super) fn worker() -> PeerRole {
-    worker_process_identity(1)
+    worker_identity_with_key(1)
 }
 
 /// The certified identity of a process of the worker n4. Each `number` gives a different process, with its own key.
-pub(super) fn worker_process_identity(number: u8) -> PeerRole {
+pub(super) fn worker_identity_with_key(number: u8) -> PeerRole {
     let request = JoinRequest {
         node: "n4".to_owned(),
         labels: BTreeMap::new(),
     };
-    let now = SystemTime::from(SystemClock::new().wall());
+    let now = SystemTime::from(SystemClock::new().wall_time());
     let key = WorkerKey::new([number; 32]);
     let chain = JoinTokenIssuer::new(&secret()).certify(
         (&token_scope(), &request),
@@ -73,7 +73,7 @@ pub(super) fn worker_process_identity(number: u8) -> PeerRole {
 }
 
 /// Starts a cluster that has one member (n1) and one worker (n4).
-pub(super) async fn member_and_worker(net: &TestNet) -> (Host, Host) {
+pub(super) async fn start_member_and_worker(net: &TestNet) -> (Host, Host) {
     let start = async |number: u16, peer_role: PeerRole| {
         let mut node_env = env(net, number.into());
         node_env.network = net.network_as(peer_role.clone(), &secret());
@@ -87,7 +87,7 @@ pub(super) async fn member_and_worker(net: &TestNet) -> (Host, Host) {
         Host::start_in(node_env, options).await
     };
     let member = start(1, PeerRole::Member).await;
-    eventually("a leader", || member.leads()).await;
+    eventually("a leader", || member.is_leading()).await;
     let worker = start(4, worker()).await;
     (member, worker)
 }
@@ -119,7 +119,7 @@ async fn create_pod(client: &Client, name: &str, node: &str) -> PodName {
 }
 
 /// Sends a call to the member n1, and returns the answer.
-pub(super) async fn ask(network: &dyn Network, call: Call) -> Result<Answer, Status> {
+pub(super) async fn ask_member(network: &dyn Network, call: Call) -> Result<Answer, Status> {
     let (outbox, mut inbox) = dial(network, &peer_address(1), None).await.unwrap();
     outbox.send(&FromDialler::Call { id: 1, call }).unwrap();
     match inbox.next().await {
@@ -152,7 +152,7 @@ fn pod_certificate_call(pod: PodName) -> Call {
 
 /// One example of every call, with the status code that a worker should get. The code 0 means success. `foreign_pod` is
 /// a pod of another node.
-fn calls(foreign_pod: PodName) -> Vec<(Call, u16)> {
+fn calls_with_expected_codes(foreign_pod: PodName) -> Vec<(Call, u16)> {
     let cluster = ClusterId { id: 1, epoch: 1 };
     let certificate = |node: &str| {
         Call::GetCertificate(Box::new(CertificateRequest {
@@ -223,7 +223,7 @@ fn calls(foreign_pod: PodName) -> Vec<(Call, u16)> {
 }
 
 /// One example of every frame except `Call`, and whether a worker should get an answer to that frame.
-fn frames() -> Vec<(FromDialler, bool)> {
+fn frames_with_expected_answers() -> Vec<(FromDialler, bool)> {
     let log = OpenLog {
         node: "n1".to_owned(),
         namespace: "default".to_owned(),
@@ -258,7 +258,7 @@ async fn is_answered((outbox, mut inbox): Connection, frame: &FromDialler) -> bo
 async fn a_compromised_worker_reads_only_what_its_pods_may_read() {
     tokio::time::pause();
     let net = TestNet::default();
-    let (member, _worker) = member_and_worker(&net).await;
+    let (member, _worker) = start_member_and_worker(&net).await;
     let client = member.client(&net);
     let node = wait_for_worker_node(&client).await;
     assert_eq!(
@@ -270,11 +270,11 @@ async fn a_compromised_worker_reads_only_what_its_pods_may_read() {
         create_pod(&client, "other", "n1").await,
     );
     let attacker = net.network_as(worker(), &secret());
-    let Ok(Answer::Tokens(tokens)) = ask(&*attacker, Call::GetTokens(own)).await else {
+    let Ok(Answer::Tokens(tokens)) = ask_member(&*attacker, Call::GetTokens(own)).await else {
         panic!("a worker must get its own pod's tokens");
     };
     assert_eq!(tokens.len(), 1);
-    let calls = calls(other);
+    let calls = calls_with_expected_codes(other);
     let tested: BTreeSet<_> = calls.iter().map(|(call, _)| variant_name(call)).collect();
     assert_eq!(
         tested,
@@ -282,14 +282,14 @@ async fn a_compromised_worker_reads_only_what_its_pods_may_read() {
         "every call should be tested"
     );
     for (call, expected) in calls {
-        let answer = ask(&*attacker, call.clone()).await;
+        let answer = ask_member(&*attacker, call.clone()).await;
         let code = answer.as_ref().map_or_else(|status| status.code, |_| 0);
         assert_eq!(code, expected, "{call:?}: {answer:?}");
         let unauthenticated = net.network_as(PeerRole::Unauthenticated, &secret());
-        let answer = ask(&*unauthenticated, call.clone()).await;
+        let answer = ask_member(&*unauthenticated, call.clone()).await;
         assert_eq!(answer.unwrap_err().code, 403, "{call:?}");
     }
-    let frames = frames();
+    let frames = frames_with_expected_answers();
     let tested = frames.iter().map(|(frame, _)| variant_name(frame));
     let tested: BTreeSet<_> = tested.chain(["Call".to_owned()]).collect();
     assert_eq!(
@@ -303,17 +303,19 @@ async fn a_compromised_worker_reads_only_what_its_pods_may_read() {
     }
 }
 
-/// An attacker has the join token that allows the worker's name, and pretends to be the worker's machine.
+/// An attacker has a join token that is valid for the worker's node name, and pretends to be the worker's machine.
 #[actix::test]
 async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
     tokio::time::pause();
     let net = TestNet::default();
-    let (member, worker) = member_and_worker(&net).await;
+    let (member, worker) = start_member_and_worker(&net).await;
     let client = member.client(&net);
     wait_for_worker_node(&client).await;
     let own = create_pod(&client, "own", "n4").await;
-    let attacker = net.network_as(worker_process_identity(2), &secret());
-    let refused = ask(&*attacker, Call::GetTokens(own)).await.unwrap_err();
+    let attacker = net.network_as(worker_identity_with_key(2), &secret());
+    let refused = ask_member(&*attacker, Call::GetTokens(own))
+        .await
+        .unwrap_err();
     assert_eq!(refused.code, 404, "expected no tokens: {refused:?}");
     let renewal = Call::GetCertificate(Box::new(CertificateRequest {
         token: "none".to_owned(),
@@ -323,12 +325,12 @@ async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
         },
         public_key: WorkerKey::new([3; 32]).public.into(),
     }));
-    let refused = ask(&*attacker, renewal).await.unwrap_err();
+    let refused = ask_member(&*attacker, renewal).await.unwrap_err();
     assert_eq!(refused.code, 403, "expected no renewal: {refused:?}");
     let worker_id = || worker.node.id.to_string();
     for (number, address) in [(5, peer_address(4)), (6, peer_address(6))] {
         let mut node_env = env(&net, number.into());
-        node_env.network = net.network_as(worker_process_identity(2), &secret());
+        node_env.network = net.network_as(worker_identity_with_key(2), &secret());
         let mut options = options(number);
         (options.name, options.machine_id) = ("n4".to_owned(), "machine-4".to_owned());
         (options.seeds, options.advertise) = (vec![peer_address(1)], Some(address.clone()));
@@ -337,9 +339,9 @@ async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
         for _ in 0..20 {
             tokio::time::sleep(Duration::from_secs(1)).await;
             let node = client.get("/api/v1/nodes/n4").await.unwrap();
-            let incarnation = &node["metadata"]["annotations"][INCARNATION];
+            let registered_process_id = &node["metadata"]["annotations"][INCARNATION];
             assert_eq!(
-                *incarnation,
+                *registered_process_id,
                 worker_id(),
                 "an attacker at {address} took the name"
             );
@@ -354,7 +356,7 @@ async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
 async fn a_worker_does_not_choose_the_range_of_its_pods() {
     tokio::time::pause();
     let net = TestNet::default();
-    let (member, _worker) = member_and_worker(&net).await;
+    let (member, _worker) = start_member_and_worker(&net).await;
     let node = wait_for_worker_node(&member.client(&net)).await;
     let range = node["spec"]["podCIDR"].as_str().unwrap();
     assert!(range.starts_with("10.42."), "{range}");
@@ -364,7 +366,7 @@ async fn a_worker_does_not_choose_the_range_of_its_pods() {
 async fn revoked_worker_is_cut_off_within_seconds() {
     tokio::time::pause();
     let net = TestNet::default();
-    let (member, _worker) = member_and_worker(&net).await;
+    let (member, _worker) = start_member_and_worker(&net).await;
     let client = member.client(&net);
     wait_for_worker_node(&client).await;
     let attacker = net.network_as(worker(), &secret());
@@ -380,7 +382,10 @@ async fn revoked_worker_is_cut_off_within_seconds() {
     let until_closed = async { while let Some(Ok(_)) = inbox.next().await {} };
     timeout(Duration::from_secs(5), until_closed).await.unwrap();
     assert_eq!(
-        ask(&*attacker, Call::GetIdentity).await.unwrap_err().code,
+        ask_member(&*attacker, Call::GetIdentity)
+            .await
+            .unwrap_err()
+            .code,
         403
     );
     let renewal = CertificateRequest {
@@ -392,7 +397,7 @@ async fn revoked_worker_is_cut_off_within_seconds() {
         public_key: WorkerKey::new([1; 32]).public.into(),
     };
     let unauthenticated = net.network_as(PeerRole::Unauthenticated, &secret());
-    let refused = ask(&*unauthenticated, Call::GetCertificate(Box::new(renewal))).await;
+    let refused = ask_member(&*unauthenticated, Call::GetCertificate(Box::new(renewal))).await;
     assert!(refused.unwrap_err().message.contains("was revoked"));
 }
 
@@ -400,7 +405,7 @@ async fn revoked_worker_is_cut_off_within_seconds() {
 async fn a_large_frame_from_an_unauthenticated_client_is_not_read() {
     tokio::time::pause();
     let net = TestNet::default();
-    let _hosts = member_and_worker(&net).await;
+    let _hosts = start_member_and_worker(&net).await;
     let unauthenticated = net.network_as(PeerRole::Unauthenticated, &secret());
     let (outbox, mut inbox) = dial(&*unauthenticated, &peer_address(1), None)
         .await
@@ -416,12 +421,12 @@ async fn a_large_frame_from_an_unauthenticated_client_is_not_read() {
 }
 
 /// If the leader did not check who answers at an address, a worker could register a member's address. The leader would
-/// then open the worker's session with that member, and the member would stop its own pods.
+/// then send the worker's list of pods to that member, and the member would stop its own pods.
 #[actix::test]
 async fn dialling_a_node_checks_its_registered_identity() {
     tokio::time::pause();
     let net = TestNet::default();
-    let _hosts = member_and_worker(&net).await;
+    let _hosts = start_member_and_worker(&net).await;
     let leader = net.network_as(PeerRole::Member, &secret());
     for (machine, name, token, should_connect) in [
         (1, "n1", None, true),
@@ -440,17 +445,17 @@ async fn dialling_a_node_checks_its_registered_identity() {
 }
 
 #[test]
-fn an_oversized_contact_from_a_worker_is_rejected() {
+fn oversized_contact_data_from_a_worker_is_rejected() {
     let mut worker_contact = contact(4);
     assert!(WorkerService::trusted_contact(&worker(), worker_contact.clone(), &contact(1)).is_ok());
     worker_contact.boot_id = "a".repeat(1 << 20);
     assert!(WorkerService::trusted_contact(&worker(), worker_contact, &contact(1)).is_err());
 }
 
-/// A worker may listen at the address of a seed. The answers of the seeds become a new cluster's first configuration,
-/// so a worker's answer must not be trusted.
+/// A new cluster's first Raft configuration is built from the answers of the seeds (the founding nodes). A worker may
+/// listen at a seed's address, so a worker's answer must not be trusted.
 #[test]
-fn the_vote_and_quota_that_a_worker_reports_are_ignored() {
+fn a_worker_cannot_make_itself_a_voter_or_set_the_state_quota() {
     let mut contact = contact(4);
     (contact.may_vote, contact.state_quota) = (true, 1);
     let answer = Answer::Identity(Identity {
@@ -486,7 +491,9 @@ async fn a_worker_that_sends_an_unrequested_answer_is_disconnected() {
         deadline: Instant::now() + Duration::from_secs(60),
     });
     let unrequested_answer = async {
-        let connection = greet(listener.accept().await.unwrap().0).await.unwrap();
+        let connection = receive_hello(listener.accept().await.unwrap().0)
+            .await
+            .unwrap();
         let answer = Ok(Answer::Bootstrapped);
         let sent = connection
             .outbox

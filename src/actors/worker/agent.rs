@@ -1,5 +1,6 @@
-//! [`NodeAgent`] is the actor that drives the agent in `crate::agent`. The agent only decides, and does no I/O.
-//! This actor performs the agent's decisions with the container runtime (the engine), and reports the results back.
+//! [`NodeAgent`] is the actor that drives the agent in `crate::agent`. The agent is Kagero's kubelet, but it only
+//! decides, and does no I/O. This actor carries out the decisions through the container runtime (also called the
+//! engine), and reports the results to the agent.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -39,14 +40,15 @@ const STEP_DELAY: Duration = Duration::from_millis(20);
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the containers are listed even without a change notification, because notifications may be lost.
 const RELIST_INTERVAL: Duration = Duration::from_secs(10);
-/// How often the agent checks whether leases have ended.
+/// How often the agent checks whether a pod's lease has expired. Pods that must never run on two machines at once need
+/// a lease from the leader.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(LEASE_CHECK_INTERVAL_MS);
 /// The minimum time between two listings of the containers. An engine needs 10 ms to list 100 containers.
 const RELIST_MIN_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of concurrent starts and removals. In measurements, an engine was fastest with 8.
 const OPERATIONS_MAX: usize = 8;
-/// The maximum number of concurrent stops and pulls. These operations mostly wait, so the limit is higher than the
-/// number of pods on a node.
+/// The maximum number of concurrent slow operations (stops and image pulls). These operations mostly wait, so the limit
+/// is higher than the number of pods on a node.
 const SLOW_OPERATIONS_MAX: usize = 512;
 /// After this time an operation no longer counts towards [`OPERATIONS_MAX`], so that hanging operations do not keep
 /// other containers from starting. A busy engine needs only a few seconds for each operation.
@@ -54,7 +56,8 @@ const OVERDUE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for the engine to report the pods' usage. It is short, so that metrics do not delay a reply to the
 /// leader.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout for listing the containers, which takes a busy engine seconds. Only one listing runs at a time.
+/// The timeout for listing the containers. A busy engine needs several seconds for that. Only one listing runs at a
+/// time.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
 mod certificates;
@@ -86,7 +89,7 @@ struct OperationEnded {
     outcome: Outcome,
 }
 
-/// The group of operations that shares a concurrency limit.
+/// Which concurrency limit an operation counts towards: [`OPERATIONS_MAX`] or [`SLOW_OPERATIONS_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OperationLane {
     Ordinary,
@@ -118,7 +121,7 @@ struct RuntimeChanged;
 /// An operation with its ticket (the number that the agent gave it) and the UID of its pod.
 type QueuedOperation = (u64, Uid, Operation);
 
-/// The actor.
+/// The actor that runs the agent's operations on this node.
 ///
 /// Invariants: at most one listing is in progress. `running_count` never exceeds [`OPERATIONS_MAX`].
 /// `slow_running_count` exceeds [`SLOW_OPERATIONS_MAX`] only because of overdue operations.
@@ -137,7 +140,8 @@ pub struct NodeAgent {
     machine: Option<Rc<dyn Machine>>,
     queue: FairQueue,
     slow_queue: VecDeque<QueuedOperation>,
-    /// Lets other tasks run between pulls. Hundreds of pulls may begin together, and each parses its pull secrets.
+    /// Makes image pulls take turns with other tasks. Hundreds of pulls may begin together, and each pull uses CPU time
+    /// to parse its pull secrets.
     pull_turns: Turns,
     running_count: usize,
     slow_running_count: usize,
@@ -146,12 +150,12 @@ pub struct NodeAgent {
     /// Another step is scheduled.
     is_step_scheduled: bool,
     last_listing_at: Duration,
-    /// When the pods' usage must next be measured for a description of the node, on the clock `Clock::now`.
-    usage_due: Duration,
+    /// The time (of `Clock::now`) at which the pods' resource usage must next be measured for the leader.
+    next_usage_measurement_at: Duration,
     /// Why the last listing failed.
-    problem: Option<String>,
+    listing_error: Option<String>,
     lease_store: LeaseStore,
-    /// Threads that decode large assignments.
+    /// Threads that decode large assignments. An assignment lists the pods that the leader wants this node to run.
     workers: WorkerThreads,
     tokens: Tokens,
     /// The sandbox starts that wait for the NetworkPolicies; `None` once the policies are enforced.
@@ -188,8 +192,8 @@ impl NodeAgent {
             should_relist: false,
             is_step_scheduled: false,
             last_listing_at: Duration::ZERO,
-            usage_due: Duration::ZERO,
-            problem: None,
+            next_usage_measurement_at: Duration::ZERO,
+            listing_error: None,
             lease_store: LeaseStore::unsaved(),
             workers: WorkerThreads::none(),
             tokens: Tokens::default(),
@@ -225,7 +229,7 @@ impl NodeAgent {
         Self { cloud, ..self }
     }
 
-    /// Makes the agent probe containers through `prober`, and send the content of pod Events to `events`.
+    /// Makes the agent probe containers through `prober`, and send its Events about pods to `events`.
     #[must_use]
     pub fn with_probes(self, prober: Rc<dyn Prober>, events: Recipient<WritePodEvents>) -> Self {
         Self {
@@ -301,7 +305,9 @@ impl Handler<AssignPods> for NodeAgent {
                         remove,
                         unreadable: decoded.unreadable,
                     };
-                    agent.tokens.add_to(&mut desired, agent.clock.wall());
+                    agent
+                        .tokens
+                        .add_pod_data_to(&mut desired, agent.clock.wall_time());
                     agent.step(Input::Desired(desired), ctx);
                     agent.ask_for_tokens(ctx);
                     Ok(())
@@ -311,9 +317,10 @@ impl Handler<AssignPods> for NodeAgent {
 }
 
 impl NodeAgent {
-    /// Checks whether the agent would accept an assignment (the pods that a leader wants this node to run).
+    /// Checks whether the agent would accept an assignment. `full` is true if the assignment lists all pods, and false
+    /// if it lists only changes.
     fn check_assignment(&self, leader_term: LeaderTerm, full: bool) -> Result<(), AssignRefused> {
-        match self.agent.check(leader_term, full) {
+        match self.agent.check_leader(leader_term, full) {
             Ok(()) => Ok(()),
             Err(Refusal::Superseded { seen }) => {
                 // These are late messages from a former leader.
@@ -374,7 +381,7 @@ impl Handler<Listed> for NodeAgent {
         self.is_listing = false;
         match listed.result {
             Ok(inventory) => {
-                self.problem = None;
+                self.listing_error = None;
                 let ended_operation_count = listed.ended_operation_count;
                 let input = Input::Listed {
                     ended_operation_count,
@@ -384,7 +391,7 @@ impl Handler<Listed> for NodeAgent {
             }
             Err(error) => {
                 warn!(%error, "cannot list containers");
-                self.problem = Some(error.to_string());
+                self.listing_error = Some(error.to_string());
             }
         }
         if std::mem::take(&mut self.should_relist) {
@@ -406,7 +413,7 @@ impl NodeAgent {
     fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
         // This clock keeps counting while the machine is suspended, because leases expire meanwhile.
         let now = self.clock.since_boot();
-        let actions = self.agent.step(input, now, self.clock.wall());
+        let actions = self.agent.step(input, now, self.clock.wall_time());
         self.save_leases();
         self.perform(actions, ctx);
     }
@@ -428,7 +435,7 @@ impl NodeAgent {
                         self.queue_or_hold(queued);
                     }
                 }
-                Action::Probe(probing) => self.probe(probing, ctx),
+                Action::Probe(probe) => self.probe(probe, ctx),
                 Action::WriteEvent(event) => events.push(probes::encode_event(*event)),
                 Action::Report(report) => reports.push(encode_report(&report)),
                 Action::Relist => self.list(ctx),
@@ -456,17 +463,22 @@ impl NodeAgent {
             && let Some(queued) = self.queue.pop()
         {
             self.running_count += 1;
-            self.start_one(queued, OperationLane::Ordinary, ctx);
+            self.start_operation(queued, OperationLane::Ordinary, ctx);
         }
         while self.slow_running_count < SLOW_OPERATIONS_MAX
             && let Some(queued) = self.slow_queue.pop_front()
         {
             self.slow_running_count += 1;
-            self.start_one(queued, OperationLane::Slow, ctx);
+            self.start_operation(queued, OperationLane::Slow, ctx);
         }
     }
 
-    fn start_one(&self, queued: QueuedOperation, lane: OperationLane, ctx: &mut Context<Self>) {
+    fn start_operation(
+        &self,
+        queued: QueuedOperation,
+        lane: OperationLane,
+        ctx: &mut Context<Self>,
+    ) {
         let (ticket, uid, operation) = queued;
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
         let (cloud, me) = (Rc::clone(&self.cloud), ctx.address());
@@ -499,7 +511,7 @@ impl NodeAgent {
                     running_operation.await
                 }
             } else {
-                Outcome::Withheld
+                Outcome::Skipped
             };
             if let Outcome::Failed { message, .. } = &outcome {
                 info!(%uid, operation = name, %message, "operation failed");

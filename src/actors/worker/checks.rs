@@ -1,4 +1,5 @@
-//! Runs probes and lifecycle hooks. Commands use the container runtime, and all other checks use the network.
+//! Runs probes and lifecycle hooks. A command runs through the container runtime. HTTP, TCP and gRPC checks use the
+//! network.
 
 use std::time::Duration;
 

@@ -4,8 +4,8 @@ use actix::Message;
 
 use crate::raft::ClusterId;
 
-/// Asks for the leader that has a session with this node. The answer is `None` if no leader has sent a message
-/// recently.
+/// Asks for the leader that has a session (an open connection) with this node. The answer is `None` if no leader has
+/// sent a message recently.
 #[derive(Message)]
 #[rtype(result = "Option<CurrentLeader>")]
 pub struct GetCurrentLeader;
@@ -13,8 +13,8 @@ pub struct GetCurrentLeader;
 /// The leader of this node's session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CurrentLeader {
-    /// The leader's cluster and epoch.
+    /// The leader's cluster, including its epoch (the generation of the cluster).
     pub cluster: ClusterId,
-    /// The leader's peer address; "" if the leader did not send an address.
+    /// The address at which other nodes reach the leader; "" if the leader did not send an address.
     pub address: String,
 }

@@ -1,9 +1,9 @@
 //! [`FolderProvisioner`] creates and removes the folders of this node's PersistentVolumes, like an external provisioner
 //! in Kubernetes.
 //!
-//! The actor reads this node's own copy of the state. `control/volumes` decides what to create or remove, and the agent
-//! mounts the folders into pods. The folder is always changed first, and the PersistentVolume object second. If the
-//! process exits between the two steps, the next process repeats the work, so no folder is forgotten.
+//! The actor reads this node's own copy of the state. `control/volumes` decides what to create or remove, and the node
+//! agent mounts the folders into pods. The folder is always changed first, and the PersistentVolume object second. If
+//! the process exits between the two steps, the next process repeats the work, so no folder is forgotten.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +29,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The pause before the state is read again: after a watch has ended, or while this node has not joined a cluster.
 const REREAD_DELAY: Duration = Duration::from_millis(500);
 
-/// The actor. It has one task, which lasts as long as the node.
+/// The actor. It only runs a `ProvisionerTask`, until the node stops.
 pub struct FolderProvisioner(pub Dependencies);
 
 impl Actor for FolderProvisioner {
@@ -46,9 +46,10 @@ impl Actor for FolderProvisioner {
     }
 }
 
-/// The state of the task.
+/// The task that watches PersistentVolumes and their claims, and creates or removes their folders.
 struct ProvisionerTask {
     deps: Dependencies,
+    /// Uploads and downloads the volumes that move between nodes.
     moves: Moves,
     /// The last reported error for each claim or volume that failed, by the object's key.
     last_errors: BTreeMap<String, String>,
@@ -100,7 +101,7 @@ impl ProvisionerTask {
                 } else {
                     match tokio::time::timeout(RETRY_DELAY, next).await {
                         Ok(Some(events)) => events.to_vec(),
-                        // Read the whole state again, which also retries the failed objects.
+                        // Read the whole state again. This also retries the objects in `last_errors`.
                         Ok(None) | Err(_) => break,
                     }
                 };
@@ -193,7 +194,7 @@ impl ProvisionerTask {
         }
         let volume_name = local_path::volume_name(&claim.metadata);
         if let Some(move_id) = parse_move_id(&claim.metadata, RESTORE) {
-            self.moves.fetch(&claim.metadata, move_id);
+            self.moves.start_download(&claim.metadata, move_id);
             return Ok(());
         }
         let class = class_name(&claim).unwrap_or_default();

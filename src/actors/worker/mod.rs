@@ -1,5 +1,5 @@
-//! The actors that run a node's pods. They exist on every node, not only on workers. A node receives its pods through
-//! its session with the leader.
+//! The actors that run a node's pods. They exist on every node, not only on workers (nodes without a replica of the
+//! state). A node receives its pods through its session: its connection with the leader.
 
 pub mod agent;
 mod checks;

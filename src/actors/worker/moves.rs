@@ -1,9 +1,9 @@
 //! [`Moves`] copies volumes between this node's disk and the object store. It uploads a volume before this machine is
 //! terminated, and downloads a volume that moves to this node.
 //!
-//! `control/volumes/follow.rs` decides which volumes move. `folders.rs` sees the decision in the state and calls this
-//! module. Each copy is a separate task, because a copy can take minutes. A copy is retried until it succeeds or the
-//! move is cancelled. A move's id is the time at which the move was requested.
+//! `control/volumes/follow.rs` decides which volumes move. `folders.rs` reads that decision from the cluster's state
+//! and calls this module. Each copy is a separate task, because a copy can take minutes. A copy is retried until it
+//! succeeds or the move is cancelled. A move's id is the time at which the move was requested.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ use crate::store::View;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// After this many failed downloads, this node removes itself as the claim's selected node, so that another node is
 /// chosen for the volume.
-const FAILURES_MAX: u32 = 10;
+const DOWNLOAD_FAILURES_MAX: u32 = 10;
 /// How often a move checks whether its next step can begin.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -61,8 +61,8 @@ fn read_volume(view: &View, name: &str) -> Option<PersistentVolume> {
     Some(volume)
 }
 
-/// Whether `node` has a volume that must move with its pods and is not uploaded yet. If so, the machine is still
-/// needed.
+/// Whether `node` has a volume that must move with its pods and is not uploaded yet. If so, the node's machine should
+/// not be terminated yet.
 pub fn has_unsaved_volume(view: &View, node: &str) -> bool {
     let finder = memmem::Finder::new(node.as_bytes());
     let volumes = view.range("persistentvolumes/");
@@ -74,12 +74,12 @@ pub fn has_unsaved_volume(view: &View, node: &str) -> bool {
         let is_unsaved = annotation(&volume.metadata, SAVED).is_none();
         is_unsaved
             && folder_node(&volume) == Some(node)
-            && moves_with_pods(view, &volume) == Some(true)
+            && must_move_with_pods(view, &volume) == Some(true)
     })
 }
 
 /// Whether the volume must move to another node together with its pods. `None` if the volume has no claim.
-fn moves_with_pods(view: &View, volume: &PersistentVolume) -> Option<bool> {
+fn must_move_with_pods(view: &View, volume: &PersistentVolume) -> Option<bool> {
     let claim_ref = volume.spec.as_ref()?.claim_ref.as_ref()?;
     let (namespace, name) = (claim_ref.namespace.as_deref()?, claim_ref.name.as_deref()?);
     let key = format!("persistentvolumeclaims/{namespace}/{name}");
@@ -126,14 +126,14 @@ impl Moves {
         }
     }
 
-    /// Creates the volume for a claim that was assigned to this node, from the data that another node has saved.
-    pub(super) fn fetch(&self, claim: &ObjectMeta, move_id: u64) {
+    /// Starts to download the data that another node has saved for a claim, in order to create the claim's volume here.
+    pub(super) fn start_download(&self, claim: &ObjectMeta, move_id: u64) {
         let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
         let key = ObjectKey::new(or_empty(&claim.namespace), or_empty(&claim.name));
         let moves = self.clone();
         let task_name = format!("fetch {key} {move_id}");
         self.spawn_once(task_name, async move {
-            moves.fetch_until_done(&key, move_id).await;
+            moves.download_until_done(&key, move_id).await;
         });
     }
 
@@ -193,7 +193,7 @@ impl Moves {
         }
     }
 
-    /// Returns the volume, if this node must still save it for this move.
+    /// Returns the current state and the volume, if this node must still save the volume for this move.
     async fn volume_to_save(&self, name: &str, move_id: u64) -> Option<(View, PersistentVolume)> {
         let view = self.deps.view().await?;
         let volume = read_volume(&view, name)?;
@@ -218,14 +218,14 @@ impl Moves {
         false
     }
 
-    /// Whether a pod of this node uses the claim, or might use it. `view` already contains the request to save the
-    /// volume, so no new pod can start to use the volume.
+    /// Whether a pod of this node uses the claim, or might use it. Only existing pods matter: in `view`, the volume is
+    /// already marked as leaving, so no new pod can start to use it.
     async fn is_used(&self, view: &View, claim: &ObjectMeta) -> Result<bool, String> {
         let this_node = Some(self.deps.node.as_str());
         let name = claim.name.as_deref().unwrap_or_default();
         let prefix = format!("pods/{}/", claim.namespace.as_deref().unwrap_or_default());
         let mut pods = view.range(&prefix);
-        let has_user = pods.any(|(_, record)| {
+        let is_used_by_pod = pods.any(|(_, record)| {
             let mentions_claim = memmem::find(&record.value, name.as_bytes()).is_some();
             let pod = mentions_claim.then(|| serde_json::from_slice::<Pod>(&record.value));
             pod.and_then(Result::ok).is_some_and(|pod| {
@@ -234,11 +234,11 @@ impl Moves {
                     && claims_of(&pod).any(|used| used.claim == name)
             })
         });
-        if has_user {
+        if is_used_by_pod {
             return Ok(true);
         }
-        // The containers of a force-deleted pod keep running for a moment, and may even restart. The Pod object is
-        // gone, so assume that such a pod uses the volume.
+        // The containers of a force-deleted pod keep running for a moment, and may even restart. Its Pod object is
+        // gone, so its volumes are unknown. Assume that such a pod uses this volume.
         let inventory = self.deps.runtime.list().await;
         let inventory = inventory.map_err(|error| error.to_string())?;
         let containers = inventory.containers.iter();
@@ -252,6 +252,7 @@ impl Moves {
         }))
     }
 
+    /// Packs the volume's folder and uploads it. Returns the number of bytes sent.
     async fn upload(
         &self,
         view: &View,
@@ -261,12 +262,13 @@ impl Moves {
     ) -> Result<u64, String> {
         let (objects, volumes) = self.stores()?;
         let folder = folder_of(volume).ok_or("the volume has no folder")?;
-        let object = object_name(view, claim, move_id)?;
+        let object = saved_data_name(view, claim, move_id)?;
         let sent = objects.upload(&object, volumes.pack_folder(folder));
         sent.await.map_err(|error| error.to_string())
     }
 
-    /// Records in the store that the volume is saved. Returns false if the move was cancelled meanwhile.
+    /// Records in the cluster's state that the volume is saved. Returns false if the move was cancelled in the
+    /// meantime.
     async fn record_saved(&self, name: &str, move_id: u64) -> bool {
         while let Some((_, volume)) = self.volume_to_save(name, move_id).await {
             match self
@@ -314,7 +316,7 @@ impl Moves {
     }
 
     /// Downloads a claim's data. Retries until that succeeds or the move is cancelled.
-    async fn fetch_until_done(&self, key: &ObjectKey, move_id: u64) {
+    async fn download_until_done(&self, key: &ObjectKey, move_id: u64) {
         let (mut last_error, mut failures) = (String::new(), 0);
         while let Some((view, claim)) = self.claim_to_restore(key, move_id).await {
             let name = local_path::volume_name(&claim.metadata);
@@ -342,7 +344,7 @@ impl Moves {
                 last_error = error;
             }
             failures += 1;
-            if failures == FAILURES_MAX {
+            if failures == DOWNLOAD_FAILURES_MAX {
                 failures = 0;
                 // This node may lack disk space or an object store. Another node may have both.
                 let deselected = self
@@ -357,7 +359,7 @@ impl Moves {
         }
     }
 
-    /// Returns the claim, if this node must still create its volume from the data saved in this move.
+    /// Returns the current state and the claim, if this node must still restore the claim's volume for this move.
     async fn claim_to_restore(
         &self,
         key: &ObjectKey,
@@ -372,6 +374,7 @@ impl Moves {
         is_wanted.then_some((view, claim))
     }
 
+    /// Downloads a claim's data into a new folder, and creates the PersistentVolume for that folder.
     async fn download(
         &self,
         view: &View,
@@ -392,7 +395,7 @@ impl Moves {
             volumes.make_folder(&folder, size).await
         } else {
             let start_time = Instant::now();
-            let object = object_name(view, meta, move_id)?;
+            let object = saved_data_name(view, meta, move_id)?;
             let download = objects.download(&object).await;
             let download = download.map_err(|error| error.to_string())?;
             let pieces = download.ok_or_else(|| format!("{} has no {object}", objects.url()))?;
@@ -416,7 +419,7 @@ impl Moves {
 }
 
 /// The name under which the object store holds a claim's data during a move.
-fn object_name(view: &View, claim: &ObjectMeta, move_id: u64) -> Result<String, String> {
+fn saved_data_name(view: &View, claim: &ObjectMeta, move_id: u64) -> Result<String, String> {
     let folder =
         saved_volumes_folder(view).ok_or("the cluster has no namespace kube-system yet")?;
     let uid = claim.uid.as_deref().unwrap_or_default();

@@ -11,12 +11,13 @@ use crate::env::cloud::{Cloud, registries};
 use crate::env::probe::Prober;
 use crate::env::runtime::{ContainerRuntime, ListError, PullError, StartError};
 
-/// Time limit of a start or a removal. A busy engine needs seconds, never minutes.
+/// The time limit for starting or removing a container or a sandbox, and for other short operations. Even a busy
+/// container runtime needs only seconds.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit of a pull, long enough for large images over slow connections.
 const PULL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// The maximum total size of a pod's pull secrets, in bytes. Each pull copies and parses them on the node's main
-/// thread. The credentials for a cloud's registry need only a few KB.
+/// The maximum total size of a pod's pull secrets, in bytes. The size is limited because each pull copies and parses
+/// the secrets on the node's main thread. Real credentials need only a few KB.
 const PULL_SECRETS_BYTES_MAX: usize = 128 << 10;
 /// Time limit of a postStart hook. It is very long because Kubernetes has no limit: there, the container is not ready
 /// until the hook has finished.
@@ -24,14 +25,15 @@ const HOOK_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// The minimum grace period that is left after a preStop hook (the kubelet's `minimumGracePeriodInSeconds`).
 const GRACE_MIN: Duration = Duration::from_secs(2);
 /// How much longer than its grace period a stop may take.
-const STOP_SLACK: Duration = Duration::from_secs(30);
+const STOP_EXTRA_TIME: Duration = Duration::from_secs(30);
 
 /// Whether an operation mostly waits, for example for a grace period or a registry. Slow operations have their own
 /// queue.
 pub(super) fn is_slow(operation: &Operation) -> bool {
     match operation {
-        // A stop without a grace period (a kill) is quick. It must not wait behind other stops, because a unique pod
-        // must end as soon as its lease expires.
+        // A stop without a grace period (a kill) is quick. It must not wait behind other stops. Some pods must never
+        // run on two nodes at once. The node holds a lease for such a pod, and must kill the pod as soon as the lease
+        // expires.
         Operation::StopContainer { grace, .. } => !grace.is_zero(),
         Operation::EnsureImage { .. } | Operation::RunHook { .. } => true,
         _ => false,
@@ -46,7 +48,7 @@ pub(super) async fn perform_with_timeout(
     operation: Operation,
 ) -> Outcome {
     let time_limit = match &operation {
-        Operation::StopContainer { grace, .. } => *grace + STOP_SLACK,
+        Operation::StopContainer { grace, .. } => *grace + STOP_EXTRA_TIME,
         Operation::EnsureImage { .. } => PULL_TIMEOUT,
         Operation::RunHook { .. } => HOOK_TIMEOUT,
         _ => DEFAULT_TIMEOUT,
@@ -181,6 +183,7 @@ async fn ensure_image(
         );
         return failed_outcome(Failure::Pull, &message);
     };
+    // If the image is in this cloud's registry, add the credentials that the cloud gives to this machine.
     let mut login_error = String::new();
     match registries::pull_secret(cloud, image, &secrets).await {
         Ok(secret) => secrets.extend(secret),
@@ -199,7 +202,7 @@ async fn ensure_image(
 /// Copies the registry credentials out of a pod's pull secrets. Returns `None` if they exceed
 /// [`PULL_SECRETS_BYTES_MAX`].
 fn pull_secret_contents(secrets: &[Arc<Data>]) -> Option<Vec<Vec<u8>>> {
-    // Each of the two types of pull secret has one of these keys. Secrets of other types have neither key.
+    // A pull secret stores its credentials under one of these two keys. Other Secrets have neither key.
     let entries = secrets.iter().filter_map(|secret| {
         secret
             .get(".dockerconfigjson")

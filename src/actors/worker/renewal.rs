@@ -12,17 +12,18 @@ use crate::env::entropy::Entropy;
 use crate::env::pod_key::pod_key;
 use crate::resource::pod_certificate::{Part, Source, Verdict, leaf_certificate};
 
-/// While a request is unanswered, the node polls the leader. This is the longest pause between two polls. The pause
-/// grows by a second with each poll.
+/// The longest pause between two polls. The node polls the leader until the certificate is issued, and the pause grows
+/// by a second with each poll.
 const POLL_DELAY_SECONDS_MAX: i64 = 10;
 /// The minimum time before a new certificate is renewed, even if the signer asks for an earlier renewal or the clock is
 /// wrong.
 const RENEWAL_DELAY_SECONDS_MIN: i64 = 60;
 
-/// The state of one `podCertificate` source of one pod. Times are seconds since the machine's boot, so clock changes
-/// have no effect.
+/// The state of one `podCertificate` source of one pod. Times are seconds since the machine's boot, so changes of the
+/// wall clock have no effect.
 ///
-/// Invariants: the pod's key and chain match, and are replaced together. At most one call is in flight.
+/// Invariants: the pod's private key matches its certificate chain, and both are replaced together. At most one call to
+/// the leader is in flight.
 pub struct Renewal {
     source: Source,
     /// The pod's current private key and certificate chain, both in PEM.
@@ -59,7 +60,8 @@ impl Renewal {
         self.due
     }
 
-    /// Starts a call if one is due, and returns its PKCS #10 request. The caller must then call [`Self::on_answered`].
+    /// Starts a call if one is due, and returns the PKCS #10 request to send. The caller must then call
+    /// [`Self::on_answered`].
     pub fn begin_request(&mut self, now: i64, entropy: &Entropy) -> Option<Vec<u8>> {
         self.due.filter(|due| *due <= now)?;
         if self.pending_key.is_none() {
@@ -72,11 +74,14 @@ impl Renewal {
     }
 
     /// Handles the leader's response. `verdict` is `None` if the call failed. Returns whether [`Self::data`] or
-    /// [`Self::refusal`] changed.
-    ///
-    /// Polling continues after a rejection. If a user deletes the rejected request object, the next poll creates a new
-    /// one.
-    pub fn on_answered(&mut self, verdict: Option<Verdict>, now: i64, wall: Timestamp) -> bool {
+    /// [`Self::refusal`] changed. Polling continues after a refusal. If a user deletes the refused
+    /// PodCertificateRequest, the next poll creates a new request.
+    pub fn on_answered(
+        &mut self,
+        verdict: Option<Verdict>,
+        now: i64,
+        wall_time: Timestamp,
+    ) -> bool {
         let Some(key) = &self.pending_key else {
             return false;
         };
@@ -88,7 +93,7 @@ impl Renewal {
                 (self.pending_key, self.refusal, self.poll_delay_seconds) = (None, None, 0);
                 self.due = Some(
                     now + RENEWAL_DELAY_SECONDS_MIN
-                        .max(refresh_at.saturating_sub(wall.as_second())),
+                        .max(refresh_at.saturating_sub(wall_time.as_second())),
                 );
                 return true;
             }
@@ -106,8 +111,8 @@ impl Renewal {
         has_changed
     }
 
-    /// Why the pod's certificate is not renewed. Returns `None` if the pod has no certificate yet, because the pod's
-    /// status then shows the reason.
+    /// Why the renewal of the pod's certificate was refused. The refusal of a pod's first certificate is not returned
+    /// here, because the pod's status shows that refusal.
     pub fn refusal(&self) -> Option<&str> {
         self.issued.as_ref().and(self.refusal.as_deref())
     }
@@ -115,10 +120,10 @@ impl Renewal {
     /// The data from which the pod's files are rendered: the private key and the chain, or the reason why there is no
     /// certificate yet.
     pub fn data(&self) -> Vec<(String, ByteString)> {
-        let pair = |part, text: &str| (self.source.key(part), ByteString(text.into()));
+        let entry = |part, text: &str| (self.source.key(part), ByteString(text.into()));
         match (&self.issued, &self.refusal) {
-            (Some((key, chain)), _) => vec![pair(Part::Key, key), pair(Part::Chain, chain)],
-            (None, Some(reason)) => vec![pair(Part::Refusal, reason)],
+            (Some((key, chain)), _) => vec![entry(Part::Key, key), entry(Part::Chain, chain)],
+            (None, Some(reason)) => vec![entry(Part::Refusal, reason)],
             (None, None) => Vec::new(),
         }
     }
@@ -138,12 +143,14 @@ mod tests {
         (Renewal::new(source), Entropy::from_seed(1))
     }
 
-    /// Delivers a response. The test uses `now` both as the time since boot and as the wall-clock time.
+    /// Delivers a response, and returns whether the pod's data or the refusal changed. The test uses `now` both as the
+    /// time since boot and as the wall-clock time.
     fn answer(renewal: &mut Renewal, verdict: Verdict, now: i64) -> bool {
         renewal.on_answered(Some(verdict), now, Timestamp::from_second(now).unwrap())
     }
 
-    /// Uses the PKCS #10 request as a fake certificate. This works because the request also contains the public key.
+    /// A verdict that issues a fake certificate: the PKCS #10 request itself. This works because the request also
+    /// contains the public key.
     fn issued(request: &[u8], refresh_at: i64) -> Verdict {
         let chain = certificate_pem(request);
         Verdict::Issued { chain, refresh_at }
@@ -152,20 +159,23 @@ mod tests {
     #[test]
     fn a_renewal_uses_a_new_key_and_keeps_the_old_certificate_until_it_succeeds() {
         let (mut renewal, entropy) = renewal();
-        let first = renewal.begin_request(0, &entropy).unwrap();
+        let first_request = renewal.begin_request(0, &entropy).unwrap();
         assert_eq!(
             renewal.begin_request(99, &entropy),
             None,
             "no request should begin while one is in flight"
         );
         assert!(!answer(&mut renewal, Verdict::Pending, 0));
-        assert_eq!(renewal.begin_request(1, &entropy).as_ref(), Some(&first));
+        assert_eq!(
+            renewal.begin_request(1, &entropy).as_ref(),
+            Some(&first_request)
+        );
         assert!(renewal.data().is_empty());
-        assert!(answer(&mut renewal, issued(&first, 1_000), 1));
+        assert!(answer(&mut renewal, issued(&first_request, 1_000), 1));
         let files = renewal.data();
         assert_eq!(renewal.begin_request(999, &entropy), None);
-        let second = renewal.begin_request(1_000, &entropy).unwrap();
-        assert_ne!(second, first);
+        let second_request = renewal.begin_request(1_000, &entropy).unwrap();
+        assert_ne!(second_request, first_request);
         assert!(answer(
             &mut renewal,
             Verdict::Refused("no".to_owned()),
@@ -174,9 +184,9 @@ mod tests {
         assert_eq!((renewal.refusal(), &renewal.data()), (Some("no"), &files));
         assert_eq!(
             renewal.begin_request(1_010, &entropy).as_ref(),
-            Some(&second)
+            Some(&second_request)
         );
-        assert!(answer(&mut renewal, issued(&second, 0), 1_010));
+        assert!(answer(&mut renewal, issued(&second_request, 0), 1_010));
         assert_ne!(renewal.data(), files);
         assert_eq!(renewal.refusal(), None);
         assert_eq!(renewal.due(), Some(1_070), "expected the minimum delay");

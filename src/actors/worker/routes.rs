@@ -1,4 +1,4 @@
-//! Configures a node's data plane with routes to the pods of other machines, from the Node objects in its replica.
+//! Gives a node's data plane the routes to the pods of other machines. The routes are computed from the Node objects.
 //!
 //! A node's pods have addresses in the node's `spec.podCIDRs`. Packets for those pods are sent to the node's
 //! `InternalIP`. Nodes with the same address share a machine, and need no such route, because each local pod has its
@@ -36,12 +36,13 @@ struct Metadata {
     annotations: Registration,
 }
 
-/// The fields of a node's [`Contact`] that routing needs. Decoded once for each change of the Node.
+/// The fields that routing needs from a node's [`Contact`]: the data that the node has registered about itself in an
+/// annotation. They are decoded once for each change of the Node.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(from = "Annotations")]
 struct Registration {
     info: PodNetworkInfo,
-    /// Whether the node joined with a token, and is therefore a worker.
+    /// Whether the node joined with a token, and is therefore a worker (a node that is not a Raft member).
     has_token: bool,
 }
 
@@ -53,7 +54,7 @@ struct Annotations {
 
 impl From<Annotations> for Registration {
     fn from(annotations: Annotations) -> Self {
-        // A Node that no process has registered has no contact.
+        // The annotation is missing if no Kagero process has registered as this Node.
         let contact = Contact::decode(annotations.contact.as_bytes());
         contact.map_or_else(
             |_| Self::default(),
@@ -86,7 +87,7 @@ struct Address {
 }
 
 impl RoutedNode {
-    fn ranges(&self) -> impl Iterator<Item = Range> {
+    fn pod_ranges(&self) -> impl Iterator<Item = Range> {
         let all = self
             .spec
             .pod_cidr
@@ -121,7 +122,11 @@ impl RoutedNode {
 }
 
 /// Keeps the routes up to date until the node stops. `node_name` is the name of this node.
-pub async fn keep_routes(mut replica: Replica, node_name: String, data_plane: Rc<dyn DataPlane>) {
+pub async fn keep_routes_updated(
+    mut replica: Replica,
+    node_name: String,
+    data_plane: Rc<dyn DataPlane>,
+) {
     let mut nodes = Objects::<RoutedNode>::new("nodes");
     let mode = data_plane.info().mode;
     let (mut applied_routes, mut has_warned) = (None, false);
@@ -137,7 +142,7 @@ pub async fn keep_routes(mut replica: Replica, node_name: String, data_plane: Rc
             continue;
         };
         if this_node.addresses().next().is_none() {
-            // The address is written a moment after the first registration.
+            // A new Node has no addresses for a moment. Warn only if it has addresses, but no IP address.
             if !has_warned && !this_node.status.addresses.is_empty() {
                 has_warned = true;
                 tracing::warn!(
@@ -162,9 +167,9 @@ fn routes_to_other_machines<'a>(
     mode: PodNetworkMode,
     routed_nodes: impl Iterator<Item = &'a RoutedNode>,
 ) -> MachineRoutes {
-    // If several machines register the same WireGuard key, only the first machine gets it. Members come before workers,
-    // and older nodes before newer ones. So a worker cannot register another machine's key to receive that machine's
-    // packets.
+    // If several machines register the same WireGuard key, only the first machine gets it. Raft members come before
+    // workers, and older nodes before newer ones. So a worker cannot register another machine's key to receive that
+    // machine's packets.
     let mut routed_nodes: Vec<_> = routed_nodes.collect();
     routed_nodes.sort_by_key(|node| {
         (
@@ -172,7 +177,7 @@ fn routes_to_other_machines<'a>(
             &node.metadata.creation_timestamp,
         )
     });
-    let (mut routes, mut key_owners) = (MachineRoutes::new(), BTreeMap::new());
+    let (mut routes, mut address_by_key) = (MachineRoutes::new(), BTreeMap::new());
     for node in routed_nodes {
         let Some((address, own_address)) =
             node.address_for(this_node).zip(this_node.address_for(node))
@@ -182,15 +187,13 @@ fn routes_to_other_machines<'a>(
         let info = &node.metadata.annotations.info;
         let key = info
             .key()
-            .filter(|key| *key_owners.entry(*key).or_insert(address) == address);
-        if this_node
-            .addresses()
-            .any(|own_address| own_address == address)
-        {
+            .filter(|key| *address_by_key.entry(*key).or_insert(address) == address);
+        let is_same_machine = this_node.addresses().any(|own| own == address);
+        if is_same_machine {
             continue;
         }
         let route_kind = transport([(mode, own_address), (info.mode, address)], key);
-        for range in node.ranges() {
+        for range in node.pod_ranges() {
             let route = match (route_kind, node.address_in(range.family(), this_node)) {
                 (Transport::Direct, Some(address)) => (address, route_kind),
                 // A direct route needs a next hop in the same address family.
@@ -247,8 +250,8 @@ mod tests {
         assert_eq!(next_hops(&routed_nodes[3]), ["fd00::2"]);
     }
 
-    /// A registered node whose WireGuard key consists of the byte `key`. For example, node 2 has the pod ranges
-    /// 10.42.2.0/24 and fd42:2::/64.
+    /// A registered node whose WireGuard key is the byte `key`, repeated. Its pod ranges follow from `number`: node 2
+    /// has 10.42.2.0/24 and fd42:2::/64.
     fn registered_node(number: u16, mode: &str, key: u8, token: Option<&str>) -> RoutedNode {
         let contact = Contact {
             pod_network: PodNetworkInfo::new(mode.parse().unwrap(), Some([key; 32])),
@@ -264,6 +267,7 @@ mod tests {
         serde_json::from_value(node).unwrap()
     }
 
+    /// The kind of each route from the first node to the pod ranges of the other nodes.
     fn route_kinds(nodes: &[RoutedNode]) -> Vec<Transport> {
         routes_to_other_machines(
             &nodes[0],

@@ -1,7 +1,8 @@
 //! [`LeaderSession`] is the node's side of the session with the leader. It accepts only the newest leader. It passes
 //! assignments (the pods to run) to the node agent, and passes the agent's reports to the leader.
 //!
-//! A leader of a new epoch also receives the "held" pods: pods that an earlier epoch assigned and this node still has.
+//! An *epoch* is a generation of the cluster; a recovery begins a new one. A leader of a new epoch also receives the
+//! *held* pods: those from earlier epochs that this node still has. A *description* is the node's heartbeat message.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -17,7 +18,7 @@ use crate::actors::leader::session::POLL_MS;
 use crate::actors::membership::joiner::{EnterEpoch, FoundByLeader, Joiner, SessionChanged};
 use crate::actors::protocol::lease::LEASE;
 use crate::actors::protocol::node_messages::{
-    AssignPods, DescribeNode, HeldPod, LeasePods, PodReport, PodReports, WireAssignment, WireMap,
+    AssignPods, DescribeNode, HeldPod, LeasePods, PodReport, PodReports, WireMap, WirePod,
 };
 use crate::actors::protocol::wire::{ToLeader, ToNode};
 use crate::env::clock::Clock;
@@ -84,19 +85,19 @@ pub struct SessionEnded {
 /// A leader polls its nodes regularly. A leader that has sent nothing for this long may have lost its leadership.
 const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_millis(2 * POLL_MS);
 
-/// The machine will be terminated at this time; `None` withdraws the notice.
+/// Announces when the cloud will terminate this machine; `None` withdraws the notice.
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "()")]
 pub struct TerminationNotice(pub Option<Instant>);
 
-/// How many unacknowledged node descriptions are remembered. Acknowledging an older description grants no lease.
+/// How many unacknowledged node descriptions are remembered. The acknowledgement of a forgotten one is ignored.
 const UNACKNOWLEDGED_MAX: usize = 64;
 
 /// The parts of the next assignment that have arrived.
 #[derive(Default)]
 struct AssignmentParts {
     maps: Vec<WireMap>,
-    upsert: Vec<WireAssignment>,
+    upsert: Vec<WirePod>,
     bytes: usize,
 }
 
@@ -121,13 +122,13 @@ struct CurrentSession {
     /// Sends messages to the leader. Dropping this sender ends the connection.
     outbox: mpsc::Sender<ToLeader>,
     parts: AssignmentParts,
-    /// The held pods and the termination notice were sent, so the next description opens the session.
+    /// The held pods and the termination notice were sent, so the next description is sent as `ToLeader::Opened`.
     is_greeted: bool,
     /// `ToLeader::Opened` was sent.
     is_opened: bool,
     /// The leader has sent its full set of pods, so the leader is ready for reports about them.
     has_full_set: bool,
-    /// The descriptions that the leader has not acknowledged: each one's number, and when it was sent (since boot).
+    /// The number and the sending time (since boot) of each description that the leader has not acknowledged.
     unacked: VecDeque<(u64, Duration)>,
 }
 
@@ -154,12 +155,12 @@ pub struct LeaderSession {
     /// Reports that wait until the agent has decoded the assignment, by pod UID.
     queued_reports: BTreeMap<String, PodReport>,
     /// The pods that this node must run, by UID, as they were last assigned.
-    wanted_pods: BTreeMap<String, WireAssignment>,
+    wanted_pods: BTreeMap<String, WirePod>,
     /// The epoch of the leader that assigned `wanted_pods`.
     assigned_epoch: u64,
     /// The newest report about each wanted pod. A new leader receives all these reports.
     reports: BTreeMap<String, PodReport>,
-    /// The last notice about the machine's termination, if there was any. Every leader receives it.
+    /// The last notice about the machine's termination, if any. Every leader receives it.
     notice: Option<TerminationNotice>,
 }
 
@@ -193,11 +194,11 @@ impl LeaderSession {
     }
 
     /// Updates `wanted_pods`, and drops the reports about pods that are no longer wanted.
-    fn update_wanted(&mut self, full: bool, upsert: &[WireAssignment], remove: &[String]) {
+    fn update_wanted(&mut self, full: bool, upsert: &[WirePod], remove: &[String]) {
         if full {
             self.wanted_pods.clear();
         }
-        let by_uid = |assignment: &WireAssignment| (assignment.uid.clone(), assignment.clone());
+        let by_uid = |assignment: &WirePod| (assignment.uid.clone(), assignment.clone());
         self.wanted_pods.extend(upsert.iter().map(by_uid));
         for uid in remove {
             self.wanted_pods.remove(uid);
@@ -226,7 +227,7 @@ impl LeaderSession {
         if assign.full {
             if assign.epoch > self.assigned_epoch {
                 // The new epoch may not know that some pods were deleted, and may want those pods again. So drop the
-                // old "gone" reports. The agent sends new reports for the pods that are still gone.
+                // old `gone` reports. The agent sends new reports for the pods that are still gone.
                 self.reports.retain(|_, report| !report.gone);
             }
             self.assigned_epoch = assign.epoch;
@@ -235,17 +236,17 @@ impl LeaderSession {
         let Some(current) = current.filter(|current| current.id == session_id) else {
             return;
         };
-        let is_first = assign.full && !current.has_full_set;
+        let is_first_full_set = assign.full && !current.has_full_set;
         current.has_full_set |= assign.full;
-        if is_first {
+        if is_first_full_set {
             let reports = self.reports.values().cloned().collect();
             self.send_reports(reports);
         }
     }
 
-    /// Handles the leader's acknowledgement of a description. The acknowledgement grants a lease for unique pods, but
-    /// only after this node has received the leader's full set of pods.
-    fn on_lease(&mut self, number: u64, start: bool) {
+    /// Handles the leader's acknowledgement of a description. It grants a lease: a temporary permission to run pods
+    /// that must never run on two nodes at once. It is ignored until the leader has sent its full set of pods.
+    fn on_lease(&mut self, number: u64, may_start: bool) {
         let Some(current) = self.current.as_mut().filter(|current| current.has_full_set) else {
             return;
         };
@@ -255,7 +256,7 @@ impl LeaderSession {
                     epoch: current.cluster.epoch,
                     term: current.term,
                     until: sent_at + LEASE,
-                    start,
+                    start: may_start,
                 });
             } else if sent_number > number {
                 current.unacked.push_front((sent_number, sent_at));
@@ -271,7 +272,7 @@ impl LeaderSession {
         self.joiner.do_send(SessionChanged(None));
     }
 
-    fn check_parts_limits(&mut self) {
+    fn close_if_parts_exceed_limits(&mut self) {
         let current = self.current.as_ref();
         if current.is_some_and(|current| current.parts.exceed_limits()) {
             self.close_session(&"the leader's assignment is too large");
@@ -289,7 +290,7 @@ impl LeaderSession {
 
     /// Sends the pods that leaders of earlier epochs assigned and that this node still has. The node has a pod if
     /// there is a report about the pod, and the report does not say "gone".
-    fn send_held(&mut self) {
+    fn send_held_pods(&mut self) {
         let held = self.wanted_pods.iter().filter_map(|(uid, pod)| {
             let report = self.reports.get(uid).filter(|report| !report.gone)?;
             Some(HeldPod {
@@ -324,7 +325,7 @@ impl LeaderSession {
     }
 
     /// Returns the reason to refuse a new session; `None` if the session is accepted.
-    fn refusal(&self, cluster: ClusterId, term: Term, to: PeerId) -> Option<&'static str> {
+    fn reason_to_refuse(&self, cluster: ClusterId, term: Term, to: PeerId) -> Option<&'static str> {
         if to != self.id {
             Some("another incarnation runs here")
         } else if self.cluster_id.is_some_and(|own| own != cluster.id) {
@@ -337,20 +338,20 @@ impl LeaderSession {
     }
 
     /// Sends the information that a leader needs before it assigns pods, and then opens the session.
-    fn greet(&mut self, ctx: &mut Context<Self>) {
+    fn receive_hello(&mut self, ctx: &mut Context<Self>) {
         let Some(current) = self.current.as_mut().filter(|current| !current.is_greeted) else {
             return;
         };
         current.is_greeted = true;
         if current.cluster.epoch > self.assigned_epoch {
-            self.send_held();
+            self.send_held_pods();
         }
         self.send_termination_notice();
         self.send_description(ctx);
     }
 
     /// Asks the agent to describe the node, and sends the description. Only one request runs at a time. Otherwise a
-    /// description that a hanging engine has delayed could arrive after a newer description.
+    /// description that was delayed by a hanging container runtime could arrive after a newer one.
     fn send_description(&mut self, ctx: &mut Context<Self>) {
         let Some(current) = &self.current else {
             return;
@@ -411,7 +412,7 @@ impl Handler<SessionOpened> for LeaderSession {
             pod_range,
             outbox,
         } = opened;
-        if let Some(reason) = self.refusal(cluster, term, to) {
+        if let Some(reason) = self.reason_to_refuse(cluster, term, to) {
             if to != self.id {
                 self.joiner.do_send(FoundByLeader { leader });
             }
@@ -453,7 +454,7 @@ impl Handler<SessionOpened> for LeaderSession {
                 message,
             });
         } else {
-            self.greet(ctx);
+            self.receive_hello(ctx);
         }
         session_id
     }
@@ -478,7 +479,7 @@ impl Handler<ReceivedFromLeader> for LeaderSession {
             return;
         };
         if current.last_received.elapsed() >= LEADER_SILENCE_TIMEOUT {
-            // While this node had no leader, it may have promised a later epoch in a recovery. The joiner checks that.
+            // During the silence, this node may have agreed to a later epoch in a recovery. The joiner checks that.
             self.joiner.do_send(EnterEpoch(current.cluster));
         }
         current.last_received = Instant::now();
@@ -508,29 +509,29 @@ impl LeaderSession {
             return;
         };
         match message {
-            ToNode::Open { .. } => self.greet(ctx),
+            ToNode::Open { .. } => self.receive_hello(ctx),
             ToNode::Poll => {}
             ToNode::Lease { number, start } => self.on_lease(number, start),
             ToNode::Maps(maps) => {
                 current.parts.bytes += maps.iter().map(WireMap::bytes).sum::<usize>();
                 current.parts.maps.extend(maps);
-                self.check_parts_limits();
+                self.close_if_parts_exceed_limits();
             }
             ToNode::AssignPart(part) => {
                 let bytes = part.iter().map(|assignment| assignment.pod.len());
                 current.parts.bytes += bytes.sum::<usize>();
                 current.parts.upsert.extend(part);
-                self.check_parts_limits();
+                self.close_if_parts_exceed_limits();
             }
             ToNode::Assign {
                 full,
-                upsert: last,
+                upsert: last_part,
                 remove,
             } => {
                 let AssignmentParts {
                     maps, mut upsert, ..
                 } = std::mem::take(&mut current.parts);
-                upsert.extend(last);
+                upsert.extend(last_part);
                 let assign = AssignPods {
                     epoch: current.cluster.epoch,
                     term: current.term,

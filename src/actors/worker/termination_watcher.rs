@@ -1,8 +1,7 @@
 //! [`TerminationWatcher`] asks the cloud every second whether this machine will be terminated. It informs two actors:
-//! the leader session forwards the notice to the leader, and the membership keeper gives up this node's leadership.
-//!
-//! Controllers read the announcement from the Node object and decide what to do. An operator's announcement
-//! (`kagero evict`) is written to the Node object without this actor.
+//! the session actor forwards the notice to the leader, and the membership actor gives up this node's leadership. The
+//! leader records the notice in the Node object, where controllers read it and decide what to do. An operator can also
+//! announce a termination (`kagero evict`), but this actor is not involved in that.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,10 +27,10 @@ const DEADLINE_TOLERANCE_MS: u64 = 2_000;
 #[rtype(result = "()")]
 struct NoticePolled(Result<Option<Notice>, CloudError>);
 
-/// The attempt to acknowledge the termination has finished. True if the node was drained and the cloud was informed.
+/// The attempt to acknowledge the termination has finished. True if no pod was left and the cloud was informed.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct AcknowledgeEnded(bool);
+struct AcknowledgementFinished(bool);
 
 /// The termination status of this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,14 +46,15 @@ pub struct Collaborators {
     /// Forwards the termination notice to the leader.
     pub leader_session: Recipient<TerminationNotice>,
     /// Reports whether all pods are gone from this node.
-    pub drained: Recipient<IsDrained>,
+    pub drain_status: Recipient<IsDrained>,
     /// Gives up this node's leadership.
     pub membership: Recipient<SetLeaving>,
     /// Returns true while this node is a voter, or has volumes that are not saved yet.
-    pub is_needed: Box<dyn Fn() -> bool>,
+    pub is_node_needed: Box<dyn Fn() -> bool>,
 }
 
-/// The actor. Invariant: `announced_status` is the status that the session and the membership keeper last received.
+/// The actor. Invariant: `announced_status` is the status that the session actor and the membership actor last
+/// received.
 pub struct TerminationWatcher {
     cloud: Rc<dyn Cloud>,
     collaborators: Collaborators,
@@ -62,7 +62,7 @@ pub struct TerminationWatcher {
     request_in_flight: bool,
     /// The last request to the cloud failed.
     is_failing: bool,
-    /// The cloud has been informed that this node is drained, or that request is in flight.
+    /// The cloud has been informed that this node is drained (has no pods left), or that request is in flight.
     is_acknowledged: bool,
 }
 
@@ -94,7 +94,7 @@ impl TerminationWatcher {
         let leaving = match status {
             Termination::NotPlanned => Leaving::No,
             Termination::AtRisk => Leaving::AtRisk,
-            Termination::PlannedAt(_) => Leaving::Announced,
+            Termination::PlannedAt(_) => Leaving::TerminationAnnounced,
         };
         self.collaborators.membership.do_send(SetLeaving(leaving));
         match (previous, status) {
@@ -111,16 +111,18 @@ impl TerminationWatcher {
         }
     }
 
-    /// Informs the cloud that it may terminate this machine, once the node has no pods, no vote and no unsaved volume.
-    /// The machine can then be restarted sooner. A voter without a replacement keeps running until the deadline.
+    /// Informs the cloud that it may terminate this machine, once the node has no pods and no unsaved volume, and is
+    /// not a voter. The machine can then be restarted sooner. If no other node can take over as a voter, this node
+    /// keeps running until the deadline.
     fn acknowledge(&mut self, ctx: &mut Context<Self>) {
-        if self.is_acknowledged || (self.collaborators.is_needed)() {
+        if self.is_acknowledged || (self.collaborators.is_node_needed)() {
             return;
         }
         self.is_acknowledged = true;
-        let (cloud, drained) = (self.cloud.clone(), self.collaborators.drained.clone());
+        let cloud = self.cloud.clone();
+        let drain_status = self.collaborators.drain_status.clone();
         let task = async move {
-            if !drained.send(IsDrained).await.unwrap_or(false) {
+            if !drain_status.send(IsDrained).await.unwrap_or(false) {
                 return false;
             }
             let result = cloud.acknowledge().await;
@@ -131,7 +133,7 @@ impl TerminationWatcher {
             result.is_ok()
         };
         let me = ctx.address();
-        ctx.spawn(async move { me.do_send(AcknowledgeEnded(task.await)) }.into_actor(self));
+        ctx.spawn(async move { me.do_send(AcknowledgementFinished(task.await)) }.into_actor(self));
     }
 }
 
@@ -144,10 +146,14 @@ impl Actor for TerminationWatcher {
     }
 }
 
-impl Handler<AcknowledgeEnded> for TerminationWatcher {
+impl Handler<AcknowledgementFinished> for TerminationWatcher {
     type Result = ();
 
-    fn handle(&mut self, AcknowledgeEnded(has_succeeded): AcknowledgeEnded, _: &mut Self::Context) {
+    fn handle(
+        &mut self,
+        AcknowledgementFinished(has_succeeded): AcknowledgementFinished,
+        _: &mut Self::Context,
+    ) {
         self.is_acknowledged = has_succeeded;
     }
 }
@@ -211,13 +217,17 @@ mod tests {
     /// The cloud's response: the time of the termination, or that the machine is at risk.
     type CloudResponse = Result<Option<Termination>, CloudError>;
 
-    /// A fake cloud. The tuple holds the response that the test sets, and the number of acknowledgements.
-    struct FakeCloud(Rc<RefCell<(CloudResponse, u32)>>);
+    struct CloudState {
+        response: CloudResponse,
+        acknowledgements: u32,
+    }
+
+    struct FakeCloud(Rc<RefCell<CloudState>>);
 
     #[async_trait(?Send)]
     impl Cloud for FakeCloud {
         async fn notice(&self) -> Result<Option<Notice>, CloudError> {
-            Ok(match self.0.borrow().0.clone()? {
+            Ok(match self.0.borrow().response.clone()? {
                 Some(Termination::PlannedAt(deadline)) => Some(Notice::Termination {
                     within: deadline.saturating_duration_since(Instant::now()),
                 }),
@@ -231,16 +241,16 @@ mod tests {
         }
 
         async fn acknowledge(&self) -> Result<(), CloudError> {
-            self.0.borrow_mut().1 += 1;
+            self.0.borrow_mut().acknowledgements += 1;
             Ok(())
         }
     }
 
-    /// Records the watcher's announcements, and answers [`IsDrained`] with the value of `drained`.
+    /// Records the watcher's announcements, and answers [`IsDrained`] with the value of `is_drained`.
     struct Recorder {
         announcements: mpsc::UnboundedSender<Option<Instant>>,
         leaving: mpsc::UnboundedSender<Leaving>,
-        drained: Rc<RefCell<bool>>,
+        is_drained: Rc<RefCell<bool>>,
     }
 
     impl Actor for Recorder {
@@ -263,7 +273,7 @@ mod tests {
         type Result = bool;
 
         fn handle(&mut self, _: IsDrained, _: &mut Self::Context) -> bool {
-            *self.drained.borrow()
+            *self.is_drained.borrow()
         }
     }
 
@@ -280,21 +290,24 @@ mod tests {
         tokio::time::pause();
         let (sender, mut announcements) = mpsc::unbounded_channel();
         let (leaving, mut leave_messages) = mpsc::unbounded_channel();
-        let drained = Rc::new(RefCell::new(false));
+        let is_drained = Rc::new(RefCell::new(false));
         let recorder = Recorder {
             announcements: sender,
             leaving,
-            drained: drained.clone(),
+            is_drained: is_drained.clone(),
         };
         let recorder = recorder.start();
-        let cloud_state = Rc::new(RefCell::new((Ok(None), 0)));
+        let cloud_state = Rc::new(RefCell::new(CloudState {
+            response: Ok(None),
+            acknowledgements: 0,
+        }));
         let is_voter = Rc::new(RefCell::new(false));
         let is_voter_clone = is_voter.clone();
         let collaborators = Collaborators {
             leader_session: recorder.clone().recipient(),
-            drained: recorder.clone().recipient(),
+            drain_status: recorder.clone().recipient(),
             membership: recorder.recipient(),
-            is_needed: Box::new(move || *is_voter_clone.borrow()),
+            is_node_needed: Box::new(move || *is_voter_clone.borrow()),
         };
         TerminationWatcher::new(Rc::new(FakeCloud(cloud_state.clone())), collaborators).start();
         let sleep = || tokio::time::sleep(Duration::from_secs(5));
@@ -303,39 +316,39 @@ mod tests {
             announcements.try_recv().is_err(),
             "expected no announcement"
         );
-        cloud_state.borrow_mut().0 = Ok(Some(Termination::AtRisk));
+        cloud_state.borrow_mut().response = Ok(Some(Termination::AtRisk));
         sleep().await;
         assert_eq!(leave_messages.try_recv(), Ok(Leaving::AtRisk));
         assert!(leave_messages.try_recv().is_err() && announcements.try_recv().is_err());
         let deadline = Instant::now() + Duration::from_secs(30);
-        cloud_state.borrow_mut().0 = Ok(Some(Termination::PlannedAt(deadline)));
+        cloud_state.borrow_mut().response = Ok(Some(Termination::PlannedAt(deadline)));
         let started_at = Instant::now();
         assert_eq!(announcements.recv().await, Some(Some(deadline)));
         assert!(started_at.elapsed() <= Duration::from_millis(POLL_INTERVAL_MS));
         sleep().await;
         assert_eq!(
-            cloud_state.borrow().1,
+            cloud_state.borrow().acknowledgements,
             0,
-            "acknowledged although pods are left"
+            "the termination was acknowledged although pods are left"
         );
         *is_voter.borrow_mut() = true;
-        *drained.borrow_mut() = true;
+        *is_drained.borrow_mut() = true;
         sleep().await;
         assert_eq!(
-            cloud_state.borrow().1,
+            cloud_state.borrow().acknowledgements,
             0,
-            "acknowledged although the node votes"
+            "the termination was acknowledged although the node is a voter"
         );
         *is_voter.borrow_mut() = false;
         sleep().await;
-        assert_eq!(cloud_state.borrow().1, 1, "expected one acknowledgement");
-        cloud_state.borrow_mut().0 = Err(CloudError("busy".into()));
+        assert_eq!(cloud_state.borrow().acknowledgements, 1);
+        cloud_state.borrow_mut().response = Err(CloudError("busy".into()));
         sleep().await;
         assert!(
             announcements.try_recv().is_err(),
             "the notice should be sent only once"
         );
-        cloud_state.borrow_mut().0 = Ok(None);
+        cloud_state.borrow_mut().response = Ok(None);
         assert_eq!(announcements.recv().await, Some(None));
         sleep().await;
         assert!(

@@ -24,9 +24,9 @@ const JOIN_RETRY_DELAY: Duration = Duration::from_millis(500);
 pub struct Dependencies {
     /// This node's name.
     pub node: String,
-    /// Makes and removes the folders.
+    /// Creates and removes the volumes' folders.
     pub runtime: Rc<dyn ContainerRuntime>,
-    /// Stores volumes while they move between nodes.
+    /// The object store, which holds volumes while they move between nodes.
     pub objects: Option<Rc<dyn Objects>>,
     /// Returns this node's copy of the cluster's state.
     pub read: Recipient<GetView>,
@@ -77,7 +77,7 @@ impl Dependencies {
         }
     }
 
-    /// Writes an Event.
+    /// Writes an Event about the object with this kind and metadata.
     pub(super) fn write_event(
         &self,
         kind: &'static str,
@@ -93,7 +93,7 @@ impl Dependencies {
             meta,
         };
         let message = format!("node {}: {message}", self.node);
-        let (now, mut entropy) = (self.clock.wall(), self.entropy.clone());
+        let (now, mut entropy) = (self.clock.wall_time(), self.entropy.clone());
         let event = event(source, level, reason, &message, now, &mut entropy);
         self.submit.do_send(Submit(vec![event]));
     }

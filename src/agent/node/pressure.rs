@@ -8,7 +8,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 
 use super::super::machine_resources::{
-    Measurement, PRESSURE_TRANSITION_PERIOD, PodDiskUse, Resource, Supply, quantity,
+    Measurement, PRESSURE_TRANSITION_PERIOD, PodDiskUse, Resource, Supply, format_quantity,
 };
 use super::super::pod::PodState;
 use super::super::types::{PodUsage, Uid};
@@ -32,10 +32,10 @@ impl Agent {
 
     /// The pods whose disk usage must be measured: pods with storage limits, or all pods if the disk is nearly full.
     pub fn pods_to_measure(&self, now: Duration) -> Vec<Uid> {
-        let is_short = self.shortages(now).contains(&Resource::Disk);
+        let is_disk_short = self.shortages(now).contains(&Resource::Disk);
         let uid_to_measure = |(uid, state): (&Uid, &PodState)| {
             let spec = state.desired.as_ref()?.pod.spec.as_ref()?;
-            (state.is_active() && (is_short || has_storage_limit(spec))).then(|| uid.clone())
+            (state.is_active() && (is_disk_short || has_storage_limit(spec))).then(|| uid.clone())
         };
         self.pods.iter().filter_map(uid_to_measure).collect()
     }
@@ -57,6 +57,7 @@ impl Agent {
                 state.evict(reason, frees_disk);
             }
         }
+        // The first resource that is short, which is also the most urgent one.
         let mut shortage = None;
         for (resource, supply) in &measurement.resources {
             if resource.is_short(*supply) {
@@ -77,13 +78,13 @@ impl Agent {
             state.is_active()
                 && spec.is_some_and(|spec| spec.priority.unwrap_or(0) < CRITICAL_PRIORITY)
         };
-        // Pods that use more than they request are evicted first. Ties are broken by the lowest priority, and then by
-        // the largest usage above the request.
+        // Pods that use more than they request are evicted first. Next, a lower priority comes first, and then a larger
+        // usage above the request.
         let eviction_rank = |uid: &Uid, state: &PodState| {
             let pod = &state.desired.as_ref()?.pod;
             let priority = pod.spec.as_ref()?.priority.unwrap_or(0);
             let used = pod_usage.get(uid).copied().unwrap_or(0);
-            let request = requested(pod, resource);
+            let request = requested_amount(pod, resource);
             let overuse = i128::from(used) - i128::from(request);
             Some((used > request, Reverse(priority), overuse))
         };
@@ -96,7 +97,8 @@ impl Agent {
         if let Some((uid, reason)) = victim
             && let Some(state) = self.pods.get_mut(&uid)
         {
-            state.evict(reason, resource == Resource::Disk);
+            let frees_disk = resource == Resource::Disk;
+            state.evict(reason, frees_disk);
         }
     }
 }
@@ -147,7 +149,7 @@ fn limit_violation(spec: &PodSpec, disk_usage: &PodDiskUse) -> Option<String> {
     let limits = spec.containers.iter().map(storage_limit);
     let total_limit: Option<u64> = limits.sum();
     if let Some(total_limit) = total_limit.filter(|total_limit| disk_usage.total() > *total_limit) {
-        let total_limit = quantity(total_limit);
+        let total_limit = format_quantity(total_limit);
         return Some(format!(
             "Pod ephemeral local storage usage exceeds the total limit of containers {total_limit}. "
         ));
@@ -161,7 +163,7 @@ fn limit_violation(spec: &PodSpec, disk_usage: &PodDiskUse) -> Option<String> {
         storage_limit(container).is_some_and(|limit| used > limit)
     };
     let container = spec.containers.iter().find(exceeds_limit)?;
-    let limit = quantity(storage_limit(container).unwrap_or_default());
+    let limit = format_quantity(storage_limit(container).unwrap_or_default());
     Some(format!(
         "Container {} exceeded its local ephemeral storage limit {limit:?}. ",
         container.name
@@ -193,7 +195,7 @@ fn usage_by_pod(resource: Resource, measurement: &Measurement) -> BTreeMap<&Uid,
 }
 
 /// The amount of a resource that a pod requests. Pods that use no more than they request are evicted last.
-fn requested(pod: &Pod, resource: Resource) -> u64 {
+fn requested_amount(pod: &Pod, resource: Resource) -> u64 {
     let name = resource.name();
     let spec = pod.spec.as_ref();
     let requests = spec.and_then(|spec| totals(spec, AmountKind::Requests).ok());
@@ -209,10 +211,10 @@ fn eviction_message(
     uid: &Uid,
     measurement: &Measurement,
 ) -> String {
-    let (name, threshold) = (resource.name(), quantity(resource.threshold(supply)));
+    let (name, threshold) = (resource.name(), format_quantity(resource.threshold(supply)));
     let text = format!(
         "The node was low on resource: {name}. Threshold quantity: {threshold}, available: {}. ",
-        quantity(supply.available)
+        format_quantity(supply.available)
     );
     let usage_of = |container: &str| match resource {
         Resource::Memory => {
@@ -237,7 +239,7 @@ fn eviction_message(
         .as_ref()
         .and_then(|assignment| assignment.pod.spec.as_ref());
     let containers = spec.into_iter().flat_map(|spec| &spec.containers);
-    let over_request = containers.filter_map(|container| {
+    let container_messages = containers.filter_map(|container| {
         let resources = container.resources.as_ref();
         let request = resources.and_then(|all| all.requests.as_ref()?.get(name));
         let request = request.and_then(|request| Quantity::parse(&request.0).ok());
@@ -246,9 +248,9 @@ fn eviction_message(
         Some(format!(
             "Container {} was using {}, request is {}, has larger consumption of {name}. ",
             container.name,
-            quantity(used),
-            quantity(request)
+            format_quantity(used),
+            format_quantity(request)
         ))
     });
-    text + &over_request.collect::<String>()
+    text + &container_messages.collect::<String>()
 }

@@ -7,8 +7,9 @@ use super::super::types::{ContainerRecord, SandboxRecord};
 use super::{PodState, Slot, TerminalPhase};
 
 impl PodState {
-    /// Whether the pod has ended, and only a new definition, an inventory or an operation can change its status.
-    pub(crate) fn has_settled(&self) -> bool {
+    /// Whether the pod has ended and has no sandbox or running container left. Its status then changes only with a new
+    /// definition, a new inventory (the runtime's list of sandboxes and containers), or a finished operation.
+    pub(crate) fn has_fully_ended(&self) -> bool {
         let has_ended = |slot: &Slot| slot.current.is_none() || slot.exit().is_some();
         self.terminal_phase.is_some()
             && !self.gone
@@ -16,8 +17,9 @@ impl PodState {
             && self.all_slots().all(has_ended)
     }
 
-    /// Whether an inventory has no sandbox of the pod, and has each container in the state that is already known.
-    pub(super) fn knows_all(
+    /// Whether an inventory shows nothing new about this ended pod: it lists no sandbox, and each container is in the
+    /// state that is already known.
+    pub(super) fn is_unchanged_in(
         &self,
         sandboxes: &[SandboxRecord],
         containers: &[ContainerRecord],

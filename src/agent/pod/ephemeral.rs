@@ -4,28 +4,30 @@ use super::super::types::{Assignment, DesiredPod};
 use super::{PodState, Slot, StepContext};
 
 impl PodState {
-    /// Removes the new ephemeral containers that do not fit on the node from `wanted.hashes`, so that they do not run.
-    /// `free` is the number of containers that the node can still take. The next change of the pod tries again.
-    pub(crate) fn admit_ephemeral(&mut self, wanted: &mut DesiredPod, free: &mut u64) {
+    /// Admits the pod's new ephemeral containers while the node has room. `free_count` is the number of containers that
+    /// the node can still take. The others are removed from `wanted.spec_hashes`, so they do not run. They get another
+    /// chance when the pod changes again.
+    pub(crate) fn admit_ephemeral(&mut self, wanted: &mut DesiredPod, free_count: &mut u64) {
         if !self.is_active() {
             return;
         }
-        let wanted_count = wanted.hashes.len();
-        wanted.hashes.retain(|name, _| {
-            if self.hashes.contains_key(name) {
+        let wanted_count = wanted.spec_hashes.len();
+        wanted.spec_hashes.retain(|name, _| {
+            if self.spec_hashes.contains_key(name) {
                 return true;
             }
-            let fits = *free > 0;
-            *free = free.saturating_sub(1);
+            let fits = *free_count > 0;
+            *free_count = free_count.saturating_sub(1);
             fits
         });
-        let refused = wanted_count - wanted.hashes.len();
-        if refused > 0 {
+        let refused_count = wanted_count - wanted.spec_hashes.len();
+        if refused_count > 0 {
             let message = format!(
-                "Node didn't have enough resource: containers. Ephemeral containers that are not started: {refused}"
+                "Node didn't have enough resource: containers. Ephemeral containers that are not started: {refused_count}"
             );
             let is_warning = true;
-            self.notes.push((is_warning, "OutOfcontainers", message));
+            self.pending_events
+                .push((is_warning, "OutOfcontainers", message));
         }
     }
 

@@ -23,7 +23,8 @@ impl PodState {
     /// would stay full, and all other pods would be evicted as well.
     pub(crate) fn evict(&mut self, message: String, frees_disk: bool) {
         let is_warning = true;
-        self.notes.push((is_warning, EVICTED, message.clone()));
+        self.pending_events
+            .push((is_warning, EVICTED, message.clone()));
         if frees_disk {
             self.files_state = FilesState::ToRemove;
         }
@@ -46,8 +47,8 @@ impl PodState {
         self.is_evicted() && (is_running || self.files_state == FilesState::ToRemove)
     }
 
-    /// Called when `RemovePod` has ended. Returns true if the purpose was only to free disk space after an eviction.
-    /// In that case the pod must not be reported as gone.
+    /// Called when the runtime has removed the pod's files. Returns true if they were removed only to free disk space
+    /// after an eviction. In that case the pod still exists, and must not be reported as gone.
     pub(super) fn finish_freeing_disk(&mut self) -> bool {
         let was_freeing_disk = self.files_state == FilesState::ToRemove;
         if was_freeing_disk {

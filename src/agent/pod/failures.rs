@@ -9,21 +9,25 @@ use super::super::types::{ContainerState, Exit};
 use super::slot::Waiting;
 use super::{InFlight, PodState};
 
+/// The exit code of a container whose command could not be executed.
+const START_ERROR_EXIT_CODE: i32 = 128;
+
 impl PodState {
     pub(super) fn on_failed(
         &mut self,
-        entry: InFlight,
+        operation: InFlight,
         failure: Failure,
         message: String,
         now: Duration,
-        wall: Timestamp,
+        wall_time: Timestamp,
     ) {
-        match entry {
+        match operation {
             InFlight::Hook(name, id) => self.on_hook_ended(&name, &id, Some(&message)),
             InFlight::Resize(name, ..) => self.on_resize_failed(&name, message, now),
             InFlight::Image(container, image) => {
                 let slot = self.slots.entry(container).or_default();
-                // The container's own image is pulled first, so it is the failed image if no image is ready yet.
+                // The image that the container runs is pulled before the images that it mounts as volumes. So if no
+                // image is ready yet, the pull of that main image has failed.
                 let is_main_image = slot.images.is_empty();
                 slot.pull_backoff.fail(now);
                 slot.waiting = Some(Waiting {
@@ -31,20 +35,21 @@ impl PodState {
                     message: if is_main_image {
                         message
                     } else {
-                        // The container's status does not name a volume's image, so the message names it.
+                        // Name the image here, because the container's status shows only the main image.
                         format!("Failed to pull image {image:?}: {message}")
                     },
                 });
             }
             InFlight::Start(spec) if failure == Failure::Start => {
                 let exit = Exit {
-                    code: 128,
+                    code: START_ERROR_EXIT_CODE,
                     started_at: None,
-                    finished_at: wall,
+                    finished_at: wall_time,
                     reason: Some("StartError".to_owned()),
                     message,
                 };
-                self.on_start_attempt(&spec, String::new(), ContainerState::Exited(exit), now);
+                let no_container_id = String::new();
+                self.on_start_attempt(&spec, no_container_id, ContainerState::Exited(exit), now);
             }
             InFlight::Start(spec) => {
                 let slot = self.slots.entry(spec.name.clone()).or_default();
@@ -59,8 +64,8 @@ impl PodState {
                 self.runtime_backoff.fail(now);
             }
             InFlight::Volumes(_) | InFlight::Sandbox(..) => {
-                // Render the volumes again for the next attempt instead of holding them in memory until then.
-                self.volumes_dirty |= matches!(entry, InFlight::Volumes(_));
+                // The volumes' files are not kept in memory, so the next attempt must compute them again.
+                self.volumes_dirty |= matches!(operation, InFlight::Volumes(_));
                 self.last_error = Some(message);
                 self.runtime_backoff.fail(now);
             }

@@ -33,11 +33,12 @@ impl PodState {
             return true;
         };
         if !slot.pull_backoff.is_over(step.now) {
-            let was_error_shown = slot.pull_backoff.remaining(step.now) + PULL_ERROR_DISPLAY_TIME
+            let is_display_time_over = slot.pull_backoff.remaining(step.now)
+                + PULL_ERROR_DISPLAY_TIME
                 <= slot.pull_backoff.delay();
             if let Some(waiting) = &mut slot.waiting
                 && waiting.reason == "ErrImagePull"
-                && was_error_shown
+                && is_display_time_over
             {
                 waiting.reason = "ImagePullBackOff";
                 waiting.message = format!("Back-off pulling image {image:?}: {}", waiting.message);
@@ -84,8 +85,8 @@ fn required_images(assignment: &Assignment, container: &Container) -> Vec<(Strin
     images
 }
 
-/// The Secrets in `imagePullSecrets`, each only once. As in the kubelet, a missing Secret is skipped, because the image
-/// may be public.
+/// The Secrets in `imagePullSecrets`, without duplicates. As in the kubelet, a missing Secret is skipped, because the
+/// image may be public.
 fn pull_secrets(assignment: &Assignment) -> Vec<Arc<Data>> {
     let spec = assignment.pod.spec.iter();
     let references = spec.flat_map(|spec| spec.image_pull_secrets.iter().flatten());

@@ -1,7 +1,7 @@
 //! [`PodState`] is the state of one pod on this node, from its sandbox to the end of its last container.
 //!
-//! `observe` and `on_performed` update the state from the runtime, `plan.rs` decides what to do next, and
-//! `../status.rs` turns the state into a `PodStatus`.
+//! `on_inventory` and `on_performed` update the state from the runtime, `plan.rs` decides what to do next, and
+//! `../status.rs` turns the state into a `PodStatus`. An *inventory* is the runtime's list of sandboxes and containers.
 
 mod ended;
 mod ephemeral;
@@ -20,7 +20,7 @@ use ended::terminal_phase_of;
 use evicted::FilesState;
 pub(super) use plan::should_restart;
 pub(super) use render_limit::RenderLimiter;
-use resize::PostponedResize;
+use resize::ResizeObstacle;
 pub(super) use resize::{RESIZE_IN_PROGRESS, RESIZE_PENDING};
 pub(super) use slot::{Instance, Slot};
 
@@ -44,12 +44,12 @@ use slot::Backoff;
 /// The state that the methods of [`PodState`] share during one step of the agent.
 pub(super) struct StepContext<'a> {
     pub(super) now: Duration,
-    pub(super) wall: Timestamp,
+    pub(super) wall_time: Timestamp,
     pub(super) node: &'a NodeInfo,
     pub(super) last_ticket: &'a mut u64,
     pub(super) actions: &'a mut Vec<Action>,
-    /// Whether unique pods may start, because no other node can still be running them.
-    pub(super) may_start: bool,
+    /// Whether unique pods (pods that must never run on two nodes at once) may start, because no other node runs them.
+    pub(super) may_start_unique: bool,
     pub(super) render_limiter: &'a mut RenderLimiter,
 }
 
@@ -74,8 +74,8 @@ enum InFlight {
     Resize(String, String, Limits),
 }
 
-/// The fields of a [`EventContent`](super::checks::Note): whether it is a warning, the reason and the message.
-type PendingNote = (bool, &'static str, String);
+/// The fields of an [`EventContent`](super::checks::EventContent): whether it is a warning, the reason and the message.
+type PendingEvent = (bool, &'static str, String);
 
 /// The final phase of a pod that will not run again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ pub(super) struct TerminalPhase {
 ///   stop of a container, if that stop sends SIGKILL earlier than the first.
 /// - Once `terminal_phase` is set, nothing starts any more.
 /// - If `gone` is set, neither sandbox nor container is left.
-/// - A unique pod (see `unique.rs`) starts no sandbox and no container without a lease.
+/// - A unique pod starts no sandbox and no container without a lease (a temporary permission from the leader).
 #[derive(Debug)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -106,7 +106,7 @@ pub(super) struct PodState {
     /// The ConfigMaps and Secrets that `desired` refers to.
     reads: BTreeSet<ReadTarget>,
     /// The hash of each container in `desired`, by name.
-    hashes: BTreeMap<String, String>,
+    spec_hashes: BTreeMap<String, String>,
     pub(super) sandbox: Option<SandboxRecord>,
     /// Why the sandbox or the volumes could not be created.
     pub(super) last_error: Option<String>,
@@ -129,16 +129,18 @@ pub(super) struct PodState {
     /// The pod-level resources (`spec.resources`).
     pub(super) pod_level_resources: Option<ResourceRequirements>,
     /// Why the node has not allocated the requested resources.
-    pub(super) postponed_resize: Option<PostponedResize>,
+    pub(super) postponed_resize: Option<ResizeObstacle>,
     files_state: FilesState,
     sandbox_attempt: u32,
+    /// The ids of sandboxes that a newer sandbox has replaced. They must be removed.
     stale_sandboxes: BTreeSet<String>,
     stale_containers: BTreeSet<String>,
-    /// Ids in `slots` whose containers were removed from the runtime.
+    /// The ids of containers that the runtime has removed, but that are still in `slots`.
     removed_containers: BTreeSet<String>,
-    /// The operations in flight, by ticket.
+    /// The operations in flight, by ticket (the number that identifies an operation).
     in_flight: BTreeMap<u64, InFlight>,
     runtime_backoff: Backoff,
+    /// The volumes must be rendered again, which means computed from the pod's definition.
     volumes_dirty: bool,
     volumes_hash: Option<u64>,
     is_state_known: bool,
@@ -152,25 +154,25 @@ pub(super) struct PodState {
     /// since it started the pod.
     pub(super) ran_nowhere_else: bool,
     /// Events to write in the next step.
-    notes: Vec<PendingNote>,
+    pending_events: Vec<PendingEvent>,
     /// The earliest time to repeat the kill of a unique pod that has no lease.
     next_kill_at: Duration,
 }
 
 impl PodState {
     /// A pod without any known state.
-    pub(super) fn new(pod: PodRef, wall: Timestamp) -> Self {
+    pub(super) fn new(pod: PodRef, wall_time: Timestamp) -> Self {
         Self {
             pod,
             desired: None,
             reads: BTreeSet::new(),
-            hashes: BTreeMap::new(),
+            spec_hashes: BTreeMap::new(),
             sandbox: None,
             last_error: None,
             ips: Vec::new(),
             slots: BTreeMap::new(),
             terminal_phase: None,
-            started_at: wall,
+            started_at: wall_time,
             gone: false,
             reported: None,
             is_report_final: false,
@@ -192,23 +194,23 @@ impl PodState {
             needs_inventory: false,
             leased_until: None,
             ran_nowhere_else: false,
-            notes: Vec::new(),
+            pending_events: Vec::new(),
             next_kill_at: Duration::ZERO,
         }
     }
 
     /// Stores the definition that the leader wants.
     pub(super) fn set_desired(&mut self, wanted: DesiredPod, maps: &Maps) {
-        (self.reads, self.hashes) = (wanted.reads, wanted.hashes);
+        (self.reads, self.spec_hashes) = (wanted.reads, wanted.spec_hashes);
         let mut assignment = Assignment {
             ephemeral: ephemeral_containers(&wanted.pod),
             pod: wanted.pod,
             ..Assignment::default()
         };
-        let is_admitted = |container: &Container| self.hashes.contains_key(&container.name);
+        let is_admitted = |container: &Container| self.spec_hashes.contains_key(&container.name);
         assignment.ephemeral.retain(is_admitted);
         assignment.set_referenced(maps.lookup(&self.reads));
-        self.assign(assignment);
+        self.store_assignment(assignment);
     }
 
     /// Updates the pod's ConfigMaps, Secrets and claims if it refers to any of `changed`.
@@ -218,11 +220,11 @@ impl PodState {
         };
         if changed.iter().any(|read| self.reads.contains(read)) {
             assignment.set_referenced(maps.lookup(&self.reads));
-            self.render_again();
+            self.request_rendering();
         }
     }
 
-    fn assign(&mut self, assignment: Assignment) {
+    fn store_assignment(&mut self, assignment: Assignment) {
         if self.desired.is_none()
             && let Some(status) = &assignment.pod.status
         {
@@ -231,17 +233,16 @@ impl PodState {
             }
             self.terminal_phase = terminal_phase_of(status);
         }
-        // Most updates only repeat the status that this node reported.
-        let before = self.desired.as_ref();
-        let has_changed =
-            before.is_none_or(|before| !render::renders_the_same(before, &assignment));
+        // Most updates need no rendering, because they only contain the status that this node has reported.
+        let old = self.desired.as_ref();
+        let has_changed = old.is_none_or(|old| !render::renders_the_same(old, &assignment));
         if has_changed {
             self.update_requests(&assignment);
         }
         self.desired = Some(assignment);
         self.is_report_final = false;
         if has_changed {
-            self.render_again();
+            self.request_rendering();
         }
     }
 
@@ -254,7 +255,7 @@ impl PodState {
     }
 
     /// Requests that volumes and containers are rendered again, because their inputs may have changed.
-    fn render_again(&mut self) {
+    fn request_rendering(&mut self) {
         self.volumes_dirty = true;
         for slot in self.slots.values_mut() {
             slot.has_config_error = false;
@@ -275,7 +276,7 @@ impl PodState {
 
     /// The number of containers in the pod's definition.
     pub(super) fn container_count(&self) -> u64 {
-        self.hashes.len() as u64
+        self.spec_hashes.len() as u64
     }
 
     /// Whether the pod counts towards the node's limit of pods.
@@ -339,24 +340,25 @@ impl PodState {
     }
 
     /// Updates the state from the runtime's sandboxes and containers of this pod. `ended_operation_count` is the number
-    /// of operations that had ended when the listing began. Returns false if the listing was too old.
-    pub(super) fn observe(
+    /// of operations that had ended when the listing began. Returns false if the listing is outdated.
+    pub(super) fn on_inventory(
         &mut self,
         ended_operation_count: u64,
         sandboxes: Vec<SandboxRecord>,
         containers: Vec<ContainerRecord>,
         now: Duration,
-        wall: Timestamp,
+        wall_time: Timestamp,
     ) -> bool {
         if ended_operation_count < self.last_operation_number {
             return false;
         }
         self.needs_inventory = false;
-        self.is_report_final = self.is_report_final && self.knows_all(&sandboxes, &containers);
+        self.is_report_final =
+            self.is_report_final && self.is_unchanged_in(&sandboxes, &containers);
         self.observe_sandboxes(sandboxes);
-        self.observe_containers(containers, now, wall);
+        self.observe_containers(containers, now, wall_time);
         if !self.is_state_known {
-            self.restore_from_status(now, wall);
+            self.restore_from_status(now, wall_time);
         }
         true
     }
@@ -382,7 +384,7 @@ impl PodState {
         &mut self,
         mut containers: Vec<ContainerRecord>,
         now: Duration,
-        wall: Timestamp,
+        wall_time: Timestamp,
     ) {
         let present_ids: BTreeSet<String> = containers.iter().map(|c| c.id.clone()).collect();
         self.stale_containers.retain(|id| present_ids.contains(id));
@@ -414,14 +416,14 @@ impl PodState {
                 .as_ref()
                 .is_some_and(|c| !present_ids.contains(&c.id));
             if is_lost && !starting.contains(name) {
-                slot.on_vanished(now, wall);
+                slot.on_vanished(now, wall_time);
             }
         }
     }
 
     /// Called with the first inventory. If the pod's status shows a container as started, but the runtime does not have
     /// that container, the container is recorded as ended.
-    pub(super) fn restore_from_status(&mut self, now: Duration, wall: Timestamp) {
+    pub(super) fn restore_from_status(&mut self, now: Duration, wall_time: Timestamp) {
         let Some(assignment) = &self.desired else {
             return;
         };
@@ -441,8 +443,8 @@ impl PodState {
                 .iter()
                 .find(|status| status.name == container.name);
             if let (None, Some(status)) = (&slot.current, status) {
-                let hash = self.hashes.get(&container.name).cloned();
-                slot.restore_from_status(status, hash.unwrap_or_default(), now, wall);
+                let hash = self.spec_hashes.get(&container.name).cloned();
+                slot.restore_from_status(status, hash.unwrap_or_default(), now, wall_time);
             }
         }
     }
@@ -472,18 +474,18 @@ impl PodState {
         ended_operation_count: u64,
         outcome: Outcome,
         now: Duration,
-        wall: Timestamp,
+        wall_time: Timestamp,
     ) -> bool {
         let Some(entry) = self.in_flight.remove(&ticket) else {
             return false;
         };
-        if outcome == Outcome::Withheld {
+        if outcome == Outcome::Skipped {
             return false;
         }
         self.last_operation_number = ended_operation_count;
         self.is_report_final = false;
         if let Outcome::Failed { failure, message } = outcome {
-            self.on_failed(entry, failure, message, now, wall);
+            self.on_failed(entry, failure, message, now, wall_time);
             return true;
         }
         let mut should_relist = false;
@@ -499,7 +501,7 @@ impl PodState {
                     attempt,
                     running: true,
                     ips,
-                    created_at: wall,
+                    created_at: wall_time,
                     grace_seconds,
                 });
             }
@@ -535,9 +537,8 @@ impl PodState {
         self.runtime_backoff.reset();
         self.set_ips(&sandbox.ips);
         self.sandbox_attempt = sandbox.attempt + 1;
-        let before = self.sandbox.replace(sandbox);
-        self.stale_sandboxes
-            .extend(before.map(|sandbox| sandbox.id));
+        let old = self.sandbox.replace(sandbox);
+        self.stale_sandboxes.extend(old.map(|sandbox| sandbox.id));
     }
 
     fn on_start_attempt(
@@ -580,7 +581,7 @@ impl PodState {
         *step.last_ticket += 1;
         let ticket = *step.last_ticket;
         step.render_limiter
-            .track(ticket, &self.pod.uid, operation.bytes());
+            .hold_bytes(ticket, &self.pod.uid, operation.bytes());
         self.in_flight.insert(ticket, entry);
         step.actions.push(Action::Perform {
             ticket,

@@ -2,6 +2,9 @@
 //!
 //! [`PodState::plan`] runs after every input. It never starts an operation that is already in flight, so calling it
 //! again changes nothing. Probes and hooks are planned in `watch.rs`.
+//!
+//! A *unique* pod must never run on two nodes at once, so it runs only while this node has a *lease* from the leader.
+//! To *render* is to compute container specs and volume files from the pod's definition.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -21,8 +24,8 @@ const STOPS_MAX: usize = 2;
 const GRACE_EVICTED: Duration = Duration::from_secs(1);
 
 impl PodState {
-    /// Starts all operations that are due. `may_kill` is true once the leader has sent its full set of pods. Only then
-    /// may a pod be stopped for being unwanted.
+    /// Starts all operations that are due. `may_kill` allows stopping a pod that the leader does not want. It is true
+    /// once the leader has sent its full set of pods.
     pub(crate) fn plan(&mut self, may_kill: bool, step: &mut StepContext<'_>) {
         if self.is_in_flight(&InFlight::RemovePod) || self.gone && !self.restart_if_undeleted(step)
         {
@@ -32,7 +35,7 @@ impl PodState {
         if self.has_exclusive_lease(step) {
             self.ran_nowhere_else = true;
         } else {
-            self.kill_unleased(step);
+            self.kill_without_lease(step);
         }
         if self.needs_inventory {
             return;
@@ -45,7 +48,7 @@ impl PodState {
             return;
         };
         if self.is_state_known {
-            self.update_terminal_phase(&assignment, step.wall);
+            self.update_terminal_phase(&assignment, step.wall_time);
             self.remove_stale(step);
             if assignment.pod.metadata.deletion_timestamp.is_some() || self.terminal_phase.is_some()
             {
@@ -61,8 +64,8 @@ impl PodState {
     }
 
     /// Starts a deleted pod again if the leader sends the pod without a deletion timestamp. This only happens when the
-    /// cluster has begun a new epoch from a state older than the deletion. The pod's containers are treated as lost.
-    /// Returns whether the pod was started again.
+    /// cluster was recovered from a state older than the deletion. The pod's containers are treated as lost. Returns
+    /// whether the pod was started again.
     fn restart_if_undeleted(&mut self, step: &StepContext<'_>) -> bool {
         let is_deleted = self.is_deleted();
         let Some(assignment) = self.desired.take_if(|_| !is_deleted) else {
@@ -72,21 +75,21 @@ impl PodState {
             last_operation_number: self.last_operation_number,
             leased_until: self.leased_until,
             reads: std::mem::take(&mut self.reads),
-            hashes: std::mem::take(&mut self.hashes),
-            ..Self::new(self.pod.clone(), step.wall)
+            spec_hashes: std::mem::take(&mut self.spec_hashes),
+            ..Self::new(self.pod.clone(), step.wall_time)
         };
-        self.assign(assignment);
-        self.restore_from_status(step.now, step.wall);
+        self.store_assignment(assignment);
+        self.restore_from_status(step.now, step.wall_time);
         true
     }
 
     /// Sets `terminal_phase` if the pod will never run again.
-    fn update_terminal_phase(&mut self, assignment: &Assignment, wall: Timestamp) {
+    fn update_terminal_phase(&mut self, assignment: &Assignment, wall_time: Timestamp) {
         if self.terminal_phase.is_some() {
             return;
         }
         self.terminal_phase = self
-            .phase_if_deadline_exceeded(assignment, wall)
+            .phase_if_deadline_exceeded(assignment, wall_time)
             .or_else(|| self.phase_if_init_failed(assignment))
             .or_else(|| self.phase_if_all_ended(assignment));
     }
@@ -94,14 +97,14 @@ impl PodState {
     fn phase_if_deadline_exceeded(
         &self,
         assignment: &Assignment,
-        wall: Timestamp,
+        wall_time: Timestamp,
     ) -> Option<TerminalPhase> {
         let seconds = assignment.pod.spec.as_ref()?.active_deadline_seconds?;
         let deadline = self
             .started_at
             .saturating_add(SignedDuration::from_secs(seconds))
             .expect("adding a duration saturates instead of failing");
-        (wall >= deadline).then(|| TerminalPhase {
+        (wall_time >= deadline).then(|| TerminalPhase {
             phase: "Failed",
             reason: Some("DeadlineExceeded".to_owned()),
             message: Some(
@@ -114,11 +117,12 @@ impl PodState {
         if self.has_main_started(assignment) {
             return None;
         }
-        let has_failed_finally = |init: &Container| {
+        let has_failed_permanently = |init: &Container| {
             let code = self.slot(&init.name).and_then(Slot::effective_exit_code);
-            code.is_some_and(|code| code != 0 && !should_restart(assignment, code, init, true))
+            let is_init = true;
+            code.is_some_and(|code| code != 0 && !should_restart(assignment, code, init, is_init))
         };
-        let has_failed = render::init_containers(assignment).any(has_failed_finally);
+        let has_failed = render::init_containers(assignment).any(has_failed_permanently);
         has_failed.then_some(TerminalPhase {
             phase: "Failed",
             reason: None,
@@ -130,7 +134,8 @@ impl PodState {
         let mut all_succeeded = true;
         for container in render::main_containers(assignment) {
             let code = self.slot(&container.name)?.effective_exit_code()?;
-            if should_restart(assignment, code, container, false) {
+            let is_init = false;
+            if should_restart(assignment, code, container, is_init) {
                 return None;
             }
             all_succeeded &= code == 0;
@@ -194,8 +199,8 @@ impl PodState {
         }
         let is_start =
             |entry: &InFlight| matches!(entry, InFlight::Start(_) | InFlight::Sandbox(..));
-        let is_busy = self.in_flight.values().any(is_start);
-        if !to_stop.is_empty() || is_busy || !self.runtime_backoff.is_over(step.now) {
+        let is_starting = self.in_flight.values().any(is_start);
+        if !to_stop.is_empty() || is_starting || !self.runtime_backoff.is_over(step.now) {
             return;
         }
         if let Some(sandbox) = &self.sandbox {
@@ -203,8 +208,7 @@ impl PodState {
             return;
         }
         // An unwanted pod can always be removed from this node. The removal of a deleted pod also tells the leader that
-        // the pod runs on no node at all. For a unique pod, this node can only know that if it has an exclusive lease
-        // (see `unique.rs`).
+        // the pod runs on no node at all. For a unique pod, this node can be sure of that only with an exclusive lease.
         let should_remove = assignment.is_none_or(|a| {
             a.pod.metadata.deletion_timestamp.is_some() && self.has_exclusive_lease(step)
         });
@@ -248,6 +252,7 @@ impl PodState {
         seconds.map_or(GRACE_DEFAULT, Duration::from_secs)
     }
 
+    /// The name and the id of each running container.
     pub(super) fn running_containers(&self) -> impl Iterator<Item = (String, String)> {
         self.slots.iter().filter_map(|(name, slot)| {
             let current = slot.current.as_ref().filter(|c| c.is_running())?;
@@ -268,14 +273,14 @@ impl PodState {
         let kills_early_enough =
             |entry: &InFlight| matches!(entry, InFlight::Stop(_, at) if *at <= kill_at);
         let mut stops = self.in_flight.values().filter(is_stop);
-        let is_first = stops.clone().next().is_none();
+        let is_first_stop = stops.clone().next().is_none();
         // A client may shorten the grace period many times. After `STOPS_MAX` stops, only an immediate kill is added.
         let is_at_limit = !grace.is_zero() && stops.clone().count() >= STOPS_MAX;
         if is_at_limit || stops.any(kills_early_enough) || !self.runtime_backoff.is_over(step.now) {
             return;
         }
         // A second stop does not run the preStop hook again, and a kill skips the hook.
-        let assignment = assignment.filter(|_| is_first && !grace.is_zero());
+        let assignment = assignment.filter(|_| is_first_stop && !grace.is_zero());
         let operation = Operation::StopContainer {
             id: id.to_owned(),
             grace,
@@ -299,7 +304,8 @@ impl PodState {
             if !is_sidecar && (has_main_started || self.has_succeeded(&init.name)) {
                 continue;
             }
-            self.ensure_container(assignment, init, true, step);
+            let is_init = true;
+            self.ensure_container(assignment, init, is_init, step);
             let is_started = self.slot(&init.name).is_some_and(Slot::is_started);
             let may_continue = has_main_started || (is_sidecar && is_started);
             if !may_continue {
@@ -307,7 +313,8 @@ impl PodState {
             }
         }
         for container in render::main_containers(assignment) {
-            if !self.ensure_container(assignment, container, false, step) {
+            let is_init = false;
+            if !self.ensure_container(assignment, container, is_init, step) {
                 return;
             }
         }
@@ -372,11 +379,12 @@ impl PodState {
         if self.in_flight.values().any(is_starting) {
             return false;
         }
-        let running_sandbox = self.sandbox.as_ref().filter(|sandbox| sandbox.running);
-        let running_sandbox = running_sandbox.map(|sandbox| sandbox.id.clone());
+        let running_sandbox_id = self.sandbox.as_ref().filter(|sandbox| sandbox.running);
+        let running_sandbox_id = running_sandbox_id.map(|sandbox| sandbox.id.clone());
+        // A container is orphaned if it still runs although its sandbox is dead or replaced.
         let orphaned_ids = self.all_slots().filter_map(|slot| {
             let current = slot.current.as_ref().filter(|c| c.is_running())?;
-            (running_sandbox.as_ref() != Some(&current.sandbox_id)).then(|| current.id.clone())
+            (running_sandbox_id.as_ref() != Some(&current.sandbox_id)).then(|| current.id.clone())
         });
         let orphaned_ids: Vec<String> = orphaned_ids.collect();
         for id in &orphaned_ids {
@@ -390,7 +398,7 @@ impl PodState {
         if !orphaned_ids.is_empty() {
             return false;
         }
-        if running_sandbox.is_some() {
+        if running_sandbox_id.is_some() {
             return true;
         }
         if let Some(dead_sandbox) = &self.sandbox {
@@ -428,7 +436,7 @@ impl PodState {
         }
         let slot = self.slots.entry(container.name.clone()).or_default();
         if let Some(current) = &slot.current {
-            let has_changed = self.hashes.get(&container.name) != Some(&current.spec_hash);
+            let has_changed = self.spec_hashes.get(&container.name) != Some(&current.spec_hash);
             let sandbox = self.sandbox.as_ref().map(|sandbox| &sandbox.id);
             let is_in_old_sandbox = sandbox != Some(&current.sandbox_id);
             match &current.state {
@@ -439,7 +447,7 @@ impl PodState {
                     return true;
                 }
                 ContainerState::Running { .. } => {
-                    return self.maintain(assignment, container, step);
+                    return self.maintain_running_container(assignment, container, step);
                 }
                 ContainerState::Created => {
                     let id = current.id.clone();

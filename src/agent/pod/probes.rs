@@ -1,5 +1,5 @@
-//! [`ProbeTracker`]: tracks the probes of one start of a container. It decides when each probe is due, and what the
-//! results mean for the container (like the kubelet's `prober/worker.go`).
+//! [`ProbeTracker`]: tracks the probes of a container from its start until it ends. It decides when each probe is due,
+//! and what the results mean for the container (like the kubelet's `prober/worker.go`).
 //!
 //! There are two differences from the kubelet:
 //! - The first probe begins as soon as the initial delay has passed. The kubelet may begin up to one period later.
@@ -16,7 +16,10 @@ use super::super::render::fingerprint;
 
 /// The period of a probe that sets no `periodSeconds` (Kubernetes' default).
 const PERIOD_DEFAULT: Duration = Duration::from_secs(10);
-/// How far ahead probes are planned: one tick of the agent. Planning ahead lets probes begin between two ticks.
+const SUCCESS_THRESHOLD_DEFAULT: u32 = 1;
+const FAILURE_THRESHOLD_DEFAULT: u32 = 3;
+/// How far ahead probes are planned. It equals the time between two ticks of the agent's timer. Planning ahead lets
+/// probes begin between two ticks.
 const PLANNING_HORIZON: Duration = Duration::from_secs(1);
 
 /// The state of one probe.
@@ -28,11 +31,11 @@ struct ProbeState {
     in_flight: bool,
     /// Whether the probe's last run succeeded.
     passed: bool,
-    /// How many runs in a row have had the result `passed`.
+    /// How many runs in a row have had the same result as the last run.
     streak: u32,
 }
 
-/// Tracks the probes of one start of a container.
+/// Tracks the probes of a container from its start until it ends. A restarted container gets a new tracker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -45,7 +48,7 @@ pub(crate) struct ProbeTracker {
     states: [ProbeState; 3],
     /// The container's startup probe has succeeded, or the container has no startup probe.
     pub(crate) started: bool,
-    /// The last verdict of the readiness probe.
+    /// Whether the readiness probe counts as successful, after its thresholds are applied.
     passes_readiness: bool,
     /// The container has been ready at least once.
     was_ready: bool,
@@ -94,24 +97,24 @@ fn threshold_or_default(number: Option<i32>, default: u32) -> u32 {
 
 impl ProbeTracker {
     /// Begins to track a container that started at `started_at`. `stored_status` is the container's status in the
-    /// store. If that status has the same container id, the agent has already probed the container before the agent
-    /// restarted. The tracker then takes over the stored readiness.
+    /// store. If that status has the same container id, the agent was restarted and has probed this container before.
+    /// The tracker then takes over the stored readiness.
     pub(crate) fn new(
         id: &str,
         container: &Container,
         stored_status: Option<&ContainerStatus>,
         started_at: Timestamp,
         now: Duration,
-        wall: Timestamp,
+        wall_time: Timestamp,
     ) -> Self {
-        let is_same_start = |status: &&ContainerStatus| {
+        let is_same_container = |status: &&ContainerStatus| {
             let stored_id = status.container_id.as_deref().unwrap_or_default();
             stored_id
                 .rsplit_once("//")
                 .is_some_and(|(_, stored_id)| stored_id == id)
         };
-        let stored_status = stored_status.filter(is_same_start);
-        let age = wall.duration_since(started_at);
+        let stored_status = stored_status.filter(is_same_container);
+        let age = wall_time.duration_since(started_at);
         let age = Duration::try_from(age).unwrap_or_default();
         let probe_state = |kind| {
             let Some(probe) = probe_spec(container, kind) else {
@@ -209,13 +212,14 @@ impl ProbeTracker {
         probe_state.passed = passed;
         let streak = probe_state.streak;
         if kind == ProbeKind::Readiness && !passed && !self.was_ready {
+            // 1, 2, 4 … seconds. The exponent is limited so that the shift cannot overflow.
             let retry_delay = Duration::from_secs(1 << (streak - 1).min(16));
             probe_state.due = probe_state.due.min(now + retry_delay);
         }
         let required_streak = if passed {
-            threshold_or_default(probe.success_threshold, 1)
+            threshold_or_default(probe.success_threshold, SUCCESS_THRESHOLD_DEFAULT)
         } else {
-            threshold_or_default(probe.failure_threshold, 3)
+            threshold_or_default(probe.failure_threshold, FAILURE_THRESHOLD_DEFAULT)
         };
         if streak >= required_streak {
             match (kind, passed) {

@@ -5,27 +5,28 @@
 
 use std::collections::BTreeMap;
 
-use super::super::bounds::{POD_RENDERED_BYTES_MAX, RENDERED_BYTES_MAX, STEP_BYTES_MAX};
+use super::super::bounds::{BYTES_PER_TICK_MAX, POD_RENDERED_BYTES_MAX, RENDERED_BYTES_MAX};
 use super::super::types::Uid;
 
-/// Counts the rendered bytes of all pods. Invariant: `total_bytes` is the sum of `by_ticket`, and `by_pod` has the sum for
-/// each pod.
+/// Counts the rendered bytes of all pods. Invariant: `total_bytes` is the sum of the bytes in `by_ticket`, and
+/// `bytes_by_pod` has that sum for each pod.
 #[derive(Debug, Default)]
 pub(crate) struct RenderLimiter {
     /// The pod and the rendered bytes of each operation in flight, by ticket (the id of an operation).
     by_ticket: BTreeMap<u64, (Uid, usize)>,
     total_bytes: usize,
-    by_pod: BTreeMap<Uid, usize>,
-    /// Bytes rendered since the last tick. Failed renderings count too, because they also take time.
+    bytes_by_pod: BTreeMap<Uid, usize>,
+    /// The bytes rendered since the last tick (the agent's periodic timer input). Failed renderings count too, because
+    /// they also take time.
     bytes_since_tick: usize,
     /// Something was not rendered in this step because `bytes_since_tick` has reached its limit.
     has_deferred: bool,
 }
 
 impl RenderLimiter {
-    /// Called when the agent begins a step. Only a tick resets `bytes_since_tick`. Other inputs must not reset the
-    /// counter: the outcomes of many operations may arrive together, and the agent then runs one step for each outcome
-    /// without letting Raft run in between.
+    /// Called when the agent begins a step, in which it handles one input. Only a tick resets `bytes_since_tick`. Other
+    /// inputs must not reset the counter: the outcomes of many operations may arrive together, and the agent then runs
+    /// one step for each outcome without letting Raft run in between.
     pub(crate) fn begin_step(&mut self, is_tick: bool) {
         self.has_deferred = false;
         if is_tick {
@@ -40,11 +41,11 @@ impl RenderLimiter {
 
     /// Whether more of this pod may be rendered now. If not, the caller tries again in a later step.
     pub(super) fn may_render(&mut self, uid: &str) -> bool {
-        let pod_bytes = self.by_pod.get(uid).copied().unwrap_or_default();
+        let pod_bytes = self.bytes_by_pod.get(uid).copied().unwrap_or_default();
         if self.total_bytes >= RENDERED_BYTES_MAX || pod_bytes >= POD_RENDERED_BYTES_MAX {
             return false;
         }
-        let may_render = self.bytes_since_tick < STEP_BYTES_MAX;
+        let may_render = self.bytes_since_tick < BYTES_PER_TICK_MAX;
         self.has_deferred |= !may_render;
         may_render
     }
@@ -55,7 +56,7 @@ impl RenderLimiter {
     }
 
     /// Counts `bytes` as held in memory until the operation with this ticket ends.
-    pub(super) fn track(&mut self, ticket: u64, uid: &Uid, bytes: usize) {
+    pub(super) fn hold_bytes(&mut self, ticket: u64, uid: &Uid, bytes: usize) {
         if bytes == 0 {
             return;
         }
@@ -65,7 +66,7 @@ impl RenderLimiter {
             "a ticket should be used only once"
         );
         self.total_bytes += bytes;
-        *self.by_pod.entry(uid.clone()).or_default() += bytes;
+        *self.bytes_by_pod.entry(uid.clone()).or_default() += bytes;
     }
 
     /// Releases the bytes of an operation that has ended.
@@ -74,9 +75,9 @@ impl RenderLimiter {
             return;
         };
         self.total_bytes -= bytes;
-        let pod_bytes = self.by_pod.remove(&uid).unwrap_or_default() - bytes;
+        let pod_bytes = self.bytes_by_pod.remove(&uid).unwrap_or_default() - bytes;
         if pod_bytes > 0 {
-            self.by_pod.insert(uid, pod_bytes);
+            self.bytes_by_pod.insert(uid, pod_bytes);
         }
     }
 }

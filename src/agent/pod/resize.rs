@@ -10,9 +10,9 @@ use super::super::types::{Assignment, Limits};
 use super::{InFlight, Instance, PodState, StepContext};
 use crate::resource::cache::pods::{Requests, pod_level_resources, requests};
 
-/// Why a resize is deferred or infeasible.
+/// Why a resize cannot be applied: it does not fit on the node now (deferred), or it can never fit (infeasible).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PostponedResize {
+pub(crate) struct ResizeObstacle {
     /// `Deferred` or `Infeasible`.
     pub(crate) reason: &'static str,
     pub(crate) message: String,
@@ -36,20 +36,21 @@ impl PodState {
     /// Allocates the pod's requests if they fit on the node. `allocated_to_others` is the total of all other pods.
     pub(crate) fn try_allocate(&mut self, allocated_to_others: Requests, node: &NodeInfo) {
         if let Some(wanted) = self.pending_increase() {
-            self.allocate_or_postpone(reason_to_postpone(wanted, allocated_to_others, node));
+            self.allocate_or_postpone(find_resize_obstacle(wanted, allocated_to_others, node));
         }
     }
 
-    fn allocate_or_postpone(&mut self, refusal: Option<PostponedResize>) {
-        if refusal.is_none() {
+    /// Allocates the pod's requests if `obstacle` is `None`. Otherwise records why the resize must wait.
+    fn allocate_or_postpone(&mut self, obstacle: Option<ResizeObstacle>) {
+        if obstacle.is_none() {
             self.allocated = self.requested;
         }
-        self.postponed_resize = refusal;
+        self.postponed_resize = obstacle;
     }
 
-    /// Computes the total requests of a new definition of the pod. The requests of the first definition are allocated
+    /// Recomputes the pod's total requests from its spec. When the agent first sees a pod, the requests are allocated
     /// without a check, because the scheduler has already checked that the pod fits. The exception is a pod whose
-    /// resize was pending when this agent started: that pod is checked again.
+    /// resize was pending when this agent started: the agent checks again whether that pod fits.
     pub(super) fn update_requests(&mut self, assignment: &Assignment) {
         self.requested = requests(&assignment.pod).ok();
         let spec = assignment.pod.spec.as_ref();
@@ -105,8 +106,8 @@ impl PodState {
             self.pod_level_resources.as_ref(),
         )
         .ok()?;
-        // After a restart of the agent, the runtime may not report a container's limits. A resize cannot remove limits.
-        // So if the definition has no limits, assume that the running container has none either.
+        // After a restart of the agent, the container's current limits may be unknown. If the definition has no limits,
+        // the running container has none either, because a resize cannot remove limits.
         let actual = current.limits.or_else(|| {
             render::limits(None, None)
                 .ok()
@@ -136,11 +137,12 @@ impl PodState {
 
 /// Why `wanted` does not fit on the node in addition to `used`; `None` if it fits. The messages are the same as in the
 /// kubelet.
-fn reason_to_postpone(
+fn find_resize_obstacle(
     wanted: Requests,
     used: Requests,
     node: &NodeInfo,
-) -> Option<PostponedResize> {
+) -> Option<ResizeObstacle> {
+    // For each resource: its name, the wanted amount, the used amount, and the node's capacity.
     let amounts = [
         ("cpu", wanted.cpu_millis, used.cpu_millis, node.cpu_millis),
         (
@@ -154,7 +156,7 @@ fn reason_to_postpone(
         .iter()
         .find(|(_, wanted, _, capacity)| wanted > capacity);
     if let Some((name, wanted, _, capacity)) = infeasible {
-        return Some(PostponedResize {
+        return Some(ResizeObstacle {
             reason: "Infeasible",
             message: format!(
                 "Node didn't have enough capacity: {name}, requested: {wanted}, capacity: {capacity}"
@@ -164,7 +166,7 @@ fn reason_to_postpone(
     let deferred = amounts
         .iter()
         .find(|(_, wanted, used, capacity)| wanted.saturating_add(*used) > *capacity);
-    deferred.map(|(name, wanted, used, capacity)| PostponedResize {
+    deferred.map(|(name, wanted, used, capacity)| ResizeObstacle {
         reason: "Deferred",
         message: format!(
             "Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}"

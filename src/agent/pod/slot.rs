@@ -1,4 +1,5 @@
-//! [`Slot`]: one container of a pod over all its restarts, with its current and previous state and its back-off times.
+//! A [`Slot`] is the state of one container of a pod across all its restarts. Each start of the container is an
+//! [`Instance`]. The slot keeps the current and the previous instance, and the back-off times.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -99,7 +100,7 @@ pub(crate) struct Instance {
     pub(crate) attempt: u32,
     pub(crate) sandbox_id: String,
     pub(crate) spec_hash: String,
-    /// Its limits; `None` if the runtime does not report them.
+    /// The CPU and memory limits; `None` if the runtime does not report them.
     pub(crate) limits: Option<Limits>,
     pub(crate) image: String,
     pub(crate) image_id: String,
@@ -151,17 +152,19 @@ impl Waiting {
 /// One container of a pod. Invariant: `previous`, if any, is an earlier attempt than `current`.
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
-    /// The newest start.
+    /// The newest instance.
     pub(crate) current: Option<Instance>,
-    /// The previous start, which has ended. It is shown in `lastState` and by `kubectl logs --previous`.
+    /// The previous instance, which has ended. It is shown in `lastState` and by `kubectl logs --previous`.
     pub(crate) previous: Option<Instance>,
     /// Why the container has not been started or restarted yet.
     pub(crate) waiting: Option<Waiting>,
     /// The images for the next start that are already on the node. Maps the image's name in the pod to the image's id.
     pub(crate) images: BTreeMap<String, String>,
-    /// Rendering the container has failed. Rendering is not tried again until its inputs change.
+    /// The container's spec could not be computed from the pod's definition. The agent tries again only after the
+    /// definition, or an object that it refers to, has changed.
     pub(crate) has_config_error: bool,
-    /// Tracks the probes and the postStart hook of the newest start; `None` if this agent never saw the container run.
+    /// Tracks the probes and the postStart hook of the newest instance; `None` if this agent never saw the container
+    /// run.
     pub(crate) tracker: Option<ProbeTracker>,
     /// Delays restarts.
     pub(crate) restart_backoff: Backoff,
@@ -210,7 +213,7 @@ impl Slot {
         }
     }
 
-    /// Records the state that the runtime reports for the newest start. Returns an older container to remove, if any.
+    /// Records the state that the runtime reports for the newest instance. Returns an older instance to remove, if any.
     pub(crate) fn on_observed(
         &mut self,
         mut observed: Instance,
@@ -220,16 +223,16 @@ impl Slot {
         let observed_exit = observed.exit().cloned();
         let mut to_remove = None;
         let matches_observed = |c: &Instance| c.id == observed.id && c.attempt == observed.attempt;
-        let is_same_start = self.current.as_ref().is_some_and(matches_observed);
-        if is_same_start && observed.limits.is_none() {
+        let is_same_instance = self.current.as_ref().is_some_and(matches_observed);
+        if is_same_instance && observed.limits.is_none() {
             observed.limits = self.current.as_ref().and_then(|current| current.limits);
         }
-        if !is_same_start && let Some(replaced) = self.current.replace(observed.clone()) {
+        if !is_same_instance && let Some(replaced) = self.current.replace(observed.clone()) {
             to_remove = self.previous.replace(replaced);
         }
         self.current = Some(observed);
         if let Some(exit) = observed_exit
-            && (was_running || !is_same_start)
+            && (was_running || !is_same_instance)
         {
             self.on_ended(&exit, now);
         }
@@ -237,7 +240,7 @@ impl Slot {
     }
 
     /// Called when the runtime no longer has the newest container. Marks the container as exited.
-    pub(crate) fn on_vanished(&mut self, now: Duration, wall: Timestamp) {
+    pub(crate) fn on_vanished(&mut self, now: Duration, wall_time: Timestamp) {
         let Some(current) = &mut self.current else {
             return;
         };
@@ -246,7 +249,7 @@ impl Slot {
             ContainerState::Created => None,
             ContainerState::Exited(_) => return,
         };
-        let exit = unknown_exit(started_at, wall);
+        let exit = unknown_exit(started_at, wall_time);
         current.state = ContainerState::Exited(exit.clone());
         self.on_ended(&exit, now);
     }
@@ -260,7 +263,7 @@ impl Slot {
         self.waiting = None;
     }
 
-    /// Records a new start. If the start failed, the state of `instance` is `Exited`. Returns an older container to
+    /// Records a new start. If the start failed, the state of `instance` is `Exited`. Returns an older instance to
     /// remove, if any.
     pub(crate) fn on_started(&mut self, instance: Instance, now: Duration) -> Option<Instance> {
         if self.exit().is_some() {
@@ -282,7 +285,7 @@ impl Slot {
         status: &ContainerStatus,
         spec_hash: String,
         now: Duration,
-        wall: Timestamp,
+        wall_time: Timestamp,
     ) {
         let state = status.state.clone().unwrap_or_default();
         let last_state = status.last_state.clone().unwrap_or_default();
@@ -294,12 +297,12 @@ impl Slot {
                     .started_at
                     .map(|t| t.0)
                     .filter(|t| *t != Timestamp::UNIX_EPOCH),
-                finished_at: terminated.finished_at.map_or(wall, |t| t.0),
+                finished_at: terminated.finished_at.map_or(wall_time, |t| t.0),
                 reason: terminated.reason,
                 message: terminated.message.unwrap_or_default(),
             }
         } else if let Some(running) = state.running {
-            unknown_exit(running.started_at.map(|t| t.0), wall)
+            unknown_exit(running.started_at.map(|t| t.0), wall_time)
         } else {
             return;
         };
@@ -318,11 +321,11 @@ impl Slot {
     }
 }
 
-fn unknown_exit(started_at: Option<Timestamp>, wall: Timestamp) -> Exit {
+fn unknown_exit(started_at: Option<Timestamp>, wall_time: Timestamp) -> Exit {
     Exit {
         code: EXIT_CODE_UNKNOWN,
         started_at,
-        finished_at: wall,
+        finished_at: wall_time,
         reason: Some("ContainerStatusUnknown".to_owned()),
         message: "The container could not be located".to_owned(),
     }

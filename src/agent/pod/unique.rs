@@ -32,9 +32,9 @@ impl PodState {
         self.leased_until = self.leased_until.max(Some(until));
     }
 
-    /// Called when the leader assigns the pod to this node. If the lease has expired, another node may have run the pod
-    /// in the meantime, so `ran_nowhere_else` is cleared. `never_ran` means that no other node can ever have run the
-    /// pod. In that case `ran_nowhere_else` is set.
+    /// Called when the leader assigns the pod to this node. Updates `ran_nowhere_else`, which records that no other
+    /// node can have run the pod. An expired lease clears it, because another node may have run the pod in the
+    /// meantime. `never_ran` sets it: the leader knows that no other node has ever run the pod.
     pub(crate) fn on_assigned(&mut self, unique: bool, never_ran: bool, now: Duration) {
         self.pod.unique = unique;
         let has_lease = self.has_lease(now);
@@ -46,17 +46,19 @@ impl PodState {
 
     /// Whether no other node can be running the pod. Only then may this node start the pod or report it as gone.
     pub(super) fn has_exclusive_lease(&self, step: &StepContext<'_>) -> bool {
-        !self.pod.unique || self.has_lease(step.now) && (self.ran_nowhere_else || step.may_start)
+        !self.pod.unique
+            || self.has_lease(step.now) && (self.ran_nowhere_else || step.may_start_unique)
     }
 
-    /// Whether a queued start may still begin: the pod has held its lease since the start was planned.
+    /// Whether a queued operation may still start a process of the pod. This requires that the lease has lasted without
+    /// a gap since the operation was planned.
     pub(crate) fn may_still_start(&self, now: Duration) -> bool {
         !self.pod.unique || self.has_lease(now) && self.ran_nowhere_else
     }
 
-    /// Kills the pod's containers, because the lease has ended. Also removes the sandbox, so that a container that is
-    /// just being started fails to start.
-    pub(super) fn kill_unleased(&mut self, step: &mut StepContext<'_>) {
+    /// Kills the pod's containers, because the lease has ended. Also removes the sandbox, so that any container start
+    /// that is in progress fails.
+    pub(super) fn kill_without_lease(&mut self, step: &mut StepContext<'_>) {
         if self.leased_until.is_some() {
             self.ran_nowhere_else = false;
         }
@@ -96,7 +98,7 @@ impl PodState {
         }
     }
 
-    /// Sets the waiting reason of each container that does not run to [`WAITING_FOR_LEASE`].
+    /// Sets [`WAITING_FOR_LEASE`] as the waiting reason of each container that is not running.
     pub(super) fn wait_for_lease(&mut self, assignment: &Assignment) {
         for container in render::main_containers(assignment) {
             let slot = self.slots.entry(container.name.clone()).or_default();

@@ -1,5 +1,5 @@
 //! Watches a pod's running containers: runs their probes when they are due, runs their hooks, and stops a container
-//! whose probe or postStart hook has failed.
+//! whose probe or postStart hook has failed. A [`Slot`] is the agent's state for one container of the pod.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use super::probes::{Fault, ProbeTracker, probe_spec};
 use super::{InFlight, Instance, PodState, Slot, StepContext, should_restart};
 
 /// The timeout of a probe that sets no `timeoutSeconds` (Kubernetes' default).
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 /// The longest message of an Event, in bytes (Kubernetes' `NoteLengthLimit`). Messages are truncated to this length,
 /// because a probe's command may print 10 KB.
-const NOTE_BYTES_MAX: usize = 1_024;
+const EVENT_MESSAGE_BYTES_MAX: usize = 1_024;
 
 fn post_start_hook(container: &Container) -> Option<&LifecycleHandler> {
     container.lifecycle.as_ref()?.post_start.as_ref()
@@ -92,7 +92,7 @@ impl PodState {
                     .clone()
                     .find(|status| status.name == container.name);
                 let tracker =
-                    ProbeTracker::new(id, container, stored, *started_at, step.now, step.wall);
+                    ProbeTracker::new(id, container, stored, *started_at, step.now, step.wall_time);
                 slot.tracker = Some(tracker);
             }
             let Some(tracker) = slot
@@ -116,43 +116,46 @@ impl PodState {
                         id: id.clone(),
                         kind,
                         at,
-                        timeout: timeout.map_or(TIMEOUT_DEFAULT, Duration::from_secs),
+                        timeout: timeout.map_or(PROBE_TIMEOUT_DEFAULT, Duration::from_secs),
                         check,
                     }))),
                     Err(reason) => {
                         let verdict = Verdict::Errored(reason);
                         tracker.on_probed(container, kind, &verdict, step.now);
-                        self.notes.extend(probe_note(kind, &verdict, 1));
+                        self.pending_events.extend(probe_event(kind, &verdict, 1));
                     }
                 }
             }
         }
     }
 
-    /// Records a probe's result. Returns whether the pod's state changed.
+    /// Records a probe's result. Returns whether the pod's state changed or an Event must be written.
     pub(crate) fn on_probed(
         &mut self,
-        probing: &PlannedProbe,
+        planned_probe: &PlannedProbe,
         verdict: &Verdict,
         now: Duration,
     ) -> bool {
         let Some(assignment) = &self.desired else {
             return false;
         };
-        let container =
-            probed_containers(assignment).find(|container| container.name == probing.container);
-        let slot = self.slots.get_mut(&probing.container);
+        let container = probed_containers(assignment)
+            .find(|container| container.name == planned_probe.container);
+        let slot = self.slots.get_mut(&planned_probe.container);
         let tracker = slot.and_then(|slot| slot.tracker.as_mut());
-        let tracker = tracker.filter(|tracker| tracker.id == probing.id);
+        let tracker = tracker.filter(|tracker| tracker.id == planned_probe.id);
         let Some((container, tracker)) = container.zip(tracker) else {
             return false;
         };
         let state =
             |tracker: &ProbeTracker| (tracker.started, tracker.is_ready(container), tracker.fault);
         let (before, fault_before) = (state(tracker), tracker.fault);
-        let streak = tracker.on_probed(container, probing.kind, verdict, now);
-        self.notes
-            .extend(probe_note(probing.kind, verdict, streak.unwrap_or(1)));
+        let streak = tracker.on_probed(container, planned_probe.kind, verdict, now);
+        self.pending_events.extend(probe_event(
+            planned_probe.kind,
+            verdict,
+            streak.unwrap_or(1),
+        ));
         let after = state(tracker);
         if tracker.fault != fault_before {
             let name = &container.name;
@@ -162,12 +165,12 @@ impl PodState {
             } else {
                 ""
             };
-            let kind = probing.kind.name().to_lowercase();
+            let kind = planned_probe.kind.name().to_lowercase();
             let message = format!("Container {name} failed {kind} probe{suffix}");
             let is_warning = false;
-            self.notes.push((is_warning, "Killing", message));
+            self.pending_events.push((is_warning, "Killing", message));
         }
-        before != after || !self.notes.is_empty()
+        before != after || !self.pending_events.is_empty()
     }
 
     /// Maintains a running container: applies new limits, runs the postStart hook, and stops the container if a probe
@@ -175,7 +178,7 @@ impl PodState {
     ///
     /// Returns whether the next container may start. The kubelet starts containers one by one, and some pods use a
     /// postStart hook to delay their other containers.
-    pub(super) fn maintain(
+    pub(super) fn maintain_running_container(
         &mut self,
         assignment: &Assignment,
         container: &Container,
@@ -202,12 +205,12 @@ impl PodState {
         let Some(hook) = post_start_hook(container).filter(|_| !tracker.post_start_done) else {
             return true;
         };
-        let entry = InFlight::Hook(container.name.clone(), id.clone());
-        if !self.is_in_flight(&entry) {
+        let in_flight_hook = InFlight::Hook(container.name.clone(), id.clone());
+        if !self.is_in_flight(&in_flight_hook) {
             match render::hook(&self.context(assignment, step.node), container, hook) {
                 Ok(check) => {
                     let check = Box::new(check);
-                    self.perform(entry, Operation::RunHook { id, check }, step);
+                    self.perform(in_flight_hook, Operation::RunHook { id, check }, step);
                 }
                 Err(reason) => self.on_hook_ended(&container.name, &id, Some(&reason)),
             }
@@ -228,7 +231,7 @@ impl PodState {
                 tracker.fault = Some(Fault::PostStart);
                 let message = format!("PostStartHook failed: {reason}");
                 let is_warning = true;
-                self.notes
+                self.pending_events
                     .push((is_warning, "FailedPostStartHook", message));
             }
         }
@@ -254,14 +257,14 @@ impl PodState {
         check.ok().map(Box::new)
     }
 
-    /// Turns each pending note into an action that writes the note as a Kubernetes Event.
+    /// Adds an action to `actions` for each Kubernetes Event that has not been written yet.
     pub(crate) fn emit_events(&mut self, actions: &mut Vec<Action>) {
-        for (is_warning, reason, message) in std::mem::take(&mut self.notes) {
+        for (is_warning, reason, message) in std::mem::take(&mut self.pending_events) {
             actions.push(Action::WriteEvent(Box::new(EventContent {
                 pod: self.pod.clone(),
                 is_warning,
                 reason,
-                message: render::truncated(&message, NOTE_BYTES_MAX),
+                message: render::truncated(&message, EVENT_MESSAGE_BYTES_MAX),
             })));
         }
     }
@@ -273,10 +276,10 @@ fn probed_containers(assignment: &Assignment) -> impl Iterator<Item = &Container
     init.chain(render::main_containers(assignment))
 }
 
-/// The note (the content of an Event) for a probe's result. `streak` is how often the result has come in a row. Only
-/// the first, second, fourth, eighth … failure is reported. Kubernetes has a similar limit: it counts repeated Events
-/// instead of storing each one.
-fn probe_note(kind: ProbeKind, verdict: &Verdict, streak: u32) -> Option<super::PendingNote> {
+/// The Event for a probe's result, if any. `streak` is how many times in a row the probe has had this result. Only the
+/// first, second, fourth, eighth … failure is reported. Similarly, Kubernetes counts repeated Events instead of storing
+/// each one.
+fn probe_event(kind: ProbeKind, verdict: &Verdict, streak: u32) -> Option<super::PendingEvent> {
     let kind = kind.name();
     let (reason, text) = match verdict {
         Verdict::Succeeded => return None,

@@ -21,8 +21,8 @@ pub fn probe(context: &Context<'_>, container: &Container, probe: &Probe) -> Res
     if let Some(exec) = &probe.exec {
         return Ok(Check::Exec(exec.command.clone().unwrap_or_default()));
     }
-    if let Some(get) = &probe.http_get {
-        return http_check(context, container, get, PROBE_USER_AGENT);
+    if let Some(http_get) = &probe.http_get {
+        return http_check(context, container, http_get, PROBE_USER_AGENT);
     }
     if let Some(socket) = &probe.tcp_socket {
         return tcp_check(context, container, socket);
@@ -49,8 +49,8 @@ pub fn hook(
     if let Some(exec) = &hook.exec {
         return Ok(Check::Exec(exec.command.clone().unwrap_or_default()));
     }
-    if let Some(get) = &hook.http_get {
-        return http_check(context, container, get, HOOK_USER_AGENT);
+    if let Some(http_get) = &hook.http_get {
+        return http_check(context, container, http_get, HOOK_USER_AGENT);
     }
     if let Some(sleep) = &hook.sleep {
         let seconds = u64::try_from(sleep.seconds).unwrap_or_default();
@@ -60,7 +60,7 @@ pub fn hook(
     Err("invalid handler: only exec, httpGet and sleep can be run".to_owned())
 }
 
-/// The default host of a pod's probes.
+/// The pod's first address. A probe or a hook connects to this address if it names no host.
 fn pod_ip(context: &Context<'_>) -> String {
     context.pod_ips().into_iter().next().unwrap_or_default()
 }
@@ -80,20 +80,20 @@ fn tcp_check(
 fn http_check(
     context: &Context<'_>,
     container: &Container,
-    get: &HTTPGetAction,
+    http_get: &HTTPGetAction,
     user_agent: &'static str,
 ) -> Result<Check, String> {
-    let host = get.host.clone().filter(|host| !host.is_empty());
+    let host = http_get.host.clone().filter(|host| !host.is_empty());
     let host = host.unwrap_or_else(|| pod_ip(context));
     let host = match host.parse::<Ipv6Addr>() {
         Ok(address) => format!("[{address}]"),
         Err(_) => host,
     };
-    let scheme = get.scheme.as_deref().unwrap_or("HTTP").to_lowercase();
-    let port = resolve_port(&get.port, container)?;
-    let path = get.path.as_deref().unwrap_or_default();
+    let scheme = http_get.scheme.as_deref().unwrap_or("HTTP").to_lowercase();
+    let port = resolve_port(&http_get.port, container)?;
+    let path = http_get.path.as_deref().unwrap_or_default();
     let slash = if path.starts_with('/') { "" } else { "/" };
-    let headers = get.http_headers.iter().flatten();
+    let headers = http_get.http_headers.iter().flatten();
     Ok(Check::Http(HttpCheck {
         url: format!("{scheme}://{host}:{port}{slash}{path}"),
         headers: headers

@@ -49,7 +49,7 @@ pub fn is_sidecar(init: &Container) -> bool {
     init.restart_policy.as_deref() == Some("Always")
 }
 
-/// Renders the sandbox of a pod.
+/// Renders the sandbox of a pod. `attempt` is 0 for the pod's first sandbox, 1 for its replacement, and so on.
 pub fn sandbox(context: &Context<'_>, pod: &PodRef, attempt: u32) -> SandboxSpec {
     let spec = context.spec();
     let host_network = spec.host_network == Some(true);
@@ -95,8 +95,8 @@ pub fn sandbox(context: &Context<'_>, pod: &PodRef, attempt: u32) -> SandboxSpec
     }
 }
 
-/// The pod's sysctls, with dotted names. If the first separator in a name is a slash, slashes and dots are swapped:
-/// `net/ipv4/a.b` becomes `net.ipv4.a/b`.
+/// The pod's sysctls, with dots as the separators in their names. If the first separator in a name is a slash, slashes
+/// and dots are swapped: `net/ipv4/a.b` becomes `net.ipv4.a/b`.
 fn sysctls(spec: &PodSpec) -> BTreeMap<String, String> {
     let security = spec.security_context.iter();
     let all = security.flat_map(|security| security.sysctls.iter().flatten());
@@ -125,9 +125,9 @@ fn domain(spec: &PodSpec, namespace: &str) -> String {
     subdomain.map(full).unwrap_or_default()
 }
 
-/// Whether the pod gets its own user namespace. `hostUsers` decides. If `hostUsers` is unset, the pod gets a user
-/// namespace unless it needs the host's users. This differs from Kubernetes, where a pod without `hostUsers` never gets
-/// a user namespace.
+/// Chooses the pod's user namespace from `hostUsers`. If `hostUsers` is unset, the pod gets its own user namespace
+/// unless it needs the host's (see [`needs_host_users`]). This differs from Kubernetes, where a pod without `hostUsers`
+/// never gets a user namespace.
 fn user_namespace(spec: &PodSpec) -> UserNamespaceMode {
     match spec.host_users {
         Some(false) => UserNamespaceMode::Own,
@@ -190,7 +190,8 @@ fn port_mapping(port: &ContainerPort) -> Option<PortMapping> {
     })
 }
 
-/// Renders a container, or says why that is impossible now. Also returns how many bytes were rendered.
+/// Renders a container, or says why that is impossible now. Also returns how many bytes were rendered, so that the
+/// agent can limit its work per step.
 pub fn container(
     context: &Context<'_>,
     pod: &PodRef,
@@ -200,7 +201,7 @@ pub fn container(
 ) -> (Result<ContainerSpec, ConfigError>, usize) {
     let mut budget = env::Budget::default();
     let result = render_with_budget(&mut budget, context, pod, sandbox_id, container, attempt);
-    (result, budget.rendered())
+    (result, budget.rendered_bytes())
 }
 
 fn render_with_budget(
@@ -310,11 +311,16 @@ fn message_path(container: &Container) -> Option<String> {
 }
 
 /// The user as `uid[:gid]` or `:gid`. The container's own settings override the pod's.
-fn user(context: &Context<'_>, own: &SecurityContext) -> Result<Option<String>, ConfigError> {
+fn user(
+    context: &Context<'_>,
+    container_security: &SecurityContext,
+) -> Result<Option<String>, ConfigError> {
     let pod = context.spec().security_context.as_ref();
-    let user = own.run_as_user.or_else(|| pod?.run_as_user);
-    let group = own.run_as_group.or_else(|| pod?.run_as_group);
-    if must_run_as_non_root(context, own) && user == Some(0) {
+    let user = container_security.run_as_user.or_else(|| pod?.run_as_user);
+    let group = container_security
+        .run_as_group
+        .or_else(|| pod?.run_as_group);
+    if must_run_as_non_root(context, container_security) && user == Some(0) {
         return Err(ConfigError::RunsAsRoot);
     }
     Ok(match (user, group) {
@@ -325,27 +331,29 @@ fn user(context: &Context<'_>, own: &SecurityContext) -> Result<Option<String>, 
     })
 }
 
-fn must_run_as_non_root(context: &Context<'_>, own: &SecurityContext) -> bool {
+fn must_run_as_non_root(context: &Context<'_>, container_security: &SecurityContext) -> bool {
     let pod = context.spec().security_context.as_ref();
-    let setting = own.run_as_non_root.or_else(|| pod?.run_as_non_root);
+    let setting = container_security
+        .run_as_non_root
+        .or_else(|| pod?.run_as_non_root);
     setting == Some(true)
 }
 
-/// A container's limits. `own` is the container's resources, and `pod_level` is the pod's `spec.resources`. A container
+/// A container's limits. `container_level` is the container's resources, and `pod_level` is the pod's `spec.resources`. A container
 /// without its own limits may use as much as the whole pod.
 pub fn limits(
-    own: Option<&ResourceRequirements>,
+    container_level: Option<&ResourceRequirements>,
     pod_level: Option<&ResourceRequirements>,
 ) -> Result<Limits, ConfigError> {
-    let own = convert_resources(own)?;
+    let container_level = convert_resources(container_level)?;
     let shared = pod_level
         .map(|pod_level| convert_resources(Some(pod_level)))
         .transpose()?;
     let pod_level = shared.unwrap_or_default();
     Ok(Limits {
-        cpu_shares: own.cpu_shares,
-        cpu_quota_us: own.cpu_quota_us.or(pod_level.cpu_quota_us),
-        memory_bytes: own.memory_bytes.or(pod_level.memory_bytes),
+        cpu_shares: container_level.cpu_shares,
+        cpu_quota_us: container_level.cpu_quota_us.or(pod_level.cpu_quota_us),
+        memory_bytes: container_level.memory_bytes.or(pod_level.memory_bytes),
         shared,
     })
 }
@@ -382,12 +390,13 @@ mod tests {
     fn a_pod_gets_a_user_namespace_unless_it_needs_the_users_of_the_host() {
         use UserNamespaceMode::{Host, Own, OwnIfPossible};
         let with_pod_security = |security| json!({"securityContext": security});
-        let with_container =
+        let with_container_security =
             |list: &str, security| json!({list: [{"name": "c", "securityContext": security}]});
-        let main = |security| with_container("containers", security);
-        let with_capability = || main(json!({"capabilities": {"add": ["NET_ADMIN"]}}));
-        let mut explicit_namespace = with_capability();
-        explicit_namespace["hostUsers"] = json!(false);
+        let with_main_security = |security| with_container_security("containers", security);
+        let with_capability =
+            || with_main_security(json!({"capabilities": {"add": ["NET_ADMIN"]}}));
+        let mut with_capability_and_own_users = with_capability();
+        with_capability_and_own_users["hostUsers"] = json!(false);
         let volume = json!({"name": "v", "hostPath": {"path": "/"}});
         for (spec, expected) in [
             (json!({}), OwnIfPossible),
@@ -396,9 +405,12 @@ mod tests {
                 with_pod_security(json!({"runAsUser": 65_535})),
                 OwnIfPossible,
             ),
-            (main(json!({"capabilities": {"add": []}})), OwnIfPossible),
+            (
+                with_main_security(json!({"capabilities": {"add": []}})),
+                OwnIfPossible,
+            ),
             (json!({"hostUsers": false}), Own),
-            (explicit_namespace, Own),
+            (with_capability_and_own_users, Own),
             (json!({"hostUsers": true}), Host),
             (json!({"hostNetwork": true}), Host),
             (json!({"hostPID": true}), Host),
@@ -412,10 +424,10 @@ mod tests {
                 Host,
             ),
             (with_capability(), Host),
-            (main(json!({"runAsUser": 65_536})), Host),
-            (main(json!({"runAsGroup": 65_536})), Host),
+            (with_main_security(json!({"runAsUser": 65_536})), Host),
+            (with_main_security(json!({"runAsGroup": 65_536})), Host),
             (
-                with_container("initContainers", json!({"privileged": true})),
+                with_container_security("initContainers", json!({"privileged": true})),
                 Host,
             ),
         ] {
@@ -434,9 +446,9 @@ mod tests {
         });
         let pod: Pod = serde_json::from_value(pod).unwrap();
         let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-        let is_unconfined_by_container: Vec<_> = containers
+        let unconfined_flags: Vec<_> = containers
             .map(|item| is_app_armor_unconfined(&pod, item))
             .collect();
-        assert_eq!(is_unconfined_by_container, [true, false, false]);
+        assert_eq!(unconfined_flags, [true, false, false]);
     }
 }

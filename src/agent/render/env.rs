@@ -44,38 +44,39 @@ pub(super) fn environment(
 #[derive(Debug)]
 pub(super) struct Budget {
     remaining_bytes: usize,
-    /// Bytes rendered so far.
-    rendered: usize,
+    /// Measures the work that rendering has taken so far. The agent limits this work per step.
+    rendered_bytes: usize,
 }
 
 impl Default for Budget {
     fn default() -> Self {
         Self {
             remaining_bytes: PROGRAM_BYTES_MAX,
-            rendered: 0,
+            rendered_bytes: 0,
         }
     }
 }
 
 impl Budget {
-    /// The number of bytes rendered so far, including those that did not fit.
-    pub(super) fn rendered(&self) -> usize {
-        self.rendered
+    /// The number of bytes rendered so far, including the bytes of a string that exceeded a limit.
+    pub(super) fn rendered_bytes(&self) -> usize {
+        self.rendered_bytes
     }
 
     /// Counts rendered bytes that are neither arguments nor variables, such as mounts. They do not reduce
     /// `remaining_bytes`.
-    pub(super) fn count_work(&mut self, bytes: usize) {
-        self.rendered += bytes;
+    pub(super) fn count_other_bytes(&mut self, bytes: usize) {
+        self.rendered_bytes += bytes;
     }
 
-    /// Counts a string whose length is `bytes`, without the final zero byte. `description` names the string in errors.
+    /// Counts one argument or variable. `bytes` is its length without the final zero byte. `description` names the
+    /// string in errors.
     fn count_string(
         &mut self,
         bytes: usize,
         description: fmt::Arguments<'_>,
     ) -> Result<(), ConfigError> {
-        self.rendered += bytes + STRING_WORK_BYTES;
+        self.rendered_bytes += bytes + STRING_WORK_BYTES;
         if bytes >= STRING_BYTES_MAX {
             return Err(ConfigError::StringTooLong(description.to_string()));
         }
@@ -83,10 +84,10 @@ impl Budget {
     }
 
     /// Counts a key of a ConfigMap's `binaryData`. Such a key is skipped, because a variable cannot hold binary data.
-    /// Skipping takes time too: a ConfigMap may have tens of thousands of binary keys, and a pod may refer to the
-    /// ConfigMap thousands of times.
-    fn count_skipped(&mut self, key: &str) -> Result<(), ConfigError> {
-        self.rendered += POINTER_BYTES;
+    /// The key still counts, because skipping takes time: a ConfigMap may have tens of thousands of binary keys, and a
+    /// pod may refer to the ConfigMap thousands of times.
+    fn count_binary_key(&mut self, key: &str) -> Result<(), ConfigError> {
+        self.rendered_bytes += POINTER_BYTES;
         self.subtract(POINTER_BYTES, format_args!("binary key {key:?}"))
     }
 
@@ -149,7 +150,7 @@ impl Environment {
         let prefix = source.prefix.as_deref().unwrap_or_default();
         let mut add = |pair: Pair<'_>| {
             if !pair.is_valid_in_env {
-                return budget.count_skipped(pair.key);
+                return budget.count_binary_key(pair.key);
             }
             let name = format!("{prefix}{}", pair.key);
             // Kubernetes skips keys that are not valid as a variable's name.
@@ -192,7 +193,7 @@ impl Environment {
     }
 }
 
-/// A variable's value; `None` if an optional reference does not exist.
+/// A variable's value; `None` if it comes from an optional ConfigMap, Secret or key that does not exist.
 fn variable_value(
     context: &Context<'_>,
     container: &Container,
@@ -216,11 +217,11 @@ fn referenced_value(
 ) -> Result<Option<String>, ConfigError> {
     if let Some(reference) = &source.config_map_key_ref {
         let value = context.config_map_key(&reference.name, &reference.key);
-        return text_or_none_if_optional(value, reference.optional);
+        return lookup_to_text(value, reference.optional);
     }
     if let Some(reference) = &source.secret_key_ref {
         let value = context.secret_key(&reference.name, &reference.key);
-        return text_or_none_if_optional(value, reference.optional);
+        return lookup_to_text(value, reference.optional);
     }
     if let Some(reference) = &source.field_ref {
         return field::field(context, &reference.field_path).map(Some);
@@ -231,7 +232,8 @@ fn referenced_value(
     Ok(Some(String::new()))
 }
 
-fn text_or_none_if_optional(
+/// Converts the result of a lookup to text. A failed lookup becomes `None` if the reference is `optional`.
+fn lookup_to_text(
     value: Result<Vec<u8>, ConfigError>,
     optional: Option<bool>,
 ) -> Result<Option<String>, ConfigError> {

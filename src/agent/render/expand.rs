@@ -17,17 +17,17 @@ pub fn expand(
         let fits = output.len() + piece.len() <= bytes_max;
         fits.then(|| output.push_str(piece))
     };
-    // A variable cannot end after the last `)`, so the text after that position is not searched for variables.
+    // No variable can begin after the last `)`. Without this position, each `$(` there would cause a search for `)`.
     let last_closing_bracket = input.rfind(')').unwrap_or_default();
     let mut rest = input;
     while let Some(at) = rest.find('$') {
         append(&rest[..at])?;
         rest = &rest[at + 1..];
-        let has_closing_bracket = input.len() - rest.len() < last_closing_bracket;
+        let is_before_last_bracket = input.len() - rest.len() < last_closing_bracket;
         if let Some(after) = rest.strip_prefix('$') {
             append("$")?;
             rest = after;
-        } else if has_closing_bracket
+        } else if is_before_last_bracket
             && let Some((name, after)) = rest.strip_prefix('(').and_then(|t| t.split_once(')'))
         {
             match variables.get(name) {

@@ -46,7 +46,7 @@ fn split_subscript(path: &str) -> Option<(&str, &str)> {
     Some((base, key))
 }
 
-/// Lines of `key="value"`. Common characters are escaped as in Go.
+/// Formats one `key="value"` line per pair. Quotes, backslashes and line breaks in values are escaped as in Go.
 fn key_value_lines<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> String {
     let lines: Vec<String> = pairs
         .map(|(key, value)| format!("{key}={value:?}"))
@@ -55,7 +55,7 @@ fn key_value_lines<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) ->
 }
 
 /// The value of a `resourceFieldRef`. If the container sets no limit, the pod-level limit is used. If the pod sets no
-/// limit either, the node's capacity is used.
+/// limit either, the node's capacity is used. `current_container` is used if `selector` names no container.
 pub(super) fn resource(
     context: &Context<'_>,
     current_container: Option<&Container>,
@@ -77,7 +77,7 @@ pub(super) fn resource(
             .cloned()
     };
     let request = |name: &str| resources.and_then(|r| r.requests.as_ref()?.get(name).cloned());
-    let (kind, name) = selector
+    let (limits_or_requests, name) = selector
         .resource
         .split_once('.')
         .ok_or_else(|| ConfigError::UnsupportedField(selector.resource.clone()))?;
@@ -87,7 +87,7 @@ pub(super) fn resource(
         "ephemeral-storage" => ApiQuantity("0".to_owned()),
         _ => return Err(ConfigError::UnsupportedField(selector.resource.clone())),
     };
-    let value = match kind {
+    let value = match limits_or_requests {
         "limits" => limit(name)
             .or_else(|| pod_level_limit(name))
             .unwrap_or(capacity),

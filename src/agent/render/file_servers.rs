@@ -1,5 +1,6 @@
-//! Volumes on file servers: NFS volumes, and PersistentVolumes for the drivers csi-driver-nfs and csi-driver-smb. The
-//! fields of a volume mean the same as in those drivers. No driver is needed, because the kernel mounts the volumes.
+//! Volumes on file servers: NFS volumes, and PersistentVolumes for the drivers csi-driver-nfs and csi-driver-smb. A
+//! volume's fields mean the same as in those drivers, but the drivers need not be installed: the kernel mounts the
+//! volumes.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +32,7 @@ pub(super) fn csi(
     group: Option<u32>,
 ) -> Result<Option<VolumeContent>, ConfigError> {
     let attributes = source.volume_attributes.iter().flatten();
-    // The drivers treat these names as case-insensitive.
+    // The drivers treat attribute names as case-insensitive.
     let attributes: BTreeMap<String, &String> = attributes
         .map(|(name, value)| (name.to_lowercase(), value))
         .collect();
@@ -91,7 +92,8 @@ fn with_group(mut options: Vec<String>, group: Option<u32>) -> Vec<String> {
     options
 }
 
-/// The login from the Secret in `nodeStageSecretRef`. The leader adds the login to the volume's attributes.
+/// The login from the Secret in `nodeStageSecretRef`. It is read from the volume's attributes, because the leader has
+/// copied it there from the Secret.
 fn login(source: &CSIPersistentVolumeSource) -> Result<Option<Login>, ConfigError> {
     let Some(secret) = &source.node_stage_secret_ref else {
         return Ok(None);
@@ -119,6 +121,7 @@ mod tests {
 
     use super::*;
 
+    /// Renders a read-only CSI volume as one line of text. For an unknown driver, the error is `"None"`.
     fn render(driver: &str, attributes: serde_json::Value) -> Result<String, String> {
         let source = serde_json::from_value(json!({
             "driver": driver, "volumeHandle": "any", "volumeAttributes": attributes, "readOnly": true,
@@ -166,6 +169,6 @@ mod tests {
                 .unwrap_err()
                 .contains("source")
         );
-        assert_eq!(render("another", json!({})).unwrap_err(), "None");
+        assert_eq!(render("unknown-driver", json!({})).unwrap_err(), "None");
     }
 }

@@ -1,7 +1,7 @@
 //! Renders a pod's definition into what a container runtime needs: a sandbox, containers with their environment, and
 //! the files of volumes.
 //!
-//! Rendering is pure: the same assignment, node and addresses give the same result. As in Kubernetes, missing
+//! Rendering is pure: the result depends only on the [`Context`]. As in Kubernetes, missing
 //! `optional` references and unknown `$(VAR)`s are ignored. A problem that prevents a container from starting is
 //! returned as a [`ConfigError`].
 
@@ -42,9 +42,9 @@ pub struct NodeInfo {
     pub name: String,
     /// Its addresses, the preferred one first.
     pub addresses: Vec<IpAddr>,
-    /// CPU that pods may use, millicores.
+    /// The CPU that pods may use, in millicores.
     pub cpu_millis: u64,
-    /// Memory that pods may use, bytes.
+    /// The memory that pods may use, in bytes.
     pub memory_bytes: u64,
     /// The maximum number of pods on the node.
     pub pods_max: u64,
@@ -54,7 +54,7 @@ pub struct NodeInfo {
     pub services: ServiceLinks,
 }
 
-/// What a pod is rendered from.
+/// The inputs for rendering a pod.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
     /// The pod and the objects that it refers to.
@@ -100,7 +100,7 @@ pub enum ConfigError {
     /// A path leads out of its volume.
     #[error("path {0:?} must stay inside its volume")]
     Path(String),
-    /// A path has too many parts.
+    /// A path has too many components.
     #[error("path {0:?} has more than {PATH_PARTS_MAX} parts")]
     PathTooDeep(String),
     /// `hostPath.type` is unknown.
@@ -161,7 +161,7 @@ pub fn check_handler(context: &Context<'_>) -> Result<(), ConfigError> {
     let Some(class) = &context.spec().runtime_class_name else {
         return Ok(());
     };
-    let Some(handler) = context.tokens()?.get(HANDLER_KEY) else {
+    let Some(handler) = context.node_generated_data()?.get(HANDLER_KEY) else {
         return Err(ConfigError::Missing {
             kind: "RuntimeClass",
             name: class.clone(),
@@ -186,8 +186,8 @@ pub(super) fn truncated(text: &str, bytes_max: usize) -> String {
     text[..end].to_owned()
 }
 
-/// Whether two versions of a pod render to the same result. A change of the status, for example, does not matter,
-/// because rendering does not read status fields from the pod (see [`field`]).
+/// Whether two versions of a pod render to the same result. The pod's status is not compared. Even fields such as
+/// `status.podIP` are taken from the [`Context`], not from the pod (see [`field`]).
 pub fn renders_the_same(one: &Assignment, other: &Assignment) -> bool {
     let (a, b) = (&one.pod.metadata, &other.pod.metadata);
     one.pod.spec == other.pod.spec
@@ -255,8 +255,8 @@ impl<'a> Context<'a> {
     }
 
     /// The data that this node provides for the pod: ServiceAccount tokens, certificates, trust bundles and the
-    /// RuntimeClass handler.
-    fn tokens(&self) -> Result<&'a Data, ConfigError> {
+    /// RuntimeClass handler. The data is stored among the pod's Secrets, under the reserved name [`TOKENS`].
+    fn node_generated_data(&self) -> Result<&'a Data, ConfigError> {
         let found = self.assignment.secrets.get(TOKENS);
         found.map(|data| &**data).ok_or(ConfigError::TokensNotReady)
     }

@@ -14,9 +14,9 @@ const BEST_EFFORT_SCORE: i32 = 1_000;
 /// Pods of this priority class are treated like `Guaranteed` pods, as in Kubernetes.
 const CRITICAL_PRIORITY_CLASS: &str = "system-node-critical";
 
-/// The `oom_score_adj` of a container. The kernel adds the container's memory usage, in thousandths of the machine's
-/// memory, to this value. As a result, all burstable containers that use exactly their requested memory get about the
-/// same final score.
+/// The `oom_score_adj` of a container. For a `Burstable` pod, this is 1,000 minus the memory request, in thousandths of
+/// the machine's memory. The kernel adds the memory usage in the same unit. Containers that use exactly their requested
+/// memory therefore all get about the same final score.
 pub(super) fn oom_score(context: &Context<'_>, container: &Container) -> i32 {
     let spec = context.spec();
     let status = context.assignment.pod.status.as_ref();
@@ -29,12 +29,13 @@ pub(super) fn oom_score(context: &Context<'_>, container: &Container) -> i32 {
         return BEST_EFFORT_SCORE;
     }
     let container_request = memory_request(container.resources.as_ref());
-    let containers_total = spec.containers.iter();
-    let containers_total = containers_total.map(|other| memory_request(other.resources.as_ref()));
-    let containers_total = containers_total.fold(0, u64::saturating_add);
-    // The part of the pod-level request that no container requests is divided among the containers.
-    let unassigned = memory_request(spec.resources.as_ref()).saturating_sub(containers_total);
-    let share = unassigned / spec.containers.len().max(1) as u64;
+    let containers = spec.containers.iter();
+    let requests = containers.map(|container| memory_request(container.resources.as_ref()));
+    let all_containers_request = requests.fold(0, u64::saturating_add);
+    // If the pod requests more memory than its containers together, each container gets an equal share of the rest.
+    let unassigned_bytes =
+        memory_request(spec.resources.as_ref()).saturating_sub(all_containers_request);
+    let share = unassigned_bytes / spec.containers.len().max(1) as u64;
     let request = u128::from(container_request) + u128::from(share);
     let thousandths_of_node_memory = request * 1_000 / u128::from(context.node.memory_bytes.max(1));
     let score = 1_000 - i32::try_from(thousandths_of_node_memory).unwrap_or(i32::MAX);

@@ -1,4 +1,4 @@
-//! Renders small pods written as JSON.
+//! Tests the rendering of pod definitions into containers, sandboxes and volumes. The pods are written as JSON.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::agent::{CPU_PERIOD_US, Limits, MountSource, PodRef, SharedLimits, VolumeContent};
 
+/// A pod with this spec, together with the ConfigMap `cfg` and the Secret `sec` (whose password is `hunter2`).
 fn assignment(spec: Value) -> Assignment {
     let pod = json!({
         "metadata": {"name": "web-1", "namespace": "shop", "uid": "u1",
@@ -49,6 +50,7 @@ fn pod_ref() -> PodRef {
     }
 }
 
+/// Renders the first container of a pod with this spec.
 fn render(spec: Value) -> Result<crate::agent::ContainerSpec, ConfigError> {
     let assignment = assignment(spec);
     let node = node();
@@ -62,7 +64,7 @@ fn render(spec: Value) -> Result<crate::agent::ContainerSpec, ConfigError> {
     container(&context, &pod_ref(), "s1", first, 3).0
 }
 
-fn env_of(env: Value) -> Result<Vec<(String, String)>, ConfigError> {
+fn render_env(env: Value) -> Result<Vec<(String, String)>, ConfigError> {
     render(json!({"containers": [{"name": "c", "image": "i", "env": env}]})).map(|spec| spec.env)
 }
 
@@ -104,8 +106,8 @@ fn environment_is_rendered_from_all_sources() {
 }
 
 #[test]
-fn missing_references_have_the_kubelets_messages() {
-    let error = |env| env_of(env).unwrap_err().to_string();
+fn errors_for_missing_references_are_worded_as_in_the_kubelet() {
+    let error = |env| render_env(env).unwrap_err().to_string();
     assert_eq!(
         error(json!([{"name": "A", "valueFrom": {"configMapKeyRef": {"name": "no", "key": "k"}}}])),
         "configmap \"no\" not found"
@@ -342,7 +344,7 @@ fn sandbox_publishes_host_ports() {
 }
 
 #[test]
-fn set_hostname_as_fqdn_makes_the_full_name_the_host_name() {
+fn with_set_hostname_as_fqdn_the_host_name_is_fully_qualified() {
     let hostname_with = |subdomain: &str| {
         let assignment = assignment(json!({"hostname": "h", "subdomain": subdomain,
             "setHostnameAsFQDN": true, "containers": [{"name": "c"}]}));
@@ -383,7 +385,7 @@ fn exponentially_growing_variables_fail_with_an_error_that_names_the_variable() 
         json!({"name": format!("V{n}"), "value": format!("$(V{before})$(V{before})")})
     }));
     let too_long = ConfigError::StringTooLong("environment variable \"V11\"".to_owned());
-    assert_eq!(env_of(json!(env)), Err(too_long));
+    assert_eq!(render_env(json!(env)), Err(too_long));
 }
 
 #[test]
@@ -393,21 +395,22 @@ fn arguments_and_environment_are_limited_as_in_linux() {
         let rendered = render(json!({"containers": [{"name": "c", "image": "i", "args": args}]}));
         rendered.map(|spec| spec.args.len())
     };
+    // The total limit has room for 15 arguments of the maximum length, but not for 16.
     let longest = STRING_BYTES_MAX - 1;
     assert_eq!(render_args("x".repeat(longest), 15), Ok(15));
-    let args = |n: usize| format!("args[{n}]");
+    let arg_name = |n: usize| format!("args[{n}]");
     assert_eq!(
         render_args("x".repeat(longest), 16),
-        Err(ConfigError::TotalTooLong(args(15)))
+        Err(ConfigError::TotalTooLong(arg_name(15)))
     );
     assert_eq!(
         render_args("x".repeat(longest + 1), 1),
-        Err(ConfigError::StringTooLong(args(0)))
+        Err(ConfigError::StringTooLong(arg_name(0)))
     );
     // An empty string takes 9 bytes: its final zero byte and a pointer.
     assert_eq!(
         render_args(String::new(), 1 << 20),
-        Err(ConfigError::TotalTooLong(args(PROGRAM_BYTES_MAX / 9)))
+        Err(ConfigError::TotalTooLong(arg_name(PROGRAM_BYTES_MAX / 9)))
     );
 }
 
@@ -431,6 +434,7 @@ fn each_reference_to_a_config_map_counts_towards_the_size_limit() {
         let (volumes, _) = volumes(&context);
         (spec.map(|_| ()), volumes.map(|rendered| rendered.len()))
     };
+    // Each volume has a copy of the 1 MB ConfigMap. The files of one pod may have 16 MiB.
     let volumes = |number: usize| -> Vec<Value> {
         let volume = |n| json!({"name": format!("v{n}"), "configMap": {"name": "cfg"}});
         (0..number).map(volume).collect()
@@ -474,7 +478,7 @@ fn binary_keys_count_towards_the_size_limit_of_the_environment() {
 }
 
 #[test]
-fn a_bound_claim_renders_as_its_volume_and_an_unbound_claim_is_an_error() {
+fn a_bound_pvc_is_rendered_as_its_volume_and_an_unbound_pvc_is_an_error() {
     let claim =
         json!({"name": "v", "persistentVolumeClaim": {"claimName": "data", "readOnly": true}});
     let mount = json!({"name": "v", "mountPath": "/v", "subPath": "db"});
@@ -535,17 +539,18 @@ fn a_runtime_class_with_an_unsupported_handler_is_refused() {
     let check_with = |handler: Option<&str>| {
         let spec = json!({"containers": [], "runtimeClassName": "strong"});
         let mut assignment = assignment(spec);
-        let found = handler.map(|handler| {
+        let handler_entry = handler.map(|handler| {
             (
                 HANDLER_KEY.to_owned(),
                 k8s_openapi::ByteString(handler.into()),
             )
         });
         let secret = Secret {
-            data: Some(found.into_iter().collect()),
+            data: Some(handler_entry.into_iter().collect()),
             ..Secret::default()
         };
         let data = Arc::new(secret.into());
+        // The agent stores the RuntimeClass's handler beside the pod's tokens, as if they were a Secret.
         assignment.secrets.insert(TOKENS.to_owned(), data);
         let context = Context {
             assignment: &assignment,

@@ -1,8 +1,8 @@
 //! Renders a pod's volumes with their files, and the mounts of its containers.
 //!
-//! A PersistentVolumeClaim is rendered as the PersistentVolume that it is bound to. The runtime creates no volume
-//! for an image volume: each container mounts the image directly. Volume types that this file does not handle are not
-//! supported.
+//! A PersistentVolumeClaim ("claim") is rendered as the PersistentVolume that it is bound to. A volume of the type
+//! `image` becomes only a mount, because each container mounts the image directly. Any volume type that this file does
+//! not handle causes an error.
 
 use std::collections::BTreeMap;
 
@@ -31,9 +31,9 @@ use crate::resource::schema::quantity::Quantity;
 const MODE_DEFAULT: i32 = 0o644;
 
 /// Renders the volumes that the runtime must create for a pod, or says why that is impossible now. Also returns how
-/// many bytes were rendered.
+/// many bytes were rendered, so that the agent can limit its work per step.
 pub fn volumes(context: &Context<'_>) -> (Result<Vec<Volume>, ConfigError>, usize) {
-    let mut pod_files = PodFiles::default();
+    let mut pod_files = PodFilesState::default();
     let rendered = render_all(context, &mut pod_files);
     let all = context.spec().volumes.iter().flatten();
     let decoded_bytes: usize = all.map(|volume| bound_volume_bytes(context, volume)).sum();
@@ -48,7 +48,10 @@ fn bound_volume_bytes(context: &Context<'_>, volume: &PodVolume) -> usize {
     data.map_or(0, |data| data.bytes())
 }
 
-fn render_all(context: &Context<'_>, pod_files: &mut PodFiles) -> Result<Vec<Volume>, ConfigError> {
+fn render_all(
+    context: &Context<'_>,
+    pod_files: &mut PodFilesState,
+) -> Result<Vec<Volume>, ConfigError> {
     let security = context.spec().security_context.as_ref();
     let group = security.and_then(|security| security.fs_group);
     let group =
@@ -66,12 +69,12 @@ fn render_all(context: &Context<'_>, pod_files: &mut PodFiles) -> Result<Vec<Vol
     rendered.collect()
 }
 
-/// Renders what a volume holds.
+/// Renders the content of a volume. `group` is the pod's `fsGroup`.
 fn content(
     context: &Context<'_>,
     volume: &PodVolume,
     group: Option<u32>,
-    pod_files: &mut PodFiles,
+    pod_files: &mut PodFilesState,
 ) -> Result<VolumeContent, ConfigError> {
     if let Some(source) = &volume.host_path {
         return Ok(VolumeContent::HostPath {
@@ -183,17 +186,17 @@ impl<'a> KeySelection<'a> {
     }
 }
 
-/// What the volumes of one pod share while they are rendered.
+/// The state that is kept while the files of all volumes of one pod are rendered.
 #[derive(Default)]
-struct PodFiles {
+struct PodFilesState {
     /// The size of all files so far; at most [`FILES_BYTES_MAX`].
     bytes: usize,
-    /// The value of each `fieldRef` so far, by its path. A thousand files may show the same long list of annotations,
-    /// and formatting the list is much slower than copying it.
+    /// Caches the value of each `fieldRef`, by its path. A thousand files may contain the same long list of
+    /// annotations, and formatting the list is much slower than copying it.
     field_values: BTreeMap<String, Bytes>,
 }
 
-impl PodFiles {
+impl PodFilesState {
     fn field_value(&mut self, context: &Context<'_>, path: &str) -> Result<Bytes, ConfigError> {
         if let Some(value) = self.field_values.get(path) {
             return Ok(value.clone());
@@ -208,7 +211,7 @@ impl PodFiles {
 /// memory use.
 struct FileCollector<'a> {
     volume: &'a str,
-    pod_files: &'a mut PodFiles,
+    pod_files: &'a mut PodFilesState,
     entries: Vec<File>,
 }
 
@@ -346,15 +349,16 @@ impl FileCollector<'_> {
             let audience = source.audience.as_deref().filter(|text| !text.is_empty());
             let key = token_key(audience, source.expiration_seconds);
             // Tokens are signed with a key that is derived from the cluster's secret, so a cluster without a secret
-            // issues none. In that case the file is left out.
-            match context.tokens()?.get(&key) {
+            // issues no tokens. In that case the file is left out.
+            match context.node_generated_data()?.get(&key) {
                 Some(token) => self.add(&source.path, mode, token.value),
                 None => Ok(()),
             }
         } else if let Some(source) = carrier::source(projection) {
-            self.add_certificate(context.tokens()?, &source, mode)
+            // This is a `podCertificate` source. `k8s-openapi` has no field for it, so `carrier` decodes it.
+            self.add_certificate(context.node_generated_data()?, &source, mode)
         } else if let Some(source) = &projection.cluster_trust_bundle {
-            match context.tokens()?.get(&bundle_key(source)) {
+            match context.node_generated_data()?.get(&bundle_key(source)) {
                 Some(bundle) => self.add(&source.path, mode, bundle.value),
                 None if source.optional == Some(true) => self.add(&source.path, mode, b""),
                 None => Err(ConfigError::Missing {
@@ -396,7 +400,7 @@ pub(super) fn mounts(
             .flatten()
             .find(|volume| volume.name == mount.name)
             .ok_or_else(|| ConfigError::Volume(mount.name.clone()))?;
-        budget.count_work(bound_volume_bytes(context, volume));
+        budget.count_other_bytes(bound_volume_bytes(context, volume));
         let claim_reference = claim_reference(context, volume);
         let source = match (&volume.host_path, &claim_reference, &volume.image) {
             (Some(path), ..) => host_path_source(path)?,
@@ -428,7 +432,7 @@ pub(super) fn mounts(
             sub_path,
             read_only: is_always_read_only || is_claim_read_only || mount.read_only == Some(true),
         };
-        budget.count_work(mount.bytes());
+        budget.count_other_bytes(mount.bytes());
         mounts.push(mount);
     }
     Ok(mounts)

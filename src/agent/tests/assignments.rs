@@ -1,4 +1,9 @@
-//! How the agent handles a leader's messages: the limit of pods, ConfigMaps, and how much is rendered in one step.
+//! Tests how the agent handles the pods that the leader sends: the node's limits for pods and containers, late
+//! ConfigMaps, and the limit for rendering.
+//!
+//! To "render" a pod is to build its files, variables and arguments. The agent renders only a limited number of bytes between two ticks. If work remains, it requests another tick with `Action::StepAgain`.
+//!
+//! The first argument of `send_desired` says whether the message replaces all pods of the node.
 
 use std::sync::Arc;
 
@@ -17,8 +22,8 @@ impl World {
     pub(super) fn maps(&self) -> Vec<(ReadTarget, Option<Arc<Data>>)> {
         let maps = self.maps.iter().map(|(name, data)| {
             let map: ConfigMap = serde_json::from_value(json!({"data": data})).unwrap();
-            let read = ReadTarget::ConfigMap(ObjectKey::new("default", name.as_str()));
-            (read, Some(Arc::new(map.into())))
+            let target = ReadTarget::ConfigMap(ObjectKey::new("default", name.as_str()));
+            (target, Some(Arc::new(map.into())))
         });
         maps.collect()
     }
@@ -33,9 +38,9 @@ fn a_pod_beyond_the_pod_limit_fails_and_the_other_pods_keep_running() {
     });
     let spec = r#"{"containers":[{"name":"c","image":"i:1"}]}"#;
     for uid in ["a", "b", "c"] {
-        world.pods.insert(uid.into(), object(uid, spec).unwrap());
+        world.pods.insert(uid.into(), pod_json(uid, spec).unwrap());
     }
-    world.feed(world.listing());
+    world.feed(world.inventory_input());
     world.send_desired(true, &["b", "c"], Vec::new());
     world.send_desired(false, &["a"], Vec::new());
     let phase = |world: &World, uid: &str| world.pods[uid]["status"]["phase"].clone();
@@ -46,13 +51,13 @@ fn a_pod_beyond_the_pod_limit_fails_and_the_other_pods_keep_running() {
         pods_max: 2,
         ..node()
     });
-    world.feed(world.listing());
-    world.pods.insert("0".into(), object("0", spec).unwrap());
+    world.feed(world.inventory_input());
+    world.pods.insert("0".into(), pod_json("0", spec).unwrap());
     world.send_desired(true, &["0", "a", "b", "c"], Vec::new());
     let phases = ["0", "a", "b", "c"].map(|uid| phase(&world, uid));
     assert_eq!(phases, ["Failed", "Failed", "Running", "Running"]);
     // When a pod is removed, a new pod may take its place.
-    world.pods.insert("d".into(), object("d", spec).unwrap());
+    world.pods.insert("d".into(), pod_json("d", spec).unwrap());
     world.send_desired(false, &["d"], vec!["b".into()]);
     assert_eq!(phase(&world, "d"), "Running");
 }
@@ -62,8 +67,8 @@ fn a_waiting_pod_starts_when_its_config_map_arrives_without_a_pod_update() {
     let mut world = World::new();
     let env_from = r#"[{"configMapRef":{"name":"settings"}}]"#;
     let spec = format!(r#"{{"containers":[{{"name":"c","image":"i:1","envFrom":{env_from}}}]}}"#);
-    world.pods.insert("p".into(), object("p", &spec).unwrap());
-    world.feed(world.listing());
+    world.pods.insert("p".into(), pod_json("p", &spec).unwrap());
+    world.feed(world.inventory_input());
     world.send_desired(true, &["p"], Vec::new());
     let waiting = "/status/containerStatuses/0/state/waiting/reason";
     let reason = world.pods["p"].pointer(waiting);
@@ -79,15 +84,17 @@ fn a_waiting_pod_starts_when_its_config_map_arrives_without_a_pod_update() {
 fn long_rendering_is_spread_over_steps() {
     const PODS: usize = 6;
     let mut world = World::new();
-    let large = "x".repeat(bounds::STEP_BYTES_MAX / 2);
+    let large = "x".repeat(bounds::BYTES_PER_TICK_MAX / 2);
     world.maps.insert("large".into(), json!({ "k": large }));
     let volumes = r#"[{"name":"v","configMap":{"name":"large"}}]"#;
     let spec = format!(r#"{{"containers":[{{"name":"c","image":"i:1"}}],"volumes":{volumes}}}"#);
     let uids: Vec<String> = (0..PODS).map(|n| format!("p{n}")).collect();
     for uid in &uids {
-        world.pods.insert(uid.clone(), object(uid, &spec).unwrap());
+        world
+            .pods
+            .insert(uid.clone(), pod_json(uid, &spec).unwrap());
     }
-    world.feed(world.listing());
+    world.feed(world.inventory_input());
     let mut input = Input::Desired(Desired {
         leader_term: world.leader_term,
         full: true,
@@ -98,7 +105,7 @@ fn long_rendering_is_spread_over_steps() {
     });
     let mut writes_per_step = Vec::new();
     loop {
-        let actions = world.agent.step(input, world.now, world.wall());
+        let actions = world.agent.step(input, world.now, world.wall_time());
         let writes = actions.iter().filter(|action| {
             matches!(action, Action::Perform { operation, .. } if operation.name() == "write-volumes")
         });
@@ -112,9 +119,9 @@ fn long_rendering_is_spread_over_steps() {
 }
 
 /// How many ticks the agent requests until it has nothing more to do for this input.
-fn ticks_for(world: &mut World, mut input: Input) -> usize {
+fn count_requested_ticks(world: &mut World, mut input: Input) -> usize {
     for ticks in 0.. {
-        let actions = world.agent.step(input, world.now, world.wall());
+        let actions = world.agent.step(input, world.now, world.wall_time());
         if !actions.contains(&Action::StepAgain) {
             return ticks;
         }
@@ -138,7 +145,7 @@ fn pod_update(world: &World, uids: &[&str]) -> Input {
 fn long_rendering_that_fails_is_spread_over_steps() {
     const CONTAINERS: usize = 10;
     let mut world = World::new();
-    let keys = bounds::STEP_BYTES_MAX / 2 / bounds::STRING_WORK_BYTES;
+    let keys = bounds::BYTES_PER_TICK_MAX / 2 / bounds::STRING_WORK_BYTES;
     let data: serde_json::Map<String, Value> =
         (0..keys).map(|n| (format!("{n}"), json!(""))).collect();
     world.maps.insert("many".into(), json!(data));
@@ -149,36 +156,36 @@ fn long_rendering_that_fails_is_spread_over_steps() {
     };
     let containers: Vec<Value> = (0..CONTAINERS).map(container).collect();
     let spec = json!({ "containers": containers }).to_string();
-    world.pods.insert("p".into(), object("p", &spec).unwrap());
-    world.feed(world.listing());
+    world.pods.insert("p".into(), pod_json("p", &spec).unwrap());
+    world.feed(world.inventory_input());
     world.send_desired(true, &["p"], Vec::new());
     let waiting = "/status/containerStatuses/9/state/waiting/reason";
     let reason = world.pods["p"].pointer(waiting);
     assert_eq!(reason, Some(&json!("CreateContainerConfigError")));
     let unchanged = pod_update(&world, &["p"]);
     assert_eq!(
-        ticks_for(&mut world, unchanged),
+        count_requested_ticks(&mut world, unchanged),
         0,
-        "a status change should not cause any rendering"
+        "an update with an unchanged definition should not cause any rendering"
     );
     world.pods.get_mut("p").unwrap()["metadata"]["annotations"] = json!({"n": "1"});
     let annotated = pod_update(&world, &["p"]);
-    let ticks = ticks_for(&mut world, annotated);
+    let ticks = count_requested_ticks(&mut world, annotated);
     assert!((CONTAINERS / 2 - 1..CONTAINERS).contains(&ticks), "{ticks}");
 }
 
 #[test]
 fn rendering_of_unchanged_files_is_also_spread_over_steps() {
     let mut world = World::new();
-    let large = "x".repeat(bounds::STEP_BYTES_MAX / 2);
+    let large = "x".repeat(bounds::BYTES_PER_TICK_MAX / 2);
     world.maps.insert("large".into(), json!({ "k": large }));
     let volumes = r#"[{"name":"v","configMap":{"name":"large"}}]"#;
     let spec = format!(r#"{{"containers":[{{"name":"c","image":"i:1"}}],"volumes":{volumes}}}"#);
     let uids = ["a", "b", "c", "d", "e", "f"];
     for uid in uids {
-        world.pods.insert(uid.into(), object(uid, &spec).unwrap());
+        world.pods.insert(uid.into(), pod_json(uid, &spec).unwrap());
     }
-    world.feed(world.listing());
+    world.feed(world.inventory_input());
     world.send_desired(true, &uids, Vec::new());
     world.feed(Input::Tick);
     for uid in uids {
@@ -186,21 +193,21 @@ fn rendering_of_unchanged_files_is_also_spread_over_steps() {
         world.pods.get_mut(uid).unwrap()["metadata"]["annotations"] = json!({"n": "1"});
     }
     let annotated = pod_update(&world, &uids);
-    assert_eq!(ticks_for(&mut world, annotated), 2);
+    assert_eq!(count_requested_ticks(&mut world, annotated), 2);
 }
 
-/// The outcomes of ten image pulls arrive without a tick between them. Rendering one container takes half of the limit,
+/// Ten image pulls end without a tick between them. Rendering one container takes half of the rendering limit,
 /// so only two containers may start.
 #[test]
-fn outcomes_without_a_tick_do_not_reset_the_rendering_limit() {
+fn the_rendering_limit_is_reset_only_by_a_tick() {
     const CONTAINERS: usize = 10;
     let mut world = World::new();
     let args = vec!["x".repeat(bounds::STRING_BYTES_MAX / 2); 16];
     let container = |n| json!({"name": format!("c{n}"), "image": "i:1", "args": args});
     let containers: Vec<Value> = (0..CONTAINERS).map(container).collect();
     let spec = json!({ "containers": containers }).to_string();
-    world.pods.insert("p".into(), object("p", &spec).unwrap());
-    world.feed(world.listing());
+    world.pods.insert("p".into(), pod_json("p", &spec).unwrap());
+    world.feed(world.inventory_input());
     world.hanging_operation = Some("ensure-image".to_owned());
     world.send_desired(true, &["p"], Vec::new());
     assert_eq!(world.hanging_tickets.len(), CONTAINERS);
@@ -213,7 +220,7 @@ fn outcomes_without_a_tick_do_not_reset_the_rendering_limit() {
             uid: "p".to_owned(),
             outcome: Outcome::ImageReady { image_id },
         };
-        let actions = world.agent.step(performed, world.now, world.wall());
+        let actions = world.agent.step(performed, world.now, world.wall_time());
         let is_start = |action: &&Action| matches!(action, Action::Perform { .. });
         started += actions.iter().filter(is_start).count();
     }
@@ -222,14 +229,14 @@ fn outcomes_without_a_tick_do_not_reset_the_rendering_limit() {
 
 /// The image pulls of a pod with 256 containers end without a tick between them.
 #[test]
-fn many_outcomes_for_a_large_pod_are_handled_together_in_the_next_tick() {
+fn when_many_pulls_end_at_once_most_containers_start_in_the_next_tick() {
     const CONTAINERS: usize = 256;
     let mut world = World::new();
     let container = |n| json!({"name": format!("c{n}"), "image": "i:1"});
     let containers: Vec<Value> = (0..CONTAINERS).map(container).collect();
     let spec = json!({ "containers": containers }).to_string();
-    world.pods.insert("p".into(), object("p", &spec).unwrap());
-    world.feed(world.listing());
+    world.pods.insert("p".into(), pod_json("p", &spec).unwrap());
+    world.feed(world.inventory_input());
     world.hanging_operation = Some("ensure-image".to_owned());
     world.send_desired(true, &["p"], Vec::new());
     world.feed(Input::Tick);
@@ -241,16 +248,16 @@ fn many_outcomes_for_a_large_pod_are_handled_together_in_the_next_tick() {
             uid: "p".to_owned(),
             outcome: Outcome::ImageReady { image_id },
         };
-        actions.extend(world.agent.step(performed, world.now, world.wall()));
+        actions.extend(world.agent.step(performed, world.now, world.wall_time()));
     }
     let count_starts = |actions: &[Action]| {
         let is_start = |action: &&Action| matches!(action, Action::Perform { .. });
         actions.iter().filter(is_start).count()
     };
-    let started_at_once = bounds::STEP_CONTAINERS_MAX as usize / CONTAINERS;
+    let started_at_once = bounds::CONTAINERS_PER_TICK_MAX as usize / CONTAINERS;
     assert_eq!(count_starts(&actions), started_at_once);
     assert_eq!(actions.last(), Some(&Action::StepAgain));
-    let actions = world.agent.step(Input::Tick, world.now, world.wall());
+    let actions = world.agent.step(Input::Tick, world.now, world.wall_time());
     assert_eq!(count_starts(&actions), CONTAINERS - started_at_once);
 }
 
@@ -259,8 +266,8 @@ fn many_outcomes_for_a_large_pod_are_handled_together_in_the_next_tick() {
 fn a_pods_status_has_the_host_ip_and_the_observed_generation() {
     let mut world = World::new();
     let spec = r#"{"containers":[{"name":"c","image":"i:1"}]}"#;
-    world.pods.insert("p".into(), object("p", spec).unwrap());
-    world.feed(world.listing());
+    world.pods.insert("p".into(), pod_json("p", spec).unwrap());
+    world.feed(world.inventory_input());
     for generation in [1, 2] {
         world.pods.get_mut("p").unwrap()["metadata"]["generation"] = json!(generation);
         world.send_desired(generation == 1, &["p"], Vec::new());
@@ -272,6 +279,7 @@ fn a_pods_status_has_the_host_ip_and_the_observed_generation() {
 
 #[test]
 fn a_pod_beyond_the_container_limit_fails_even_if_a_client_wrote_its_start_time() {
+    // Each pod has just over half of the containers that the node accepts, so only the first pod fits.
     let mut world = World::new();
     world.agent = Agent::new(NodeInfo {
         pods_max: 10,
@@ -284,10 +292,10 @@ fn a_pod_beyond_the_container_limit_fails_even_if_a_client_wrote_its_start_time(
     let volume = json!({"name": "v", "configMap": {"name": "missing"}});
     let spec = json!({"containers": containers, "volumes": [volume]}).to_string();
     for uid in ["a", "b"] {
-        world.pods.insert(uid.into(), object(uid, &spec).unwrap());
+        world.pods.insert(uid.into(), pod_json(uid, &spec).unwrap());
     }
     world.pods.get_mut("b").unwrap()["status"] = json!({"startTime": "2026-01-01T00:00:00Z"});
-    world.feed(world.listing());
+    world.feed(world.inventory_input());
     world.send_desired(true, &["a"], Vec::new());
     world.send_desired(false, &["b"], Vec::new());
     assert_eq!(world.pods["a"]["status"]["phase"], "Pending");
@@ -298,18 +306,19 @@ fn a_pod_beyond_the_container_limit_fails_even_if_a_client_wrote_its_start_time(
 fn the_status_of_an_ended_pod_is_built_again_only_after_a_change() {
     let mut world = World::new();
     let spec = r#"{"restartPolicy":"Never","containers":[{"name":"c","image":"i:1"}]}"#;
-    world.pods.insert("p".into(), object("p", spec).unwrap());
-    world.feed(world.listing());
+    world.pods.insert("p".into(), pod_json("p", spec).unwrap());
+    world.feed(world.inventory_input());
     world.send_desired(true, &["p"], Vec::new());
     world.exit_containers(|_| true, 0);
-    world.feed(world.listing());
+    world.feed(world.inventory_input());
     assert_eq!(world.pods["p"]["status"]["phase"], "Succeeded");
     let start_time = |world: &World| world.pods["p"]["status"]["startTime"].clone();
     let before = start_time(&world);
     let later = Timestamp::from_second(60).unwrap();
+    // The agent does not notice this change. The new time appears only when the status is built again.
     world.agent.set_start_time("p", later);
     world.feed(Input::Tick);
-    world.feed(world.listing());
+    world.feed(world.inventory_input());
     assert_eq!(start_time(&world), before);
     world.send_desired(false, &["p"], Vec::new());
     assert_ne!(start_time(&world), before);
@@ -323,13 +332,14 @@ fn ephemeral_containers_beyond_the_container_limit_are_not_started() {
         ..node()
     });
     let container = |n: u64| json!({"name": format!("c{n}"), "image": "i:1"});
+    // These containers leave room for only one more. `c0` to `c2` are added later as ephemeral containers.
     let containers: Vec<Value> = (3..bounds::NODE_CONTAINERS_MIN + 2)
         .map(container)
         .collect();
     let volume = json!({"name": "v", "configMap": {"name": "missing"}});
     let spec = json!({"containers": containers, "volumes": [volume]}).to_string();
-    world.pods.insert("p".into(), object("p", &spec).unwrap());
-    world.feed(world.listing());
+    world.pods.insert("p".into(), pod_json("p", &spec).unwrap());
+    world.feed(world.inventory_input());
     world.send_desired(true, &["p"], Vec::new());
     let ephemeral: Value = (0..3).map(container).collect();
     world.pods.get_mut("p").unwrap()["spec"]["ephemeralContainers"] = ephemeral;

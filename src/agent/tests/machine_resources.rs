@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::words::Words;
+use super::words::Args;
 use super::{ScriptError, World};
 use crate::agent::{Input, Measurement, PodDiskUse, PodUsage, Resource, Supply, Usage};
 
 impl World {
-    /// Runs `measure-resource RESOURCE AVAILABLE CAPACITY USAGE`. `USAGE` is JSON: the bytes used, by pod UID and then
-    /// by container or volume name.
-    pub(super) fn measure_resource(&mut self, words: &mut Words<'_>) -> Result<(), ScriptError> {
+    /// Runs `measure-resource RESOURCE AVAILABLE CAPACITY USAGE`. `USAGE` is JSON of the form `{"POD_UID": {"NAME":
+    /// BYTES}}`, where `NAME` is the name of a container or a volume.
+    pub(super) fn measure_resource(&mut self, words: &mut Args<'_>) -> Result<(), ScriptError> {
         let resource = match words.word()? {
             "memory" => Resource::Memory,
             "disk" => Resource::Disk,
@@ -27,7 +27,7 @@ impl World {
             resources: [(resource, supply)].into(),
             ..Measurement::default()
         };
-        let measured_uids = self.agent.pods_to_measure(self.now);
+        let uids_to_measure = self.agent.pods_to_measure(self.now);
         for (uid, containers) in bytes_by_pod {
             if resource == Resource::Memory {
                 let usage = |bytes| Usage {
@@ -41,12 +41,12 @@ impl World {
                 measurement
                     .container_usage
                     .push(PodUsage { uid, containers });
-            } else if measured_uids.contains(&uid) {
-                let files = PodDiskUse {
+            } else if uids_to_measure.contains(&uid) {
+                let disk_use = PodDiskUse {
                     volumes: containers.clone(),
                     containers,
                 };
-                measurement.disk_usage.insert(uid, files);
+                measurement.disk_usage.insert(uid, disk_use);
             }
         }
         self.feed(Input::Measured(Box::new(measurement)));

@@ -6,7 +6,8 @@ use k8s_openapi::api::core::v1::{ContainerState as ApiState, ContainerStatus};
 
 use super::super::{Limits, Report};
 
-/// Formats a report as a line such as `pod Running initialized ready c#0:running`.
+/// Formats a report as a line such as `web Running initialized ready c#0:running`: the pod's name, its phase, its true
+/// conditions, and its containers (see [`container_summary`]).
 pub(super) fn summary(report: &Report) -> String {
     let status = &report.status;
     let is_true = |name: &str| {
@@ -43,18 +44,22 @@ pub(super) fn summary(report: &Report) -> String {
     line
 }
 
-/// Formats limits: CPU weight, CPU time and memory, then the pod-level limits.
+/// Formats a container's CPU shares, CPU quota and memory limit, followed by the pod-level limits if there are any.
 pub(super) fn format_limits(limits: &Limits) -> String {
     let (cpu, memory) = (limits.cpu_quota_us, limits.memory_bytes);
-    let format_pair = |cpu: Option<u64>, memory: Option<u64>| {
+    let format_quota_and_memory = |cpu: Option<u64>, memory: Option<u64>| {
         format!("{} {}", cpu.unwrap_or_default(), memory.unwrap_or_default())
     };
-    let mut text = format!("{} {}", limits.cpu_shares, format_pair(cpu, memory));
+    let mut text = format!(
+        "{} {}",
+        limits.cpu_shares,
+        format_quota_and_memory(cpu, memory)
+    );
     if let Some(pod_limits) = limits.shared {
         write!(
             text,
             ", its pod {}",
-            format_pair(pod_limits.cpu_quota_us, pod_limits.memory_bytes)
+            format_quota_and_memory(pod_limits.cpu_quota_us, pod_limits.memory_bytes)
         )
         .unwrap();
     }
@@ -83,9 +88,9 @@ fn container_summary(container: &ContainerStatus) -> String {
         container.restart_count,
         format_state(&container.state)
     );
-    let last = format_state(&container.last_state);
-    if !last.is_empty() {
-        write!(line, "<{last}").unwrap();
+    let last_state = format_state(&container.last_state);
+    if !last_state.is_empty() {
+        write!(line, "<{last_state}").unwrap();
     }
     line
 }

@@ -6,9 +6,9 @@ use std::error::Error;
 use super::ScriptError;
 
 /// A command's arguments, read one after the other.
-pub(super) struct Words<'a>(pub(super) std::vec::IntoIter<&'a str>);
+pub(super) struct Args<'a>(pub(super) std::vec::IntoIter<&'a str>);
 
-impl<'a> Words<'a> {
+impl<'a> Args<'a> {
     pub(super) fn word(&mut self) -> Result<&'a str, ScriptError> {
         self.0
             .next()

@@ -1,6 +1,6 @@
 //! `kagero demo`: starts a cluster with pods, kills the leader's machine, and shows how the cluster recovers.
 //!
-//! Every result that the demo prints was checked through the public API. No check can be skipped.
+//! The demo verifies every result that it prints, through the cluster's public API.
 
 mod problems;
 mod report;
@@ -22,7 +22,7 @@ use super::dev::{self, READY_TIMEOUT};
 use super::helper::{Runner, RuntimeArgs};
 use super::progress::Progress;
 use super::status::{is_condition_true, items};
-use super::{RuntimeChoice, edges, leftovers, signals};
+use super::{RuntimeChoice, leftovers, real_env, signals};
 use crate::env::data_plane::KernelDataPlane;
 use crate::env::entropy::Entropy;
 
@@ -41,7 +41,7 @@ const PODS_PATH: &str = "/api/v1/namespaces/default/pods?labelSelector=app%3Dweb
 /// Delay between two lists of pods. Listing 100 pods is more work for the cluster than a status request.
 const LIST_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Delay between two requests for warning Events. They are only requested if no pod's status shows a problem.
+/// Delay between two requests for warning Events. Events are only requested if no pod's status shows a problem.
 const WARNINGS_INTERVAL: Duration = Duration::from_secs(1);
 /// Warnings are shown if the number of running pods has not changed for this long. This must exceed 15 s, the time
 /// after which the pods of a lost node are replaced.
@@ -112,10 +112,10 @@ impl DemoArgs {
     }
 
     /// Why the demo cannot send HTTP requests to its pods (see [`Visitors`]); `None` if it can.
-    fn why_no_visitors(&self, runtime: RuntimeChoice) -> Option<&'static str> {
+    fn why_requests_are_impossible(&self, runtime: RuntimeChoice) -> Option<&'static str> {
         if self.image.is_some() {
             Some("the demo does not know at which port --image serves")
-        } else if !edges::has_pod_network(runtime) {
+        } else if !real_env::has_pod_network(runtime) {
             Some("Services do not work here")
         } else {
             KernelDataPlane::is_in_use()
@@ -130,13 +130,13 @@ impl DemoArgs {
         let mut entropy = Entropy::from_system();
         let interrupted = |signal| anyhow!("{signal}: stopped");
         let timed_out = |_| anyhow!("not done within --deadline {} seconds", self.deadline);
-        let choice = timeout_at(deadline, self.containers.choose_runner());
-        let choice = stop_signals.race(choice).await;
-        let runtime = match choice.map_err(interrupted)?.map_err(timed_out)? {
+        let runner = timeout_at(deadline, self.containers.choose_runner());
+        let runner = stop_signals.race(runner).await;
+        let runtime = match runner.map_err(interrupted)?.map_err(timed_out)? {
             Runner::ThisProcess(runtime) => runtime,
             Runner::Helper(helper) => return helper.forward_signals(stop_signals).await,
         };
-        let no_visitors_reason = self.why_no_visitors(runtime);
+        let no_requests_reason = self.why_requests_are_impossible(runtime);
         let setup = async {
             leftovers::remove_orphans().await;
             let container = match self.image {
@@ -146,7 +146,7 @@ impl DemoArgs {
                     )
                 }
                 Some(image) => json!({"name": "web", "image": image}),
-                None => edges::demo_container(runtime).await?,
+                None => real_env::demo_container(runtime).await?,
             };
             let settings = ClusterSettings {
                 nodes: self.nodes,
@@ -165,7 +165,7 @@ impl DemoArgs {
             progress: Progress::new(),
             pods: self.pods.into(),
             deadline,
-            no_visitors_reason,
+            no_requests_reason,
         };
         let steps = timeout_at(deadline, demo.run_steps(container, runtime));
         let outcome = match stop_signals.race(steps).await {
@@ -188,7 +188,7 @@ struct Demo {
     pods: usize,
     deadline: Instant,
     /// Why no requests are sent to the pods; `None` if they are sent.
-    no_visitors_reason: Option<&'static str>,
+    no_requests_reason: Option<&'static str>,
 }
 
 /// The fields of a pod that the demo needs.
@@ -260,7 +260,7 @@ impl Demo {
         };
         let started_at = Instant::now();
         self.progress.start_step("starting the cluster");
-        let ready_by = (started_at + READY_TIMEOUT).min(self.check_deadline());
+        let ready_by = (started_at + READY_TIMEOUT).min(self.poll_deadline());
         let status = self.cluster.wait_until_ready(ready_by).await?;
         report.formation_time = started_at.elapsed();
         self.report_step(
@@ -278,7 +278,7 @@ impl Demo {
             .index(&leader)
             .context("the leader is not one of the demo's nodes")?;
         let pods_before = self.list_pods(lost_index).await?;
-        let visitors = match self.no_visitors_reason {
+        let visitors = match self.no_requests_reason {
             None => Ok(self.start_visitors(lost_index).await?),
             Some(reason) => Err(reason),
         };
@@ -309,7 +309,7 @@ impl Demo {
     async fn start_visitors(&self, leader: usize) -> anyhow::Result<Visitors> {
         self.progress.start_step("a Service and an Ingress");
         let mut visitors = Visitors::prepare(&self.cluster, leader).await?;
-        for page in visitors.wait_for_first_pages(self.check_deadline()).await? {
+        for page in visitors.wait_for_first_pages(self.poll_deadline()).await? {
             self.progress.show_result(&page);
         }
         visitors.start();
@@ -336,10 +336,10 @@ impl Demo {
             self.wait_for_leader(lost_index, term, killed_at)
         );
         removal_result?;
-        let (leader, took) = election_result?;
-        self.report_step(&format!("{leader} leads"), took);
+        let (leader, duration) = election_result?;
+        self.report_step(&format!("{leader} leads"), duration);
         report.new_leader = leader;
-        report.election_time = took;
+        report.election_time = duration;
         Ok(killed_at)
     }
 
@@ -375,14 +375,14 @@ impl Demo {
         report: &mut Report,
     ) -> anyhow::Result<()> {
         let lost_name = &self.cluster.nodes[lost_index].name;
-        let via_node = self.cluster.other_running_node(lost_index)?;
+        let api_node = self.cluster.other_running_node(lost_index)?;
         let count_running = |pods: &[Pod]| {
             pods.iter()
                 .filter(|pod| pod.running && pod.node != *lost_name)
                 .count()
         };
         let after = self
-            .wait_for_pods(via_node, "pods running elsewhere", count_running)
+            .wait_for_pods(api_node, "pods running elsewhere", count_running)
             .await?;
         report.recovery_time = killed_at.elapsed();
         report.pods_lost = before.iter().filter(|pod| pod.node == *lost_name).count();
@@ -399,8 +399,9 @@ impl Demo {
         let started_at = Instant::now();
         self.progress
             .start_step(&format!("{} comes back, empty", report.lost_node));
-        self.cluster.start_machine(index, &mut self.entropy)?;
-        let status = self.cluster.wait_until_ready(self.check_deadline()).await?;
+        self.cluster
+            .start_process_after_reboot(index, &mut self.entropy)?;
+        let status = self.cluster.wait_until_ready(self.poll_deadline()).await?;
         report.rejoin_time = started_at.elapsed();
         report.voters = status.voters_wanted;
         self.report_step(
@@ -410,15 +411,15 @@ impl Demo {
         Ok(())
     }
 
-    async fn node_summaries(&self, via_node: usize) -> anyhow::Result<Vec<NodeSummary>> {
-        let pods = self.list_pods(via_node).await?;
+    async fn node_summaries(&self, api_node: usize) -> anyhow::Result<Vec<NodeSummary>> {
+        let pods = self.list_pods(api_node).await?;
         let running = pods.iter().filter(|pod| pod.running).count();
         ensure!(
             running == self.pods,
             "{running} of {} pods run at the end",
             self.pods
         );
-        let line = |node: &super::cluster::LocalNode| {
+        let summarize = |node: &super::cluster::LocalNode| {
             let usage = node.usage();
             Ok(NodeSummary {
                 name: node.name.clone(),
@@ -426,13 +427,13 @@ impl Demo {
                 usage: usage.with_context(|| format!("{} does not run at the end", node.name))?,
             })
         };
-        self.cluster.nodes.iter().map(line).collect()
+        self.cluster.nodes.iter().map(summarize).collect()
     }
 
-    /// Lists the pods repeatedly, until `count` returns the wanted number of pods. Returns the last list.
+    /// Lists the pods repeatedly, until `count` returns `self.pods`. Returns the last list.
     async fn wait_for_pods(
         &self,
-        via_node: usize,
+        api_node: usize,
         label: &str,
         count: impl Fn(&[Pod]) -> usize,
     ) -> anyhow::Result<Vec<Pod>> {
@@ -441,7 +442,7 @@ impl Demo {
         let mut problems = PodProblems::default();
         let mut poller = WarningPoller::new();
         loop {
-            match self.list_objects(via_node, PODS_PATH).await {
+            match self.list_objects(api_node, PODS_PATH).await {
                 Ok(objects) => {
                     let pods: Vec<_> = objects.iter().map(Pod::from_json).collect();
                     let running_count = count(&pods);
@@ -452,7 +453,7 @@ impl Demo {
                     let now = Instant::now();
                     let mut reason = problems.observe_pods(&objects, now);
                     if poller.is_due(running_count, now) && reason.is_none() {
-                        let events = self.list_objects(via_node, EVENTS_PATH).await;
+                        let events = self.list_objects(api_node, EVENTS_PATH).await;
                         poller.warning = events.ok().and_then(|events| newest_warning(&events));
                     }
                     reason = reason.or_else(|| poller.warning.clone());
@@ -476,34 +477,34 @@ impl Demo {
         }
     }
 
-    async fn list_pods(&self, via_node: usize) -> anyhow::Result<Vec<Pod>> {
-        let pods = self.list_objects(via_node, PODS_PATH).await?;
+    async fn list_pods(&self, api_node: usize) -> anyhow::Result<Vec<Pod>> {
+        let pods = self.list_objects(api_node, PODS_PATH).await?;
         Ok(pods.iter().map(Pod::from_json).collect())
     }
 
-    async fn list_objects(&self, via_node: usize, path: &str) -> anyhow::Result<Vec<Value>> {
-        let list = self.cluster.client(via_node).get(path).await?;
+    async fn list_objects(&self, api_node: usize, path: &str) -> anyhow::Result<Vec<Value>> {
+        let list = self.cluster.client(api_node).get(path).await?;
         Ok(items(&list).to_vec())
     }
 
-    /// The deadline for the demo's checks. It is just before the demo's deadline, which leaves time to report what is
-    /// missing.
-    fn check_deadline(&self) -> Instant {
+    /// The time at which polling stops. It is just before `self.deadline`, so that the error can say what the demo was
+    /// waiting for.
+    fn poll_deadline(&self) -> Instant {
         self.deadline - LIST_INTERVAL
     }
 
     /// Sleeps for `time`. If that would pass the deadline, fails instead, with `problem` in the error message.
     async fn sleep_or_time_out(&self, time: Duration, problem: &str) -> anyhow::Result<()> {
-        if Instant::now() + time >= self.check_deadline() {
+        if Instant::now() + time >= self.poll_deadline() {
             bail!("out of time: {problem}");
         }
         sleep(time).await;
         Ok(())
     }
 
-    fn report_step(&self, label: &str, took: Duration) {
+    fn report_step(&self, label: &str, duration: Duration) {
         self.progress
-            .show_result(&format!("{label} ({:.2} s)", took.as_secs_f64()));
+            .show_result(&format!("{label} ({:.2} s)", duration.as_secs_f64()));
     }
 }
 
@@ -571,7 +572,7 @@ mod tests {
     }
 
     #[test]
-    fn replacements_are_counted_and_a_changed_survivor_is_an_error() {
+    fn replacements_are_counted_and_pods_on_surviving_nodes_must_not_change() {
         let before = [pod("a", "n1", true), pod("b", "n2", true)];
         let recovered = [
             pod("c", "n2", true),

@@ -1,5 +1,5 @@
-//! [`PodProblems`]: explains in one line why pods do not run. The line has the most frequent waiting reason of the pods,
-//! or the cluster's newest warning.
+//! [`PodProblems`]: explains in one line why pods do not run. The line shows the most frequent `waiting.reason` in the
+//! pods' statuses, or the cluster's newest warning Event.
 //!
 //! A pod that is still being created does not count as a problem.
 
@@ -9,8 +9,8 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 
-/// The demo gives up if no pod could pull its image for this long. The time allows for two retries: a node retries a
-/// pull after 10 s, and again 20 s later.
+/// The demo gives up if the image pulls of all pods have been failing for this long. This allows for two retries: a
+/// node retries a pull after 10 s, and again 20 s later.
 pub const NO_IMAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The waiting reasons of containers whose image could not be pulled.
 const PULL_FAILURE_REASONS: [&str; 4] = [
@@ -29,7 +29,7 @@ const MESSAGE_CHARS_MAX: usize = 300;
 pub struct PodProblems {
     /// Uids of the pods whose image could not be pulled.
     pods_without_image: BTreeSet<String>,
-    /// The time since which no pod could pull its image; `None` while at least one pod has no such problem.
+    /// Since when the image pulls of all pods have been failing; `None` if that is not the case now.
     no_image_since: Option<Instant>,
 }
 

@@ -7,7 +7,8 @@ use super::visitors::RequestCounts;
 use crate::cli::RuntimeChoice;
 use crate::cli::machine::ProcessUsage;
 
-/// The results, in the order of the steps.
+/// The results of the demo. The demo starts a cluster, deploys pods, kills the leader's machine, and starts that
+/// machine again.
 #[derive(Debug)]
 pub struct Report {
     /// The runtime of the pods.
@@ -152,12 +153,15 @@ impl fmt::Display for Report {
             }
             Err(why) => writeln!(f, "  {:<9} not tested: {why}", "pages")?,
         }
-        let (node, pods, memory, written) = ("node", "pods", "memory", "written to disk");
-        writeln!(f, "\n  {node:<8} {pods:>5}  {memory:>10}  {written:>15}")?;
+        let (node, pods, memory, disk_written) = ("node", "pods", "memory", "written to disk");
+        writeln!(
+            f,
+            "\n  {node:<8} {pods:>5}  {memory:>10}  {disk_written:>15}"
+        )?;
         for NodeSummary { name, pods, usage } in &self.nodes {
             let memory = format!("{:.1} MB", usage.resident_bytes as f64 / 1e6);
-            let written = format!("{} bytes", usage.disk_written_bytes);
-            writeln!(f, "  {name:<8} {pods:>5}  {memory:>10}  {written:>15}")?;
+            let disk_written = format!("{} bytes", usage.disk_written_bytes);
+            writeln!(f, "  {name:<8} {pods:>5}  {memory:>10}  {disk_written:>15}")?;
         }
         writeln!(f, "\n  memory: resident set of the node's kagero process")?;
         writeln!(

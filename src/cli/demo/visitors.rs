@@ -12,17 +12,17 @@ use tokio::time::{Instant, sleep};
 
 use crate::cli::client::Client;
 use crate::cli::cluster::LocalCluster;
-use crate::cli::edges;
+use crate::cli::real_env;
 
 const SERVICES_PATH: &str = "/api/v1/namespaces/default/services";
 const INGRESSES_PATH: &str = "/apis/networking.k8s.io/v1/namespaces/default/ingresses";
-/// Time between two requests of a visitor, and between two tries of one request.
+/// The time between two requests of a visitor, and between two attempts of one request.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
-/// A try without an answer in this time has failed.
-const TRY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The maximum number of tries of one request. Until the cluster notices the lost machine, the Service sends about
-/// every third try to a dead pod.
-const TRIES_MAX: usize = 20;
+/// An attempt fails if it gets no answer within this time.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The maximum number of attempts for one request. The demo kills one machine, by default one of three. Until the
+/// cluster notices this, the Service sends about every third attempt to a dead pod.
+const ATTEMPTS_MAX: usize = 20;
 /// A new Service and a new Ingress must deliver a page from a pod within this time. They usually need less than a
 /// second.
 const FIRST_PAGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,9 +32,9 @@ const FIRST_PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct RequestCounts {
     /// All requests.
     pub requests: usize,
-    /// Requests whose first try failed.
+    /// Requests whose first attempt failed.
     pub retried: usize,
-    /// Requests for which all tries failed.
+    /// Requests for which all attempts failed.
     pub failed: usize,
 }
 
@@ -47,7 +47,8 @@ struct Visitor {
 
 impl Visitor {
     fn new(addresses: impl IntoIterator<Item = String>, first_index: usize) -> Rc<Self> {
-        let client = |address| Client::new(edges::network(), address).with_timeout(TRY_TIMEOUT);
+        let client =
+            |address| Client::new(real_env::network(), address).with_timeout(ATTEMPT_TIMEOUT);
         Rc::new(Self {
             clients: addresses.into_iter().map(client).collect(),
             current_index: Cell::new(first_index),
@@ -62,7 +63,7 @@ impl Visitor {
     /// Makes one request, retries it after failures, and counts the result.
     async fn visit(&self) {
         let mut failures = 0;
-        while failures < TRIES_MAX && self.client().text("/").await.is_err() {
+        while failures < ATTEMPTS_MAX && self.client().text("/").await.is_err() {
             failures += 1;
             self.current_index.set(self.current_index.get() + 1);
             sleep(REQUEST_INTERVAL).await;
@@ -70,7 +71,7 @@ impl Visitor {
         let mut request_counts = self.request_counts.get();
         request_counts.requests += 1;
         request_counts.retried += usize::from(failures > 0);
-        request_counts.failed += usize::from(failures == TRIES_MAX);
+        request_counts.failed += usize::from(failures == ATTEMPTS_MAX);
         self.request_counts.set(request_counts);
     }
 }
@@ -166,8 +167,8 @@ mod tests {
     const DEAD_ADDRESS: &str = "127.0.0.1:1";
 
     #[actix::test]
-    async fn a_request_has_failed_only_if_no_try_gets_a_page() {
-        let mut server = edges::network().listen("127.0.0.1:0").await.unwrap();
+    async fn a_request_counts_as_failed_only_if_all_attempts_fail() {
+        let mut server = real_env::network().listen("127.0.0.1:0").await.unwrap();
         let live_address = server.local_addr().unwrap().to_string();
         tokio::task::spawn_local(async move {
             loop {

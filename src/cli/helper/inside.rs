@@ -1,5 +1,7 @@
-//! `kagero helper`: the process in the helper container. It switches to the user who started the container, keeps only
-//! the capabilities for the pods' network, and runs that user's command in the machine's mount namespace.
+//! `kagero helper`: lets a user who is not root run `kagero dev` or `kagero demo` with the right to set up the pods'
+//! network. The user's process starts this helper as root in a container, and sends it the command over a socket. The
+//! helper switches to that user, keeps only the network capabilities, and runs the command in the machine's mount
+//! namespace.
 
 use std::io::{self, BufRead, BufReader, IoSliceMut, Write};
 use std::mem::MaybeUninit;
@@ -59,8 +61,8 @@ fn run(socket: &str, user: u32, password: &str) -> anyhow::Result<()> {
             "SIGHUP" => Signal::HUP,
             _ => Signal::TERM,
         });
-        // Each line names a signal. The socket closes if the user's process is killed, and the SIGTERM that is
-        // appended here then stops the command.
+        // Each further line from the user's process names a signal to forward. If that process is killed, the lines
+        // end. The appended SIGTERM then stops the command.
         for signal in signals.chain([Signal::TERM]) {
             // An error means that the command has just ended.
             let _ = kill_process(pid, signal);
@@ -93,9 +95,9 @@ fn receive_fds(stream: &UnixStream) -> anyhow::Result<[OwnedFd; FD_COUNT]> {
 
 fn spawn_command(request: Request, user: Uid, fds: [OwnedFd; FD_COUNT]) -> anyhow::Result<Child> {
     let [stdin, stdout, stderr, directory, mount_namespace] = fds;
-    let entered =
+    let setns_result =
         thread::move_into_link_name_space(mount_namespace.as_fd(), Some(LinkNameSpaceType::Mount));
-    entered.context("the helper cannot see this machine's files")?;
+    setns_result.context("the helper cannot see this machine's files")?;
     rustix::process::fchdir(directory).context("the helper cannot enter the working directory")?;
     become_user(user, &request).context("the helper cannot become this user")?;
     let mut command = Command::new(&request.program);
@@ -103,8 +105,8 @@ fn spawn_command(request: Request, user: Uid, fds: [OwnedFd; FD_COUNT]) -> anyho
         .args(request.arguments)
         .env_clear()
         .envs(request.variables);
-    let started = command.stdin(stdin).stdout(stdout).stderr(stderr).spawn();
-    started.with_context(|| format!("the helper cannot start {}", request.program.display()))
+    let spawn_result = command.stdin(stdin).stdout(stdout).stderr(stderr).spawn();
+    spawn_result.with_context(|| format!("the helper cannot start {}", request.program.display()))
 }
 
 /// Changes the user, and passes [`NETWORK_CAPABILITIES`] on to the programs that this process starts.

@@ -19,7 +19,7 @@ use crate::resource::request::names;
 /// `TimeoutStopSec`, and shorter than the 30 s or more that a cloud waits before it cuts the power.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a machine that is not needed may be idle before it is stopped. Stopping at once would save money, but
+/// How long a machine may be idle before the leader stops it. Stopping at once would save money, but
 /// starting a machine takes a minute or two, and new pods would have to wait that long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -82,7 +82,8 @@ impl CloudArgs {
         Ok(())
     }
 
-    /// Connects to the cloud. Returns the machine's id: `configured_id`, or else the id from the cloud, if any.
+    /// Connects to the cloud. Returns the machine's id: `configured_id` (from `--machine-id`), or else the id from the
+    /// cloud, if any.
     ///
     /// With a `configured_id`, the cloud is not detected automatically, because the node may be one of many on the same
     /// machine.
@@ -135,7 +136,7 @@ fn parse_pool(text: &str) -> Result<(String, PoolSize), String> {
     let (min, max) = size.split_once('-').unwrap_or((size, size));
     let number = |text: &str| text.trim().parse().map_err(|_| invalid());
     let (min, max) = (number(min)?, number(max)?);
-    // On Google Cloud, the pool's name is a label's value, and labels allow only these characters.
+    // On Google Cloud, the pool's name is stored in a label of the machine. Such labels allow only these characters.
     let is_label_char = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
     if name.is_empty() || !name.chars().all(is_label_char) || min > max {
         return Err(invalid());
@@ -143,7 +144,7 @@ fn parse_pool(text: &str) -> Result<(String, PoolSize), String> {
     Ok((name.to_owned(), PoolSize { min, max }))
 }
 
-/// Parses a price: `Standard_B2s=1.3`.
+/// Parses a machine size and its hourly price: `Standard_B2s=1.3`.
 fn parse_price(text: &str) -> Result<(String, f64), String> {
     let invalid = || format!("`{text}` is not SIZE=PRICE, e.g. Standard_B2s=1.3");
     let (size, price) = text.split_once('=').ok_or_else(invalid)?;
@@ -161,7 +162,8 @@ fn parse_amount(text: &str) -> Result<f64, String> {
 pub(super) fn topology_labels(machine_id: &str) -> Option<[(&'static str, String); 2]> {
     let (zone, region) = if let Some(rest) = machine_id.strip_prefix("aws:///") {
         let zone = rest.split('/').next()?;
-        // The region ends with the first number. For example, the Local Zone `us-west-2-lax-1a` is in `us-west-2`.
+        // The region is the zone's name up to and including the first number. For example, the zone `us-west-2-lax-1a`
+        // is in `us-west-2`.
         let number_start = zone.find(|c: char| c.is_ascii_digit())?;
         let rest = &zone[number_start..];
         let number_length = rest.find(|c: char| !c.is_ascii_digit());
@@ -173,7 +175,8 @@ pub(super) fn topology_labels(machine_id: &str) -> Option<[(&'static str, String
         let zone = machine_id.strip_prefix("gce://")?.split('/').nth(1)?;
         (zone, zone.rsplit_once('-')?.0)
     };
-    let is_valid = names::label_value(zone).is_none() && !zone.is_empty() && !region.is_empty();
+    let is_valid =
+        names::label_value_error(zone).is_none() && !zone.is_empty() && !region.is_empty();
     is_valid.then(|| {
         [
             ("topology.kubernetes.io/zone", zone.to_owned()),
@@ -211,14 +214,14 @@ mod tests {
             zone_and_region("gce://shop/europe-west3-c/n1"),
             expected("europe-west3-c", "europe-west3")
         );
-        for other in [
+        for id_without_zone in [
             "azure:///subscriptions/x",
             "aws:///",
             "gce://shop",
             "4f2a",
             "",
         ] {
-            assert_eq!(zone_and_region(other), None, "{other}");
+            assert_eq!(zone_and_region(id_without_zone), None, "{id_without_zone}");
         }
     }
 

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use url::Url;
 
-use crate::cli::{RuntimeChoice, edges};
+use crate::cli::{RuntimeChoice, real_env};
 use crate::node::RegistryOptions;
 
 /// The flags for the image directory, the registries and the OCI runtime.
 #[derive(Args, Clone, Debug)]
 pub struct ContainersArgs {
     /// Directory for the images of --runtime kagero; all nodes of a machine share it
-    #[arg(long, env = "KAGERO_IMAGE_DIR", value_name = "DIR", default_value = edges::IMAGE_DIR)]
+    #[arg(long, env = "KAGERO_IMAGE_DIR", value_name = "DIR", default_value = real_env::IMAGE_DIR)]
     pub image_dir: PathBuf,
     /// With --runtime kagero: mirrors to try, in order, before the registry itself, e.g.
     /// `docker.io=https://mirror.example`. For a registry without TLS, list it as its own mirror:
@@ -39,9 +39,10 @@ impl ContainersArgs {
         })
     }
 
+    /// Checks that these flags can be used with `runtime`.
     pub(super) fn check(&self, runtime: RuntimeChoice) -> Result<(), String> {
-        let other_runtimes = [RuntimeChoice::Docker, RuntimeChoice::Process];
-        if !self.registry_mirrors.is_empty() && other_runtimes.contains(&runtime) {
+        let runtimes_without_mirrors = [RuntimeChoice::Docker, RuntimeChoice::Process];
+        if !self.registry_mirrors.is_empty() && runtimes_without_mirrors.contains(&runtime) {
             return Err(
                 "--registry-mirrors needs --runtime kagero. Docker has its own setting for them in /etc/docker/daemon.json"
                     .into(),
@@ -67,14 +68,14 @@ impl ContainersArgs {
 pub(in crate::cli) fn mirrors_by_registry(
     mirrors: &[(String, String)],
 ) -> BTreeMap<String, Vec<String>> {
-    let mut grouped = BTreeMap::<String, Vec<String>>::new();
+    let mut urls_by_registry = BTreeMap::<String, Vec<String>>::new();
     for (registry, url) in mirrors {
-        grouped
+        urls_by_registry
             .entry(registry.clone())
             .or_default()
             .push(url.clone());
     }
-    grouped
+    urls_by_registry
 }
 
 /// Parses `REGISTRY=URL` into a registry and the URL of its mirror.
@@ -83,8 +84,9 @@ pub(in crate::cli) fn parse_mirror(text: &str) -> Result<(String, String), Strin
         format!("`{text}` is not a registry and its mirror, like docker.io=https://mirror.example")
     };
     let (registry, url) = text.split_once('=').ok_or_else(invalid)?;
-    let parsed: Url = url.parse().map_err(|_| invalid())?;
-    let is_valid_url = matches!(parsed.scheme(), "http" | "https") && parsed.username().is_empty();
+    let parsed_url: Url = url.parse().map_err(|_| invalid())?;
+    let is_valid_url =
+        matches!(parsed_url.scheme(), "http" | "https") && parsed_url.username().is_empty();
     if registry.is_empty() || registry.contains('/') || !is_valid_url {
         return Err(invalid());
     }

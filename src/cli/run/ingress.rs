@@ -28,8 +28,8 @@ pub struct IngressArgs {
     pub acme_server: String,
 }
 
-/// One list of addresses for HTTP and one for HTTPS. The node listens on the first address of each list that it can
-/// bind. `None` if Ingresses are not served.
+/// Two lists of addresses: the first for HTTP, the second for HTTPS. The node tries the addresses of a list in order,
+/// and listens on the first address that it can bind. `None` if Ingresses are not served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenAddresses(Option<[Vec<SocketAddr>; 2]>);
 
@@ -55,7 +55,8 @@ fn parse_listen_addresses(text: &str) -> Result<ListenAddresses, String> {
     Ok(ListenAddresses(Some([parse(http)?, parse(https)?])))
 }
 
-/// Parses `ADDRESS:PORT` or a port. A port alone means `[::]:PORT`, or `0.0.0.0:PORT` on a machine without IPv6.
+/// Parses `ADDRESS:PORT` or a port. For a port alone, returns `[::]:PORT` and then `0.0.0.0:PORT`, which is the
+/// fallback for a machine without IPv6.
 fn parse_socket_addresses(text: &str) -> Option<Vec<SocketAddr>> {
     if let Ok(port) = text.parse::<u16>() {
         let (any_ipv6, any_ipv4) = (Ipv6Addr::UNSPECIFIED, Ipv4Addr::UNSPECIFIED);
@@ -79,8 +80,8 @@ mod tests {
     fn the_ingress_flag_takes_two_addresses_or_off() {
         let parse = |text: &str| {
             let ListenAddresses(lists) = parse_listen_addresses(text).unwrap();
-            let texts = |list: Vec<SocketAddr>| list.iter().map(ToString::to_string).collect();
-            lists.map(|lists| lists.map(texts))
+            let to_strings = |list: Vec<SocketAddr>| list.iter().map(ToString::to_string).collect();
+            lists.map(|lists| lists.map(to_strings))
         };
         let wildcards = |port: u16| vec![format!("[::]:{port}"), format!("0.0.0.0:{port}")];
         assert_eq!(parse("off"), None);

@@ -5,8 +5,8 @@
 
 use std::io::{self, Write};
 
-/// Puts `| ` before each line of a log event except the first. Each call of `write` must contain one whole event.
-/// `tracing_subscriber` calls `write` in that way.
+/// Puts `| ` before each line of a log event except the first. The caller must pass one whole event to each call of
+/// `write`, as `tracing_subscriber` does.
 pub(super) struct EscapingWriter<W>(pub(super) W);
 
 impl<W: Write> Write for EscapingWriter<W> {

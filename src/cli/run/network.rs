@@ -6,7 +6,7 @@ use std::str::FromStr;
 use clap::Args;
 use kagero_pod_network::{IpFamily, Range, RangeError, Ranges};
 
-use crate::cli::edges::NetworkOptions;
+use crate::cli::real_env::NetworkOptions;
 use crate::env::data_plane::mode::{PodNetworkMode, is_public};
 use crate::env::node_network::default_address;
 use crate::resource::plan::SERVICE_RANGE;
@@ -34,23 +34,25 @@ pub struct NetworkArgs {
 }
 
 impl NetworkArgs {
-    /// Checks that the flags fit together. `advertised` is the IP address to which other nodes connect; it is `None` if
+    /// Checks that the flags fit together. `advertised_ip` is the IP address to which other nodes connect; it is `None` if
     /// they connect to a host name.
-    pub(super) fn check(&self, advertised: Option<IpAddr>) -> Result<(), String> {
-        let (pods, services) = (self.pod_ranges()?, self.service_ranges()?);
-        if !pods.families().eq(services.families()) {
+    pub(super) fn check(&self, advertised_ip: Option<IpAddr>) -> Result<(), String> {
+        let (pod_ranges, service_ranges) = (self.pod_ranges()?, self.service_ranges()?);
+        if !pod_ranges.families().eq(service_ranges.families()) {
             return Err(format!(
-                "--pod-cidr {pods} and --service-cidr {services} need the same families in the same order, for example \
+                "--pod-cidr {pod_ranges} and --service-cidr {service_ranges} need the same families in the same order, for example \
                  --pod-cidr 10.42.0.0/16,fd00:42::/56 --service-cidr 10.43.0.0/16,fd00:43::/112"
             ));
         }
-        let mut pairs = pods.all().zip(services.all());
-        if let Some((pods, services)) = pairs.find(|(pods, services)| pods.overlaps(*services)) {
+        let mut pairs = pod_ranges.all().zip(service_ranges.all());
+        if let Some((pod_range, service_range)) =
+            pairs.find(|(pod_range, service_range)| pod_range.overlaps(*service_range))
+        {
             return Err(format!(
-                "--pod-cidr {pods} overlaps --service-cidr {services}"
+                "--pod-cidr {pod_range} overlaps --service-cidr {service_range}"
             ));
         }
-        let addresses: Vec<_> = advertised.iter().chain(&self.node_ip).collect();
+        let addresses: Vec<_> = advertised_ip.iter().chain(&self.node_ip).collect();
         for node_ip in &self.node_ip {
             let is_conflicting =
                 |other: &&&IpAddr| **other != node_ip && other.is_ipv4() == node_ip.is_ipv4();
@@ -63,36 +65,37 @@ impl NetworkArgs {
         Ok(())
     }
 
-    /// The options for the data plane. `other_ips` are the node's addresses except `advertised`.
+    /// The options for the network of pods and Services. `other_ips` are the node's addresses except `advertised_ip`.
     pub(super) fn options(
         &self,
-        advertised: Option<IpAddr>,
+        advertised_ip: Option<IpAddr>,
         other_ips: &[IpAddr],
         dns_upstream: &[SocketAddr],
     ) -> Result<NetworkOptions, String> {
         Ok(NetworkOptions {
             pods: self.pod_ranges()?,
             services: self.service_ranges()?,
-            ipv6: first_routable_ipv6(advertised.iter().chain(other_ips)),
-            mode: self.mode(advertised),
-            always_encrypted: self.always_encrypted(advertised),
+            ipv6: first_routable_ipv6(advertised_ip.iter().chain(other_ips)),
+            mode: self.mode(advertised_ip),
+            always_encrypted: self.always_encrypted_ranges(advertised_ip),
             dns_upstream: dns_upstream.to_vec(),
         })
     }
 
     /// The value of `--pod-network`. `None` if the node listens on loopback, because such a node has no peers on other
     /// machines.
-    fn mode(&self, advertised: Option<IpAddr>) -> Option<PodNetworkMode> {
+    fn mode(&self, advertised_ip: Option<IpAddr>) -> Option<PodNetworkMode> {
         let is_local_only =
-            self.node_ip.is_empty() && advertised.is_some_and(|address| address.is_loopback());
+            self.node_ip.is_empty() && advertised_ip.is_some_and(|address| address.is_loopback());
         (!is_local_only).then_some(self.pod_network)
     }
 
-    /// The address ranges of the cluster's pods, if this node uses WireGuard for every other machine; otherwise `None`.
-    fn always_encrypted(&self, advertised: Option<IpAddr>) -> Option<Ranges> {
-        let is_encrypted = match self.mode(advertised)? {
+    /// The address ranges to which this node must never send unencrypted packets. These are the pod ranges if the node
+    /// uses WireGuard for every other machine. Otherwise there are none.
+    fn always_encrypted_ranges(&self, advertised_ip: Option<IpAddr>) -> Option<Ranges> {
+        let is_encrypted = match self.mode(advertised_ip)? {
             PodNetworkMode::WireGuard => true,
-            PodNetworkMode::Auto => advertised.is_some_and(is_public),
+            PodNetworkMode::Auto => advertised_ip.is_some_and(is_public),
             PodNetworkMode::Direct | PodNetworkMode::Overlay => false,
         };
         self.pod_ranges().ok().filter(|_| is_encrypted)
@@ -107,27 +110,28 @@ impl NetworkArgs {
         parse_ranges("--service-cidr", &self.service_cidr)
     }
 
-    /// The node's addresses except `advertised`. These are the addresses of `--node-ip`. If the pods use an IP family
-    /// in which the node has no address yet, the address of that family's default route is added.
-    pub(super) fn other_addresses(&self, advertised: Option<IpAddr>) -> Vec<IpAddr> {
+    /// The node's addresses except `advertised_ip`. These are the addresses of `--node-ip`. If the pods use an IP
+    /// family in which the node has no address yet, this machine's source address on that family's default route is
+    /// added.
+    pub(super) fn other_addresses(&self, advertised_ip: Option<IpAddr>) -> Vec<IpAddr> {
         let mut other_ips = self.node_ip.clone();
-        other_ips.retain(|address| Some(*address) != advertised);
+        other_ips.retain(|address| Some(*address) != advertised_ip);
         other_ips.dedup();
         // A node on loopback is not meant to be reached from other machines.
-        let Some(advertised) = advertised.filter(|address| is_routable(*address)) else {
+        let Some(advertised_ip) = advertised_ip.filter(|address| is_routable(*address)) else {
             return other_ips;
         };
-        for pods in self.pod_ranges().into_iter().flat_map(Ranges::all) {
-            let family = pods.family();
+        for pod_range in self.pod_ranges().into_iter().flat_map(Ranges::all) {
+            let family = pod_range.family();
             if other_ips
                 .iter()
-                .chain([&advertised])
-                .any(|own| family.has(*own))
+                .chain([&advertised_ip])
+                .any(|node_ip| family.has(*node_ip))
             {
                 continue;
             }
             match default_address(family) {
-                Ok(address) if is_routable(address) && !pods.contains(address) => {
+                Ok(address) if is_routable(address) && !pod_range.contains(address) => {
                     other_ips.push(address);
                 }
                 found => tracing::warn!(
@@ -157,11 +161,14 @@ fn parse_ranges(flag: &str, texts: &[String]) -> Result<Ranges, String> {
 
 /// Whether packets to an address can pass from one machine to another.
 fn is_routable(address: IpAddr) -> bool {
-    let is_special = match address {
+    let is_link_local_or_mapped = match address {
         IpAddr::V4(_) => false,
         IpAddr::V6(ipv6) => ipv6.is_unicast_link_local() || ipv6.to_ipv4_mapped().is_some(),
     };
-    !(is_special || address.is_unspecified() || address.is_loopback() || address.is_multicast())
+    !(is_link_local_or_mapped
+        || address.is_unspecified()
+        || address.is_loopback()
+        || address.is_multicast())
 }
 
 /// Parses a range, and checks the length of its prefix. `prefix_limits` returns the shortest and the longest length that is

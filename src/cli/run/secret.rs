@@ -24,10 +24,10 @@ use crate::env::tls::{ServerNames, TlsNetwork};
 use crate::resource::plan::first_service_address;
 use login::LoginArgs;
 
-/// The name of the secret among systemd's credentials.
+/// The name of the systemd credential (a file that systemd passes to a service) that holds the cluster's secret.
 const SECRET_CREDENTIAL: &str = "kagero-secret";
 
-/// The name of a join token among systemd's credentials.
+/// The name of the systemd credential that holds a join token.
 const TOKEN_CREDENTIAL: &str = "kagero-token";
 
 /// The file of the systemd credential `name`; `None` if systemd has not passed that credential to this service.
@@ -96,8 +96,8 @@ pub struct SecretArgs {
 }
 
 impl SecretArgs {
-    /// Checks that a node without a secret or a token listens only on loopback. `addresses` are pairs of a flag and its
-    /// value.
+    /// Checks that a node without a secret or a token listens only on loopback. Each item of `addresses` is a flag's
+    /// name and the address that the flag sets.
     pub(super) fn check(&self, addresses: [(&str, &str); 2]) -> Result<(), String> {
         if self.insecure_listen {
             return Err(
@@ -131,7 +131,8 @@ impl SecretArgs {
         self.token.clone().or_else(from_systemd)
     }
 
-    /// Reads the secret if it is in a file. A vault is read later, because an unreachable vault is not a usage error.
+    /// Reads the secret if it is in a file. The caller reports a failure as a usage error. An unreachable vault is not
+    /// a usage error, so [`RunArgs::enable_tls`] reads a vault later.
     pub(super) fn read_file(&self) -> Result<Option<ClusterSecret>, String> {
         let Some(SecretSource::File(file)) = self.source() else {
             return Ok(None);
@@ -142,8 +143,8 @@ impl SecretArgs {
 }
 
 impl RunArgs {
-    /// Enables TLS on all connections if the node has a secret. `secret_from_file` is `Some` if the secret was already
-    /// read.
+    /// If the node has a secret, enables TLS on all connections, and encrypts what the node writes to the object store.
+    /// `secret_from_file` is the result of [`SecretArgs::read_file`].
     pub(super) async fn enable_tls(
         &self,
         env: &mut Env,
@@ -223,11 +224,11 @@ async fn reload_secret_loop(
     mut secret: ClusterSecret,
 ) {
     let mut is_error_logged = false;
-    let mut read_at = Instant::now();
+    let mut last_read_at = Instant::now();
     loop {
         sleep(FILE_RELOAD_INTERVAL).await;
-        if read_at.elapsed() >= store.reload_interval() {
-            read_at = Instant::now();
+        if last_read_at.elapsed() >= store.reload_interval() {
+            last_read_at = Instant::now();
             match store.read().await {
                 Ok(new_secret) => (secret, is_error_logged) = (new_secret, false),
                 Err(error) if !is_error_logged => {
@@ -238,7 +239,7 @@ async fn reload_secret_loop(
             }
         }
         // Refresh even if the secret is unchanged: the API's certificate must be renewed, and the clock may have
-        // jumped. The result says whether the secret has changed.
+        // jumped. `refresh` returns `Ok(true)` if the secret has changed.
         match tls_network.refresh(&secret) {
             Ok(true) => info!(
                 secret = secret.fingerprint(),
@@ -264,7 +265,7 @@ mod tests {
     async fn a_node_reloads_its_secret_from_the_vault_and_keeps_it_if_reading_fails() {
         tokio::time::pause();
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
-        let both = format!("{new}\n{old}");
+        let both_secrets = format!("{new}\n{old}");
         let (vault, cloud) = fake(ADDRESSES[0], &old);
         let (clock, entropy) = (vault.clock.clone(), vault.entropy.clone());
         let store = SecretStore::Vault(vault);
@@ -277,15 +278,19 @@ mod tests {
             store,
             initial_secret,
         ));
-        // The test checks halfway between two reads.
+        // Wait half an interval, so that each assertion below runs halfway between two reads of the vault.
         sleep(VAULT_RELOAD_INTERVAL / 2).await;
-        for (stored, rights, expected) in [
-            (&*both, Rights::Read, &both),
-            ("too short", Rights::Read, &both),
-            (&*new, Rights::Nothing, &both),
+        for (stored_text, rights, expected) in [
+            (&*both_secrets, Rights::Read, &both_secrets),
+            ("too short", Rights::Read, &both_secrets),
+            (&*new, Rights::Nothing, &both_secrets),
             (&*new, Rights::Read, &new),
         ] {
-            cloud.borrow_mut().vault.versions.push(stored.to_owned());
+            cloud
+                .borrow_mut()
+                .vault
+                .versions
+                .push(stored_text.to_owned());
             cloud.borrow_mut().vault.rights = rights;
             sleep(VAULT_RELOAD_INTERVAL).await;
             assert_eq!(tls_network.secret(), ClusterSecret::parse(expected).ok());

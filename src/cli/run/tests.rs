@@ -1,4 +1,4 @@
-//! Which arguments `kagero run` accepts and refuses.
+//! Tests for the parsing and validation of the arguments of `kagero run`.
 
 use super::*;
 use crate::cli::{Cli, Command};
@@ -80,19 +80,19 @@ fn the_oci_runtime_flag_needs_the_kagero_runtime_and_an_existing_program() {
 
 #[test]
 fn a_node_without_a_secret_may_listen_only_on_loopback() {
-    for exposed in ["--api 0.0.0.0:6443", "--listen [::]:7443", "--api n1:1"] {
-        let flags = format!("--init {exposed}");
+    for non_loopback_flag in ["--api 0.0.0.0:6443", "--listen [::]:7443", "--api n1:1"] {
+        let flags = format!("--init {non_loopback_flag}");
         let problem = parse(&flags).unwrap().check().unwrap_err();
-        assert!(problem.contains(exposed), "{problem}");
+        assert!(problem.contains(non_loopback_flag), "{problem}");
         assert!(problem.contains("kagero secret"), "{problem}");
-        let with_secret = format!("{flags} --secret /etc/kagero/secret");
-        assert_eq!(parse(&with_secret).unwrap().check(), Ok(()));
-        let with_removed_flag = parse(&format!("{flags} --insecure-listen")).unwrap();
-        let problem = with_removed_flag.check().unwrap_err();
+        let flags_with_secret = format!("{flags} --secret /etc/kagero/secret");
+        assert_eq!(parse(&flags_with_secret).unwrap().check(), Ok(()));
+        let arguments_with_obsolete_flag = parse(&format!("{flags} --insecure-listen")).unwrap();
+        let problem = arguments_with_obsolete_flag.check().unwrap_err();
         assert!(problem.contains("--secret FILE instead"), "{problem}");
     }
-    let loopback_only = "--init --api localhost:1 --listen [::1]:0";
-    assert_eq!(parse(loopback_only).unwrap().check(), Ok(()));
+    let loopback_flags = "--init --api localhost:1 --listen [::1]:0";
+    assert_eq!(parse(loopback_flags).unwrap().check(), Ok(()));
 }
 
 #[test]
@@ -138,12 +138,12 @@ fn an_unspecified_address_cannot_be_advertised() {
         let flags = format!("--secret s --seeds a:7443,b:7443 {flags}");
         parse(&flags).unwrap().check()
     };
-    for unspecified in [
+    for flags_with_unspecified_address in [
         "--listen 0.0.0.0:7443",
         "--listen [::]:7443",
         "--listen 10.0.0.1:7443 --advertise 0.0.0.0:7443",
     ] {
-        let problem = check(unspecified).unwrap_err();
+        let problem = check(flags_with_unspecified_address).unwrap_err();
         for flag in ["--advertise", "--listen"] {
             assert!(problem.contains(flag), "{problem}");
         }

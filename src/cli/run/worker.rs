@@ -37,7 +37,8 @@ impl RunArgs {
         }
     }
 
-    /// Uses the token to get a certificate from the cluster, and enables TLS on all of the node's connections.
+    /// Uses the token to get a certificate from the cluster, and enables TLS on all of the node's connections. The
+    /// returned value can renew the certificate.
     pub(super) async fn join(
         &self,
         env: &mut Env,

@@ -1,5 +1,5 @@
-//! The lines of `kagero status` that name the transports of pod traffic between machines, and the ports that these
-//! transports need.
+//! Part of the output of `kagero status`: how pod traffic travels between machines (the *transport*), and which port
+//! each transport needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,28 +15,33 @@ use crate::resource::cache::nodes::CONTACT;
 /// Returns one line for each transport (overlay, WireGuard or direct) that some pair of machines uses. The text is
 /// empty if all nodes share one machine.
 pub(super) fn describe(nodes: &[Value]) -> String {
-    // The transport depends only on each machine's mode and on whether its address is public. So group the machines by
-    // these two properties, and keep only two machines of each group. Two are enough to form every kind of pair.
-    let mut groups: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    for (mode, address) in nodes.iter().filter_map(endpoint) {
-        let group = groups.entry((mode, is_public(address))).or_default();
+    // The transport depends only on each machine's `--pod-network` mode and on whether its address is public. So group
+    // the machines by these two properties, and keep only two machines of each group. Two are enough to form every kind
+    // of pair.
+    let mut machine_groups: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for (mode, address) in nodes.iter().filter_map(mode_and_address) {
+        let group = machine_groups
+            .entry((mode, is_public(address)))
+            .or_default();
         if group.len() < 2 {
             group.insert((mode, address));
         }
     }
-    let endpoints = || groups.values().flatten().copied();
-    let pairs = endpoints().flat_map(|one| endpoints().map(move |other| [one, other]));
+    let machines = || machine_groups.values().flatten().copied();
+    let pairs = machines().flat_map(|one| machines().map(move |other| [one, other]));
     let pairs = pairs.filter(|[(_, address), (_, other_address)]| address != other_address);
+    let wireguard_key = None; // the key does not affect the text
     let lines: BTreeSet<_> = pairs
-        .map(|pair| transport_line(transport(pair, None)))
+        .map(|pair| transport_line(transport(pair, wireguard_key)))
         .collect();
     lines.into_iter().collect()
 }
 
 /// The node's `--pod-network` mode and its IP address.
-fn endpoint(node: &Value) -> Option<(PodNetworkMode, IpAddr)> {
+fn mode_and_address(node: &Value) -> Option<(PodNetworkMode, IpAddr)> {
     let mut addresses = node["status"]["addresses"].as_array()?.iter();
     let address = addresses.find(|address| address["type"] == "InternalIP")?;
+    // This annotation tells other nodes how to reach the node. It includes the mode.
     let contact = node["metadata"]["annotations"][CONTACT].as_str();
     let contact = contact.and_then(|text| Contact::decode(text.as_bytes()).ok());
     let mode = contact
@@ -65,7 +70,7 @@ mod tests {
 
     #[test]
     fn each_transport_in_use_is_listed_once() {
-        let describe_addresses = |addresses: &[&str]| {
+        let lines_for_addresses = |addresses: &[&str]| {
             let mut contact = crate::actors::testing::host::contact(1);
             contact.pod_network.mode = PodNetworkMode::Auto;
             let annotations = json!({CONTACT: String::from_utf8_lossy(&contact.encode())});
@@ -80,12 +85,15 @@ mod tests {
             transport_line(Transport::WireGuard(None)),
         );
         assert_eq!(
-            describe_addresses(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]),
+            lines_for_addresses(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]),
             overlay_line
         );
-        assert_eq!(describe_addresses(&["10.0.0.1", "2a01::1"]), wireguard_line);
         assert_eq!(
-            describe_addresses(&["10.0.0.1", "10.0.0.2", "2a01::1"]),
+            lines_for_addresses(&["10.0.0.1", "2a01::1"]),
+            wireguard_line
+        );
+        assert_eq!(
+            lines_for_addresses(&["10.0.0.1", "10.0.0.2", "2a01::1"]),
             overlay_line + wireguard_line.as_str()
         );
     }

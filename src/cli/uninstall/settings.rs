@@ -16,8 +16,8 @@ use crate::env::runtime::RuntimeOptions;
 const CONFIG_FILE: &str = "/etc/kagero/config.yaml";
 /// The environment file, which the systemd unit also reads.
 const ENVIRONMENT_FILE: &str = "/etc/kagero/environment";
-/// The settings that determine a node's directories. Each is the start of a line in the environment file, and the
-/// equivalent flag.
+/// The settings that determine a node's directories. Each pair is (prefix of a line in the environment file, equivalent
+/// flag).
 const DIRECTORY_SETTINGS: [(&str, &str); 4] = [
     ("KAGERO_NAME=", "--name"),
     ("KAGERO_RUN_DIR=", "--run-dir"),
@@ -25,8 +25,9 @@ const DIRECTORY_SETTINGS: [(&str, &str); 4] = [
     ("KAGERO_IMAGE_DIR=", "--image-dir"),
 ];
 /// The node's folders whose entries all have generated names (see [`is_generated_name`]).
-const GENERATED_FOLDERS: [&str; 5] = ["configurations", "layers", "pods", "storage", "users"];
-/// The entries that a node creates directly in its directories, and that are recognised by their name alone.
+const FOLDERS_WITH_GENERATED_NAMES: [&str; 5] =
+    ["configurations", "layers", "pods", "storage", "users"];
+/// The entries that a node creates directly in its directories. Only their names are checked, not their content.
 const NODE_FILES: [&str; 5] = ["images.json", "leases", "leases.tmp", "locks", "pod-range"];
 /// The folder with the state of Kagero's own container runtime. `RUNTIME_FOLDER_ENTRIES` lists the names in that folder.
 const RUNTIME_FOLDER: &str = "c";
@@ -42,13 +43,13 @@ const RUNTIME_FOLDER_ENTRIES: [&str; 8] = [
 ];
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// The directories of the node that the service runs; `None` if there is no configuration.
+/// The runtime options of the node that the service runs; `None` if there is no configuration.
 pub(super) fn configured_node() -> anyhow::Result<Option<RuntimeOptions>> {
     if !Path::new(CONFIG_FILE).exists() {
         return Ok(None);
     }
     let environment = fs::read_to_string(ENVIRONMENT_FILE).unwrap_or_default();
-    resolve_directories(Path::new(CONFIG_FILE), &environment)
+    resolve_runtime_options(Path::new(CONFIG_FILE), &environment)
         .map(Some)
         .with_context(|| {
             format!(
@@ -57,8 +58,9 @@ pub(super) fn configured_node() -> anyhow::Result<Option<RuntimeOptions>> {
         })
 }
 
-/// Finds the node's directories as `kagero run` would. `environment` is the content of the environment file.
-fn resolve_directories(config: &Path, environment: &str) -> anyhow::Result<RuntimeOptions> {
+/// Finds the node's runtime options, including its directories, as `kagero run` would. `environment` is the content of
+/// the environment file.
+fn resolve_runtime_options(config: &Path, environment: &str) -> anyhow::Result<RuntimeOptions> {
     let mut arguments: Vec<OsString> = ["kagero", "run", "--config"].map(Into::into).into();
     arguments.push(config.into());
     for line in environment.lines() {
@@ -75,7 +77,7 @@ fn resolve_directories(config: &Path, environment: &str) -> anyhow::Result<Runti
         Some(name) => name.clone(),
         None => machine::node_name(&machine::host_name())?,
     };
-    run.directories(&name)
+    run.runtime_options(&name)
 }
 
 /// Removes a directory if it contains only a node's files. Otherwise keeps everything and returns advice for the user.
@@ -130,11 +132,12 @@ fn is_mount_point_error(error: &io::Error) -> bool {
 /// Whether a node has created this entry and everything in it.
 fn is_made_by_node(path: &Path, name: &str) -> io::Result<bool> {
     let is_expected_name: fn(&str) -> bool = match name {
+        // The folder `keeper` belongs to the parent process of pods that run without containers.
         RUNTIME_FOLDER | "keeper" => |name| RUNTIME_FOLDER_ENTRIES.contains(&name),
         "registry" => {
             |name| name.starts_with("upload-") || name.parse::<kagero_images::Digest>().is_ok()
         }
-        _ if GENERATED_FOLDERS.contains(&name) => is_generated_name,
+        _ if FOLDERS_WITH_GENERATED_NAMES.contains(&name) => is_generated_name,
         _ => return Ok(NODE_FILES.contains(&name)),
     };
     for entry in fs::read_dir(path)? {
@@ -164,7 +167,7 @@ fn is_generated_name(name: &str) -> bool {
 mod tests {
     use super::*;
 
-    const ID: &str = "45e3bf97-4c06-4bca-83a9-94e2cfc76057";
+    const UUID: &str = "45e3bf97-4c06-4bca-83a9-94e2cfc76057";
 
     #[test]
     fn directories_come_from_the_configuration_and_the_environment() {
@@ -173,12 +176,13 @@ mod tests {
         let text = "name: n7\ninit: true\ndata-dir: /srv/pods\nimage-dir: /srv/images\n";
         fs::write(&config, text).unwrap();
         let options =
-            resolve_directories(&config, "AWS_REGION=x\nKAGERO_IMAGE_DIR=\"/mnt/i\"\n").unwrap();
+            resolve_runtime_options(&config, "AWS_REGION=x\nKAGERO_IMAGE_DIR=\"/mnt/i\"\n")
+                .unwrap();
         let paths = [&options.run_dir, &options.data_dir, &options.image_dir];
         let expected = ["/run/kagero/n7", "/srv/pods", "/mnt/i"];
         assert_eq!(paths.map(|path| path.to_str().unwrap()), expected);
         fs::write(&config, "data-dirs: /srv\n").unwrap();
-        assert!(resolve_directories(&config, "").is_err());
+        assert!(resolve_runtime_options(&config, "").is_err());
     }
 
     #[test]
@@ -186,8 +190,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let data_path = |path: &str| folder.path().join("data").join(path);
         let create_node_files = || {
-            fs::create_dir_all(data_path("storage").join(format!("pvc-{ID}_default_db"))).unwrap();
-            fs::create_dir_all(data_path("pods").join(ID)).unwrap();
+            fs::create_dir_all(data_path("storage").join(format!("pvc-{UUID}_default_db")))
+                .unwrap();
+            fs::create_dir_all(data_path("pods").join(UUID)).unwrap();
             fs::create_dir_all(data_path("c/sandboxes")).unwrap();
             fs::create_dir_all(data_path("registry/upload-1")).unwrap();
         };
@@ -203,7 +208,7 @@ mod tests {
             let advice = remove_if_node_owned(&data_path("")).unwrap().unwrap();
             let name = foreign_path.split('/').next().unwrap();
             assert!(advice.contains(name), "{advice}");
-            assert!(data_path(foreign_path).exists() && data_path("pods").join(ID).exists());
+            assert!(data_path(foreign_path).exists() && data_path("pods").join(UUID).exists());
             fs::remove_dir_all(data_path("")).unwrap();
         }
         create_node_files();
@@ -217,11 +222,11 @@ mod tests {
     }
 
     #[test]
-    fn a_linked_disk_is_emptied_except_for_lost_and_found() {
+    fn a_symlinked_directory_is_emptied_except_for_lost_and_found() {
         let folder = tempfile::tempdir().unwrap();
         let (disk, link) = (folder.path().join("disk"), folder.path().join("link"));
         fs::create_dir_all(disk.join(LOST_AND_FOUND)).unwrap();
-        fs::create_dir_all(disk.join("pods").join(ID)).unwrap();
+        fs::create_dir_all(disk.join("pods").join(UUID)).unwrap();
         std::os::unix::fs::symlink(&disk, &link).unwrap();
         assert_eq!(remove_if_node_owned(&link).unwrap(), None);
         assert!(disk.join(LOST_AND_FOUND).exists() && !disk.join("pods").exists());

@@ -4,8 +4,9 @@ use super::*;
 use crate::users;
 
 fn config_of(description: &ContainerDescription) -> Result<Config, ConfigError> {
-    // An empty user name means root. The image has empty `/etc/passwd` and `/etc/group` files.
-    let user = users::find("", "", "").unwrap();
+    // An empty user name means root.
+    let (user_name, passwd_file, group_file) = ("", "", "");
+    let user = users::find(user_name, passwd_file, group_file).unwrap();
     let paths = ContainerPaths {
         directory: Path::new("/state/one"),
         cgroup: "/kagero/one",
@@ -25,13 +26,14 @@ fn a_configuration_round_trips_and_unknown_fields_are_refused() {
     let config = config_of(&container_with_command("nginx")).unwrap();
     let text = serde_json::to_string(&config).unwrap();
     assert_eq!(serde_json::from_str::<Config>(&text).unwrap(), config);
+    // `hooks` is a field of the OCI specification that `Config` does not have.
     let with_hooks = text.replacen('{', r#"{"hooks":{},"#, 1);
     let error = serde_json::from_str::<Config>(&with_hooks).unwrap_err();
     assert!(error.to_string().contains("hooks"), "{error}");
 }
 
 #[test]
-fn image_arguments_are_used_only_with_the_image_entrypoint() {
+fn image_arguments_are_used_only_if_no_command_and_no_arguments_are_given() {
     let words = |text: &str| {
         text.split_whitespace()
             .map(str::to_owned)

@@ -1,5 +1,5 @@
 //! Runs additional commands in a running container, for `kubectl exec`. Supports standard input, a resizable terminal
-//! and exit codes.
+//! and exit codes. A *helper process* enters the container and starts the command there.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -34,14 +34,15 @@ pub struct ExecDescription {
     pub env: Vec<(String, String)>,
     /// Whether the command gets a standard input.
     pub stdin: bool,
-    /// Whether the command gets a terminal. [`Exec::stdout`] is then the master side, for both directions.
+    /// Whether the command gets a terminal. [`Exec::stdout`] is then the terminal's master side, which can be read and
+    /// written.
     pub terminal: bool,
 }
 
 /// A command that runs in a container. Dropping this value kills the command.
 #[derive(Debug)]
 pub struct Exec {
-    /// The command's input, if it has a standard input or a terminal. If it is not a terminal, closing it makes the
+    /// The command's input, if it has a standard input or a terminal. Without a terminal, closing this file makes the
     /// command read end of file.
     pub stdin: Option<OwnedFd>,
     /// The command's standard output. With a terminal, it includes standard error.
@@ -50,21 +51,22 @@ pub struct Exec {
     pub stderr: Option<OwnedFd>,
     /// The master side of the command's terminal.
     terminal: Option<OwnedFd>,
+    /// The helper process, which is the command's parent. With an external OCI runtime, this is the runtime's process,
+    /// which exits with the command's exit code.
     helper: Child,
-    /// The connection to the helper process, which is the command's parent. `None` if an external OCI runtime is used.
-    /// In that case `helper` is the runtime's process, which exits with the command's exit code.
-    wire: Option<Wire>,
+    /// The connection to the helper process; `None` with an external OCI runtime.
+    connection: Option<Wire>,
 }
 
 impl Exec {
     /// Waits until the command ends. Returns its exit code, or 128 + the signal's number if a signal ended the command.
     pub fn wait(&mut self) -> Result<i32, Error> {
         let mut wait = || -> io::Result<i32> {
-            let Some(wire) = &self.wire else {
+            let Some(connection) = &self.connection else {
                 // The runtime has no exit code if a signal killed it. Report 255 in that case.
                 return Ok(self.helper.wait()?.code().unwrap_or(255));
             };
-            match wire.receive()? {
+            match connection.receive()? {
                 Some((ExecReport::Ended(code), _)) => Ok(code),
                 other => Err(io::Error::other(format!("the helper ended: {other:?}"))),
             }
@@ -76,12 +78,12 @@ impl Exec {
     /// [`wait`](Self::wait).
     pub fn exit_fd(&self) -> Result<OwnedFd, Error> {
         let open_fd = || -> io::Result<OwnedFd> {
-            let Some(wire) = &self.wire else {
+            let Some(connection) = &self.connection else {
                 let pid = i32::try_from(self.helper.id()).map_err(io::Error::other)?;
                 let pid = Pid::from_raw(pid).ok_or(io::ErrorKind::NotFound)?;
                 return Ok(pidfd_open(pid, PidfdFlags::empty())?);
             };
-            wire.as_fd().try_clone_to_owned()
+            connection.as_fd().try_clone_to_owned()
         };
         open_fd().context(|| "cannot wait for the command".to_owned())
     }
@@ -114,7 +116,8 @@ pub fn resize(terminal: &OwnedFd, rows: u16, columns: u16) -> Result<(), Error> 
     tcsetwinsize(terminal, size).context(|| "cannot resize the terminal".to_owned())
 }
 
-/// Makes a host process start in a new session, with a new controlling terminal. Returns the master side.
+/// Configures `command`, which runs on the host, to start in a new session with a new controlling terminal. Returns the
+/// master side.
 pub fn give_terminal(command: &mut Command) -> io::Result<OwnedFd> {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let master = openpt(flags)?;
@@ -154,11 +157,11 @@ fn create_pipes(has_stdin: bool) -> io::Result<Pipes> {
     })
 }
 
-/// Writes the command to an in-memory file, because the command may be too long for one message to the helper.
-fn write_to_memfd(command: &ExecRequest) -> io::Result<OwnedFd> {
+/// Writes the request to an in-memory file, because the request may be too long for one message to the helper.
+fn write_to_memfd(request: &ExecRequest) -> io::Result<OwnedFd> {
     let file = rustix::fs::memfd_create("command", MemfdFlags::CLOEXEC)?;
     let mut file = std::fs::File::from(file);
-    serde_json::to_writer(&mut file, command)?;
+    serde_json::to_writer(&mut file, request)?;
     io::Seek::rewind(&mut file)?;
     Ok(file.into())
 }
@@ -180,12 +183,12 @@ pub(crate) fn start(
     if let Some(runtime) = &plan.runtime {
         return start_with_external_runtime(containers, id, description, runtime);
     }
-    let command = ExecRequest {
+    let request = ExecRequest {
         args: description.command.clone(),
         env: description.env.clone(),
         terminal: description.terminal,
     };
-    let (wire, helper_end) = Wire::pair().context(context)?;
+    let (connection, helper_end) = Wire::pair().context(context)?;
     let mut helper = containers.helper_command(helper::EXEC, &directory);
     let helper = helper
         .stdin(OwnedFd::from(helper_end))
@@ -193,7 +196,7 @@ pub(crate) fn start(
         .spawn()
         .context(context)?;
     let pipes = create_pipes(description.stdin).context(context)?;
-    let memfd = write_to_memfd(&command).context(context)?;
+    let memfd = write_to_memfd(&request).context(context)?;
     let [stdin, stdout, stderr] = &pipes.child_ends;
     let files = [memfd.as_fd(), stdin.as_fd(), stdout.as_fd(), stderr.as_fd()];
     let mut exec = Exec {
@@ -202,14 +205,14 @@ pub(crate) fn start(
         stderr: Some(pipes.stderr),
         terminal: None,
         helper,
-        wire: None,
+        connection: None,
     };
     // The message is empty, because the files contain the whole request.
-    wire.send(&(), &files).context(context)?;
+    connection.send(&(), &files).context(context)?;
     let set_timeout =
-        |timeout| set_socket_timeout(&wire, Timeout::Recv, timeout).map_err(io::Error::from);
+        |timeout| set_socket_timeout(&connection, Timeout::Recv, timeout).map_err(io::Error::from);
     set_timeout(Some(START_TIMEOUT)).context(context)?;
-    let report = wire.receive().context(context)?;
+    let report = connection.receive().context(context)?;
     set_timeout(None).context(context)?;
     match report {
         Some((ExecReport::Started, mut files)) => {
@@ -220,7 +223,7 @@ pub(crate) fn start(
                 exec.stderr = None;
                 exec.terminal = Some(terminal);
             }
-            exec.wire = Some(wire);
+            exec.connection = Some(connection);
             Ok(exec)
         }
         Some((ExecReport::Failed(Failure::Command(text)), _)) => Err(StartError::Command(text)),
@@ -269,6 +272,6 @@ fn start_with_external_runtime(
         stderr: Some(pipes.stderr),
         terminal: None,
         helper: command.spawn().context(context)?,
-        wire: None,
+        connection: None,
     })
 }

@@ -1,5 +1,5 @@
-//! A *group* is a set of containers that share limits, for pod-level resources. The group has a cgroup, which is the
-//! parent of the containers' cgroups.
+//! A *group* is a set of containers that share limits. Groups implement Kubernetes' pod-level resources. The group has
+//! a cgroup, which is the parent of the containers' cgroups.
 //!
 //! Each container stores the group's description in its own directory. The group is removed with its last container.
 
@@ -47,7 +47,7 @@ impl Containers {
     }
 
     /// Updates the limits of a container's group. Does nothing if the container has no group.
-    pub fn limit_group(&self, id: &str, limits: &Resources) -> Result<(), Error> {
+    pub fn set_group_limits(&self, id: &str, limits: &Resources) -> Result<(), Error> {
         let Some(group) = self.group_of(id) else {
             return Ok(());
         };
@@ -56,7 +56,7 @@ impl Containers {
             ..group
         };
         let directory = self.directory(id)?;
-        // Also store the new limits, because `list` reads them from `group.json`.
+        // Also store the new limits, because `Containers::list` reads them from `group.json`.
         let result = self
             .create_or_update_group(&group)
             .and_then(|()| bundle::write(&directory, GROUP, &group));

@@ -16,16 +16,16 @@ use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::net::SocketAddrUnix;
 
-use super::{Containers, PROGRAM_FILE, SANDBOXES, Settings, list_directories};
+use super::{Containers, PROGRAM_FILE, SANDBOXES_DIR, Settings, list_directories};
 use crate::bundle::{self, ExitRecord};
 use crate::error::{Context, Error};
-use crate::keeper::{self, CONTAINERS, Request};
+use crate::keeper::{self, CONTAINERS_DIR, Request};
 use crate::wire::{self, Wire};
 use crate::{helper, inside, sandbox};
 
 /// The file in the state directory that stores the machine's boot id. A different id means that the machine rebooted.
 const BOOT_ID_FILE: &str = "boot";
-/// How long a new agent waits for containers that the previous agent had begun to start. A start takes milliseconds,
+/// How long a new agent waits for containers whose start the previous agent requested. A start takes milliseconds,
 /// unless mounting a volume hangs.
 const PENDING_STARTS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the new agent checks whether one of these containers has started.
@@ -47,7 +47,7 @@ impl Containers {
 
     fn prepare(&self) -> io::Result<()> {
         let state = &self.settings.state;
-        for name in [CONTAINERS, SANDBOXES] {
+        for name in [CONTAINERS_DIR, SANDBOXES_DIR] {
             DirBuilder::new()
                 .recursive(true)
                 .mode(0o700)
@@ -67,7 +67,7 @@ impl Containers {
     /// container and start it again, so the command could run twice.
     fn wait_for_pending_starts(&self) -> io::Result<()> {
         let started_at = Instant::now();
-        for directory in list_directories(&self.settings.state.join(CONTAINERS))? {
+        for directory in list_directories(&self.settings.state.join(CONTAINERS_DIR))? {
             let has_started = || directory.join(bundle::PROCESS).exists();
             if has_started() {
                 continue;
@@ -132,8 +132,8 @@ impl Containers {
         )))
     }
 
-    /// Mounts this program read-only in the state directory. Helper processes execute the read-only mount, so a
-    /// container cannot overwrite the program through `/proc/<pid>/exe` (CVE-2019-5736).
+    /// Mounts this program read-only in the state directory. Helper processes, such as the keeper, execute the mounted
+    /// file, so a container cannot overwrite the program through `/proc/<pid>/exe` (CVE-2019-5736).
     fn mount_program(&self) -> io::Result<()> {
         let (source, mount_point) = (
             Path::new(&self.settings.helper[0]),
@@ -147,15 +147,19 @@ impl Containers {
             Ok(_) => unmount_all(&mount_point)?,
             Err(_) => fs::write(&mount_point, "")?,
         }
-        let program = inside::clone_tree(source, false)?;
+        let recursive = false;
+        let program_mount = inside::clone_tree(source, recursive)?;
         change_mount(
-            program.as_fd(),
+            program_mount.as_fd(),
             MountChange {
                 read_only: true,
                 ..MountChange::default()
             },
         )?;
-        Ok(inside::attach(program, inside::open_path(&mount_point)?)?)
+        Ok(inside::attach(
+            program_mount,
+            inside::open_path(&mount_point)?,
+        )?)
     }
 
     /// If the machine has rebooted, marks all running containers as exited. Their pids may belong to other processes now.
@@ -165,7 +169,7 @@ impl Containers {
         if fs::read_to_string(&file).is_ok_and(|stored_id| stored_id == boot_id) {
             return Ok(());
         }
-        for directory in list_directories(&self.settings.state.join(CONTAINERS))? {
+        for directory in list_directories(&self.settings.state.join(CONTAINERS_DIR))? {
             if directory.join(bundle::PROCESS).exists() && !directory.join(bundle::EXIT).exists() {
                 let exit_record = ExitRecord {
                     code: None,
@@ -177,16 +181,17 @@ impl Containers {
         fs::write(file, boot_id)
     }
 
-    /// Removes containers and sandboxes that a killed agent had only begun to create. They have no labels yet, so the
-    /// new agent would never find and remove them otherwise.
+    /// Removes containers and sandboxes that a killed agent had only begun to create. The agent recognises its
+    /// containers and sandboxes by their labels. Unfinished ones have no labels yet, so no other code would remove
+    /// them.
     fn remove_unfinished(&self) -> io::Result<()> {
         let state = &self.settings.state;
-        for directory in list_directories(&state.join(CONTAINERS))? {
+        for directory in list_directories(&state.join(CONTAINERS_DIR))? {
             if !directory.join(bundle::CONFIG).exists() {
                 fs::remove_dir_all(directory)?;
             }
         }
-        for directory in list_directories(&state.join(SANDBOXES))? {
+        for directory in list_directories(&state.join(SANDBOXES_DIR))? {
             if !sandbox::is_alive(&directory)? {
                 sandbox::remove(&directory)?;
             }

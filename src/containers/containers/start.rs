@@ -12,11 +12,11 @@ use rustix::process::{Resource, getrlimit};
 use super::{Containers, Output, PROGRAM_FILE};
 use crate::bundle::{self, ImageVolume, Plan, SubPathVolume};
 use crate::cgroup::Cgroup;
-use crate::config::{self, ContainerPaths, ROOTFS_DIR, VOLUMES};
+use crate::config::{self, ContainerPaths, ROOTFS_DIR, VOLUMES_DIR};
 use crate::description::{ContainerDescription, ImageConfig, MountSource, NamespaceChoice};
 use crate::error::{Context, StartError};
 use crate::inside::{self, Failure};
-use crate::keeper::{self, Answer, PidNamespace, Request, Start};
+use crate::keeper::{self, Answer, PidNamespace, Request, StartRequest};
 use crate::oci::Config;
 use crate::state::State;
 use crate::{helper, users};
@@ -84,7 +84,7 @@ impl Containers {
         }
         let plan = self.build_plan(layers, description);
         if let Some(runtime) = &self.settings.runtime {
-            check_runtime_support(runtime, description)?;
+            check_external_runtime_support(runtime, description)?;
             cap_open_files_limit(&mut config);
         }
         write_bundle(directory, &config, &plan)
@@ -94,11 +94,11 @@ impl Containers {
             created.context(|| format!("cannot make the cgroup {cgroup}"))?;
         }
         if let Some(group) = &description.group {
-            // The container's cgroup must exist first. Otherwise another container's removal could remove the group.
+            // Do this after creating the container's cgroup: removing another container also removes an empty group.
             let created = self.create_or_update_group(group);
             created.context(|| format!("cannot make the cgroup {}", group.name))?;
         }
-        let start = Start {
+        let start = StartRequest {
             directory: directory.to_owned(),
             command: self.command_line(directory, id, plan.runtime.as_deref()),
             processes: match &description.namespaces.pid {
@@ -120,14 +120,18 @@ impl Containers {
     }
 
     /// Asks the keeper to start a container and waits until the command was executed.
-    fn request_start(&self, start: Start, files: &[BorrowedFd<'_>]) -> Result<State, StartError> {
+    fn request_start(
+        &self,
+        start: StartRequest,
+        files: &[BorrowedFd<'_>],
+    ) -> Result<State, StartError> {
         let answer = self
             .send_request(&Request::Start(start), files)
             .and_then(|keeper| keeper.receive());
         match answer.context(|| "the keeper does not answer".to_owned())? {
-            Some((Answer::Started(running), _)) => Ok(State::Running {
-                pid: running.process.pid,
-                started_at: running.started_at,
+            Some((Answer::Started(start_record), _)) => Ok(State::Running {
+                pid: start_record.process.pid,
+                started_at: start_record.started_at,
             }),
             Some((Answer::Failed(Failure::Command(text)), _)) => Err(StartError::Command(text)),
             Some((Answer::Failed(Failure::Setup(text)), _)) => Err(StartError::Setup(text)),
@@ -135,6 +139,7 @@ impl Containers {
         }
     }
 
+    /// Builds the plan: the layers, volumes and other settings for which the OCI `config.json` has no fields.
     fn build_plan(&self, layers: &[PathBuf], description: &ContainerDescription) -> Plan {
         let (mut volumes, mut images) = (Vec::new(), Vec::new());
         for (number, mount) in description.mounts.iter().enumerate() {
@@ -199,7 +204,7 @@ impl Containers {
 fn write_bundle(directory: &Path, config: &Config, plan: &Plan) -> io::Result<()> {
     for name in [
         ROOTFS_DIR,
-        VOLUMES,
+        VOLUMES_DIR,
         bundle::LAYERS,
         bundle::UPPER,
         bundle::WORK,
@@ -225,8 +230,8 @@ fn write_bundle(directory: &Path, config: &Config, plan: &Plan) -> io::Result<()
     bundle::write(directory, bundle::PLAN, plan)
 }
 
-/// Lowers a container's limit of open files to the limit of this process. runc fails if it is asked for a limit above
-/// its own.
+/// Lowers a container's limit of open files to the limit of this process. runc inherits the limit of this process, and
+/// fails if the container's limit is higher.
 fn cap_open_files_limit(config: &mut Config) {
     let own_limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     for limit in &mut config.process.rlimits {
@@ -236,7 +241,7 @@ fn cap_open_files_limit(config: &mut Config) {
 }
 
 /// Refuses the features that work only with Kagero's own runtime, and not yet with an external OCI runtime.
-fn check_runtime_support(
+fn check_external_runtime_support(
     runtime: &Path,
     description: &ContainerDescription,
 ) -> Result<(), StartError> {

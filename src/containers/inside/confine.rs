@@ -47,7 +47,8 @@ pub(super) fn enter_working_directory(path: &str) -> Result<(), Failure> {
     }
 }
 
-/// Makes the container's user the owner of its standard pipes, so that it can open `/dev/stdout`.
+/// Changes the owner of standard input, output and error if they are pipes, so that the container's user can open
+/// `/dev/stdout`.
 pub(super) fn chown_stdio(owner: u32) -> Result<(), Failure> {
     let stdio: [BorrowedFd<'_>; 3] = [
         rustix::stdio::stdin(),
@@ -67,8 +68,8 @@ pub(super) fn chown_stdio(owner: u32) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Drops all rights that the configuration does not grant. The seccomp filter is loaded before the user changes. After
-/// that change, loading the filter would need `no_new_privs`, which breaks `sudo`.
+/// Drops all rights that the configuration does not grant. The seccomp filter is loaded before the process switches to
+/// the container's user. After the switch, loading the filter would need `no_new_privs`, which breaks `sudo`.
 pub(super) fn confine(config: &Config) -> Result<(), Failure> {
     set_rlimits(config)?;
     let kept_capabilities = limit_bounding_set(&config.process.capabilities.bounding)?;
@@ -98,8 +99,8 @@ pub(super) fn confine(config: &Config) -> Result<(), Failure> {
 }
 
 /// Drops all capabilities except `kept`. This must happen before `exec`, because `exec` resolves the program's path
-/// with the caller's capabilities. With `SYS_PTRACE`, the path could go through `/proc/<pid>/root` of another container
-/// that is still starting in the same pid namespace, and reach the host's files.
+/// with the caller's capabilities. With `SYS_PTRACE`, the path could reach the host's files through `/proc/<pid>/root`,
+/// where `<pid>` is another container that is still starting in the same pid namespace.
 fn limit_permitted_set(kept: CapabilitySet) -> Result<(), Errno> {
     let remaining = rustix::thread::capabilities(None)?.permitted & kept;
     let sets = CapabilitySets {
@@ -135,8 +136,8 @@ fn set_rlimits(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes all capabilities except `kept` from the bounding set, so that even root lacks them after `exec`. Returns
-/// `kept` as a set.
+/// Removes all capabilities except `kept` from the bounding set, so that even root lacks the removed capabilities after
+/// `exec`. Returns `kept` as a set.
 fn limit_bounding_set(kept: &[String]) -> Result<CapabilitySet, Failure> {
     let mut kept_numbers = Vec::new();
     for name in kept {

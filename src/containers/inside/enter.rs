@@ -1,4 +1,5 @@
-//! Runs an additional command in a running container (`kubectl exec`), with the same rights as its first process.
+//! Runs an additional command in a running container (`kubectl exec`), with the same rights as the container's first
+//! process. This code runs in a separate *helper process*, which is started by the node's process.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -13,14 +14,16 @@ use rustix::thread::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Context, Failure, build_command, confine, exec_failure, take_wire, terminal};
+use super::{
+    Context, Failure, build_command, confine, exec_failure, take_parent_connection, terminal,
+};
 use crate::bundle::{self, StartRecord};
 use crate::cgroup::Cgroup;
 use crate::oci::{Config, NamespaceKind};
 use crate::processes::set_oom_score;
 use crate::wire::Wire;
 
-/// The command to run. It is sent as a file because it may exceed the size limit of a [`Wire`] message.
+/// The command to run. It is sent as a file because it may exceed the size limit of a message on the socket ([`Wire`]).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ExecRequest {
     pub(crate) args: Vec<String>,
@@ -43,30 +46,30 @@ pub(crate) enum ExecReport {
 }
 
 /// Reads a command from the socket on standard input, runs it in the container and waits until it ends.
-pub(crate) fn enter(directory: &Path) -> io::Result<()> {
-    let wire = take_wire()?;
-    let Some(((), files)) = wire.receive()? else {
+pub(crate) fn exec_in_container(directory: &Path) -> io::Result<()> {
+    let connection = take_parent_connection()?;
+    let Some(((), files)) = connection.receive()? else {
         return Ok(());
     };
-    match start(directory, files, &wire) {
+    match start(directory, files, &connection) {
         Ok(mut child) => {
             let status = child.wait()?;
             let signal_exit_code = status.signal().map(|signal| 128 + signal);
-            wire.send(
+            connection.send(
                 &ExecReport::Ended(status.code().or(signal_exit_code).unwrap_or(255)),
                 &[],
             )
         }
-        Err(failure) => wire.send(&ExecReport::Failed(failure), &[]),
+        Err(failure) => connection.send(&ExecReport::Failed(failure), &[]),
     }
 }
 
-/// Enters the container and starts the command. `files` are the file with the [`ExecRequest`], and then the command's
-/// standard input, output and error.
+/// Enters the container and starts the command. The first of `files` contains the [`ExecRequest`]. The others are the
+/// command's standard input, output and error.
 fn start(
     directory: &Path,
     files: Vec<OwnedFd>,
-    wire: &Wire,
+    connection: &Wire,
 ) -> Result<std::process::Child, Failure> {
     let mut files = files.into_iter();
     let request_file = files.next().or_setup_failure("no command")?;
@@ -114,7 +117,8 @@ fn start(
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     let terminal_master: Vec<_> = terminal_master.iter().map(AsFd::as_fd).collect();
-    wire.send(&ExecReport::Started, &terminal_master)
+    connection
+        .send(&ExecReport::Started, &terminal_master)
         .context(|| "nobody waits for the command".to_owned())?;
     Ok(child)
 }
@@ -164,8 +168,8 @@ fn enter_container(directory: &Path, config: &Config) -> Result<(), Failure> {
     let enter = || -> Result<(), Errno> {
         move_into_thread_name_spaces(process.as_fd(), namespaces)?;
         if namespaces.contains(ThreadNameSpaceType::USER) {
-            // Become the namespace's root. The host's root has no id there, so it could not change the terminal's
-            // owner.
+            // Become the root user of the user namespace. The host's root user has no id there, and would not be
+            // allowed to change the owner of the command's terminal.
             set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT)?;
             set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)?;
         }

@@ -1,4 +1,4 @@
-//! Mounts everything but the image into a container's root: kernel file systems, devices, volumes.
+//! Mounts kernel file systems, devices and volumes into a container's root. The image itself is already mounted.
 //!
 //! Mount points are resolved below the container's root and held open while they are used, so that neither a link in
 //! the image nor another container can redirect a mount (CVE-2025-31133, CVE-2025-52565).
@@ -19,7 +19,7 @@ use rustix::mount::{
 use super::root::{attach, clone_tree, is_directory, open_path};
 use super::{Context, Failure};
 use crate::bundle::Plan;
-use crate::config::VOLUMES;
+use crate::config::VOLUMES_DIR;
 use crate::oci::{Config, Mount};
 
 /// The devices in every container.
@@ -32,7 +32,8 @@ const DEV_LINKS: [(&str, &str); 5] = [
     ("stdin", "/proc/self/fd/0"),
     ("stdout", "/proc/self/fd/1"),
 ];
-/// The maximum number of dangling links that are followed to create their targets. The kernel has the same limit.
+/// The maximum number of dangling symbolic links that [`open_or_create`] follows in a row. The kernel has the same
+/// limit for symbolic links.
 const DANGLING_LINKS_MAX: u32 = 40;
 /// The type of procfs in `statfs`.
 const PROC_MAGIC: u64 = 0x9fa0;
@@ -120,7 +121,7 @@ pub(super) fn mount_all(
     for mount in &config.mounts {
         let error_context = || format!("cannot mount {} ({})", mount.destination, mount.kind);
         match mount.kind.as_str() {
-            // No user namespace is passed: the file owners were already mapped when the image's layers were mounted.
+            // Pass no user namespace for an image volume: its file owners were mapped when its layers were mounted.
             "bind" if is_image_volume(config, plan, mount) => {
                 bind_mount(root, mount, None).context(error_context)?;
             }
@@ -145,7 +146,7 @@ pub(super) fn mount_all(
                     within_root() | link_flags,
                 );
                 attach(detached_mount, target.context(error_context)?).context(error_context)?;
-                // Do this before a volume can be mounted over `/dev`, or the devices would be created in the volume.
+                // Create the devices now. Later, a volume may cover `/dev`, and they would be created in the volume.
                 if kind == "tmpfs" && mount.destination == "/dev" {
                     populate_dev(root).context(|| "cannot make /dev".to_owned())?;
                 }
@@ -172,14 +173,14 @@ pub(super) fn mount_all(
 
 /// Whether a mount is an image volume.
 fn is_image_volume(config: &Config, plan: &Plan, mount: &Mount) -> bool {
-    let volumes_dir = config.root.path.with_file_name(VOLUMES);
+    let volumes_dir = config.root.path.with_file_name(VOLUMES_DIR);
     let mut images = plan.images.iter();
     images.any(|image| mount.source == volumes_dir.join(image.number.to_string()))
 }
 
 /// Creates a kernel file system, such as `proc` or `tmpfs`, and returns its detached mount. `mount.options` are those
-/// of mount(8). `root_user` is the host uid of root in the container.
-fn new_file_system(kind: &str, mount: &Mount, root_user: u32) -> io::Result<OwnedFd> {
+/// of mount(8). `root_uid` is the host uid of root in the container.
+fn new_file_system(kind: &str, mount: &Mount, root_uid: u32) -> io::Result<OwnedFd> {
     let fs_context = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
     let mut attributes = MountAttrFlags::empty();
     for option in &mount.options {
@@ -193,7 +194,7 @@ fn new_file_system(kind: &str, mount: &Mount, root_user: u32) -> io::Result<Owne
             option => match option.split_once('=') {
                 Some(("gid", group)) => {
                     let group: u32 = group.parse().map_err(io::Error::other)?;
-                    fsconfig_set_string(&fs_context, "gid", (group + root_user).to_string())?;
+                    fsconfig_set_string(&fs_context, "gid", (group + root_uid).to_string())?;
                 }
                 Some((key, value)) => fsconfig_set_string(&fs_context, key, value)?,
                 None => fsconfig_set_flag(&fs_context, option)?,
@@ -201,9 +202,9 @@ fn new_file_system(kind: &str, mount: &Mount, root_user: u32) -> io::Result<Owne
         }
     }
     if kind == "tmpfs" {
-        // The owner of the tmpfs is root of the user namespace.
-        fsconfig_set_string(&fs_context, "uid", root_user.to_string())?;
-        fsconfig_set_string(&fs_context, "gid", root_user.to_string())?;
+        // The container's root user owns the tmpfs.
+        fsconfig_set_string(&fs_context, "uid", root_uid.to_string())?;
+        fsconfig_set_string(&fs_context, "gid", root_uid.to_string())?;
         if mount.destination == "/dev" {
             attributes |= MountAttrFlags::MOUNT_ATTR_NODEV;
         }
@@ -312,8 +313,8 @@ fn clone_host_device(name: &str) -> io::Result<OwnedFd> {
     Ok(device)
 }
 
-/// Opens `/dev/null` as a container's standard input, through a read-only mount. With the host's own mount, root in
-/// the container could change the device's mode and owner through `/proc/self/fd/0`.
+/// Opens `/dev/null` as a container's standard input, through a read-only mount. If the host's writable mount were
+/// used, root in the container could change the device's mode and owner through `/proc/self/fd/0`.
 pub(crate) fn open_null_input() -> io::Result<OwnedFd> {
     let device = clone_host_device("null")?;
     let opened = fs::File::open(format!("/proc/self/fd/{}", device.as_raw_fd()))?;
@@ -343,7 +344,7 @@ fn mask_paths(root: &OwnedFd, config: &Config) -> io::Result<()> {
             Err(Errno::NOENT | Errno::NOTDIR) => continue,
             masked_path => masked_path?,
         };
-        let cover = if is_directory(&masked_path)? {
+        let masking_mount = if is_directory(&masked_path)? {
             let fs_context = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
             fsconfig_set_string(&fs_context, "size", "0")?;
             fsconfig_create(&fs_context)?;
@@ -355,12 +356,12 @@ fn mask_paths(root: &OwnedFd, config: &Config) -> io::Result<()> {
         } else {
             clone_host_device("null")?
         };
-        attach(cover, masked_path)?;
+        attach(masking_mount, masked_path)?;
     }
     Ok(())
 }
 
-/// Makes the container's root this process's root and unmounts the host's.
+/// Changes this process's root directory to the container's root, and unmounts the host's root.
 pub(super) fn pivot_root(root: &OwnedFd) -> Result<(), Failure> {
     let pivot = || -> io::Result<()> {
         rustix::process::fchdir(root)?;
@@ -379,7 +380,8 @@ pub(super) fn pivot_root(root: &OwnedFd) -> Result<(), Failure> {
     }
 }
 
-/// Makes the read-only paths, such as `/proc/sys`, read-only. Called after the container's sysctls are set.
+/// Remounts each path in `readonly_paths`, such as `/proc/sys`, as read-only. Called after the container's sysctls are
+/// set.
 pub(super) fn protect_readonly_paths(config: &Config) -> Result<(), Failure> {
     for path in &config.linux.readonly_paths {
         let path = Path::new(path);

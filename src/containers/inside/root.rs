@@ -17,7 +17,7 @@ use rustix::mount::{
 
 use super::{Context, Failure};
 use crate::bundle::{ImageVolume, LAYERS, Plan, UPPER, WORK};
-use crate::config::{ROOTFS_DIR, VOLUMES};
+use crate::config::{ROOTFS_DIR, VOLUMES_DIR};
 
 /// The maximum number of bytes that are read from a file of an image, such as `/etc/passwd`.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -40,8 +40,9 @@ pub(crate) fn open_path(path: &Path) -> Result<OwnedFd, Errno> {
     rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
 }
 
-/// Mounts the root and the volumes in the container's directory. These mounts exist only in this process's mount
-/// namespace and vanish with the container's last process. Returns the opened root.
+/// Mounts the root and the volumes that `plan` lists. The mount points are in `directory`, the container's directory.
+/// These mounts exist only in this process's mount namespace and vanish with the container's last process. Returns the
+/// opened root.
 pub(super) fn mount(
     directory: &Path,
     plan: &Plan,
@@ -87,7 +88,7 @@ pub(super) fn mount(
         )
     })?;
     for volume in &plan.volumes {
-        let target = Path::new(VOLUMES).join(volume.number.to_string());
+        let target = Path::new(VOLUMES_DIR).join(volume.number.to_string());
         let display_path = || volume.directory.join(&volume.path).display().to_string();
         let source = open_beneath(&volume.directory, &volume.path)
             .context(|| format!("cannot find {} within its volume", display_path()))?;
@@ -104,8 +105,8 @@ pub(super) fn mount(
     open_path(Path::new(ROOTFS_DIR)).context(|| "cannot open the root".to_owned())
 }
 
-/// Mounts an overlay. The paths in its options are relative to `base_dir`, because the kernel accepts at most one page
-/// of options and the names of 500 layers must fit.
+/// Mounts an overlay. The paths in its options are relative to `base_dir`, to keep them short. The kernel accepts at
+/// most one memory page of options, and an image may have 500 layers.
 fn mount_overlay(
     base_dir: &str,
     mount_point: &Path,
@@ -136,11 +137,11 @@ fn mount_layer(
     Ok(attach(tree, open_path(mount_point)?)?)
 }
 
-/// Mounts an image volume in the `VOLUMES` directory, as a read-only overlay of the image's layers.
+/// Mounts an image volume in the `VOLUMES_DIR` directory, as a read-only overlay of the image's layers.
 fn mount_image(image: &ImageVolume, user_namespace: Option<&OwnedFd>) -> std::io::Result<()> {
     let dir_name = |suffix: &str| format!("{}.{suffix}", image.number);
     let create_directory = |suffix: &str| {
-        let path = Path::new(VOLUMES).join(dir_name(suffix));
+        let path = Path::new(VOLUMES_DIR).join(dir_name(suffix));
         fs::create_dir(&path).map(|()| path)
     };
     // The kernel requires at least two layers, so add an empty layer on top.
@@ -153,9 +154,12 @@ fn mount_image(image: &ImageVolume, user_namespace: Option<&OwnedFd>) -> std::io
     }
     let overlay_path = create_directory("all")?;
     let flags = MountFlags::NODEV | MountFlags::RDONLY;
-    mount_overlay(VOLUMES, &overlay_path, flags, options)?;
+    mount_overlay(VOLUMES_DIR, &overlay_path, flags, options)?;
     let source = open_beneath(&overlay_path, &Path::new(".").join(&image.path))?;
-    bind_to_new_path(&source, &Path::new(VOLUMES).join(image.number.to_string()))
+    bind_to_new_path(
+        &source,
+        &Path::new(VOLUMES_DIR).join(image.number.to_string()),
+    )
 }
 
 /// Opens a path below a directory. Refuses links that lead out of the directory, even links created during the call.
@@ -192,8 +196,8 @@ pub(super) fn is_directory(file: impl AsFd) -> Result<bool, Errno> {
     Ok(FileType::from_raw_mode(mode).is_dir())
 }
 
-/// Reads a small file from an image's layers. Returns an empty string if the file does not exist. Only the highest
-/// layer that contains or deletes the file counts. Links are followed within one layer only.
+/// Reads a small file from an image's layers. Returns an empty string if the file does not exist. The highest layer
+/// that contains or deletes the file determines the result. Links are followed within one layer only.
 pub(crate) fn read_image_file(layers: &[PathBuf], path: &str) -> std::io::Result<String> {
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     let flags = OFlags::PATH | OFlags::CLOEXEC;
@@ -203,7 +207,8 @@ pub(crate) fn read_image_file(layers: &[PathBuf], path: &str) -> std::io::Result
             Err(Errno::NOENT | Errno::NOTDIR) => continue,
             Err(error) => return Err(error.into()),
         };
-        // A layer marks a deleted file with a device node. Real device nodes in an image must not be opened either.
+        // Treat anything except a regular file as missing. A device node either marks a deleted file, or is a real
+        // device that must not be opened.
         if !FileType::from_raw_mode(rustix::fs::fstat(&path_fd)?.st_mode).is_file() {
             break;
         }

@@ -1,4 +1,5 @@
-//! Terminals for containers. They are created in the container's own `/dev/pts`, so that `tty` and `screen` find them.
+//! Terminals for containers. They are created in the container's own `/dev/pts`, so that programs such as `tty` and
+//! `screen` find them.
 //!
 //! `/dev` may be a volume that another container changes at the same time. So this module follows no link in `/dev`,
 //! and mounts the console by file descriptors, not by paths. If a path were used, an attacker could redirect it so that
@@ -19,31 +20,32 @@ use crate::wire::Wire;
 /// The group that may write to terminals (`tty`). It matches the `gid` mount option of `/dev/pts`.
 const TTY_GROUP: u32 = 5;
 
-/// Creates a terminal that belongs to the uid `owner`. Returns its master side and its slave side, which the program
-/// uses. `root_user` is the id of root in the container as this process sees it, and is added to the `tty` group's id.
-pub(super) fn open(owner: u32, root_user: u32) -> io::Result<(OwnedFd, OwnedFd)> {
+/// Creates a terminal that belongs to the uid `owner`. Returns (master, slave). The container's program uses the slave
+/// side. `id_offset` converts an id in the container to the id that this process sees. It is 0 unless the container has
+/// a user namespace that this process has not entered yet.
+pub(super) fn open(owner: u32, id_offset: u32) -> io::Result<(OwnedFd, OwnedFd)> {
     let flags = OFlags::RDWR | OFlags::NOCTTY;
     let master = open_without_links("/dev/pts/ptmx", flags, Mode::empty())?;
     unlockpt(&master)?;
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let slave = ioctl_tiocgptpeer(&master, flags)?;
-    let group = Gid::from_raw(TTY_GROUP + root_user);
+    let group = Gid::from_raw(TTY_GROUP + id_offset);
     rustix::fs::fchown(&slave, Some(Uid::from_raw(owner)), Some(group))?;
     Ok((master, slave))
 }
 
 /// Creates a terminal and makes it this process's controlling terminal and its standard input, output and error. Sends
-/// the master side to the keeper.
-pub(super) fn make_controlling(owner: u32, root_user: u32, wire: &Wire) -> Result<(), Failure> {
+/// the master side to the keeper, the parent process of all containers.
+pub(super) fn make_controlling(owner: u32, id_offset: u32, keeper: &Wire) -> Result<(), Failure> {
     let set_up = || -> io::Result<()> {
-        let (master, slave) = open(owner, root_user)?;
+        let (master, slave) = open(owner, id_offset)?;
         rustix::process::setsid()?;
         rustix::process::ioctl_tiocsctty(&slave)?;
         rustix::stdio::dup2_stdin(&slave)?;
         rustix::stdio::dup2_stdout(&slave)?;
         rustix::stdio::dup2_stderr(&slave)?;
         mount_as_console(&slave)?;
-        wire.send(&Report::Terminal, &[master.as_fd()])
+        keeper.send(&Report::Terminal, &[master.as_fd()])
     };
     set_up().context(|| "cannot make a terminal".to_owned())
 }

@@ -1,4 +1,5 @@
-//! The keeper's record of one container: its first process, its outputs and the clients attached to them.
+//! [`Child`]: what the *keeper* (the parent process of all containers) holds for one container: its first process, its
+//! outputs and the clients attached to them.
 
 use std::fs;
 use std::io;
@@ -17,7 +18,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use rustix::thread::{UnshareFlags, move_into_link_name_space};
 
 use super::log::{LineBuffer, Log};
-use super::{Answer, PID_FILE, PidNamespace, RUNTIME_LOG, Start, answer};
+use super::{Answer, PID_FILE, PidNamespace, RUNTIME_LOG, StartRequest, answer};
 use crate::bundle::{self, STDIN, StartRecord};
 use crate::inside::Failure;
 use crate::processes::{Process, kill_stopped_children};
@@ -28,7 +29,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// The maximum number of chunks copied after a container has ended. Together, these chunks hold more than the largest
 /// pipe that users can create (1 MiB).
 const LAST_CHUNKS_MAX: usize = 32;
-/// How long the keeper waits for a child that a signal stopped before `exec`. The keeper is blocked during this time.
+/// If a signal stops a child before `exec`, the keeper is blocked. After this time, the child is killed.
 const STOPPED_CHILD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An output of a container.
@@ -48,7 +49,8 @@ impl Stream {
         }
     }
 
-    /// The name of this output's named pipe in the container's directory. The next keeper can open it again.
+    /// The name of this output's named pipe in the container's directory. If the keeper dies, the next keeper reopens
+    /// the pipe.
     const fn pipe_name(self) -> &'static str {
         match self {
             Self::Stdout | Self::Terminal => "stdout",
@@ -68,11 +70,11 @@ struct Output {
 #[derive(Debug)]
 pub(super) struct Child {
     pub(super) directory: PathBuf,
-    /// The pid and start time. They are read at the start, because they cannot be read after the process is reaped.
+    /// The pid and start time. They are stored because `/proc` no longer has them after the process is reaped.
     process: Process,
     /// Readable once the process has ended.
     pub(super) pidfd: OwnedFd,
-    /// The connection on which the process sends reports, until it executes the command.
+    /// The connection on which the process reports a failure or sends its terminal, until it executes the command.
     pub(super) reports: Option<Wire>,
     /// The client that waits for the start.
     pub(super) client: Option<Wire>,
@@ -107,10 +109,10 @@ fn create_pipe(path: &Path) -> io::Result<OwnedFd> {
 }
 
 impl Child {
-    /// Starts a process. Returns its pid and its record. `files` are the process's standard output and error. If
+    /// Starts a process. Returns its pid and the new `Child`. `files` are the process's standard output and error. If
     /// `files` is empty, the output goes to the container's log.
     pub(super) fn start(
-        start: Start,
+        start: StartRequest,
         files: Vec<OwnedFd>,
         own_pid_namespace: &OwnedFd,
     ) -> io::Result<(i32, Self)> {
@@ -214,20 +216,20 @@ impl Child {
         let _ = pidfd_send_signal(&self.pidfd, Signal::KILL);
     }
 
-    /// Called when the command has been executed. Writes `process.json`, then answers the client.
+    /// Called when the container's command has started to run. Writes `process.json`, then answers the client.
     pub(super) fn mark_running(&mut self) {
         let record_start = || -> io::Result<StartRecord> {
-            let running = StartRecord {
+            let start_record = StartRecord {
                 process: self.process,
                 started_at: Timestamp::now(),
             };
             bundle::reserve_space(&self.directory, bundle::EXIT)?;
-            bundle::write(&self.directory, bundle::PROCESS, &running)?;
-            Ok(running)
+            bundle::write(&self.directory, bundle::PROCESS, &start_record)?;
+            Ok(start_record)
         };
         match record_start() {
-            Ok(running) => self.answer(&Answer::Started(running)),
-            // Without `process.json` the agent could not find the container again.
+            Ok(start_record) => self.answer(&Answer::Started(start_record)),
+            // Without `process.json` the node's process could not find the container again.
             Err(error) => {
                 self.kill();
                 let message = format!("cannot write down the container's process: {error}");
@@ -324,7 +326,7 @@ impl Child {
 /// Starts the process in its pid namespace. A thread cannot change its own pid namespace, only that of its future
 /// children. So this thread selects the namespace before the start, and selects the keeper's own again afterwards.
 fn spawn(
-    start: &Start,
+    start: &StartRequest,
     own_pid_namespace: &OwnedFd,
     files: [OwnedFd; 3],
 ) -> io::Result<std::process::Child> {
@@ -356,8 +358,8 @@ fn spawn(
     child
 }
 
-/// Starts a process in a pid namespace that is shared with other containers. Those containers could stop the process
-/// before `exec`, which would block this thread. A second thread kills the process in that case.
+/// Starts a process in a pid namespace that is shared with other containers. Those containers could send SIGSTOP to the
+/// process before `exec`, which would block this thread. A second thread kills the process in that case.
 fn spawn_in_shared_namespace(
     command: &mut Command,
     pid_namespace: &fs::File,
@@ -369,7 +371,7 @@ fn spawn_in_shared_namespace(
     std::thread::scope(|scope| -> io::Result<std::process::Child> {
         // The sender is dropped when this closure returns, which ends the second thread.
         let (_sender, receiver) = mpsc::channel::<()>();
-        // Start the thread first: the kernel refuses new threads once children would get another pid namespace.
+        // Start the thread first: after the switch of the pid namespace below, the kernel refuses new threads.
         std::thread::Builder::new().spawn_scoped(scope, move || {
             while receiver.recv_timeout(STOPPED_CHILD_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
                 kill_stopped_children(&thread_path, &command_line);
@@ -437,9 +439,10 @@ impl Output {
     }
 }
 
-/// Returns why a terminal cannot be read now, or `None` if a read would not block. Terminals are not opened as
-/// non-blocking, because attached clients share the file. A terminal that no process has open is not read either: a
-/// program could open it again at that moment, and the read would block the keeper.
+/// Returns why a terminal cannot be read now, or `None` if a read would not block. This check is needed because the
+/// terminal is in blocking mode: attached clients share the file, and so its mode. If no process has the terminal open,
+/// the result is `EndOfFile` without a read. A program could reopen the terminal just before the read, which would then
+/// block the keeper.
 fn why_unreadable(file: &OwnedFd) -> Option<CopyOutcome> {
     let mut poll_fds = [PollFd::new(file, PollFlags::IN)];
     if rustix::event::poll(&mut poll_fds, Some(&Timespec::default())).is_err() {

@@ -1,8 +1,8 @@
 //! A container's log in Kubernetes' own format: `2026-12-19T17:39:48.123456789Z stdout F text`, one entry per line.
 //!
-//! `F` marks the end of a line. `P` marks a partial line: one that is longer than [`PART_BYTES_MAX`] or has no final
-//! newline. With these tags, readers can reconstruct the exact output. The format is that of CRI and of the kubelet's
-//! `logs.go`.
+//! `F` marks the end of a line. `P` marks a partial line: one that is longer than [`ENTRY_TEXT_BYTES_MAX`] or has no
+//! final newline. With these tags, readers can reconstruct the exact output. The format is that of CRI and of the
+//! kubelet's `logs.go`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 
 /// The maximum length of the text in one entry, as in containerd.
-const PART_BYTES_MAX: usize = 16 << 10;
+const ENTRY_TEXT_BYTES_MAX: usize = 16 << 10;
 /// At this size the log is renamed to `log.1`, replacing an older one. This is the kubelet's `containerLogMaxSize`.
 const FILE_BYTES_MAX: u64 = 10 << 20;
 
@@ -30,12 +30,13 @@ impl LineBuffer {
         now: Timestamp,
         entries: &mut Vec<u8>,
     ) {
-        // Format the time only once. `bytes` may hold 65,536 empty lines, and all other containers wait for this call.
+        // Format the time only once. `bytes` may hold 65,536 empty lines, and the logs of all other containers wait
+        // until this call returns.
         let prefix = prefix(stream, now);
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.unfinished.extend_from_slice(piece);
-            while self.unfinished.len() > PART_BYTES_MAX {
-                let rest = self.unfinished.split_off(PART_BYTES_MAX);
+            while self.unfinished.len() > ENTRY_TEXT_BYTES_MAX {
+                let rest = self.unfinished.split_off(ENTRY_TEXT_BYTES_MAX);
                 let ends_line = rest == b"\n";
                 let tag = if ends_line { "F" } else { "P" };
                 append_entry(&prefix, tag, &self.unfinished, entries);
@@ -46,13 +47,13 @@ impl LineBuffer {
                 self.unfinished.clear();
             }
         }
-        // Frees the buffer, because most containers seldom write.
+        // Free the buffer's memory, because most containers write rarely.
         if self.unfinished.is_empty() {
             self.unfinished = Vec::new();
         }
     }
 
-    /// Appends the last line, which has no line break.
+    /// Called when the output has ended. Appends an entry for the unfinished last line, if there is one.
     pub(super) fn finish(&mut self, stream: &str, now: Timestamp, entries: &mut Vec<u8>) {
         let unfinished = std::mem::take(&mut self.unfinished);
         if !unfinished.is_empty() {
@@ -122,7 +123,8 @@ impl Log {
             self.lost_bytes = 0;
         } else {
             self.lost_bytes += entries.len() as u64;
-            // A partial entry would corrupt the next one. If truncating fails too, readers skip the broken line.
+            // Cut off a half-written entry, because it would corrupt the next entry. If that fails too, readers skip
+            // the broken line.
             let _ = self.file.set_len(self.length);
         }
         if self.length >= FILE_BYTES_MAX {
@@ -148,6 +150,7 @@ impl Log {
 mod tests {
     use super::*;
 
+    /// Returns the log entries for these pieces of output, without the time and the output's name.
     fn entries(pieces: &[&[u8]]) -> Vec<String> {
         let mut lines = LineBuffer::default();
         let mut entries = Vec::new();
@@ -174,12 +177,12 @@ mod tests {
 
     #[test]
     fn long_lines_are_split_into_partial_entries() {
-        let longest_text = vec![b'x'; PART_BYTES_MAX];
+        let longest_text = vec![b'x'; ENTRY_TEXT_BYTES_MAX];
         let longest_line = [longest_text.as_slice(), b"\n"].concat();
-        let full_entry = format!("F {}", "x".repeat(PART_BYTES_MAX));
+        let full_entry = format!("F {}", "x".repeat(ENTRY_TEXT_BYTES_MAX));
         assert_eq!(entries(&[&longest_line]), std::slice::from_ref(&full_entry));
         assert_eq!(entries(&[&longest_text, b"\n"]), [full_entry]);
-        let partial_entry = format!("P {}", "x".repeat(PART_BYTES_MAX));
+        let partial_entry = format!("P {}", "x".repeat(ENTRY_TEXT_BYTES_MAX));
         assert_eq!(
             entries(&[&longest_text, b"y\n"]),
             [partial_entry, "F y".to_owned()]
@@ -187,7 +190,7 @@ mod tests {
     }
 
     /// Regression test: the time was formatted for each line, so a container that printed only newlines delayed the
-    /// keeper and all other containers.
+    /// logs of all other containers.
     #[test]
     fn many_empty_lines_take_little_time() {
         let now = Timestamp::now();

@@ -1,11 +1,12 @@
-//! Runs compiled filters in a small BPF interpreter that behaves like the kernel's.
+//! Runs compiled seccomp filters in a small BPF interpreter that behaves like the kernel's.
 
 use super::*;
 
-const X86_64_AUDIT: u32 = 0xc000_003e;
-const X86_AUDIT: u32 = 0x4000_0003;
+// The kernel's `AUDIT_ARCH_…` values, which tell a filter the architecture of a system call.
+const AUDIT_ARCH_X86_64: u32 = 0xc000_003e;
+const AUDIT_ARCH_I386: u32 = 0x4000_0003;
 /// An architecture that no profile names.
-const S390X_AUDIT: u32 = 0x8000_0016;
+const AUDIT_ARCH_S390X: u32 = 0x8000_0016;
 const AF_INET: u64 = 2;
 const SIGCHLD: u64 = 0x11;
 const CLONE_NEWUSER: u64 = 0x1000_0000;
@@ -14,10 +15,10 @@ const ADDR_NO_RANDOMIZE: u64 = 0x4_0000;
 /// The filter's answer that makes a system call fail with an errno.
 const ERROR: fn(u32) -> u32 = |errno| RETURN_ERROR | errno;
 
-/// The filter's answer to a system call.
+/// Runs the filter `program` for the system call with this `number`, and returns the filter's answer.
 fn run(program: &[Instruction], audit_arch: u32, number: u32, arguments: [u64; 2]) -> u32 {
     let load = |offset: u32| match offset {
-        NUMBER_OFFSET => number,
+        CALL_NUMBER_OFFSET => number,
         ARCHITECTURE_OFFSET => audit_arch,
         offset => {
             let argument = arguments[((offset - ARGUMENTS_OFFSET) / 8) as usize];
@@ -66,7 +67,14 @@ fn the_default_profile_refuses_dangerous_calls() {
     let mut profile = default_profile(&capabilities);
     profile.architectures = vec!["SCMP_ARCH_X86_64".to_owned(), "SCMP_ARCH_X86".to_owned()];
     let program = compile(&profile).unwrap();
-    let call = |name, argument| run(&program, X86_64_AUDIT, call_number(name), [argument, 0]);
+    let call = |name, argument| {
+        run(
+            &program,
+            AUDIT_ARCH_X86_64,
+            call_number(name),
+            [argument, 0],
+        )
+    };
     for name in [
         "read", "execve", "openat", "futex", "chroot", "ptrace", "mseal",
     ] {
@@ -88,6 +96,7 @@ fn the_default_profile_refuses_dangerous_calls() {
     assert_eq!(call("clone3", 0), ERROR(ENOSYS));
     assert_eq!(call("socket", AF_INET), ALLOW);
     assert_eq!(call("socket", AF_VSOCK), ERROR(EPERM));
+    // The kernel ignores the upper 32 bits of this argument, so they must not get a call past the filter.
     assert_eq!(call("socket", (1 << 32) + AF_VSOCK), ERROR(EPERM));
     assert_eq!(call("personality", PER_LINUX32), ALLOW);
     assert_eq!(
@@ -95,18 +104,23 @@ fn the_default_profile_refuses_dangerous_calls() {
         ERROR(EPERM),
         "address randomization cannot be disabled"
     );
-    assert_eq!(run(&program, X86_64_AUDIT, 9_999, [0, 0]), ERROR(ENOSYS));
+    let unknown_call = 9_999;
     assert_eq!(
-        run(&program, X86_AUDIT, 3, [0, 0]),
+        run(&program, AUDIT_ARCH_X86_64, unknown_call, [0, 0]),
+        ERROR(ENOSYS)
+    );
+    let (i386_read, i386_mount) = (3, 21);
+    assert_eq!(
+        run(&program, AUDIT_ARCH_I386, i386_read, [0, 0]),
         ALLOW,
         "a 32-bit program may call read"
     );
     assert_eq!(
-        run(&program, X86_AUDIT, 21, [0, 0]),
+        run(&program, AUDIT_ARCH_I386, i386_mount, [0, 0]),
         ERROR(EPERM),
         "a 32-bit program may not call mount"
     );
-    assert_eq!(run(&program, S390X_AUDIT, 0, [0, 0]), KILL_PROCESS);
+    assert_eq!(run(&program, AUDIT_ARCH_S390X, 0, [0, 0]), KILL_PROCESS);
 }
 
 #[test]
@@ -117,7 +131,7 @@ fn capabilities_allow_their_system_calls() {
     let call = |name| {
         run(
             &admin_filter,
-            X86_64_AUDIT,
+            AUDIT_ARCH_X86_64,
             call_number(name),
             [CLONE_NEWUSER, 0],
         )
@@ -130,7 +144,7 @@ fn capabilities_allow_their_system_calls() {
     assert_eq!(
         run(
             &time_filter,
-            X86_64_AUDIT,
+            AUDIT_ARCH_X86_64,
             call_number("settimeofday"),
             [0, 0]
         ),

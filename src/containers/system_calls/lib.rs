@@ -1,7 +1,7 @@
 //! System calls that a container needs and that neither std nor rustix offers as safe functions.
 //!
-//! This is the workspace's only `unsafe` code. Each function is safe to call with any arguments. What to
-//! close, filter or mount is decided in `kagero-containers`.
+//! This is the workspace's only `unsafe` code. Each function is safe to call with any arguments. The crate
+//! `kagero-containers` decides what to close, filter or mount.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -10,7 +10,7 @@ use std::process::Command;
 
 use rustix::thread::UnshareFlags;
 
-/// The first file number that is not standard input, output or error.
+/// The first file descriptor that is not standard input, output or error.
 const FIRST_NON_STDIO_FD: libc::c_uint = 3;
 
 fn to_io_result(result: libc::c_long) -> io::Result<()> {
@@ -57,7 +57,7 @@ struct Program {
     instructions: *const Instruction,
 }
 
-/// Filters all further system calls of this thread and of what it executes (`seccomp`, Linux 3.17).
+/// Filters all further system calls of this thread and of the programs that it executes (`seccomp`, Linux 3.17).
 ///
 /// Crates with a safe seccomp API also set `no_new_privs`, which breaks `sudo` and `ping` in an image. This function
 /// does not set it. The caller needs `CAP_SYS_ADMIN`, or must set `no_new_privs` itself.
@@ -80,7 +80,8 @@ pub fn filter_system_calls(program: &[Instruction]) -> io::Result<()> {
     })
 }
 
-/// The kernel's `union bpf_attr` for [`libc::SYS_bpf`]'s command to load a program, up to the last field that is used.
+/// The arguments of the [`libc::SYS_bpf`] command that loads a program: the first fields of the kernel's `union
+/// bpf_attr`.
 #[repr(C)]
 struct BpfLoadArgs {
     kind: u32,
@@ -94,7 +95,7 @@ struct BpfLoadArgs {
     flags: u32,
 }
 
-/// The kernel's `union bpf_attr` for the command that attaches a program.
+/// The arguments of the [`libc::SYS_bpf`] command that attaches a program.
 #[repr(C)]
 struct BpfAttachArgs {
     target: u32,
@@ -122,7 +123,7 @@ pub fn filter_devices(cgroup: BorrowedFd<'_>, program: &[u64]) -> io::Result<()>
         kernel_version: 0,
         flags: 0,
     };
-    // SAFETY: the kernel reads `load`, and through its pointers `length` instructions and the licence string.
+    // SAFETY: the kernel reads `load`, and the instructions and the licence string that `load` points to.
     // All of them outlive the call. The kernel verifies the program before it accepts it.
     let program_fd = unsafe {
         libc::syscall(
@@ -175,7 +176,7 @@ pub struct MountChange<'a> {
     pub recursive: bool,
 }
 
-/// Changes a mount that is held open (`mount_setattr`, Linux 5.12).
+/// Changes the attributes of the mount that the file descriptor refers to (`mount_setattr`, Linux 5.12).
 pub fn change_mount(mount: BorrowedFd<'_>, change: MountChange<'_>) -> io::Result<()> {
     let flag = |on: bool, flag: u64| if on { flag } else { 0 };
     let attributes = libc::mount_attr {
@@ -220,7 +221,7 @@ pub fn enter_new_namespaces(namespaces: UnshareFlags) -> io::Result<()> {
     if !namespace_flags.contains(namespaces) {
         return Err(io::ErrorKind::InvalidInput.into());
     }
-    // SAFETY: only CLONE_FILES is unsafe, and it was refused.
+    // SAFETY: only the flag CLONE_FILES is unsafe, and the check above refuses that flag.
     Ok(unsafe { rustix::thread::unshare_unsafe(namespaces) }?)
 }
 

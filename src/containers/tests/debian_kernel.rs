@@ -1,4 +1,4 @@
-//! Tests that need a kernel with AppArmor and only cgroup v2. Run them with
+//! Tests that need a kernel that has AppArmor and uses cgroup v2 without v1. Run them with
 //! `tests/debian-kernel PROGRAM --ignored debian_kernel`, where `PROGRAM` is this test's binary.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
@@ -37,7 +37,7 @@ mod debian_kernel {
         let app_armor = load_app_armor().unwrap();
         assert!(app_armor.is_some(), "this kernel has no AppArmor");
         let node = Node::new();
-        let output = node.run("free", &with_sys_admin(ATTEMPTS_SCRIPT)).1;
+        let output = node.run("unconfined", &with_sys_admin(ATTEMPTS_SCRIPT)).1;
         assert_eq!(output, "unconfined\nmounted\nwritten\nallowed\n");
         let confined_container = ContainerDescription {
             app_armor: app_armor.clone(),
@@ -46,8 +46,8 @@ mod debian_kernel {
         let output = node.run("confined", &confined_container).1;
         assert_eq!(output, format!("{CONFINED}allowed\n"));
 
-        // The profile does not disturb an ordinary container: its network works, and signals arrive from its own
-        // processes and from the host.
+        // The AppArmor profile does not disturb an ordinary container: its network works, and signals arrive from its
+        // own processes and from the host.
         let script = "trap 'exit 3' TERM; sleep 100 & kill $! && ping -c 1 127.0.0.1 >/dev/null && echo ready
             sleep 100 & wait $!";
         let ordinary_container = ContainerDescription {
@@ -65,7 +65,7 @@ mod debian_kernel {
 
     #[test]
     #[ignore = "needs tests/debian-kernel"]
-    fn limits_of_memory_and_processes_hold_with_cgroup_v2() {
+    fn memory_and_process_limits_are_enforced_with_cgroup_v2() {
         // `/dev/zero` is one endless line, and `tail` keeps the whole line in memory.
         const MEMORY_HOG: &str = "exec tail -n 1 /dev/zero";
         let node = Node::new();
@@ -102,6 +102,7 @@ mod debian_kernel {
             (echo max >/sys/fs/cgroup/memory.max) 2>/dev/null || echo read-only; exec sleep 100";
         node.start("modest", &with_limits(script));
         node.wait_for_output("modest", "16777216\n0\nread-only\n");
+        // The keeper is the parent process of all containers. The OOM killer must choose it last.
         let keeper_pid = read_cgroup_file(&node, ".keeper/cgroup.procs");
         let score = fs::read_to_string(format!("/proc/{keeper_pid}/oom_score_adj"));
         assert_eq!(score.unwrap(), "-999\n");

@@ -1,4 +1,4 @@
-//! Runs the same commands in a container of Docker and in one of Kagero. Their output must be the same.
+//! Runs the same commands in a Docker container and in a Kagero container. The two outputs must be the same.
 //!
 //! Kagero is deliberately stricter in two ways, which this test does not compare. A container cannot open a device node
 //! that it has created, not even a copy of `/dev/null`. And `/sys/fs/cgroup` is read-only.
@@ -54,11 +54,14 @@ fn docker_and_kagero_restrict_a_container_in_the_same_way() {
     assert!(expected.contains("calls"), "{expected}");
     let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
     let (expected, actual) = (lines(&expected), lines(&actual));
-    let only_in = |one: &[String], other: &[String]| {
-        let extra = one.iter().filter(|line| !other.contains(line));
+    let extra_lines = |output: &[String], other_output: &[String]| {
+        let extra = output.iter().filter(|line| !other_output.contains(line));
         extra.cloned().collect::<Vec<_>>()
     };
-    let differences = (only_in(&expected, &actual), only_in(&actual, &expected));
+    let differences = (
+        extra_lines(&expected, &actual),
+        extra_lines(&actual, &expected),
+    );
     assert_eq!(
         differences,
         (Vec::new(), Vec::new()),

@@ -15,7 +15,7 @@ use std::os::fd::OwnedFd;
 use common::{Node, TIMEOUT, shell};
 use kagero_containers::{ContainerDescription, ExecDescription, StartError, resize};
 
-/// Reads a file to its end. A terminal signals its end with an error.
+/// Reads a file to its end. Ignores errors, because a terminal reports its end as an error.
 fn read_all(file: Option<OwnedFd>) -> String {
     let mut bytes = Vec::new();
     let _ = File::from(file.unwrap()).read_to_end(&mut bytes);
@@ -54,11 +54,11 @@ fn commands_run_in_a_container() {
     assert_eq!(read_all(exec.stderr.take()), "oh\n");
     assert_eq!(exec.wait().unwrap(), 9);
 
-    let echo = ExecDescription {
+    let with_stdin = ExecDescription {
         stdin: true,
         ..command("cat; echo end")
     };
-    let mut exec = node.containers().exec("web", &echo).unwrap();
+    let mut exec = node.containers().exec("web", &with_stdin).unwrap();
     let mut input = File::from(exec.stdin.take().unwrap());
     input.write_all(b"typed\n").unwrap();
     drop(input);
@@ -74,7 +74,9 @@ fn commands_run_in_a_container() {
         matches!(&result, Err(StartError::Command(text)) if text.contains("bash")),
         "{result:?}"
     );
-    let result = node.containers().exec("nobody", &command("true"));
+    let result = node
+        .containers()
+        .exec("no-such-container", &command("true"));
     assert!(result.is_err(), "{result:?}");
 }
 
@@ -97,7 +99,7 @@ fn a_command_ends_when_its_handle_is_dropped() {
 }
 
 #[test]
-fn a_command_has_a_terminal() {
+fn a_command_can_run_with_a_terminal() {
     let node = Node::new();
     node.start("web", &shell("exec sleep 100"));
     let description = ExecDescription {

@@ -1,4 +1,5 @@
-//! Tests of the limits of the host's overlay file system, and of the error messages when a start hits them.
+//! Tests the limits of the host's overlay file system, and the error messages when a container cannot start because of
+//! such a limit.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -20,9 +21,9 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 /// may add above each layer except the lowest (see `src/images/correction.rs`).
 const LAYER_COUNT: usize = 250 + 249;
 
-/// The kernel takes at most a page of options, and that includes the names of all layers.
+/// The mount options list the names of all layers, and the kernel accepts at most one memory page of options.
 #[test]
-fn an_image_with_the_most_layers_is_mounted() {
+fn an_image_with_the_maximum_number_of_layers_can_be_mounted() {
     let mut node = Node::in_memory();
     for number in node.layers.len()..LAYER_COUNT {
         let layer = node.directory.path().join(format!("{number:064}"));
@@ -31,6 +32,7 @@ fn an_image_with_the_most_layers_is_mounted() {
         fs::write(layer.join("top"), format!("{number}\n")).unwrap();
         node.layers.push(layer);
     }
+    // With a `first_host_id`, the sandbox gets its own user namespace.
     for (id, first_host_id) in [("host", None), ("own", Some(300_000))] {
         let description = SandboxDescription {
             first_host_id,
@@ -98,8 +100,9 @@ fn layers_may_be_on_an_overlay_but_the_writable_layer_may_not() {
     assert!(message.contains("--data-dir on ext4"), "{message}");
 }
 
-/// Simulates a kernel without overlayfs for this thread and its children: the mount fails with `ENODEV`. A filter cannot
-/// read the name of the file system, so it matches the flags: only the overlay is mounted with just `nodev`.
+/// Simulates a kernel without overlayfs for this thread and its children: the mount fails with `ENODEV`. A seccomp
+/// filter cannot read the name of the file system, so this filter checks the mount flags instead. The overlay is the
+/// only mount whose flags are exactly `nodev`.
 fn simulate_missing_overlayfs() {
     const LOAD: u16 = 0x20;
     const IF_EQUAL: u16 = 0x15;

@@ -1,4 +1,7 @@
 //! Tests that containers and exit codes survive when the agent or the keeper is killed.
+//!
+//! The agent is the node's main process, which asks for containers to be started and removed. The keeper is a separate
+//! process. It is the parent of all containers, and records their logs and exit codes.
 
 #![allow(
     clippy::unwrap_used,
@@ -63,7 +66,7 @@ impl Agent {
     }
 
     /// Called in the agent's process. Opens the node's containers, and returns them with the image's layers.
-    fn open() -> (Containers, Vec<PathBuf>) {
+    fn open_containers() -> (Containers, Vec<PathBuf>) {
         let [state, cgroup, image] = AGENT_ENV.map(|name| std::env::var(name).unwrap());
         let settings = Settings {
             state: PathBuf::from(state),
@@ -83,11 +86,11 @@ impl Drop for Agent {
     }
 }
 
-/// Not a test: the agent that [`exit_codes_survive_the_agent`] kills.
+/// Not a test: the agent that [`exit_codes_are_recorded_after_the_agent_is_killed`] kills.
 #[test]
 #[ignore = "another test starts it"]
 fn agent() {
-    let (containers, layers) = Agent::open();
+    let (containers, layers) = Agent::open_containers();
     for number in 0..20 {
         let container = shell(&format!("echo begun; read word; echo $word; exit {number}"));
         let container = ContainerDescription {
@@ -105,7 +108,7 @@ fn agent() {
 }
 
 #[test]
-fn exit_codes_survive_the_agent() {
+fn exit_codes_are_recorded_after_the_agent_is_killed() {
     let node = Node::new();
     Agent::start(&node, "agent").wait_for_output("started");
 
@@ -130,8 +133,8 @@ fn exit_codes_survive_the_agent() {
     }
 }
 
-/// Does the remaining steps of a pod's start, as a restarted agent would. The pod's job adds a line to the file `runs`
-/// beside the layers, and exits with code 7.
+/// Starts a pod, or completes an interrupted start, as a restarted agent would. The pod's container, `job`, adds a line
+/// to the file `runs` beside the layers, and exits with code 7.
 fn start_pod(containers: &Containers, layers: &[PathBuf]) {
     let sandbox = containers.sandbox("pod").unwrap().unwrap_or_else(|| {
         let description = SandboxDescription::default();
@@ -165,8 +168,7 @@ fn start_pod(containers: &Containers, layers: &[PathBuf]) {
     started.unwrap();
 }
 
-/// Removes the pod's containers and sandbox. Checks that everything that is still listed is complete, and not half
-/// removed.
+/// Removes the pod's containers and sandbox. Checks that no listed container or sandbox is half removed.
 fn remove_pod(containers: &Containers) {
     for container in containers.list().unwrap() {
         let has_code = matches!(container.state, State::Exited(exit) if exit.code == Some(7));
@@ -185,7 +187,7 @@ fn remove_pod(containers: &Containers) {
 #[test]
 #[ignore = "another test starts it"]
 fn starting_agent() {
-    let (containers, layers) = Agent::open();
+    let (containers, layers) = Agent::open_containers();
     println!("\nbegun");
     start_pod(&containers, &layers);
     println!("done");
@@ -195,20 +197,20 @@ fn starting_agent() {
 #[test]
 #[ignore = "another test starts it"]
 fn removing_agent() {
-    let (containers, _) = Agent::open();
+    let (containers, _) = Agent::open_containers();
     println!("\nbegun");
     remove_pod(&containers);
     println!("done");
 }
 
 /// The first round measures how long the agent needs. Each later round kills the agent at another moment within that
-/// time. On a busy machine the kills hit other steps, which is also a valid test.
+/// time. On a busy machine the kills interrupt different steps, but the test is still valid.
 #[test]
 fn an_agent_may_be_killed_at_any_step() {
     const KILLS: u32 = 24;
     let node = Node::new();
-    let (state, runs_file) = (&node.settings.state, node.directory.path().join("runs"));
-    let mut durations = [Duration::ZERO; 2];
+    let (state_dir, runs_file) = (&node.settings.state, node.directory.path().join("runs"));
+    let (mut start_duration, mut remove_duration) = (Duration::ZERO, Duration::ZERO);
     for round in 0..=KILLS {
         let kill_and_reopen = |name: &str, duration: &mut Duration| {
             let mut agent = Agent::start(&node, name);
@@ -224,7 +226,7 @@ fn an_agent_may_be_killed_at_any_step() {
             Containers::open(node.settings.clone()).unwrap()
         };
         fs::write(&runs_file, "").unwrap();
-        let containers = kill_and_reopen("starting_agent", &mut durations[0]);
+        let containers = kill_and_reopen("starting_agent", &mut start_duration);
         start_pod(&containers, &node.layers);
         let exit = containers.wait("job", TIMEOUT).unwrap().unwrap();
         assert_eq!((exit.code, &*node.log_text("job")), (Some(7), "done\n"));
@@ -234,12 +236,12 @@ fn an_agent_may_be_killed_at_any_step() {
             "the job ran once"
         );
 
-        remove_pod(&kill_and_reopen("removing_agent", &mut durations[1]));
+        remove_pod(&kill_and_reopen("removing_agent", &mut remove_duration));
         for folder in ["containers", "sandboxes"] {
-            assert_eq!(state.join(folder).read_dir().unwrap().count(), 0);
+            assert_eq!(state_dir.join(folder).read_dir().unwrap().count(), 0);
         }
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
-        assert!(!mounts.contains(state.join("sandboxes").to_str().unwrap()));
+        assert!(!mounts.contains(state_dir.join("sandboxes").to_str().unwrap()));
         for hierarchy in ["", "cpu", "cpuacct", "memory", "pids", "devices"] {
             let cgroup_dir = format!("/sys/fs/cgroup/{hierarchy}{}/job", node.settings.cgroup);
             assert!(!Path::new(&cgroup_dir).exists(), "{cgroup_dir}");
@@ -247,8 +249,8 @@ fn an_agent_may_be_killed_at_any_step() {
     }
 }
 
-/// The keeper is the last process that the kernel kills when memory is short, and may open many files. A container must
-/// get its own OOM score and its own limit of open files.
+/// The keeper is the last process that the kernel kills when memory is short. The keeper also has a high limit of open
+/// files. A container must get its own OOM score and its own limit of open files.
 #[test]
 fn a_container_does_not_inherit_the_keepers_score_and_limits() {
     const SCRIPT: &str = "cat /proc/self/oom_score_adj; ulimit -n";
@@ -286,7 +288,7 @@ fn keeper_pid(node: &Node) -> Pid {
 }
 
 #[test]
-fn containers_survive_the_keeper() {
+fn containers_keep_running_when_the_keeper_is_killed() {
     let node = Node::new();
     let shared = node.directory.path().join("shared");
     fs::create_dir(&shared).unwrap();
@@ -397,7 +399,7 @@ fn exits_are_recorded_on_a_full_disk() {
 }
 
 #[test]
-fn after_a_reboot_containers_have_ended_their_logs_stay_and_sandboxes_are_gone() {
+fn a_reboot_ends_containers_and_removes_sandboxes_but_keeps_logs() {
     let node = Node::new();
     let state = &node.settings.state;
     let description = SandboxDescription::default();
@@ -416,7 +418,8 @@ fn after_a_reboot_containers_have_ended_their_logs_stay_and_sandboxes_are_gone()
     rustix::mount::unmount(state.join("sandboxes/pod/uts"), UnmountFlags::DETACH).unwrap();
     fs::write(state.join("boot"), "earlier").unwrap();
 
-    // The process keeps running. It simulates an unrelated process that has the same pid in the new boot.
+    // The container's process is still running. It simulates an unrelated process that has the same pid in the new
+    // boot.
     let containers = Containers::open(node.settings.clone()).unwrap();
     let container_state = containers.state("old").unwrap();
     kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();

@@ -30,14 +30,15 @@ fn a_container_runs_and_its_exit_code_is_read() {
     node.containers().remove("one").unwrap();
     assert_eq!(node.containers().state("one").unwrap(), None);
     assert_eq!(node.containers().wait("one", TIMEOUT).unwrap(), None);
-    let second_start = node.start("one", &shell("sleep 100"));
-    assert!(matches!(second_start, State::Running { .. }));
+    let start_after_removal = node.start("one", &shell("sleep 100"));
+    assert!(matches!(start_after_removal, State::Running { .. }));
 }
 
 #[test]
-fn a_running_containers_limits_can_change() {
+fn the_limits_of_a_running_container_can_be_changed() {
     let node = Node::new();
-    // The container waits until it sees a limit of 64 MiB in the file of cgroup v1 or v2.
+    // The container waits until it sees a limit of 64 MiB in its cgroup. The file's name differs between cgroup v1 and
+    // v2.
     let limit_files = "/sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/memory.max";
     let script =
         format!("until grep -qs 67108864 {limit_files}; do sleep 0.05; done; echo more; sleep 100");
@@ -91,7 +92,7 @@ fn the_image_provides_defaults_for_the_description() {
     };
     let description = ContainerDescription {
         env: vec![("COLOUR".to_owned(), "blue".to_owned())],
-        groups: vec![77],
+        additional_gids: vec![77],
         ..ContainerDescription::default()
     };
     node.try_start("app", &image, &description).unwrap();
@@ -166,13 +167,13 @@ fn container_that_ignores_its_stop_signal_is_killed() {
         (Some(3), "ready\nbye\n".to_owned())
     );
     // Process 1 of a pid namespace ignores SIGTERM unless it has a handler.
-    node.start("deaf", &shell("while :; do sleep 1; done"));
+    node.start("ignores", &shell("while :; do sleep 1; done"));
     let exit = node
         .containers()
-        .stop("deaf", Duration::from_millis(50))
+        .stop("ignores", Duration::from_millis(50))
         .unwrap();
     assert_eq!(exit.unwrap().code, Some(137));
-    assert_eq!(node.containers().stop("nobody", TIMEOUT).unwrap(), None);
+    assert_eq!(node.containers().stop("missing", TIMEOUT).unwrap(), None);
 }
 
 #[test]
@@ -207,8 +208,9 @@ fn limits_are_enforced_and_usage_is_reported() {
     );
 }
 
+/// A group is a set of containers with a common parent cgroup, such as the containers of a pod.
 #[test]
-fn a_group_shares_its_limits() {
+fn the_containers_of_a_group_share_its_limits() {
     let node = Node::new();
     let resources = Resources {
         cpu_shares: Some(512),
@@ -236,14 +238,15 @@ fn a_group_shares_its_limits() {
         ..resources
     };
     node.containers()
-        .limit_group("modest", &higher_limits)
+        .set_group_limits("modest", &higher_limits)
         .unwrap();
     let listed = node.containers().list().unwrap();
-    let groups: Vec<_> = listed
+    let group_limits: Vec<_> = listed
         .iter()
         .map(|container| container.group_limits)
         .collect();
-    assert_eq!(groups, [Some(resources), Some(higher_limits)]);
+    // The list is sorted by id. Only the record of `modest` has the new limits.
+    assert_eq!(group_limits, [Some(resources), Some(higher_limits)]);
     // Try the paths of both cgroup v2 and v1. Only one of them exists.
     let hierarchies = ["", "memory"].map(|name| Path::new("/sys/fs/cgroup").join(name));
     let group_dirs = hierarchies.map(|root| root.join(&node.settings.cgroup[1..]).join("pod"));
@@ -318,7 +321,8 @@ fn the_containers_of_a_sandbox_can_share_their_processes() {
             &name("web"),
             &in_sandbox("/bin/sleep 1000 & echo $$ >/dev/shm/pid; exec /bin/sleep 2000"),
         );
-        // Check that the pause process exposes no host files, and that leftover processes end with their container.
+        // The pause process is process 1 of the shared pid namespace. The script checks that it exposes no host files.
+        // Then the script kills the main process of `web`, and waits until the other `sleep` of `web` has ended too.
         let script = "cat /proc/1/comm; ls -A /proc/1/root/ && echo empty; \
             sleeps() { grep -lx sleep /proc/[0-9]*/comm 2>/dev/null | wc -l; }; \
             until [ $(sleeps) = 2 ]; do usleep 10000; done; \

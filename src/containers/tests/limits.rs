@@ -1,4 +1,4 @@
-//! Limits on the parent cgroup of all containers, on the real kernel, with cgroup v1 or v2.
+//! Tests the limits on the parent cgroup of all containers. The tests use the real kernel, with cgroup v1 or v2.
 
 mod common;
 
@@ -58,7 +58,8 @@ fn a_container_without_limits_is_killed_at_the_parents_memory_limit() {
         ..shell("ulimit -v 1048576; exec tail -n 1 /dev/zero")
     };
     let (exit, _) = node.run("hog", &hog);
-    // The keeper has the same parent cgroup. It must have survived, or the exit code would be unknown.
+    // The keeper, the process that records exit codes, has the same parent cgroup. A known exit code shows that the
+    // keeper was not killed.
     assert_eq!((exit.code, exit.out_of_memory), (Some(137), true));
     let state = node.containers().state("modest").unwrap();
     assert!(matches!(state, Some(State::Running { .. })), "{state:?}");
@@ -79,7 +80,7 @@ fn a_container_without_limits_cannot_fork_beyond_the_parents_process_limit() {
 }
 
 #[test]
-fn a_refused_limit_does_not_prevent_the_others() {
+fn the_other_limits_are_set_if_the_kernel_refuses_one() {
     let node = Node::new();
     let parent_cgroup = &node.settings.cgroup;
     // The kernel refuses a quota below a millisecond.

@@ -1,4 +1,4 @@
-//! Runs containers with another OCI runtime: Debian's `runc`.
+//! Runs containers with Debian's `runc` instead of Kagero's own OCI runtime.
 
 mod common;
 
@@ -27,7 +27,7 @@ fn runc_runs_the_bundles_that_kagero_writes() {
         ..shell("hostname; id -u; grep -E '^(CapBnd|Seccomp):' /proc/self/status; exit 7")
     };
     let (exit, output) = node.run("one", &container);
-    // The default capabilities, and seccomp in filter mode.
+    // `CapBnd` is the bit mask of the default capabilities. `Seccomp: 2` means that a filter is active.
     let rights = "CapBnd:\t00000000a80425fb\nSeccomp:\t2\n";
     assert_eq!(
         (exit.code, output),

@@ -23,7 +23,7 @@ fn mount_at(destination: &str, source: MountSource, read_only: bool) -> Mount {
     }
 }
 
-/// CVE-2024-21626: a directory of the host that was left open leads out of the container.
+/// CVE-2024-21626: a container can escape through a leaked file descriptor of a host directory.
 #[test]
 fn no_file_of_the_host_is_open_inside() {
     let node = Node::new();
@@ -94,10 +94,11 @@ fn an_exec_command_has_the_containers_rights_and_no_more() {
     assert_eq!(output, expected);
 }
 
-/// If the runtime looked for the program with its own capabilities, it could find the host's programs below `/proc`.
-/// The test puts the program in another user's private directory, which root can enter only with capabilities.
+/// If the runtime used its own capabilities to search for the container's program, it could find the host's programs
+/// below `/proc`. The test puts the program in another user's private directory, which root can enter only with
+/// capabilities.
 #[test]
-fn a_program_is_looked_for_with_the_containers_rights() {
+fn the_program_search_uses_the_containers_capabilities() {
     let node = Node::new();
     let forbidden_dir = node.directory.path().join("closed");
     fs::create_dir(&forbidden_dir).unwrap();
@@ -128,7 +129,7 @@ fn a_program_is_looked_for_with_the_containers_rights() {
 }
 
 #[test]
-fn the_host_cannot_be_changed() {
+fn a_container_cannot_change_the_host() {
     let node = Node::new();
     let before = fs::metadata("/dev/full").unwrap();
     let attempts = [
@@ -173,7 +174,7 @@ fn the_host_cannot_be_changed() {
 }
 
 #[test]
-fn the_hosts_null_device_cannot_be_changed_as_standard_input() {
+fn a_container_cannot_change_the_hosts_null_device_through_stdin() {
     let node = Node::new();
     // `/dev/null` already has mode 666, so the host is not harmed if this test fails.
     let script = "cat; chmod 666 /proc/self/fd/0 2>/dev/null || echo refused";
@@ -182,8 +183,9 @@ fn the_hosts_null_device_cannot_be_changed_as_standard_input() {
     assert_eq!(node.exec("web", script), "refused\n");
 }
 
-/// With `CAP_SYS_ADMIN` a container can mount a file system on which device nodes work. Its cgroup still refuses all
-/// but a few devices. The test tries the kernel's log (device 1:11), which only a privileged container can open.
+/// With `CAP_SYS_ADMIN` a container can mount a file system on which device nodes work. The container's cgroup still
+/// allows only a few devices. The test tries the kernel's log (device 1:11), which only a privileged container can
+/// open.
 #[test]
 fn a_container_that_can_mount_cannot_open_the_hosts_devices() {
     let node = Node::new();
@@ -215,6 +217,7 @@ fn the_runtimes_program_cannot_be_written() {
     // The result does not matter. A dynamically linked runtime fails, because the container lacks the host's libraries.
     // A statically linked runtime runs and finds nothing to do.
     let _ = node.try_start("again", &ImageConfig::default(), &container);
+    // The runtime's processes execute this file, so the file must be on a read-only mount.
     let program = node.settings.state.join("program");
     let flags = rustix::fs::statvfs(program).unwrap().f_flag;
     assert!(flags.contains(rustix::fs::StatVfsMountFlags::RDONLY));
@@ -264,7 +267,10 @@ fn image_links_cannot_redirect_mounts() {
             &shell("true"),
             kagero_containers::Output::Log,
         );
-        assert!(failed.is_err(), "/{kernel_dir} is a link");
+        assert!(
+            failed.is_err(),
+            "the start must fail if /{kernel_dir} is a link"
+        );
     }
 }
 
@@ -309,6 +315,7 @@ fn an_image_volume_is_read_only_and_not_executable() {
     fs::write(&program, "#!/bin/sh\necho runs").unwrap();
     fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
     symlink("/etc", layers[1].join("data/out")).unwrap();
+    // With a `first_host_id`, the sandbox gets its own user namespace.
     let first_host_id = 300_000;
     let description = SandboxDescription {
         first_host_id: Some(first_host_id),
@@ -435,11 +442,15 @@ fn a_user_namespace_refuses_unmapped_ids_and_privileged_containers() {
         privileged,
         ..shell("id -u")
     };
-    assert_eq!(node.run("last", &as_user("65535", false)).1, "65535\n");
+    let (unprivileged, privileged) = (false, true);
+    assert_eq!(
+        node.run("last", &as_user("65535", unprivileged)).1,
+        "65535\n"
+    );
     for (container, expected) in [
-        (as_user("65536", false), "user or group 65536"),
-        (as_user("0:70000", false), "user or group 70000"),
-        (as_user("0", true), "privileged container"),
+        (as_user("65536", unprivileged), "user or group 65536"),
+        (as_user("0:70000", unprivileged), "user or group 70000"),
+        (as_user("0", privileged), "privileged container"),
     ] {
         let failed = node.try_start("bad", &ImageConfig::default(), &container);
         let output = failed.unwrap_err().to_string();

@@ -11,15 +11,15 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
 use super::replicas::{Goal, Proposal, Sample, propose, replicas_for_average, replicas_for_value};
-use super::{MetricResult, Target, find_target};
+use super::{MetricResult, Workload, find_target};
 use crate::resource::cache::pods::{condition, is_terminating, phase};
 use crate::resource::outside_metrics::{MetricQuery, Reading, Readings, Subject};
 use crate::resource::schema::quantity::Quantity;
 use crate::resource::selector::selector_text;
 use crate::resource::{Cache, ObjectKey};
 
-/// The maximum number of metrics read per namespace, and in total. Each metric needs its own connection, which costs a
-/// millisecond of CPU time.
+/// The maximum number of metrics read per namespace, and in total. Each read of a metric needs its own connection,
+/// which costs a millisecond of CPU time.
 const METRICS_PER_NAMESPACE_MAX: usize = 32;
 const METRICS_MAX: usize = 1_024;
 /// The maximum size of the names and selectors in one query, in bytes. The leader keeps several copies of each query.
@@ -28,10 +28,11 @@ const QUERY_BYTES_MAX: usize = 8 << 10;
 /// A metric that another API server provides.
 struct OutsideMetric<'a> {
     metric: &'a MetricIdentifier,
+    /// The value that the metric should have.
     goal: &'a MetricTarget,
     /// The object that the metric describes. Only metrics of the type Object have one.
     object: Option<&'a CrossVersionObjectReference>,
-    /// The condition's reason if the metric cannot be read.
+    /// The reason to put into the condition `ScalingActive` if the metric cannot be read.
     failure_reason: &'static str,
 }
 
@@ -63,8 +64,8 @@ fn outside_metric(spec: &MetricSpec) -> Option<OutsideMetric<'_>> {
     })
 }
 
-/// The query for a metric; `None` if no other server is needed.
-fn query(spec: &MetricSpec, namespace: &str, target: &Target) -> Option<MetricQuery> {
+/// The query that reads a metric; `None` if the metric does not come from another API server.
+fn query(spec: &MetricSpec, namespace: &str, target: &Workload) -> Option<MetricQuery> {
     let source = outside_metric(spec)?;
     let selector = source.metric.selector.as_ref();
     let subject = if let Some(object) = source.object {
@@ -104,7 +105,7 @@ fn is_too_long(query: &MetricQuery) -> bool {
     query.metric.len() + query.selector.len() + subject_bytes > QUERY_BYTES_MAX
 }
 
-/// Whether there is no room for another query in this namespace.
+/// Whether `queries` has reached the total limit, or the limit for this namespace.
 fn is_at_limit<'a>(
     queries: impl ExactSizeIterator<Item = &'a MetricQuery>,
     namespace: &str,
@@ -113,7 +114,8 @@ fn is_at_limit<'a>(
         || queries.filter(|query| query.namespace == namespace).count() >= METRICS_PER_NAMESPACE_MAX
 }
 
-/// The result of a query, or why the leader does not send the query. `None` while the first read is pending.
+/// Returns the result of a query. If the query exceeds a limit and is not sent, returns an error that says so. Returns
+/// `None` while the first read is pending.
 fn readings_of(cache: &Cache, query: &MetricQuery) -> Option<Readings> {
     let all = cache.outside_metrics();
     if let Some(readings) = all.get(query) {
@@ -151,10 +153,10 @@ pub fn metric_queries(cache: &Cache) -> BTreeSet<MetricQuery> {
             &ObjectKey::new(&key.namespace, &target_ref.name),
             &target_ref.kind,
         ) {
-            let needed = metrics
+            let needed_queries = metrics
                 .iter()
                 .filter_map(|metric| query(metric, &key.namespace, &target));
-            for query in needed.filter(|query| !is_too_long(query)) {
+            for query in needed_queries.filter(|query| !is_too_long(query)) {
                 if !queries.contains(&query) && !is_at_limit(queries.iter(), &key.namespace) {
                     queries.insert(query);
                 }
@@ -169,12 +171,12 @@ pub(super) fn is_first_read_pending(
     cache: &Cache,
     metrics: &[MetricSpec],
     namespace: &str,
-    target: &Target,
+    target: &Workload,
 ) -> bool {
-    let mut needed = metrics
+    let mut needed_queries = metrics
         .iter()
         .filter_map(|metric| query(metric, namespace, target));
-    needed.any(|query| readings_of(cache, &query).is_none())
+    needed_queries.any(|query| readings_of(cache, &query).is_none())
 }
 
 /// Computes the replica count that a metric proposes. Returns `None` if the metric does not come from another API
@@ -183,7 +185,7 @@ pub(super) fn measure(
     cache: &Cache,
     spec: &MetricSpec,
     namespace: &str,
-    target: &Target,
+    target: &Workload,
     pods: &[&Pod],
 ) -> Option<Result<MetricResult, (&'static str, String)>> {
     let (source, query) = (outside_metric(spec)?, query(spec, namespace, target)?);
@@ -220,7 +222,7 @@ fn format_millis(millis: u64) -> String {
 fn measure_pods_metric(
     spec: &MetricSpec,
     source: &OutsideMetric<'_>,
-    target: &Target,
+    target: &Workload,
     pods: &[&Pod],
     readings: &[Reading],
 ) -> Result<MetricResult, String> {
@@ -255,7 +257,7 @@ fn measure_pods_metric(
 fn measure_value_metric(
     spec: &MetricSpec,
     source: &OutsideMetric<'_>,
-    target: &Target,
+    target: &Workload,
     pods: &[&Pod],
     readings: &[Reading],
 ) -> Result<MetricResult, String> {
@@ -278,8 +280,8 @@ fn measure_value_metric(
                 phase(pod) == "Running"
                     && condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
             };
-            let ready = pods.iter().filter(is_ready).count();
-            let replicas = replicas_for_value(value, target_value, target.replicas, ready);
+            let ready_pods = pods.iter().filter(is_ready).count();
+            let replicas = replicas_for_value(value, target_value, target.replicas, ready_pods);
             (replicas, json!({"value": format_millis(value)}))
         };
     let mut status = json!({"metric": source.metric, "current": current});

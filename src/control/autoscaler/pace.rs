@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 pub(super) const HISTORY_ANNOTATION: &str = "kagero.dev/autoscaler-history";
 /// The default stabilization window for scaling down, as in Kubernetes.
 const SCALE_DOWN_WINDOW: Duration = Duration::from_secs(300);
-/// The maximum number of entries in each list of a [`History`], in case the recommendation changes at every check.
+/// The maximum number of entries in each list of a [`History`]. The limit matters if the recommendation changes very
+/// often.
 const ENTRIES_MAX: usize = 256;
 
 /// The recent recommendations and changes, each with its time in seconds since the Unix epoch.
@@ -119,7 +120,7 @@ impl History {
         stored.unwrap_or_default()
     }
 
-    /// Records the recommendation `wanted`, and decides the next number of replicas.
+    /// Records the recommendation `wanted`, and decides the next number of replicas. `current` is the present number.
     pub(super) fn decide(
         &mut self,
         bounds: Bounds<'_>,
@@ -150,7 +151,7 @@ impl History {
                 explanation,
             )
         };
-        let (replicas, limit) = self.apply_limits(bounds, current, stabilized, now);
+        let (replicas, limit_explanation) = self.apply_limits(bounds, current, stabilized, now);
         ScalingDecision {
             replicas,
             able_to_scale: if stabilized == wanted {
@@ -158,7 +159,7 @@ impl History {
             } else {
                 explanation
             },
-            scaling_limited: (replicas != stabilized, limit),
+            scaling_limited: (replicas != stabilized, limit_explanation),
         }
     }
 
@@ -204,13 +205,16 @@ impl History {
         now: Timestamp,
     ) -> impl DoubleEndedIterator<Item = i32> + use<'_> {
         let window_start = now.as_second() - window.as_secs() as i64;
-        let until = self
+        let end_times = self
             .recommendations
             .iter()
             .skip(1)
             .map(|(at, _)| *at)
             .chain([i64::MAX]);
-        let intervals = self.recommendations.iter().zip(until.collect::<Vec<_>>());
+        let intervals = self
+            .recommendations
+            .iter()
+            .zip(end_times.collect::<Vec<_>>());
         intervals
             .filter(move |(_, until)| *until > window_start)
             .map(|((_, wanted), _)| *wanted)
@@ -218,8 +222,11 @@ impl History {
 
     /// Records that the workload was scaled by `delta` replicas.
     pub(super) fn record_change(&mut self, bounds: Bounds<'_>, delta: i32, now: Timestamp) {
-        let rules = [true, false].map(|is_scale_up| bounds.rules(is_scale_up).policies);
-        let periods = rules.iter().flatten().map(|policy| policy.period_seconds);
+        let policies = [true, false].map(|is_scale_up| bounds.rules(is_scale_up).policies);
+        let periods = policies
+            .iter()
+            .flatten()
+            .map(|policy| policy.period_seconds);
         let window_start = now.as_second() - i64::from(periods.max().unwrap_or_default());
         self.changes.retain(|(at, _)| *at >= window_start);
         self.changes.push((now.as_second(), delta));
@@ -227,7 +234,7 @@ impl History {
         self.changes.drain(..excess);
     }
 
-    /// The number of replicas that is allowed now, and the limit that applied.
+    /// Returns the number of replicas that is allowed now, and an explanation that names the limit, if one applied.
     fn apply_limits(
         &self,
         bounds: Bounds<'_>,
@@ -323,7 +330,7 @@ mod tests {
 
     use super::*;
 
-    /// Runs the autoscaler every 15 s with these recommendations, and returns the sizes.
+    /// Gives the autoscaler one recommendation every 15 s. Returns the workload's size after each recommendation.
     fn sizes(behavior: Value, mut current: i32, recommendations: &[i32]) -> Vec<i32> {
         let behavior: HorizontalPodAutoscalerBehavior = serde_json::from_value(behavior).unwrap();
         let bounds = Bounds {
@@ -333,8 +340,8 @@ mod tests {
         };
         let mut history = History::default();
         let mut sizes = Vec::new();
-        for (at, wanted) in recommendations.iter().enumerate() {
-            let now = Timestamp::from_second(1_000_000 + 15 * at as i64).unwrap();
+        for (index, wanted) in recommendations.iter().enumerate() {
+            let now = Timestamp::from_second(1_000_000 + 15 * index as i64).unwrap();
             let decision = history.decide(bounds, current, *wanted, now);
             if decision.replicas != current {
                 history.record_change(bounds, decision.replicas - current, now);
@@ -375,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn autoscaler_reports_its_limit() {
+    fn a_decision_names_the_limit_that_applied() {
         let bounds = Bounds {
             min: 2,
             max: 6,

@@ -8,7 +8,7 @@ const TOLERANCE: f64 = 0.1;
 pub(super) struct Sample {
     /// The pod's usage; `None` if it is unknown.
     pub(super) used: Option<u64>,
-    /// The pod's request.
+    /// The amount of the resource that the pod requests.
     pub(super) requested: u64,
     /// The pod has not started yet or has just started, so its usage is not representative.
     pub(super) is_starting: bool,
@@ -42,7 +42,7 @@ impl Goal {
         }
     }
 
-    /// The usage that is assumed for a pod without measurements when scaling down. It is at least the target.
+    /// When scaling down, a pod without measurements is assumed to have this usage, which is at least the goal.
     fn assumed_usage(self, pod: &Sample) -> u64 {
         match self {
             Self::Utilization(target) => pod.requested.saturating_mul(target.max(100)) / 100,
@@ -92,9 +92,10 @@ pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Propo
         average: average(&measured),
     };
     let unchanged = proposal(current);
-    let counts_starting_pods = ratio > 1.0 && !starting.is_empty();
+    // When scaling up, starting pods count as idle. When scaling down, they are ignored.
+    let should_count_starting_pods = ratio > 1.0 && !starting.is_empty();
     let unmeasured = started.iter().filter(|pod| pod.used.is_none());
-    if !counts_starting_pods && unmeasured.clone().next().is_none() {
+    if !should_count_starting_pods && unmeasured.clone().next().is_none() {
         let replicas = (ratio * measured.len() as f64).ceil() as i32;
         return Ok(if is_within_tolerance(ratio) {
             unchanged
@@ -112,7 +113,7 @@ pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Propo
     };
     let mut all_pods = measured.clone();
     all_pods.extend(unmeasured.map(with_assumed_usage));
-    if counts_starting_pods {
+    if should_count_starting_pods {
         all_pods.extend(starting.iter().map(|pod| (0, pod.requested)));
     }
     let new_ratio = goal.ratio(&all_pods);
@@ -143,15 +144,16 @@ pub(super) fn replicas_for_value(value: u64, target: u64, current: i32, ready: u
     }
 }
 
-/// The number of replicas at which `value / replicas` equals the target. `existing` is the current number of replicas.
-pub(super) fn replicas_for_average(value: u64, target: u64, existing: i32) -> i32 {
+/// The number of replicas at which `value / replicas` equals the target. Returns `current`, the present number of
+/// replicas, if the difference is within the tolerance.
+pub(super) fn replicas_for_average(value: u64, target: u64, current: i32) -> i32 {
     let target = target.max(1) as f64;
     let replicas = value as f64 / target;
     // Without replicas, the ratio is infinite, or NaN if the value is 0 too.
-    if (1.0 - replicas / f64::from(existing)).abs() > TOLERANCE {
+    if (1.0 - replicas / f64::from(current)).abs() > TOLERANCE {
         return replicas.ceil() as i32;
     }
-    existing
+    current
 }
 
 #[cfg(test)]
@@ -185,7 +187,7 @@ mod tests {
             (vec![pod(60), pod(100), pod(140)], Average(50), 6),
             (vec![pod(52), pod(54), pod(50)], Utilization(50), 3),
             (vec![pod(10), pod(10), pod(10)], Utilization(50), 1),
-            // A new pod counts as idle when scaling up, and is ignored when scaling down.
+            // A starting pod counts as idle when scaling up, and is ignored when scaling down.
             (vec![pod(100), pod(100), STARTING], Utilization(50), 4),
             (vec![pod(10), pod(10), STARTING], Utilization(50), 1),
             // With the starting pods counted as idle, the average is below the goal, so nothing changes.
@@ -199,9 +201,11 @@ mod tests {
             ),
             (vec![pod(200), pod(200), UNMEASURED], Utilization(50), 8),
         ] {
-            let proposal = propose(&pods, 3, goal).unwrap();
+            let current = 3;
+            let proposal = propose(&pods, current, goal).unwrap();
             assert_eq!(proposal.replicas, expected, "{pods:?} {goal:?}");
         }
+        let (target, current) = (100, 4);
         for (value, ready, expected) in [
             (100, 4, 4),
             (108, 4, 4),
@@ -210,13 +214,14 @@ mod tests {
             (0, 4, 0),
         ] {
             assert_eq!(
-                replicas_for_value(value, 100, 4, ready),
+                replicas_for_value(value, target, current, ready),
                 expected,
                 "{value}"
             );
         }
-        assert_eq!(replicas_for_value(250, 100, 0, 0), 3);
-        for (value, existing, expected) in [
+        // A workload without replicas is scaled up too.
+        assert_eq!(replicas_for_value(250, target, 0, 0), 3);
+        for (value, current, expected) in [
             (400, 4, 4),
             (430, 4, 4),
             (450, 4, 5),
@@ -225,7 +230,7 @@ mod tests {
             (0, 0, 0),
         ] {
             assert_eq!(
-                replicas_for_average(value, 100, existing),
+                replicas_for_average(value, target, current),
                 expected,
                 "{value}"
             );

@@ -36,7 +36,7 @@ fn world(replicas: i32, metrics: &Value) -> World {
         "horizontalpodautoscalers.autoscaling",
         json!({"metadata": metadata("web"), "spec": spec}),
     );
-    // The pods have been ready for a long time.
+    // Let time pass, so that the pods no longer count as starting.
     world.advance_clock(Duration::from_secs(600));
     world
 }
@@ -168,11 +168,12 @@ fn a_starting_pod_causes_no_scale_up() {
 }
 
 #[test]
-fn metrics_of_other_servers_scale_a_workload() {
+fn a_workload_is_scaled_by_metrics_from_other_api_servers() {
     let target = json!({"type": "AverageValue", "averageValue": "100m"});
-    let pods = json!({"type": "Pods", "pods": {"metric": {"name": "requests"}, "target": target}});
-    let queue = json!({"type": "External", "external": {"metric": {"name": "queue"}, "target": {"type": "Value", "value": "10"}}});
-    let mut world = world(2, &json!([pods, queue]));
+    let pods_metric =
+        json!({"type": "Pods", "pods": {"metric": {"name": "requests"}, "target": target}});
+    let queue_metric = json!({"type": "External", "external": {"metric": {"name": "queue"}, "target": {"type": "Value", "value": "10"}}});
+    let mut world = world(2, &json!([pods_metric, queue_metric]));
     world.settle(&[&Autoscalers]);
     assert_eq!(
         status(&world)["conditions"],
@@ -199,10 +200,10 @@ fn metrics_of_other_servers_scale_a_workload() {
         object_name: object_name.to_owned(),
         millis,
     };
-    let missing = "no custom metrics API (custom.metrics.k8s.io) registered";
+    let missing_api_error = "no custom metrics API (custom.metrics.k8s.io) registered";
     set_readings(
         &mut world,
-        Err(missing.to_owned()),
+        Err(missing_api_error.to_owned()),
         Ok([reading("", 1_000)].into()),
     );
     assert!(
@@ -210,11 +211,11 @@ fn metrics_of_other_servers_scale_a_workload() {
         "{}",
         conditions(&world)
     );
-    assert!(status(&world).to_string().contains(missing));
-    let busy = vec![reading("web-0", 150), reading("web-1", 250)];
+    assert!(status(&world).to_string().contains(missing_api_error));
+    let busy_pod_readings = vec![reading("web-0", 150), reading("web-1", 250)];
     set_readings(
         &mut world,
-        Ok(busy.into()),
+        Ok(busy_pod_readings.into()),
         Ok([reading("", 4_000), reading("", 6_000)].into()),
     );
     assert_eq!(replicas(&world), 4);

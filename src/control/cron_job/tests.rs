@@ -1,11 +1,11 @@
-//! Tests when Jobs are started, and which Jobs are kept.
+//! Tests of the CronJob controller: when it starts Jobs, and which Jobs it keeps.
 
 use super::*;
 use crate::control::world::{World, key};
 
 const CRON: &str = "cronjobs.batch/default/c";
 
-/// A CronJob that is due every minute, created at midnight.
+/// A world with a CronJob that was created at midnight and is due every minute. `spec` is merged into its spec.
 fn world(spec: Value) -> World {
     let mut world = World::new();
     let pod = json!({"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]});
@@ -24,8 +24,8 @@ fn pass_minutes(world: &mut World, count: u64) {
     }
 }
 
-fn finish_job(world: &mut World, job: &str, kind: &str) {
-    let condition = json!({"type": kind, "status": "True"});
+fn finish_job(world: &mut World, job: &str, condition_type: &str) {
+    let condition = json!({"type": condition_type, "status": "True"});
     let status =
         json!({"conditions": [condition], "startTime": world.now, "completionTime": world.now});
     world.merge(
@@ -43,6 +43,7 @@ fn a_job_starts_when_it_is_due_and_the_status_records_it() {
         Some(Duration::from_millis(300_001))
     );
     pass_minutes(&mut world, 9);
+    // The Job was due four minutes ago. Its name ends with that time, in minutes since the Unix epoch.
     let minute = world.now.as_second() / 60 - 4;
     let name = format!("c-{minute}");
     assert_eq!(world.names::<Job>(), std::slice::from_ref(&name));
@@ -89,14 +90,14 @@ fn after_a_long_outage_only_the_last_missed_job_starts() {
 #[test]
 fn keeps_the_newest_finished_jobs() {
     let mut world = world(json!({"successfulJobsHistoryLimit": 2, "failedJobsHistoryLimit": 1}));
-    for kind in ["Complete", "Failed", "Complete", "Complete", "Failed"] {
+    for condition_type in ["Complete", "Failed", "Complete", "Complete", "Failed"] {
         pass_minutes(&mut world, 1);
         let name = world.names::<Job>().pop().unwrap();
-        finish_job(&mut world, &name, kind);
+        finish_job(&mut world, &name, condition_type);
     }
     world.settle(&[&CronJobs]);
-    let first = world.now.as_second() / 60 - 4;
-    let kept = [2, 3, 4].map(|offset| format!("c-{}", first + offset));
+    let first_job_minute = world.now.as_second() / 60 - 4;
+    let kept = [2, 3, 4].map(|offset| format!("c-{}", first_job_minute + offset));
     assert_eq!(world.names::<Job>(), kept);
 }
 

@@ -1,8 +1,8 @@
 //! [`DaemonSets`] keeps one pod on each node on which the pod template may run. When the template changes, the
 //! controller replaces the pods step by step.
 //!
-//! As in Kubernetes, each pod has a node affinity for exactly one node, and the scheduler binds the pod. A termination
-//! notice announces that a machine will be shut down. A node with such a notice keeps its pod but gets no new pod.
+//! As in Kubernetes, each pod has a node affinity for exactly one node, and the scheduler binds the pod. If a node has
+//! a termination notice (a warning that its machine will be shut down), the node keeps its pod but gets no new pod.
 
 mod status;
 #[cfg(test)]
@@ -19,7 +19,7 @@ use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Toleration};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::claim::{ControllerRefManager, adopters, is_orphan, managers};
+use super::claim::{ControllerRefManager, adopters, controlling_owners, is_orphan};
 use super::history::{self, History, REVISION_LABEL};
 use super::pod_control::{PodControl, Workload, is_namespace_terminating};
 use super::replicas::time_until_available;
@@ -65,11 +65,13 @@ impl Controller for DaemonSets {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            DaemonSet::PREFIX => vec![change.key.clone()],
-            Pod::PREFIX | ControllerRevision::PREFIX => managers::<DaemonSet>(change),
+        match change.kind_prefix.as_str() {
+            DaemonSet::KIND_PREFIX => vec![change.key.clone()],
+            Pod::KIND_PREFIX | ControllerRevision::KIND_PREFIX => {
+                controlling_owners::<DaemonSet>(change)
+            }
             // A node's labels and taints decide which DaemonSets run on it. There are few DaemonSets, so check all.
-            Node::PREFIX => {
+            Node::KIND_PREFIX => {
                 let all = cache.list::<DaemonSet>();
                 all.map(|(key, _)| key.clone()).collect()
             }
@@ -85,8 +87,8 @@ impl Controller for DaemonSets {
         adopters::<DaemonSet, Pod>(pod, cache, last)
     }
 
-    fn prefix(&self) -> &'static str {
-        DaemonSet::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        DaemonSet::KIND_PREFIX
     }
 
     fn reconcile(
@@ -103,7 +105,8 @@ impl Controller for DaemonSets {
         let spec = set.spec.as_ref();
         let spec = spec.ok_or_else(|| ReconcileError::no_spec::<DaemonSet>(key))?;
         let owner = ControllerRefManager::of(WRITER, key, &**set)?;
-        let pods = owner.claim::<Pod>(cache, |_| true, &mut outcome);
+        // Find the DaemonSet's pods. This also adopts matching orphans, and releases pods that no longer match.
+        let pods = owner.adopt_and_release::<Pod>(cache, |_| true, &mut outcome);
         if !outcome.writes.is_empty() || set.metadata.deletion_timestamp.is_some() {
             // Wait until adoptions and releases are stored: a second write to the same version of a pod would conflict.
             return Ok(outcome);
@@ -132,10 +135,15 @@ impl Controller for DaemonSets {
             .nodes
             .values()
             .flat_map(|node_pods| &node_pods.pods);
-        let in_use: BTreeSet<&str> = pods
+        let revisions_in_use: BTreeSet<&str> = pods
             .map(|(_, pod)| history::revision_label(&pod.metadata))
             .collect();
-        history.clean_up(WORKLOAD, spec.revision_history_limit, &in_use, &mut outcome);
+        history.clean_up(
+            WORKLOAD,
+            spec.revision_history_limit,
+            &revisions_in_use,
+            &mut outcome,
+        );
         Ok(outcome)
     }
 }
@@ -168,7 +176,7 @@ struct DaemonPods<'a> {
     set: &'a DaemonSet,
     spec: &'a DaemonSetSpec,
     /// The value of `REVISION_LABEL` on pods that have the current template.
-    hash: String,
+    current_hash: String,
     nodes: BTreeMap<&'a str, NodePods<'a>>,
     now: Timestamp,
 }
@@ -240,14 +248,14 @@ impl<'a> DaemonPods<'a> {
             key,
             set,
             spec,
-            hash: history::revision_label(&history.latest().metadata).to_owned(),
+            current_hash: history::revision_label(&history.latest().metadata).to_owned(),
             nodes,
             now,
         }
     }
 
     fn is_updated(&self, pod: &Pod) -> bool {
-        history::revision_label(&pod.metadata) == self.hash
+        history::revision_label(&pod.metadata) == self.current_hash
     }
 
     /// Whether the pod is available. If the pod only has to wait for `minReadySeconds`, requeues for that time.
@@ -269,7 +277,7 @@ impl<'a> DaemonPods<'a> {
         let (max_surge, _) = self.max_surge_and_unavailable();
         let has_surge = max_surge > 0;
         for (node, node_pods) in &self.nodes {
-            let (ended, alive): (Vec<_>, Vec<_>) = node_pods
+            let (ended, unfinished): (Vec<_>, Vec<_>) = node_pods
                 .pods
                 .iter()
                 .copied()
@@ -286,10 +294,10 @@ impl<'a> DaemonPods<'a> {
                 control.delete(key, pod, Deletion::default(), outcome);
             }
             if !node_pods.may_stay {
-                for (key, pod) in &alive {
+                for (key, pod) in &unfinished {
                     control.delete(key, pod, Deletion::default(), outcome);
                 }
-            } else if alive.is_empty() {
+            } else if unfinished.is_empty() {
                 // Wait until the previous pod is gone: it may still hold host ports, and a node must not have two pods.
                 if node_pods.should_run
                     && !node_pods.has_termination_notice
@@ -302,7 +310,7 @@ impl<'a> DaemonPods<'a> {
                 }
             } else {
                 // During an update with `maxSurge`, a node may have one old pod and one new pod.
-                let (new, old): (Vec<_>, Vec<_>) = alive
+                let (new, old): (Vec<_>, Vec<_>) = unfinished
                     .into_iter()
                     .partition(|(_, pod)| has_surge && self.is_updated(pod));
                 for (key, pod) in new.iter().skip(1).chain(old.iter().skip(1)) {
@@ -323,13 +331,14 @@ impl<'a> DaemonPods<'a> {
     /// Builds a pod that the scheduler can bind only to this node.
     fn new_pod(&self, node: &str, control: &mut PodControl<'_>) -> Value {
         let mut pod = control.pod_with_generated_name(self.cache, Some(&self.spec.template));
-        ensure_object(&mut pod["metadata"], "labels")[REVISION_LABEL] = json!(self.hash);
+        ensure_object(&mut pod["metadata"], "labels")[REVISION_LABEL] = json!(self.current_hash);
         let spec = self.spec.template.spec.clone().map(with_tolerations);
         pod["spec"] = json!(spec);
         let field = json!({"key": "metadata.name", "operator": "In", "values": [node]});
         let terms = json!([{ "matchFields": [field] }]);
         let affinity = ensure_object(ensure_object(&mut pod["spec"], "affinity"), "nodeAffinity");
-        // This replaces the template's own terms, which `check_node` has checked for this node.
+        // This replaces the template's required node affinity. `check_node` has already checked that the node satisfies
+        // that affinity.
         affinity["requiredDuringSchedulingIgnoredDuringExecution"] =
             json!({ "nodeSelectorTerms": terms });
         pod
@@ -338,11 +347,11 @@ impl<'a> DaemonPods<'a> {
 
 /// Adds the tolerations that every DaemonSet pod gets automatically.
 fn with_tolerations(mut spec: PodSpec) -> PodSpec {
-    let network = ("node.kubernetes.io/network-unavailable", "NoSchedule");
+    let network_taint = ("node.kubernetes.io/network-unavailable", "NoSchedule");
     let uses_host_network = spec.host_network == Some(true);
     let tolerated = TOLERATED_TAINTS
         .into_iter()
-        .chain(uses_host_network.then_some(network));
+        .chain(uses_host_network.then_some(network_taint));
     let tolerations = spec.tolerations.get_or_insert_default();
     for (key, effect) in tolerated {
         let toleration = Toleration {
@@ -375,7 +384,7 @@ fn selects_node(spec: &PodSpec, node: &Node) -> bool {
 }
 
 /// Decides whether a node should get the pod, and whether an existing pod may stay (Kubernetes'
-/// `NodeShouldRunDaemonPod`). The result lists no pods yet.
+/// `NodeShouldRunDaemonPod`). The caller fills in the result's `pods`.
 fn check_node<'a>(template_pod: &Pod, node: &Node) -> NodePods<'a> {
     let spec = template_pod.spec.as_ref();
     let pinned_node = spec.and_then(|spec| spec.node_name.as_deref());

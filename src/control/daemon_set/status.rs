@@ -1,4 +1,5 @@
-//! The status of a DaemonSet: on how many nodes it should run, and on how many it is scheduled, ready and up to date.
+//! The status of a DaemonSet: the number of nodes that should run its pod, and the numbers of nodes where that pod is
+//! scheduled, ready and up to date.
 
 use serde_json::json;
 
@@ -19,7 +20,7 @@ impl DaemonPods<'_> {
             conditions: old_status.conditions.clone(),
             ..DaemonSetStatus::default()
         };
-        let (mut available, mut updated) = (0, 0);
+        let (mut available_nodes, mut updated_nodes) = (0, 0);
         for node_pods in self.nodes.values() {
             if !node_pods.should_run {
                 status.number_misscheduled += i32::from(!node_pods.pods.is_empty());
@@ -29,13 +30,13 @@ impl DaemonPods<'_> {
             status.current_number_scheduled += i32::from(!node_pods.pods.is_empty());
             let pods = || node_pods.pods.iter().map(|(_, pod)| pod);
             status.number_ready += i32::from(pods().any(|pod| is_ready(pod)));
-            available += i32::from(pods().any(|pod| self.is_available(pod, outcome)));
-            updated += i32::from(pods().any(|pod| self.is_updated(pod)));
+            available_nodes += i32::from(pods().any(|pod| self.is_available(pod, outcome)));
+            updated_nodes += i32::from(pods().any(|pod| self.is_updated(pod)));
         }
         let if_positive = |count: i32| Some(count).filter(|count| *count > 0);
-        status.number_available = if_positive(available);
-        status.updated_number_scheduled = if_positive(updated);
-        status.number_unavailable = if_positive(status.desired_number_scheduled - available);
+        status.number_available = if_positive(available_nodes);
+        status.updated_number_scheduled = if_positive(updated_nodes);
+        status.number_unavailable = if_positive(status.desired_number_scheduled - available_nodes);
         if self.set.status.as_ref() == Some(&status) {
             return;
         }
@@ -44,9 +45,9 @@ impl DaemonPods<'_> {
             "desiredNumberScheduled": status.desired_number_scheduled,
             "numberMisscheduled": status.number_misscheduled,
             "numberReady": status.number_ready,
-            "numberAvailable": omit_zero(available),
-            "numberUnavailable": omit_zero(status.desired_number_scheduled - available),
-            "updatedNumberScheduled": omit_zero(updated),
+            "numberAvailable": omit_zero(available_nodes),
+            "numberUnavailable": omit_zero(status.desired_number_scheduled - available_nodes),
+            "updatedNumberScheduled": omit_zero(updated_nodes),
             "observedGeneration": status.observed_generation,
         });
         outcome.write(WRITER.patch_status::<DaemonSet>(self.key, patch));

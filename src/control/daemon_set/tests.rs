@@ -1,18 +1,19 @@
-//! Tests on which nodes a DaemonSet's pods run, and how they are updated.
+//! Tests of the DaemonSet controller: which nodes get a pod, and how the pods are updated.
 
 use std::collections::BTreeMap;
 
 use super::*;
 use crate::control::world::{World, key, template};
-use crate::resource::cache::nodes::{EVICTION, INCARNATION, TerminationNotice};
+use crate::resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
 use crate::resource::cache::pods::is_active;
 use crate::resource::{PatchType, ResourceName, Verb};
 
 const SET: &str = "daemonsets.apps/default/d";
 
-fn world(nodes: usize, spec: Value) -> World {
+/// A world with the nodes `n1`, `n2`, … and the DaemonSet `d`. `spec` is merged into the DaemonSet's spec.
+fn world(node_count: usize, spec: Value) -> World {
     let mut world = World::new();
-    for number in 1..=nodes {
+    for number in 1..=node_count {
         add_node(&mut world, &format!("n{number}"));
     }
     let mut set = json!({"metadata": {"name": "d", "namespace": "default"}, "spec": {
@@ -128,12 +129,14 @@ fn daemon_pods_tolerate_only_the_standard_taints() {
 #[test]
 fn a_node_with_a_termination_notice_gets_no_new_pod() {
     let mut world = world(1, json!({}));
+    // The notice says that the machine will be shut down. It is valid only for one incarnation (one run of the node's
+    // process), so the node's annotation must name the same incarnation.
     let notice = TerminationNotice {
         incarnation: "0a".into(),
         since: world.now,
         deadline: world.now + jiff::SignedDuration::from_secs(30),
     };
-    let annotations = json!({INCARNATION: "0a", EVICTION: notice.encode()});
+    let annotations = json!({INCARNATION: "0a", TERMINATION_NOTICE: notice.encode()});
     world.merge(
         "nodes//n1",
         json!({"metadata": {"annotations": annotations}}),
@@ -201,7 +204,7 @@ fn a_failed_pod_is_replaced_after_a_back_off() {
 fn a_new_template_replaces_the_pods_one_node_at_a_time() {
     let mut world = world(3, json!({}));
     finish_rollout(&mut world);
-    let old = pods(&world);
+    let old_pods = pods(&world);
     set_image(&mut world, "d:2");
     world.settle(&[&DaemonSets]);
     assert_eq!(
@@ -218,7 +221,7 @@ fn a_new_template_replaces_the_pods_one_node_at_a_time() {
     let hash = history::revision_label(&newest.unwrap().1.metadata);
     for (key, pod) in world.pods() {
         assert_eq!(history::revision_label(&pod.metadata), hash);
-        assert!(old.values().all(|(_, name)| *name != key.name));
+        assert!(old_pods.values().all(|(_, name)| *name != key.name));
     }
 }
 
@@ -230,12 +233,12 @@ fn an_update_with_surge_never_leaves_a_node_without_a_daemon() {
     set_image(&mut world, "d:2");
     for _ in 0..20 {
         world.settle(&[&DaemonSets]);
-        let serving = world.pods().into_iter();
-        let serving: BTreeSet<_> = serving
+        let all_pods = world.pods().into_iter();
+        let nodes_with_ready_pod: BTreeSet<_> = all_pods
             .filter(|(_, pod)| is_active(pod) && crate::resource::cache::pods::is_ready(pod))
             .map(|(_, pod)| target_node(&pod).unwrap().to_owned())
             .collect();
-        assert_eq!(serving.len(), 3);
+        assert_eq!(nodes_with_ready_pod.len(), 3);
         assert!(
             world
                 .pods()
@@ -257,7 +260,7 @@ fn an_update_with_surge_never_leaves_a_node_without_a_daemon() {
 fn a_rollback_does_not_restart_pods_that_were_not_updated() {
     let mut world = world(3, json!({}));
     finish_rollout(&mut world);
-    let old = pods(&world);
+    let old_pods = pods(&world);
     set_image(&mut world, "bad");
     world.settle(&[&DaemonSets]);
     world.remove_terminating_pods();
@@ -265,9 +268,11 @@ fn a_rollback_does_not_restart_pods_that_were_not_updated() {
     // The pod with the bad image never becomes ready, so the pods on the other nodes are not replaced.
     set_image(&mut world, "d:1");
     finish_rollout(&mut world);
-    let new = pods(&world);
+    let new_pods = pods(&world);
     assert_eq!(images(&world), ["d:1"; 3]);
-    let kept = new.iter().filter(|(node, pod)| old[*node] == **pod);
+    let kept = new_pods
+        .iter()
+        .filter(|(node, pod)| old_pods[*node] == **pod);
     assert_eq!(kept.count(), 2, "pods that never changed are not restarted");
 }
 
@@ -320,7 +325,7 @@ fn a_selector_with_the_revision_label_is_refused_and_creates_no_revisions() {
     let mut world = world(0, json!({}));
     let labels = json!({"app": "d", REVISION_LABEL: "x"});
     let spec = json!({"selector": {"matchLabels": labels}, "template": template(&labels, "d:1")});
-    // Only a snapshot of an earlier Kagero version can have such an object.
+    // Validation rejects such a DaemonSet, but a snapshot from an earlier Kagero version may contain one.
     world.merge(SET, json!({ "spec": spec }));
     let result = DaemonSets.reconcile(&world.cache, &key("d"), world.now, &mut world.entropy);
     assert!(result.unwrap_err().to_string().contains(REVISION_LABEL));

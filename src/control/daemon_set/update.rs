@@ -11,7 +11,7 @@ impl DaemonPods<'_> {
     pub(super) fn max_surge_and_unavailable(&self) -> (usize, usize) {
         let strategy = self.spec.update_strategy.as_ref();
         let rolling = strategy.and_then(|strategy| strategy.rolling_update.as_ref());
-        let nodes = self
+        let node_count = self
             .nodes
             .values()
             .filter(|node_pods| node_pods.should_run)
@@ -19,9 +19,11 @@ impl DaemonPods<'_> {
         let surge = rolling.and_then(|r| r.max_surge.as_ref());
         let unavailable = rolling.and_then(|r| r.max_unavailable.as_ref());
         let round_up = true;
-        let surge = surge.map_or(0, |surge| resolve_int_or_percent(surge, nodes, round_up));
+        let surge = surge.map_or(0, |surge| {
+            resolve_int_or_percent(surge, node_count, round_up)
+        });
         let unavailable = unavailable.map_or(1, |unavailable| {
-            resolve_int_or_percent(unavailable, nodes, round_up)
+            resolve_int_or_percent(unavailable, node_count, round_up)
         });
         let min_unavailable = i32::from(surge == 0);
         (surge as usize, unavailable.max(min_unavailable) as usize)
@@ -60,22 +62,27 @@ impl DaemonPods<'_> {
         control: &mut PodControl<'_>,
         outcome: &mut Outcome,
     ) {
-        let (mut unavailable, mut unavailable_old, mut available_old) = (0, Vec::new(), Vec::new());
+        let mut unavailable_nodes = 0;
+        let (mut unavailable_old_pods, mut available_old_pods) = (Vec::new(), Vec::new());
         for node_pods in self.nodes.values().filter(|node_pods| node_pods.should_run) {
             match self.new_and_old_pod(node_pods) {
-                (Some((_, new)), _) => unavailable += usize::from(!self.is_available(new, outcome)),
-                (None, Some(old)) if self.is_available(old.1, outcome) => available_old.push(old),
-                (None, Some(old)) => {
-                    unavailable_old.push(old);
-                    unavailable += 1;
+                (Some((_, new)), _) => {
+                    unavailable_nodes += usize::from(!self.is_available(new, outcome));
                 }
-                (None, None) => unavailable += 1,
+                (None, Some(old)) if self.is_available(old.1, outcome) => {
+                    available_old_pods.push(old);
+                }
+                (None, Some(old)) => {
+                    unavailable_old_pods.push(old);
+                    unavailable_nodes += 1;
+                }
+                (None, None) => unavailable_nodes += 1,
             }
         }
-        let within_budget = available_old
+        let pods_within_limit = available_old_pods
             .into_iter()
-            .take(max_unavailable.saturating_sub(unavailable));
-        for (key, pod) in unavailable_old.into_iter().chain(within_budget) {
+            .take(max_unavailable.saturating_sub(unavailable_nodes));
+        for (key, pod) in unavailable_old_pods.into_iter().chain(pods_within_limit) {
             control.delete(key, pod, Deletion::default(), outcome);
         }
     }

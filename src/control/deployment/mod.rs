@@ -18,7 +18,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use rand::RngCore;
 
-use super::claim::{ControllerRefManager, ManagedObjects, adopters, is_orphan, managers};
+use super::claim::{ControllerRefManager, ManagedObjects, adopters, controlling_owners, is_orphan};
 use super::replicas::resolve_int_or_percent;
 use super::{Adopters, Controller, EventSource, Level, Outcome, ReconcileError, event};
 use crate::resource::cache::templates::HASH_LABEL;
@@ -44,10 +44,10 @@ impl Controller for Deployments {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            Deployment::PREFIX => vec![change.key.clone()],
-            ReplicaSet::PREFIX => managers::<Deployment>(change),
-            Pod::PREFIX => deployments_waiting_for(change, cache),
+        match change.kind_prefix.as_str() {
+            Deployment::KIND_PREFIX => vec![change.key.clone()],
+            ReplicaSet::KIND_PREFIX => controlling_owners::<Deployment>(change),
+            Pod::KIND_PREFIX => deployments_waiting_for(change, cache),
             _ => Vec::new(),
         }
     }
@@ -60,8 +60,8 @@ impl Controller for Deployments {
         adopters::<Deployment, ReplicaSet>(set, cache, last)
     }
 
-    fn prefix(&self) -> &'static str {
-        Deployment::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Deployment::KIND_PREFIX
     }
 
     fn reconcile(
@@ -78,7 +78,9 @@ impl Controller for Deployments {
         let spec = deployment.spec.as_ref();
         let spec = spec.ok_or_else(|| ReconcileError::no_spec::<Deployment>(key))?;
         let owner = ControllerRefManager::of(WRITER, key, &**deployment)?;
-        let sets = owner.claim::<ReplicaSet>(cache, |_| true, &mut outcome);
+        // Find the Deployment's ReplicaSets. This also adopts matching orphans, and releases those that no longer
+        // match.
+        let sets = owner.adopt_and_release::<ReplicaSet>(cache, |_| true, &mut outcome);
         if !outcome.writes.is_empty() {
             // Wait until adoptions and releases are stored: a second write to the same version of a ReplicaSet would
             // conflict.
@@ -103,7 +105,8 @@ impl Controller for Deployments {
     }
 }
 
-/// The Deployment of a changed pod, if its strategy is Recreate. Such a Deployment waits until all old pods are gone.
+/// The Deployment of a changed pod, if that Deployment has the strategy Recreate. Such a Deployment waits until all old
+/// pods are gone.
 fn deployments_waiting_for(change: &Change, cache: &Cache) -> Vec<ObjectKey> {
     let namespace = &change.key.namespace;
     let sets = change.owners.iter().filter(|owner| owner.controller);
@@ -122,7 +125,7 @@ fn is_recreate(spec: &DeploymentSpec) -> bool {
     strategy == Some("Recreate")
 }
 
-/// The effects of one reconciliation, with its time and its random numbers.
+/// One reconciliation: its time, its random number generator, and the writes that it has collected.
 struct Step<'a> {
     now: Timestamp,
     entropy: &'a mut dyn RngCore,
@@ -180,11 +183,12 @@ impl<'a> Rollout<'a> {
 
     /// Performs one step that brings the ReplicaSets closer to the Deployment's spec.
     fn advance(&self, cache: &Cache, step: &mut Step<'_>) {
-        if self.sync_revision(step) {
+        let has_written_new_set = self.sync_revision(step);
+        if has_written_new_set {
             // Do not resize the ReplicaSet until the cache shows this write. Otherwise the two writes would conflict.
             return;
         }
-        if self.spec.paused == Some(true) || self.is_scaling() {
+        if self.spec.paused == Some(true) || self.has_replica_count_changed() {
             self.scale_proportionally(step);
             let is_rolling_out = false;
             return self.delete_old_sets(is_rolling_out, step);
@@ -195,7 +199,8 @@ impl<'a> Rollout<'a> {
             self.rolling_update(cache, step)
         };
         if !has_changed {
-            self.delete_old_sets(!self.is_complete(), step);
+            let is_rolling_out = !self.is_complete();
+            self.delete_old_sets(is_rolling_out, step);
         }
     }
 
@@ -231,9 +236,10 @@ fn max_surge_and_unavailable(spec: &DeploymentSpec, replicas: i32) -> (i32, i32)
     let unavailable = rolling.and_then(|r| r.max_unavailable.as_ref());
     // Kubernetes' default for both values.
     let default_value = IntOrString::String("25%".into());
-    let surge = resolve_int_or_percent(surge.unwrap_or(&default_value), replicas, true);
+    let (round_up, round_down) = (true, false);
+    let surge = resolve_int_or_percent(surge.unwrap_or(&default_value), replicas, round_up);
     let unavailable =
-        resolve_int_or_percent(unavailable.unwrap_or(&default_value), replicas, false);
+        resolve_int_or_percent(unavailable.unwrap_or(&default_value), replicas, round_down);
     if surge == 0 && unavailable == 0 {
         return (0, 1.min(replicas));
     }

@@ -37,7 +37,7 @@ const ANNOTATIONS_NOT_COPIED: [&str; 5] = [
 const DEFAULT_HISTORY_LIMIT: i32 = 10;
 
 /// Whether a ReplicaSet has the Deployment's template, apart from the hash label. There may be hundreds of large
-/// templates, so their fingerprints in the cache are compared first.
+/// templates, so this function first compares their fingerprints (hashes that the cache keeps).
 pub(super) fn has_template(cache: &Cache, set: &ReplicaSet, deployment: &Deployment) -> bool {
     let fingerprint = |meta: &ObjectMeta| cache.fingerprint(meta.uid.as_deref()?);
     let actual = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
@@ -62,10 +62,10 @@ fn canonical_template(template: &PodTemplateSpec) -> Value {
 
 /// The 32-bit FNV-1a hash of the template and the collision count. As in Kubernetes, it is encoded without vowels, so
 /// that it cannot spell offensive words.
-pub(crate) fn hash(template: &PodTemplateSpec, collisions: i32) -> String {
+pub(crate) fn hash(template: &PodTemplateSpec, collision_count: i32) -> String {
     const OFFSET: u32 = 0x811c_9dc5;
     const PRIME: u32 = 0x0100_0193;
-    let text = format!("{}{collisions}", canonical_template(template));
+    let text = format!("{}{collision_count}", canonical_template(template));
     let hash = text.bytes().fold(OFFSET, |hash, byte| {
         (hash ^ u32::from(byte)).wrapping_mul(PRIME)
     });
@@ -76,10 +76,10 @@ pub(crate) fn hash(template: &PodTemplateSpec, collisions: i32) -> String {
     encoded.map(char::from).collect()
 }
 
-/// The next `status.collisionCount`. A client may write the highest number. The count then starts again at 0, because it
-/// must change to give a new hash.
-pub(crate) fn next_collision_count(collisions: i32) -> i32 {
-    collisions.checked_add(1).unwrap_or(0)
+/// The next `status.collisionCount`. The count must always change, to give a new hash. So it wraps to 0 if a client has
+/// set it to `i32::MAX`.
+pub(crate) fn next_collision_count(collision_count: i32) -> i32 {
+    collision_count.checked_add(1).unwrap_or(0)
 }
 
 /// A ReplicaSet's revision, 0 if it has none.
@@ -107,37 +107,38 @@ impl Rollout<'_> {
     }
 
     /// Gives the new ReplicaSet the highest revision and the Deployment's annotations. Copies that revision to the
-    /// Deployment. Returns whether the ReplicaSet is written.
+    /// Deployment. Returns whether this step writes to the ReplicaSet.
     pub(super) fn sync_revision(&self, step: &mut Step<'_>) -> bool {
         let Some((key, set)) = self.new else {
             return false;
         };
         let current = revision(set);
         let next = current.max(self.next_revision());
-        let before = set.metadata.annotations.clone().unwrap_or_default();
-        let mut after = before.clone();
-        after.extend(self.copied_annotations());
+        let old_annotations = set.metadata.annotations.clone().unwrap_or_default();
+        let mut new_annotations = old_annotations.clone();
+        new_annotations.extend(self.copied_annotations());
         if next != current {
-            after.insert(REVISION.into(), next.to_string());
+            new_annotations.insert(REVISION.into(), next.to_string());
             if current > 0 {
-                let history = before.get(REVISION_HISTORY);
+                let history = old_annotations.get(REVISION_HISTORY);
                 let history = append_to_history(history.map_or("", String::as_str), current);
-                after.insert(REVISION_HISTORY.into(), history);
+                new_annotations.insert(REVISION_HISTORY.into(), history);
             }
         }
         let min_ready = self.spec.min_ready_seconds.unwrap_or_default();
         let min_ready_before = set.spec.as_ref().and_then(|s| s.min_ready_seconds);
-        let changed = after != before || min_ready_before.unwrap_or_default() != min_ready;
-        if changed {
+        let has_changed =
+            new_annotations != old_annotations || min_ready_before.unwrap_or_default() != min_ready;
+        if has_changed {
             let mut meta = version_precondition(&set.metadata);
             // Leave out the two size annotations, because `scale.rs` writes them.
-            after.retain(|name, _| name != DESIRED_REPLICAS && name != MAX_REPLICAS);
-            meta.insert("annotations".into(), json!(after));
+            new_annotations.retain(|name, _| name != DESIRED_REPLICAS && name != MAX_REPLICAS);
+            meta.insert("annotations".into(), json!(new_annotations));
             let patch = json!({"metadata": meta, "spec": {"minReadySeconds": min_ready}});
             step.outcome.write(WRITER.patch::<ReplicaSet>(key, patch));
         }
         self.set_deployment_revision(next, step);
-        changed
+        has_changed
     }
 
     fn set_deployment_revision(&self, revision: i64, step: &mut Step<'_>) {
@@ -178,12 +179,12 @@ impl Rollout<'_> {
     /// Creates the ReplicaSet for the current template with this many replicas. If another ReplicaSet already has the
     /// name, increments `status.collisionCount` instead. That changes the hash, so the next step tries another name.
     pub(super) fn create_replica_set(&self, cache: &Cache, replicas: i32, step: &mut Step<'_>) {
-        let hash = hash(&self.spec.template, self.collisions());
+        let hash = hash(&self.spec.template, self.collision_count());
         let name = names::with_suffix(&self.key.name, &format!("-{hash}"));
         let key = ObjectKey::new(&self.key.namespace, &name);
         if cache.get::<ReplicaSet>(&key).is_some() {
-            let collisions = json!({"collisionCount": next_collision_count(self.collisions())});
-            let status = WRITER.patch_status::<Deployment>(self.key, collisions);
+            let patch = json!({"collisionCount": next_collision_count(self.collision_count())});
+            let status = WRITER.patch_status::<Deployment>(self.key, patch);
             return step.outcome.write(status);
         }
         let add_hash_label = |value: &mut Value| value[HASH_LABEL] = json!(hash);
@@ -227,7 +228,7 @@ impl Rollout<'_> {
         step.created_set_name = Some(name);
     }
 
-    fn collisions(&self) -> i32 {
+    fn collision_count(&self) -> i32 {
         let status = self.deployment.status.as_ref();
         status.and_then(|s| s.collision_count).unwrap_or_default()
     }
@@ -247,12 +248,15 @@ impl Rollout<'_> {
         };
         let limit = usize::try_from(limit).unwrap_or_default();
         let old = self.old.iter();
-        let mut alive: Vec<_> = old
+        let mut old_sets: Vec<_> = old
             .filter(|(_, set)| set.metadata.deletion_timestamp.is_none())
             .collect();
-        alive.sort_by_key(|(_, set)| revision(set));
-        let excess = alive.len().saturating_sub(limit);
-        let empty = alive.into_iter().take(excess).filter(|(_, s)| is_empty(s));
+        old_sets.sort_by_key(|(_, set)| revision(set));
+        let excess = old_sets.len().saturating_sub(limit);
+        let empty = old_sets
+            .into_iter()
+            .take(excess)
+            .filter(|(_, s)| is_empty(s));
         for (key, set) in empty {
             step.outcome
                 .write(WRITER.delete::<ReplicaSet>(key, &set.metadata));

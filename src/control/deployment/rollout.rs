@@ -1,7 +1,8 @@
 //! Moves pods from the old ReplicaSets to the new one: step by step (RollingUpdate), or all at once (Recreate).
+//! Each reconciliation makes one step. The next change of a ReplicaSet triggers the next step.
 //!
-//! A ReplicaSet counts with the larger of `spec.replicas` and `status.replicas`, so that the limits hold for real pods
-//! and not only for specs. Each reconciliation makes one step. The next change of a ReplicaSet triggers the next step.
+//! The check against `maxSurge` uses the larger of each ReplicaSet's `spec.replicas` and `status.replicas`. So the
+//! limit also covers surplus pods that have not been deleted yet.
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
@@ -13,7 +14,7 @@ use crate::resource::cache::pods::is_terminated;
 impl Rollout<'_> {
     /// One step of a rolling update. Returns whether there was anything to change.
     pub(super) fn rolling_update(&self, cache: &Cache, step: &mut Step<'_>) -> bool {
-        let size = self.new_size();
+        let size = self.allowed_size_of_new_set();
         let Some((key, set)) = self.new else {
             self.create_replica_set(cache, size, step);
             return true;
@@ -22,14 +23,14 @@ impl Rollout<'_> {
             self.set_size(key, set, size, step);
             return true;
         }
-        self.shrink_old(set, step)
+        self.shrink_old_sets(set, step)
     }
 
     /// The size that the new ReplicaSet may have now (Kubernetes' `NewRSNewReplicas`).
     ///
     /// The size does not grow until the status of every ReplicaSet is up to date: a ReplicaSet that was just scaled
     /// down may have created pods that its status does not count yet.
-    fn new_size(&self) -> i32 {
+    fn allowed_size_of_new_set(&self) -> i32 {
         let current = self.new.map_or(0, |(_, set)| spec_replicas(set));
         if current <= self.replicas && self.all().any(|(_, set)| has_stale_status(set)) {
             return current;
@@ -45,26 +46,25 @@ impl Rollout<'_> {
         current + allowed_growth.min(self.replicas - current)
     }
 
-    /// Shrinks the old ReplicaSets: first by their unavailable pods, then by as many available pods as `maxUnavailable`
-    /// allows. Returns whether any ReplicaSet was changed.
-    fn shrink_old(&self, new: &ReplicaSet, step: &mut Step<'_>) -> bool {
+    /// Shrinks the old ReplicaSets. First removes their unavailable pods. Then removes as many available pods as
+    /// `maxUnavailable` allows. Returns whether any ReplicaSet was changed.
+    fn shrink_old_sets(&self, new: &ReplicaSet, step: &mut Step<'_>) -> bool {
         let total = saturating_sum(self.all().map(|(_, set)| spec_replicas(set)));
         let min_available = self.replicas - self.max_unavailable;
-        let unavailable_new = spec_replicas(new) - available_replicas(new);
-        let removable = total - unavailable_new - min_available;
+        let unavailable_new_pods = spec_replicas(new) - available_replicas(new);
+        let mut removable_pods = total - unavailable_new_pods - min_available;
         let mut sizes: Vec<_> = self.old.iter().map(|(_, set)| spec_replicas(set)).collect();
-        let mut remaining = removable;
         for (size, (_, set)) in sizes.iter_mut().zip(&self.old) {
-            let unavailable = (*size - available_replicas(set)).clamp(0, remaining.max(0));
+            let unavailable = (*size - available_replicas(set)).clamp(0, removable_pods.max(0));
             *size -= unavailable;
-            remaining -= unavailable;
+            removable_pods -= unavailable;
         }
         let total_available = saturating_sum(self.all().map(|(_, set)| available_replicas(set)));
-        let mut budget = (total_available - min_available).min(remaining);
+        let mut removable_available_pods = (total_available - min_available).min(removable_pods);
         for size in &mut sizes {
-            let removed = (*size).clamp(0, budget.max(0));
+            let removed = (*size).clamp(0, removable_available_pods.max(0));
             *size -= removed;
-            budget -= removed;
+            removable_available_pods -= removed;
         }
         let mut has_changed = false;
         for (size, (key, set)) in sizes.into_iter().zip(&self.old) {

@@ -51,9 +51,9 @@ impl Rollout<'_> {
     }
 
     /// Whether `spec.replicas` changed since the ReplicaSets were last sized.
-    pub(super) fn is_scaling(&self) -> bool {
-        let mut active = self.all().filter(|(_, set)| spec_replicas(set) > 0);
-        active.any(|(_, set)| {
+    pub(super) fn has_replica_count_changed(&self) -> bool {
+        let mut active_sets = self.all().filter(|(_, set)| spec_replicas(set) > 0);
+        active_sets.any(|(_, set)| {
             let recorded_size =
                 annotation(set, DESIRED_REPLICAS).and_then(|size| size.parse::<i32>().ok());
             recorded_size.is_some_and(|size| size != self.replicas)
@@ -62,11 +62,11 @@ impl Rollout<'_> {
 
     /// Scales the ReplicaSets to the size of the Deployment without moving pods from old to new.
     pub(super) fn scale_proportionally(&self, step: &mut Step<'_>) {
-        let active: Vec<_> = self
+        let active_sets: Vec<_> = self
             .all()
             .filter(|(_, set)| spec_replicas(set) > 0)
             .collect();
-        let single_set = match active.as_slice() {
+        let single_set = match active_sets.as_slice() {
             [] => self.new.or(self.old.last().copied()),
             [single_set] => Some(*single_set),
             _ => None,
@@ -79,7 +79,7 @@ impl Rollout<'_> {
                 self.set_size(key, set, 0, step);
             }
         } else if !super::is_recreate(self.spec) {
-            self.distribute(active, step);
+            self.distribute(active_sets, step);
         }
     }
 
@@ -90,7 +90,8 @@ impl Rollout<'_> {
             && annotation(set, DESIRED_REPLICAS) == Some(&self.replicas.to_string())
     }
 
-    /// Grows or shrinks each ReplicaSet by its share, the largest first. The rounding remainder goes to the largest.
+    /// Distributes the change of size over the ReplicaSets, in proportion to their sizes. The largest ReplicaSet gets
+    /// its share first, and also gets the remainder from rounding.
     fn distribute(&self, mut sets: Vec<(&ObjectKey, &Arc<ReplicaSet>)>, step: &mut Step<'_>) {
         let total = saturating_sum(sets.iter().map(|(_, set)| spec_replicas(set)));
         let max_total = if self.replicas > 0 {
@@ -127,14 +128,15 @@ impl Rollout<'_> {
         }
     }
 
-    /// One ReplicaSet's share of the change, before it is limited by the total change.
+    /// The number of pods that a ReplicaSet must gain (or lose, if negative) to keep its proportion. `max_total` is the
+    /// new maximum number of pods in all ReplicaSets together.
     fn share_of(&self, set: &ReplicaSet, max_total: i32) -> i32 {
         let size = spec_replicas(set);
         if self.replicas == 0 {
             return -size;
         }
-        let recorded_size = annotation(set, MAX_REPLICAS).and_then(|max| max.parse::<i32>().ok());
-        let old_max_total = recorded_size.filter(|max| *max > 0);
+        let recorded_max = annotation(set, MAX_REPLICAS).and_then(|max| max.parse::<i32>().ok());
+        let old_max_total = recorded_max.filter(|max| *max > 0);
         let Some(old_max_total) =
             old_max_total.or_else(|| self.deployment.status.as_ref()?.replicas)
         else {
@@ -145,7 +147,7 @@ impl Rollout<'_> {
             i64::from(max_total),
             i64::from(old_max_total.max(1)),
         );
-        // Rounded to the nearest whole pod.
+        // This is `size * max_total / old_max_total`, rounded to the nearest integer.
         let scaled = (2 * size * max_total + old_max_total) / (2 * old_max_total);
         i32::try_from(scaled - size).unwrap_or(i32::MAX)
     }

@@ -18,7 +18,8 @@ const PROGRESSING: &str = "Progressing";
 const NEW_SET_AVAILABLE: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 const PAUSED: &str = "DeploymentPaused";
-/// Time from the deadline to the next check, so that the deadline has certainly passed (Kubernetes does the same).
+/// The controller checks a Deployment this long after its progress deadline, so that the deadline has certainly passed
+/// (Kubernetes does the same).
 const DEADLINE_SLACK: Duration = Duration::from_secs(1);
 
 impl<'a> Rollout<'a> {
@@ -73,7 +74,7 @@ impl<'a> Rollout<'a> {
         self.sync_available(&counts, &mut conditions, step);
         self.sync_replica_failure(&mut conditions);
         let count = |value: Option<i32>| value.unwrap_or_default();
-        let unchanged = self.deployment.status.is_some()
+        let is_unchanged = self.deployment.status.is_some()
             && old_status.observed_generation == counts.observed_generation
             && count(old_status.replicas) == count(counts.replicas)
             && count(old_status.updated_replicas) == count(counts.updated_replicas)
@@ -81,31 +82,32 @@ impl<'a> Rollout<'a> {
             && count(old_status.available_replicas) == count(counts.available_replicas)
             && count(old_status.unavailable_replicas) == count(counts.unavailable_replicas)
             && old_status.conditions.unwrap_or_default() == conditions;
-        if unchanged {
+        if is_unchanged {
             return;
         }
-        let or_null = |value: Option<i32>| omit_zero(value.unwrap_or_default());
+        let null_if_zero = |value: Option<i32>| omit_zero(value.unwrap_or_default());
         let status = json!({
             "observedGeneration": counts.observed_generation,
-            "replicas": or_null(counts.replicas),
-            "updatedReplicas": or_null(counts.updated_replicas),
-            "readyReplicas": or_null(counts.ready_replicas),
-            "availableReplicas": or_null(counts.available_replicas),
-            "unavailableReplicas": or_null(counts.unavailable_replicas),
+            "replicas": null_if_zero(counts.replicas),
+            "updatedReplicas": null_if_zero(counts.updated_replicas),
+            "readyReplicas": null_if_zero(counts.ready_replicas),
+            "availableReplicas": null_if_zero(counts.available_replicas),
+            "unavailableReplicas": null_if_zero(counts.unavailable_replicas),
             "conditions": if conditions.is_empty() { Value::Null } else { json!(conditions) },
         });
         step.outcome
             .write(WRITER.patch_status::<Deployment>(self.key, status));
     }
 
-    /// Copies the reason why the newest ReplicaSet cannot create its pods into the conditions.
+    /// Copies the new ReplicaSet's condition `ReplicaFailure`, which says why pods cannot be created, into
+    /// `conditions`.
     fn sync_replica_failure(&self, conditions: &mut Vec<DeploymentCondition>) {
         const FAILURE: &str = "ReplicaFailure";
         let status = self.new.and_then(|(_, set)| set.status.as_ref());
-        let mut failure = status
+        let mut set_conditions = status
             .into_iter()
             .flat_map(|s| s.conditions.iter().flatten());
-        let failure = failure.find(|condition| condition.type_ == FAILURE);
+        let failure = set_conditions.find(|condition| condition.type_ == FAILURE);
         if failure.is_some() && find_condition(conditions, FAILURE).is_some() {
             return;
         }
@@ -162,9 +164,10 @@ impl<'a> Rollout<'a> {
         };
         let current = find_condition(conditions, PROGRESSING).cloned();
         let reason = current.as_ref().and_then(|c| c.reason.as_deref());
-        let paused = self.spec.paused == Some(true);
-        if paused != (reason == Some(PAUSED)) && reason != Some(TIMED_OUT) {
-            let (reason, message) = if paused {
+        let is_paused = self.spec.paused == Some(true);
+        let was_paused = reason == Some(PAUSED);
+        if is_paused != was_paused && reason != Some(TIMED_OUT) {
+            let (reason, message) = if is_paused {
                 (PAUSED, "Deployment is paused")
             } else {
                 ("DeploymentResumed", "Deployment is resumed")
@@ -178,10 +181,10 @@ impl<'a> Rollout<'a> {
                 step,
             );
         }
-        if paused {
+        if is_paused {
             return;
         }
-        let subject = self.subject(step);
+        let message_subject = self.message_subject(step);
         if let Some(name) = &step.created_set_name {
             let message = format!("Created new replica set {name:?}");
             return refresh_progressing(conditions, "True", "NewReplicaSetCreated", message, step);
@@ -191,18 +194,18 @@ impl<'a> Rollout<'a> {
             return;
         }
         if self.is_complete_with(counts) {
-            let message = format!("{subject} has successfully progressed.");
+            let message = format!("{message_subject} has successfully progressed.");
             refresh_progressing(conditions, "True", NEW_SET_AVAILABLE, message, step);
         } else if has_progressed(old_status, counts) || current.is_none() {
-            let message = format!("{subject} is progressing.");
+            let message = format!("{message_subject} is progressing.");
             refresh_progressing(conditions, "True", "ReplicaSetUpdated", message, step);
         } else if let Some(current) = current.filter(|_| !was_complete) {
-            check_deadline(&current, deadline, &subject, conditions, step);
+            check_deadline(&current, deadline, &message_subject, conditions, step);
         }
     }
 
     /// Names the new ReplicaSet, or else the Deployment, for the start of a condition's message.
-    fn subject(&self, step: &Step<'_>) -> String {
+    fn message_subject(&self, step: &Step<'_>) -> String {
         let name = self.new.map(|(key, _)| key.name.as_str());
         let name = name.or(step.created_set_name.as_deref());
         name.map_or_else(
@@ -217,7 +220,7 @@ impl<'a> Rollout<'a> {
 fn check_deadline(
     current: &DeploymentCondition,
     deadline: i32,
-    subject: &str,
+    message_subject: &str,
     conditions: &mut Vec<DeploymentCondition>,
     step: &mut Step<'_>,
 ) {
@@ -231,7 +234,7 @@ fn check_deadline(
         .map_or(step.now, |time| time.0);
     let elapsed = Duration::try_from(step.now.duration_since(since)).unwrap_or_default();
     if elapsed > deadline {
-        let message = format!("{subject} has timed out progressing.");
+        let message = format!("{message_subject} has timed out progressing.");
         set_condition(conditions, PROGRESSING, "False", TIMED_OUT, message, step);
     } else {
         step.outcome

@@ -15,6 +15,7 @@ use crate::resource::cache::pods::{is_active, is_bound, is_ready};
 const CONTROLLERS: [&dyn Controller; 2] = [&Deployments, &ReplicaSets];
 const DEPLOYMENT: &str = "deployments.apps/default/web";
 
+/// A simulated cluster with the Deployment `web`. `spec` overrides parts of the Deployment's spec.
 fn world(spec: &Value) -> World {
     let mut world = World::new();
     let mut object = json!({
@@ -53,9 +54,9 @@ fn set_image(world: &mut World, image: &str) {
 }
 
 /// The image and the replica count of every ReplicaSet, e.g. `web:1 4`, sorted by image.
-fn sizes(world: &World) -> Vec<String> {
+fn replica_set_sizes(world: &World) -> Vec<String> {
     let sets = world.cache.list::<ReplicaSet>();
-    let mut sizes: Vec<_> = sets
+    let mut replica_set_sizes: Vec<_> = sets
         .map(|(_, set)| {
             let spec = set.spec.as_ref().unwrap();
             let pod = spec.template.as_ref().unwrap().spec.as_ref().unwrap();
@@ -63,8 +64,8 @@ fn sizes(world: &World) -> Vec<String> {
             format!("{image} {}", spec.replicas.unwrap())
         })
         .collect();
-    sizes.sort();
-    sizes
+    replica_set_sizes.sort();
+    replica_set_sizes
 }
 
 /// The status and the reason of one of the Deployment's conditions.
@@ -105,7 +106,7 @@ fn a_deployment_gets_its_pods_whatever_the_length_of_its_name() {
 }
 
 #[test]
-fn the_first_roll_out_makes_one_replica_set_and_ends_complete() {
+fn the_first_roll_out_creates_one_replica_set_and_completes() {
     let mut world = world(&json!({}));
     world.settle(&CONTROLLERS);
     assert_eq!(
@@ -114,7 +115,7 @@ fn the_first_roll_out_makes_one_replica_set_and_ends_complete() {
     );
     assert_eq!(condition(&world, "Progressing").1, "ReplicaSetUpdated");
     settle_all(&mut world);
-    assert_eq!(sizes(&world), ["web:1 4"]);
+    assert_eq!(replica_set_sizes(&world), ["web:1 4"]);
     assert_eq!(revision(&world), "1");
     let status = world.get(DEPLOYMENT).unwrap()["status"].clone();
     assert_eq!(status["replicas"], 4);
@@ -163,11 +164,11 @@ fn a_new_template_gets_a_new_replica_set_and_a_rollback_reuses_the_old_one() {
     settle_all(&mut world);
     set_image(&mut world, "web:2");
     settle_all(&mut world);
-    assert_eq!(sizes(&world), ["web:1 0", "web:2 4"]);
+    assert_eq!(replica_set_sizes(&world), ["web:1 0", "web:2 4"]);
     assert_eq!(revision(&world), "2");
     set_image(&mut world, "web:1");
     settle_all(&mut world);
-    assert_eq!(sizes(&world), ["web:1 4", "web:2 0"]);
+    assert_eq!(replica_set_sizes(&world), ["web:1 4", "web:2 0"]);
     assert_eq!(revision(&world), "3");
     let sets = world.cache.list::<ReplicaSet>();
     let histories: Vec<_> = sets
@@ -190,7 +191,7 @@ fn a_roll_out_whose_pods_never_become_ready_stalls_and_times_out() {
     world.settle(&CONTROLLERS);
     world.remove_terminating_pods();
     world.settle(&CONTROLLERS);
-    assert_eq!(sizes(&world), ["broken 2", "web:1 3"]);
+    assert_eq!(replica_set_sizes(&world), ["broken 2", "web:1 3"]);
     let outcome = Deployments.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
     assert_eq!(
         outcome.unwrap().requeue_after,
@@ -205,7 +206,7 @@ fn a_roll_out_whose_pods_never_become_ready_stalls_and_times_out() {
     assert_eq!(condition(&world, "Available").0, "True");
     set_image(&mut world, "web:1");
     settle_all(&mut world);
-    assert_eq!(sizes(&world), ["broken 0", "web:1 4"]);
+    assert_eq!(replica_set_sizes(&world), ["broken 0", "web:1 4"]);
     assert_eq!(condition(&world, "Progressing").1, "NewReplicaSetAvailable");
 }
 
@@ -216,14 +217,14 @@ fn recreate_starts_new_pods_after_the_last_old_pod_is_gone() {
     settle_all(&mut world);
     set_image(&mut world, "web:2");
     world.settle(&CONTROLLERS);
-    assert_eq!(sizes(&world), ["web:1 0"]);
+    assert_eq!(replica_set_sizes(&world), ["web:1 0"]);
     assert_eq!(
         world.pods().len(),
         4,
         "the old pods should still be terminating"
     );
     settle_all(&mut world);
-    assert_eq!(sizes(&world), ["web:1 0", "web:2 4"]);
+    assert_eq!(replica_set_sizes(&world), ["web:1 0", "web:2 4"]);
 }
 
 #[test]
@@ -232,14 +233,14 @@ fn scaling_changes_the_only_replica_set_at_once() {
     settle_all(&mut world);
     world.patch(DEPLOYMENT, json!({"spec": {"replicas": 10}}));
     world.settle(&CONTROLLERS);
-    assert_eq!(sizes(&world), ["web:1 10"]);
+    assert_eq!(replica_set_sizes(&world), ["web:1 10"]);
     world.patch(DEPLOYMENT, json!({"spec": {"replicas": 0}}));
     settle_all(&mut world);
-    assert_eq!(sizes(&world), ["web:1 0"]);
+    assert_eq!(replica_set_sizes(&world), ["web:1 0"]);
     assert_eq!(condition(&world, "Available").0, "True");
     world.patch(DEPLOYMENT, json!({"spec": {"replicas": 2}}));
     settle_all(&mut world);
-    assert_eq!(sizes(&world), ["web:1 2"]);
+    assert_eq!(replica_set_sizes(&world), ["web:1 2"]);
 }
 
 /// Conformance: `deployment-proportional`.
@@ -253,12 +254,12 @@ fn scaling_during_a_roll_out_keeps_the_ratio_of_the_replica_sets() {
         world.settle(&CONTROLLERS);
         world.remove_terminating_pods();
     }
-    assert_eq!(sizes(&world), ["broken 5", "web:1 8"]);
+    assert_eq!(replica_set_sizes(&world), ["broken 5", "web:1 8"]);
     // This is the example "Proportional scaling" from Kubernetes' documentation. Scaling from 10 to 15 replicas grows
     // the ReplicaSets from 8 to 11 and from 5 to 7.
     world.patch(DEPLOYMENT, json!({"spec": {"replicas": 15}}));
     world.settle(&CONTROLLERS);
-    assert_eq!(sizes(&world), ["broken 7", "web:1 11"]);
+    assert_eq!(replica_set_sizes(&world), ["broken 7", "web:1 11"]);
 }
 
 #[test]
@@ -269,14 +270,14 @@ fn a_paused_deployment_scales_but_does_not_roll() {
     set_image(&mut world, "web:2");
     world.patch(DEPLOYMENT, json!({"spec": {"replicas": 5}}));
     settle_all(&mut world);
-    assert_eq!(sizes(&world), ["web:1 5"]);
+    assert_eq!(replica_set_sizes(&world), ["web:1 5"]);
     assert_eq!(
         condition(&world, "Progressing"),
         ("Unknown".into(), "DeploymentPaused".into())
     );
     world.patch(DEPLOYMENT, json!({"spec": {"paused": false}}));
     settle_all(&mut world);
-    assert_eq!(sizes(&world), ["web:1 0", "web:2 5"]);
+    assert_eq!(replica_set_sizes(&world), ["web:1 0", "web:2 5"]);
     assert_eq!(condition(&world, "Progressing").1, "NewReplicaSetAvailable");
 }
 
@@ -288,12 +289,13 @@ fn old_replica_sets_beyond_the_history_limit_are_deleted() {
         set_image(&mut world, image);
         settle_all(&mut world);
     }
-    assert_eq!(sizes(&world), ["web:3 0", "web:4 0", "web:5 4"]);
+    assert_eq!(replica_set_sizes(&world), ["web:3 0", "web:4 0", "web:5 4"]);
     world.patch(DEPLOYMENT, json!({"spec": {"revisionHistoryLimit": 0}}));
     settle_all(&mut world);
-    assert_eq!(sizes(&world), ["web:5 4"]);
+    assert_eq!(replica_set_sizes(&world), ["web:5 4"]);
 }
 
+/// A settled cluster that began with the Deployment and with a matching ReplicaSet `stray` that had no owner.
 fn world_with_orphan(image: &str) -> World {
     let mut world = world(&json!({}));
     let set = json!({
@@ -309,7 +311,7 @@ fn world_with_orphan(image: &str) -> World {
 fn matching_replica_sets_are_adopted() {
     let world = world_with_orphan("web:1");
     assert_eq!(world.names::<ReplicaSet>(), ["stray"]);
-    assert_eq!(sizes(&world), ["web:1 4"]);
+    assert_eq!(replica_set_sizes(&world), ["web:1 4"]);
 }
 
 /// A Deployment adopts a ReplicaSet that has a different template, and replaces the pods of that ReplicaSet.
@@ -323,21 +325,24 @@ fn a_deployment_adopts_a_replica_set_and_replaces_its_pods() {
         stray["metadata"]["ownerReferences"][0]["kind"],
         "Deployment"
     );
-    assert_eq!(sizes(&world), ["web:0 0", "web:1 4"]);
+    assert_eq!(replica_set_sizes(&world), ["web:0 0", "web:1 4"]);
     assert!(world.pods().iter().all(|(_, pod)| is_ready(pod)));
 }
 
 /// Conformance: `deployment-rollover`.
 #[test]
-fn a_template_set_during_a_roll_out_replaces_both_earlier_templates() {
+fn a_new_template_during_a_roll_out_replaces_both_earlier_templates() {
     let mut world = world(&json!({}));
     settle_all(&mut world);
     set_image(&mut world, "broken");
     world.settle(&CONTROLLERS);
-    assert_eq!(sizes(&world), ["broken 2", "web:1 3"]);
+    assert_eq!(replica_set_sizes(&world), ["broken 2", "web:1 3"]);
     set_image(&mut world, "web:2");
     settle_all(&mut world);
-    assert_eq!(sizes(&world), ["broken 0", "web:1 0", "web:2 4"]);
+    assert_eq!(
+        replica_set_sizes(&world),
+        ["broken 0", "web:1 0", "web:2 4"]
+    );
 }
 
 /// Conformance: `deployment-lifecycle`.
@@ -354,7 +359,7 @@ fn the_status_follows_each_change_of_a_deployment() {
     );
     settle_all(&mut world);
     assert_eq!(ready(&world), 2);
-    assert_eq!(sizes(&world), ["web:1 0", "web:2 2"]);
+    assert_eq!(replica_set_sizes(&world), ["web:1 0", "web:2 2"]);
     // A wrong status, which another client has written, is corrected.
     world.merge(DEPLOYMENT, json!({"status": {"readyReplicas": 9}}));
     settle_all(&mut world);
@@ -364,7 +369,7 @@ fn the_status_follows_each_change_of_a_deployment() {
 }
 
 #[test]
-fn bounds_are_rounded_as_in_kubernetes() {
+fn max_surge_and_max_unavailable_are_rounded_as_in_kubernetes() {
     // Each row: replicas, maxSurge, maxUnavailable, and the expected (surge, unavailable) as numbers of pods.
     let table = [
         (10, json!("25%"), json!("25%"), (3, 2)),
@@ -387,8 +392,8 @@ fn bounds_are_rounded_as_in_kubernetes() {
     }
 }
 
-/// One step of a random test: a controller reconciles, a pod starts or ends, or the image changes. The number selects
-/// the ReplicaSet, the pod or the image's version.
+/// One step of a random test: a controller reconciles, a pod starts or ends, or the image changes. The number in a
+/// variant selects the ReplicaSet, the pod or the image's version.
 #[derive(Clone, Debug)]
 enum Action {
     Deployment,
@@ -479,9 +484,9 @@ fn assert_within_bounds(replicas: usize, surge: usize, unavailable: usize, actio
         );
     }
     settle_all(&mut world);
-    let mut sizes = sizes(&world);
-    sizes.retain(|size| !size.ends_with(" 0"));
-    assert_eq!(sizes.len(), 1, "{sizes:?}");
+    let mut replica_set_sizes = replica_set_sizes(&world);
+    replica_set_sizes.retain(|size| !size.ends_with(" 0"));
+    assert_eq!(replica_set_sizes.len(), 1, "{replica_set_sizes:?}");
     assert_eq!(world.pods().len(), replicas);
 }
 
@@ -505,7 +510,8 @@ fn a_new_pod_counts_towards_the_surge_before_a_status_shows_it() {
         Deployment,
         ReplicaSet(0),
     ];
-    assert_within_bounds(1, 0, 0, &actions);
+    let (replicas, surge, unavailable) = (1, 0, 0);
+    assert_within_bounds(replicas, surge, unavailable, &actions);
 }
 
 /// No pod ever becomes ready, so no roll-out completes.
@@ -519,9 +525,12 @@ fn the_number_of_revisions_is_limited_even_if_no_roll_out_completes() {
         world.remove_terminating_pods();
         world.settle(&CONTROLLERS);
     }
-    let sizes = sizes(&world);
+    let replica_set_sizes = replica_set_sizes(&world);
     // During a roll-out, the default limit of ten old ReplicaSets applies, instead of the lower limit in the spec.
-    assert!((2..=12).contains(&sizes.len()), "{sizes:?}");
+    assert!(
+        (2..=12).contains(&replica_set_sizes.len()),
+        "{replica_set_sizes:?}"
+    );
 }
 
 /// Validation rejects this selector, so the Deployment can only come from a snapshot of an earlier Kagero version.
@@ -554,7 +563,8 @@ fn extreme_counts_that_a_client_wrote_do_not_overflow() {
         let status = json!({"replicas": count, "availableReplicas": count, "readyReplicas": count});
         let patch = json!({"metadata": {"annotations": annotations}, "status": status});
         world.merge(&format!("replicasets.apps/default/{name}"), patch);
-        let status = json!({"replicas": count, "updatedReplicas": !count});
+        let opposite_extreme = !count;
+        let status = json!({"replicas": count, "updatedReplicas": opposite_extreme});
         world.merge(DEPLOYMENT, json!({ "status": status }));
         world.reconcile(&Deployments, &key("web"));
         set_image(&mut world, "web:2");

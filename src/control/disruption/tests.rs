@@ -1,4 +1,4 @@
-//! Tests of budgets and evictions.
+//! Tests of PodDisruptionBudgets and of the evictions that they limit.
 
 use super::*;
 use crate::control::world::{World, key, template};
@@ -7,7 +7,7 @@ use crate::resource::{Plan, PlanInputs, PodSecurity, Request, ResourceName, Stat
 
 const BUDGET: &str = "poddisruptionbudgets.policy/default/b";
 
-/// A world with three ready pods, and a budget that selects them.
+/// A simulated cluster with three ready pods, and a budget that selects them. `spec` is added to the budget's spec.
 fn world(spec: Value) -> World {
     let mut world = World::new();
     let labels = json!({"app": "web"});
@@ -69,6 +69,7 @@ fn evict(world: &mut World, pod: &str) -> Result<(), Status> {
 /// Conformance: `pdb-status-computed`.
 #[test]
 fn the_status_shows_allowed_disruptions_for_each_form_of_budget() {
+    // Each case: the budget's spec, the allowed disruptions, and the desired healthy pods.
     let cases = [
         (json!({"minAvailable": 2}), 1, 2),
         (json!({"minAvailable": "50%"}), 1, 2),
@@ -130,7 +131,7 @@ fn an_eviction_is_refused_while_the_budget_allows_no_disruption() {
 }
 
 #[test]
-fn a_roll_out_counts_the_deployments_replicas_once() {
+fn the_replicas_of_a_deployment_are_counted_once_during_a_roll_out() {
     let mut world = World::new();
     let labels = json!({"app": "web"});
     let deployment = json!({"metadata": {"name": "web", "namespace": "default"}, "spec": {
@@ -197,8 +198,9 @@ fn only_one_of_two_concurrent_evictions_can_use_the_budget() {
     for pod in world.names::<Pod>() {
         let eviction = plan_request(&world, &eviction(&pod)).unwrap();
         let [transaction] = &eviction.transactions[..] else {
-            panic!("the eviction and the budget must share one transaction");
+            panic!("the pod and the budget must be written in one transaction");
         };
+        // The transaction requires an unchanged budget, so it fails if another eviction commits first.
         let compared_keys = transaction.compare.iter();
         let compared_keys: Vec<&str> = compared_keys.map(|compare| compare.key.as_str()).collect();
         assert!(compared_keys.contains(&BUDGET), "{compared_keys:?}");
@@ -206,7 +208,7 @@ fn only_one_of_two_concurrent_evictions_can_use_the_budget() {
 }
 
 #[test]
-fn a_new_pod_cannot_reuse_the_disruption_of_an_earlier_pod_with_its_name() {
+fn evicting_a_pod_needs_budget_even_if_an_earlier_pod_of_that_name_was_evicted() {
     let mut world = world(json!({"minAvailable": 2}));
     let pods = world.names::<Pod>();
     // An earlier pod of this name was evicted (as in a StatefulSet), and the controller has not updated the budget
@@ -216,7 +218,7 @@ fn a_new_pod_cannot_reuse_the_disruption_of_an_earlier_pod_with_its_name() {
 }
 
 #[test]
-fn an_outdated_count_does_not_undo_an_eviction() {
+fn a_status_computed_before_an_eviction_is_rejected_after_the_eviction() {
     let mut world = world(json!({"minAvailable": 1}));
     let pods = world.names::<Pod>();
     let conditions = json!([{"type": "Ready", "status": "False"}]);

@@ -12,8 +12,8 @@ use crate::resource::cache::pods::{is_ready, is_terminated, is_terminating, node
 use crate::resource::{Cache, ObjectKey};
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// The maximum number of ports in all groups of one Service. Pods whose named ports have different numbers are in
-/// different groups, and each group repeats all ports of the Service. A pod is left out if its group would exceed this
+/// A Service's endpoints are grouped by their port numbers, and each group repeats all ports of the Service. This is
+/// the maximum number of ports in all groups together. A pod is left out if it needs a new group that would exceed this
 /// limit.
 const GROUP_PORTS_MAX: usize = 20_000;
 
@@ -21,7 +21,7 @@ const GROUP_PORTS_MAX: usize = 20_000;
 pub(super) type TargetPorts = Vec<Option<i32>>;
 
 /// The pods that match the selector, have not terminated, and have an address. They are sorted by name.
-pub(super) fn pods<'a>(
+pub(super) fn selected_pods<'a>(
     cache: &'a Cache,
     namespace: &'a str,
     selector: &'a BTreeMap<String, String>,
@@ -33,7 +33,7 @@ pub(super) fn pods<'a>(
     pods.filter(|pod| !is_terminated(pod) && addresses(pod).next().is_some())
 }
 
-/// The pod's addresses, the preferred one first.
+/// The pod's addresses. Its primary address (`podIP`) comes first.
 pub(super) fn addresses(pod: &Pod) -> impl Iterator<Item = &str> {
     let status = pod.status.as_ref();
     let all_ips = status.into_iter().flat_map(|s| s.pod_ips.iter().flatten());
@@ -46,7 +46,7 @@ pub(super) fn addresses(pod: &Pod) -> impl Iterator<Item = &str> {
 
 /// A Service's endpoints of one IP family, grouped by the pods' ports. There can be several groups, because a named
 /// target port may have a different number in each pod.
-pub(super) fn groups(
+pub(super) fn endpoint_groups(
     cache: &Cache,
     service: &Service,
     pods: &[&Arc<Pod>],
@@ -64,9 +64,9 @@ pub(super) fn groups(
         if !can_add_to_group(&groups, &targets) {
             continue;
         }
-        let group = groups
-            .entry(targets)
-            .or_insert_with_key(|targets| EndpointGroup::new(family, ports(service, targets)));
+        let group = groups.entry(targets).or_insert_with_key(|targets| {
+            EndpointGroup::new(family, endpoint_ports(service, targets))
+        });
         group.add(endpoint(cache, service, pod, pod_addresses));
     }
     groups.into_values().collect()
@@ -86,7 +86,7 @@ fn service_ports(service: &Service) -> impl Iterator<Item = &ServicePort> {
 }
 
 /// The Service's ports, each with its number from `targets`. A port without a number is left out.
-pub(super) fn ports(service: &Service, targets: &[Option<i32>]) -> Vec<EndpointPort> {
+pub(super) fn endpoint_ports(service: &Service, targets: &[Option<i32>]) -> Vec<EndpointPort> {
     let resolved = service_ports(service)
         .zip(targets)
         .filter_map(|(port, target)| {
@@ -148,7 +148,7 @@ fn endpoint(cache: &Cache, service: &Service, pod: &Pod, addresses: Vec<String>)
         }),
         hostname: hostname(service, pod),
         node_name: node.map(str::to_owned),
-        target_ref: Some(reference(pod)),
+        target_ref: Some(pod_reference(pod)),
         zone,
         ..Endpoint::default()
     }
@@ -160,14 +160,15 @@ pub(super) fn publishes_not_ready(service: &Service) -> bool {
     spec.and_then(|spec| spec.publish_not_ready_addresses) == Some(true)
 }
 
-/// The pod's DNS host name below the Service's name. A pod has one only if its `subdomain` is the Service's name.
+/// The `<hostname>` in the pod's DNS name `<hostname>.<service>`. A pod has such a DNS name only if its `subdomain` is
+/// the Service's name.
 pub(super) fn hostname(service: &Service, pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref()?;
     let name = spec.hostname.clone().filter(|name| !name.is_empty());
     name.filter(|_| spec.subdomain.is_some() && spec.subdomain == service.metadata.name)
 }
 
-pub(super) fn reference(pod: &Pod) -> ObjectReference {
+pub(super) fn pod_reference(pod: &Pod) -> ObjectReference {
     ObjectReference {
         kind: Some("Pod".into()),
         namespace: pod.metadata.namespace.clone(),

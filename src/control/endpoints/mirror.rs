@@ -1,5 +1,5 @@
-//! [`Mirror`] copies `Endpoints` objects into EndpointSlices, because Kagero reads only EndpointSlices. It copies only
-//! the `Endpoints` of Services without a selector, which users write by hand.
+//! [`EndpointsMirror`] copies `Endpoints` objects into EndpointSlices, because Kagero reads only EndpointSlices. Only
+//! hand-written `Endpoints` are copied: those whose Service has no selector.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
@@ -24,26 +24,26 @@ const LEADER_ANNOTATION: &str = "control-plane.alpha.kubernetes.io/leader";
 /// The maximum number of addresses copied from each subset, as in Kubernetes.
 const SUBSET_ADDRESSES_MAX: usize = 1_000;
 
-/// The controller that copies Endpoints into EndpointSlices. It reconciles the keys of Endpoints.
+/// The controller that copies Endpoints into EndpointSlices. Each key that it reconciles names an Endpoints object.
 #[derive(Debug, Default)]
-pub struct Mirror;
+pub struct EndpointsMirror;
 
-impl Controller for Mirror {
+impl Controller for EndpointsMirror {
     fn name(&self) -> &'static str {
         "endpointslicemirroring-controller"
     }
 
     fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
+        match change.kind_prefix.as_str() {
             // A Service and its Endpoints have the same name.
-            Service::PREFIX | Endpoints::PREFIX => vec![change.key.clone()],
-            EndpointSlice::PREFIX => owners::<Endpoints>(change),
+            Service::KIND_PREFIX | Endpoints::KIND_PREFIX => vec![change.key.clone()],
+            EndpointSlice::KIND_PREFIX => owners::<Endpoints>(change),
             _ => Vec::new(),
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        Endpoints::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Endpoints::KIND_PREFIX
     }
 
     fn reconcile(
@@ -54,7 +54,7 @@ impl Controller for Mirror {
         _entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
-        // The garbage collector deletes the copies of deleted Endpoints.
+        // If the Endpoints object is deleted, there is nothing to do: the garbage collector deletes its slices.
         let Some(endpoints) = cache.get::<Endpoints>(key).filter(|e| is_live(&***e)) else {
             return Ok(outcome);
         };
@@ -62,10 +62,10 @@ impl Controller for Mirror {
         let service = service.filter(|service| should_mirror(endpoints, service));
         let mut groups = Vec::new();
         if let Some(service) = service {
-            add_owner(key, endpoints, service, &mut outcome);
+            add_service_as_owner(key, endpoints, service, &mut outcome);
             let subsets = endpoints.subsets.iter().flatten();
             groups.extend(
-                subsets.flat_map(|subset| ["IPv4", "IPv6"].map(|family| group(subset, family))),
+                subsets.flat_map(|subset| ["IPv4", "IPv6"].map(|family| to_group(subset, family))),
             );
         }
         let meta = &endpoints.metadata;
@@ -73,9 +73,9 @@ impl Controller for Mirror {
             writer: WRITER,
             manager: "endpointslicemirroring-controller.k8s.io",
             service: key.clone(),
-            owner: controller_reference("v1", "Endpoints", meta),
+            reference: controller_reference("v1", "Endpoints", meta),
             labels: meta.labels.clone().unwrap_or_default(),
-            required_families: Vec::new(),
+            families_needing_a_slice: Vec::new(),
         };
         owner.sync(cache, groups, &mut outcome);
         Ok(outcome)
@@ -84,7 +84,7 @@ impl Controller for Mirror {
 
 fn should_mirror(endpoints: &Endpoints, service: &Service) -> bool {
     let meta = &endpoints.metadata;
-    let skip = meta
+    let skip_label = meta
         .labels
         .as_ref()
         .and_then(|labels| labels.get(SKIP_MIRROR_LABEL));
@@ -94,12 +94,17 @@ fn should_mirror(endpoints: &Endpoints, service: &Service) -> bool {
     let spec = service.spec.as_ref();
     let selector = spec.and_then(|spec| spec.selector.as_ref());
     let has_selector = selector.is_some_and(|selector| !selector.is_empty());
-    !has_selector && !is_leader_lock && skip.is_none_or(|skip| skip != "true")
+    !has_selector && !is_leader_lock && skip_label.is_none_or(|skip_label| skip_label != "true")
 }
 
 /// Makes the Service an owner of the Endpoints, so that the Endpoints are deleted together with the Service, as in
 /// Kubernetes.
-fn add_owner(key: &ObjectKey, endpoints: &Endpoints, service: &Service, outcome: &mut Outcome) {
+fn add_service_as_owner(
+    key: &ObjectKey,
+    endpoints: &Endpoints,
+    service: &Service,
+    outcome: &mut Outcome,
+) {
     let meta = &endpoints.metadata;
     let mut owners = meta.owner_references.clone().unwrap_or_default();
     if owners
@@ -117,7 +122,7 @@ fn add_owner(key: &ObjectKey, endpoints: &Endpoints, service: &Service, outcome:
 }
 
 /// Converts the addresses of one IP family in a subset into a group of endpoints with the same ports.
-fn group(subset: &EndpointSubset, family: &'static str) -> EndpointGroup {
+fn to_group(subset: &EndpointSubset, family: &'static str) -> EndpointGroup {
     let ports = subset.ports.iter().flatten().map(|port| EndpointPort {
         name: Some(port.name.clone().unwrap_or_default()),
         port: Some(port.port),
@@ -125,6 +130,7 @@ fn group(subset: &EndpointSubset, family: &'static str) -> EndpointGroup {
         app_protocol: port.app_protocol.clone(),
     });
     let mut group = EndpointGroup::new(family, ports.collect());
+    // Pair each address with its readiness.
     let ready = subset.addresses.iter().flatten().map(|a| (a, true));
     let not_ready = subset.not_ready_addresses.iter().flatten();
     let all = ready.chain(not_ready.map(|address| (address, false)));

@@ -1,7 +1,7 @@
 //! The endpoints of Services: which pods are behind each Service, at which ports, and whether the pods may get traffic.
 //!
 //! [`EndpointSlices`] writes the EndpointSlices, which Kagero's own network reads. [`WholeEndpoints`] writes one
-//! `Endpoints` object per Service, for programs that still use this older kind. [`Mirror`] copies hand-written
+//! `Endpoints` object per Service, for programs that still use this older kind. [`EndpointsMirror`] copies hand-written
 //! `Endpoints` into EndpointSlices.
 
 mod members;
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-pub use mirror::Mirror;
+pub use mirror::EndpointsMirror;
 pub(super) use packing::{EndpointGroup, SliceOwner};
 pub use slices::EndpointSlices;
 pub(super) use whole::DesiredEndpoints;
@@ -26,7 +26,7 @@ pub use whole::WholeEndpoints;
 use crate::resource::cache::{Cached, Change, SERVICE_NAME_LABEL};
 use crate::resource::{Cache, ObjectKey};
 
-/// The label that names the controller of a slice.
+/// The label that names the controller that writes an EndpointSlice.
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 /// This label marks the slices and Endpoints of a headless Service, which is a Service without a cluster IP.
 const HEADLESS: &str = "service.kubernetes.io/headless";
@@ -73,7 +73,8 @@ fn endpoint_labels(service: &Service) -> BTreeMap<String, String> {
     labels
 }
 
-/// Whether the object is not being deleted. Only such an object is updated, or gets new dependent objects.
+/// An object is live until its deletion begins. The controllers update only live objects, and write endpoints only for
+/// live Services.
 fn is_live<T: Cached>(object: &T) -> bool {
     object.meta().deletion_timestamp.is_none()
 }

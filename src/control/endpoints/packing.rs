@@ -1,4 +1,4 @@
-//! Packs endpoints into slices so that few slices are written when few endpoints change.
+//! Packs endpoints into EndpointSlices. The aim is that a small change of the endpoints rewrites only a few slices.
 //!
 //! An existing endpoint stays in its slice. New endpoints first go into slices that must be written anyway. The rest
 //! go into the fullest slice that has enough space, or else into new slices. Slices are never merged, because merging
@@ -79,11 +79,12 @@ pub(in crate::control) struct SliceOwner {
     /// The value of the slices' `managed-by` label: the name of the controller that writes them.
     pub(in crate::control) manager: &'static str,
     pub(in crate::control) service: ObjectKey,
-    pub(in crate::control) owner: OwnerReference,
+    /// The owner reference that each slice gets.
+    pub(in crate::control) reference: OwnerReference,
     /// Labels in addition to those that identify the slices' Service and controller.
     pub(in crate::control) labels: BTreeMap<String, String>,
     /// The IP families that must have at least one slice, even an empty one.
-    pub(in crate::control) required_families: Vec<&'static str>,
+    pub(in crate::control) families_needing_a_slice: Vec<&'static str>,
 }
 
 /// An existing slice, and the endpoints that it should have.
@@ -109,31 +110,32 @@ impl SliceOwner {
         self.labels
             .insert(SERVICE_NAME_LABEL.into(), self.service.name.clone());
         self.labels.insert(MANAGED_BY.into(), self.manager.into());
-        let existing = cache.owned_by::<EndpointSlice>(&self.service.namespace, &self.owner.uid);
+        let existing =
+            cache.owned_by::<EndpointSlice>(&self.service.namespace, &self.reference.uid);
         let mut existing: Vec<_> = existing
             .filter(|(_, slice)| slice.metadata.deletion_timestamp.is_none())
             .collect();
-        let mut empty_families = std::mem::take(&mut self.required_families);
-        empty_families.retain(|family| {
+        let mut required_empty_families = std::mem::take(&mut self.families_needing_a_slice);
+        required_empty_families.retain(|family| {
             groups
                 .iter()
                 .all(|group| group.family != *family || group.endpoints.is_empty())
         });
         for group in merge_groups(groups) {
-            let (matching, others) = existing
+            let (matching, other_slices) = existing
                 .into_iter()
                 .partition(|(_, slice)| group.has_family_and_ports_of(slice));
-            existing = others;
+            existing = other_slices;
             self.pack(group, matching, outcome);
         }
         for (key, slice) in existing {
-            // If a required family has no endpoints, keep one of its slices, empty, ready for future pods.
-            let family_index = empty_families
+            // If a required family has no endpoints, one of its slices is emptied and kept for future pods.
+            let family_index = required_empty_families
                 .iter()
                 .position(|family| slice.address_type == *family);
             match family_index {
                 Some(index) => {
-                    empty_families.remove(index);
+                    required_empty_families.remove(index);
                     self.patch_if_needed(
                         PlannedSlice {
                             key,
@@ -149,7 +151,7 @@ impl SliceOwner {
                 }
             }
         }
-        for family in empty_families {
+        for family in required_empty_families {
             self.create(&EndpointGroup::new(family, Vec::new()), Vec::new(), outcome);
         }
     }
@@ -235,7 +237,7 @@ impl SliceOwner {
                 "generateName": format!("{}-", self.service.name),
                 "namespace": self.service.namespace,
                 "labels": self.labels,
-                "ownerReferences": [self.owner],
+                "ownerReferences": [self.reference],
             },
             "addressType": group.family,
             "ports": group.ports,

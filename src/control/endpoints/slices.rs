@@ -26,17 +26,17 @@ impl Controller for EndpointSlices {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            Service::PREFIX => vec![change.key.clone()],
-            Pod::PREFIX => services_selecting_pod(change, cache),
+        match change.kind_prefix.as_str() {
+            Service::KIND_PREFIX => vec![change.key.clone()],
+            Pod::KIND_PREFIX => services_selecting_pod(change, cache),
             // Another client may have changed or deleted the slice.
-            EndpointSlice::PREFIX => owners::<Service>(change),
+            EndpointSlice::KIND_PREFIX => owners::<Service>(change),
             _ => Vec::new(),
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        Service::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Service::KIND_PREFIX
     }
 
     /// If a Service's selector is removed, its slices are left unchanged. From then on the user manages the slices.
@@ -54,9 +54,10 @@ impl Controller for EndpointSlices {
         };
         let (mut groups, mut families) = (Vec::new(), Vec::new());
         if let Some(selector) = selector(service) {
-            let pods: Vec<_> = members::pods(cache, &key.namespace, selector).collect();
-            families = families_of(service);
-            let groups_of = |family: &&'static str| members::groups(cache, service, &pods, family);
+            let pods: Vec<_> = members::selected_pods(cache, &key.namespace, selector).collect();
+            families = ip_families(service);
+            let groups_of =
+                |family: &&'static str| members::endpoint_groups(cache, service, &pods, family);
             groups.extend(families.iter().flat_map(groups_of));
         } else if !is_external_name(service) {
             return Ok(outcome);
@@ -65,9 +66,9 @@ impl Controller for EndpointSlices {
             writer: WRITER,
             manager: "endpointslice-controller.k8s.io",
             service: key.clone(),
-            owner: controller_reference("v1", "Service", &service.metadata),
+            reference: controller_reference("v1", "Service", &service.metadata),
             labels: endpoint_labels(service),
-            required_families: families,
+            families_needing_a_slice: families,
         };
         owner.sync(cache, groups, &mut outcome);
         Ok(outcome)
@@ -81,7 +82,7 @@ fn is_external_name(service: &Service) -> bool {
 }
 
 /// The IP families of the Service's addresses; IPv4 if the spec lists none.
-fn families_of(service: &Service) -> Vec<&'static str> {
+fn ip_families(service: &Service) -> Vec<&'static str> {
     let spec = service.spec.as_ref();
     let configured = spec.and_then(|spec| spec.ip_families.as_deref());
     let is_configured =

@@ -46,7 +46,7 @@ fn controllers() -> [Box<dyn Controller>; 5] {
     [
         Box::new(EndpointSlices),
         Box::new(WholeEndpoints),
-        Box::new(Mirror),
+        Box::new(EndpointsMirror),
         Box::new(GarbageCollector::<EndpointSlice>::default()),
         Box::new(GarbageCollector::<Endpoints>::default()),
     ]
@@ -63,7 +63,7 @@ fn slices(world: &World) -> Vec<EndpointSlice> {
     slices.map(|(_, slice)| (**slice).clone()).collect()
 }
 
-/// `address:port` of every ready endpoint in slices.
+/// The `address:port` of every ready endpoint in all EndpointSlices, sorted.
 fn ready_endpoints(world: &World) -> Vec<String> {
     let mut endpoints = Vec::new();
     for slice in slices(world) {
@@ -109,7 +109,11 @@ fn slices_and_endpoints_list_the_pods_of_a_service() {
     ];
     assert_eq!(ready_endpoints(&world), expected);
     let all = slices(&world);
-    assert_eq!(all.len(), 2, "each port number should get its own slice");
+    assert_eq!(
+        all.len(),
+        2,
+        "pods with different ports need separate slices"
+    );
     let labels = all[0].metadata.labels.as_ref().unwrap();
     assert_eq!(labels[SERVICE_NAME_LABEL], "web");
     assert_eq!(labels["team"], "a");
@@ -158,20 +162,20 @@ fn service_endpoints_follow_pods() {
         "web",
         json!({"ports": [{"port": 80, "targetPort": "http"}]}),
     );
-    let mut steps = vec![ready_endpoints(&world)];
+    let mut endpoints_after_each_step = vec![ready_endpoints(&world)];
     for (name, address) in [("a", "10.42.0.1"), ("b", "10.42.0.2")] {
         create_pod(&mut world, name, address, json!({}));
         settle(&mut world);
-        steps.push(ready_endpoints(&world));
+        endpoints_after_each_step.push(ready_endpoints(&world));
     }
     for name in ["a", "b"] {
         world.remove(&format!("pods/default/{name}"));
         settle(&mut world);
-        steps.push(ready_endpoints(&world));
+        endpoints_after_each_step.push(ready_endpoints(&world));
     }
     let [a, b] = ["10.42.0.1:8080", "10.42.0.2:8080"];
     let expected: [&[&str]; 5] = [&[], &[a], &[a, b], &[b], &[]];
-    assert_eq!(steps, expected);
+    assert_eq!(endpoints_after_each_step, expected);
 }
 
 /// Conformance: `service-multiport`.
@@ -198,7 +202,7 @@ fn a_pod_is_an_endpoint_only_for_the_ports_that_it_has() {
 }
 
 #[test]
-fn conditions_follow_the_pod() {
+fn the_conditions_of_an_endpoint_follow_the_state_of_its_pod() {
     let mut world = World::new();
     create_service(&mut world, "web", json!({}));
     create_pod(&mut world, "p", "10.42.0.1", json!({}));
@@ -278,12 +282,12 @@ fn hand_written_endpoints_are_mirrored_into_a_slice() {
 }
 
 #[test]
-fn a_changed_pod_queues_services_that_select_its_current_or_previous_labels() {
+fn a_pod_change_affects_the_services_that_select_the_old_or_new_labels() {
     let mut world = World::new();
     create_service(&mut world, "web", json!({}));
     create_pod(&mut world, "p", "10.42.0.1", json!({}));
     let change = |labels_before: Option<BTreeMap<String, String>>, name: &str| Change {
-        prefix: Pod::PREFIX.into(),
+        kind_prefix: Pod::KIND_PREFIX.into(),
         key: key(name),
         uid: String::new(),
         owners: Vec::new(),
@@ -301,7 +305,7 @@ fn a_changed_pod_queues_services_that_select_its_current_or_previous_labels() {
     }
 }
 
-/// A Deployment of 1,000 pods is replaced, ten pods at a time. Each step writes only the slice of its ten pods.
+/// The 1,000 pods of a Service are replaced, ten pods at a time. Each step writes only the slice of its ten pods.
 #[test]
 fn a_rollout_writes_few_slices() {
     let mut world = World::new();
@@ -354,7 +358,8 @@ fn large_endpoints_are_written_less_often() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// After any sequence of pod changes, the ready endpoints are exactly the ready pods that match the selector.
+    /// After any sequence of pod changes, the ready endpoints are exactly the ready pods that match the selector. Each
+    /// step is an action (see the `match` below) and the number of a pod.
     #[test]
     fn the_ready_endpoints_are_exactly_the_ready_pods_that_match(
         steps in prop::collection::vec((0..6_u8, 0..8_usize), 1..40),
@@ -388,7 +393,7 @@ proptest! {
 }
 
 #[test]
-fn too_many_labels_are_not_copied_to_slices() {
+fn the_labels_of_a_service_are_not_copied_to_its_slices_if_there_are_too_many() {
     let mut world = World::new();
     create_service(&mut world, "web", json!({"clusterIP": "None"}));
     let labels = (0..packing::COPIED_LABELS_MAX).map(|n| (format!("l{n}"), "v"));
@@ -417,12 +422,12 @@ fn the_total_number_of_ports_in_the_slices_of_a_service_is_limited() {
     }
     let outcome =
         EndpointSlices.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
-    // Each pod needs its own group of 1,000 ports, and all groups together may have 20,000 ports.
+    // Each pod has a different target port, so it needs its own slice with 1,000 ports. The limit is 20,000 ports.
     assert_eq!(outcome.unwrap().writes.len(), 20);
 }
 
 #[test]
-fn a_service_with_the_most_ports_gets_a_slice() {
+fn a_service_with_the_maximum_number_of_ports_gets_a_slice() {
     let mut world = World::new();
     let port = |n: usize| json!({"name": format!("p{n}"), "port": n});
     let ports: Vec<Value> = (1..=1_024).map(port).collect();

@@ -35,7 +35,7 @@ const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 const LAST_CHANGE_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 /// An object with at most this many addresses (about 20 KB) is written without delay.
 const UNTHROTTLED_ADDRESSES_MAX: usize = 100;
-/// Two writes of a larger object are separated by this delay per address, e.g. by 5 s for 1,000 addresses.
+/// After a write of a larger object, the next write waits this long per address, e.g. 5 s for 1,000 addresses.
 const DELAY_PER_ADDRESS: SignedDuration = SignedDuration::from_millis(5);
 
 /// The controller of Endpoints. The keys that it reconciles are those of Services; a Service and its Endpoints have the
@@ -49,15 +49,15 @@ impl Controller for WholeEndpoints {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            Service::PREFIX | Endpoints::PREFIX => vec![change.key.clone()],
-            Pod::PREFIX => services_selecting_pod(change, cache),
+        match change.kind_prefix.as_str() {
+            Service::KIND_PREFIX | Endpoints::KIND_PREFIX => vec![change.key.clone()],
+            Pod::KIND_PREFIX => services_selecting_pod(change, cache),
             _ => Vec::new(),
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        Service::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Service::KIND_PREFIX
     }
 
     fn reconcile(
@@ -74,7 +74,7 @@ impl Controller for WholeEndpoints {
         let Some((service, selector)) = service.and_then(|s| Some((s, selector(s)?))) else {
             return Ok(outcome);
         };
-        let pods = members::pods(cache, &key.namespace, selector);
+        let pods = members::selected_pods(cache, &key.namespace, selector);
         let (subsets, is_complete) = subsets(service, pods.map(|pod| &**pod));
         let desired = DesiredEndpoints {
             key,
@@ -88,7 +88,8 @@ impl Controller for WholeEndpoints {
     }
 }
 
-/// Groups the pods' addresses by their ports. The second result is false if a limit has excluded some addresses.
+/// Groups the pods' addresses by their ports. Also returns whether the subsets are complete, which is false if a size
+/// limit has excluded some addresses.
 fn subsets<'a>(
     service: &Service,
     pods: impl Iterator<Item = &'a Pod>,
@@ -129,7 +130,7 @@ fn subsets<'a>(
             ip: address.to_owned(),
             hostname: members::hostname(service, pod),
             node_name: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
-            target_ref: Some(members::reference(pod)),
+            target_ref: Some(members::pod_reference(pod)),
         });
     }
     let is_complete = has_all_groups && address_count <= ADDRESSES_MAX;
@@ -138,7 +139,7 @@ fn subsets<'a>(
 
 /// A subset with these target ports, and without addresses.
 fn empty_subset(service: &Service, target_ports: &[Option<i32>]) -> EndpointSubset {
-    let ports = members::ports(service, target_ports).into_iter();
+    let ports = members::endpoint_ports(service, target_ports).into_iter();
     let ports = ports.map(|port| EndpointPort {
         name: port.name.filter(|name| !name.is_empty()),
         port: port.port.unwrap_or(0),

@@ -52,10 +52,10 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
     /// Returns the changed object and its owners, but only those of kind `T`.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         let mut keys = Vec::new();
-        if change.prefix == T::PREFIX {
+        if change.kind_prefix == T::KIND_PREFIX {
             keys.push(change.key.clone());
         }
-        if T::PREFIX == CustomObject::PREFIX {
+        if T::KIND_PREFIX == CustomObject::KIND_PREFIX {
             keys.extend(custom_owner_keys(
                 cache,
                 &change.key.namespace,
@@ -81,12 +81,12 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
         (change.deletion_progressed && has_dependents()).then(|| change.uid.clone())
     }
 
-    fn dependents(&self, uid: &str, cache: &Cache, last: Option<&ObjectKey>) -> Vec<ObjectKey> {
-        first_batch(cache.owned_keys::<T>(uid, last))
+    fn dependents(&self, uid: &str, cache: &Cache, after: Option<&ObjectKey>) -> Vec<ObjectKey> {
+        first_batch(cache.owned_keys::<T>(uid, after))
     }
 
-    fn prefix(&self) -> &'static str {
-        T::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        T::KIND_PREFIX
     }
 
     fn reconcile(
@@ -122,8 +122,8 @@ fn remove_owner_finalizer<T: Cached>(
     let can_finalize = if has_finalizer(meta, ORPHAN_FINALIZER) {
         !any_dependent(cache, uid, &|_| true)
     } else {
-        let blocks = |r: &OwnerReference| r.block_owner_deletion == Some(true);
-        has_finalizer(meta, FOREGROUND_FINALIZER) && !any_dependent(cache, uid, &blocks)
+        let blocks_owner = |r: &OwnerReference| r.block_owner_deletion == Some(true);
+        has_finalizer(meta, FOREGROUND_FINALIZER) && !any_dependent(cache, uid, &blocks_owner)
     };
     if !can_finalize {
         return;
@@ -133,7 +133,8 @@ fn remove_owner_finalizer<T: Cached>(
 }
 
 /// Deletes an object if each of its owners is gone or is being deleted in the foreground. Otherwise, removes the
-/// object's references to all owners that are gone, are being deleted in the foreground, or are orphaning it.
+/// object's references to all owners that are gone, are being deleted in the foreground, or are being deleted with the
+/// policy `Orphan`.
 fn delete_or_detach_dependent<T: Cached>(
     cache: &Cache,
     key: &ObjectKey,
@@ -151,12 +152,12 @@ fn delete_or_detach_dependent<T: Cached>(
     let keeps_dependent =
         |state: &OwnerState| matches!(state, OwnerState::Present | OwnerState::Orphaning);
     if owners.iter().any(|(_, state)| keeps_dependent(state)) {
-        let present = owners
+        let present_owners = owners
             .iter()
             .filter(|(_, state)| *state == OwnerState::Present);
-        let present: Vec<_> = present.map(|(r, _)| (*r).clone()).collect();
-        if present.len() < references.len() {
-            outcome.write(WRITER.patch::<T>(key, owners_patch(meta, &present)));
+        let present_references: Vec<_> = present_owners.map(|(r, _)| (*r).clone()).collect();
+        if present_references.len() < references.len() {
+            outcome.write(WRITER.patch::<T>(key, owners_patch(meta, &present_references)));
         }
         return;
     }
@@ -166,14 +167,15 @@ fn delete_or_detach_dependent<T: Cached>(
         return;
     }
     let uid = meta.uid.as_deref().unwrap_or_default();
-    let has_waiting_owner = owners
+    let has_owner_in_foreground_deletion = owners
         .iter()
         .any(|(_, state)| *state == OwnerState::DeletingDependents);
-    let is_foreground = has_waiting_owner && any_dependent(cache, uid, &|_| true);
+    let delete_in_foreground =
+        has_owner_in_foreground_deletion && any_dependent(cache, uid, &|_| true);
     let mut blocking_references = references
         .iter()
         .filter(|r| r.block_owner_deletion == Some(true));
-    if is_foreground
+    if delete_in_foreground
         && blocking_references.next().is_some()
         && any_dependent_in_foreground_deletion(cache, uid)
     {
@@ -187,7 +189,7 @@ fn delete_or_detach_dependent<T: Cached>(
         outcome.write(WRITER.patch::<T>(key, owners_patch(meta, &references)));
         return;
     }
-    let policy = if is_foreground {
+    let policy = if delete_in_foreground {
         "Foreground"
     } else {
         "Background"

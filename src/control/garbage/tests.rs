@@ -1,4 +1,5 @@
-//! What happens to dependents and owners under each propagation policy, with all controllers running.
+//! Tests of garbage collection under each propagation policy. The tests use a simulated cluster ([`World`]) that runs
+//! all controllers.
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, ReplicationController};
@@ -50,7 +51,8 @@ fn config_map(name: &str, owners: &Value) -> Value {
     json!({"metadata": {"name": name, "namespace": "default", "ownerReferences": owners}})
 }
 
-fn reference(name: &str, uid: &str) -> Value {
+/// An owner reference to a ConfigMap.
+fn owner_reference(name: &str, uid: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "name": name, "uid": uid})
 }
 
@@ -167,12 +169,12 @@ fn the_policy_orphan_keeps_the_pods_of_a_replication_controller() {
 fn a_pod_with_two_owners_stays_if_only_one_owner_is_deleted() {
     let mut world = world_with_replication_controllers(&["a", "b"]);
     let uid = world.get("replicationcontrollers/default/b").unwrap()["metadata"]["uid"].clone();
-    let shared = world
+    let shared_name = world
         .names::<Pod>()
         .into_iter()
         .find(|name| name.starts_with("a-"))
         .unwrap();
-    let path = format!("pods/default/{shared}");
+    let path = format!("pods/default/{shared_name}");
     let mut owners = world.get(&path).unwrap()["metadata"]["ownerReferences"].clone();
     let second =
         json!({"apiVersion": "v1", "kind": "ReplicationController", "name": "b", "uid": uid});
@@ -185,7 +187,7 @@ fn a_pod_with_two_owners_stays_if_only_one_owner_is_deleted() {
     assert_eq!(world.names::<ReplicationController>(), ["b"]);
     let remaining = world.pods();
     assert_eq!(remaining.len(), 3);
-    assert!(remaining.iter().any(|(key, _)| key.name == shared));
+    assert!(remaining.iter().any(|(key, _)| key.name == shared_name));
     assert!(!remaining.iter().any(|(_, pod)| is_terminating(pod)));
 }
 
@@ -224,17 +226,23 @@ fn a_dependent_stays_while_one_owner_exists_and_loses_references_to_deleted_owne
     let mut world = World::new();
     let alive_uid = world.create("configmaps", config_map("alive", &json!([])));
     let dead_uid = world.create("configmaps", config_map("dead", &json!([])));
-    let both = json!([reference("alive", &alive_uid), reference("dead", &dead_uid)]);
+    let both = json!([
+        owner_reference("alive", &alive_uid),
+        owner_reference("dead", &dead_uid)
+    ]);
     world.create("configmaps", config_map("shared", &both));
     world.create(
         "configmaps",
-        config_map("only-dead-owner", &json!([reference("dead", &dead_uid)])),
+        config_map(
+            "only-dead-owner",
+            &json!([owner_reference("dead", &dead_uid)]),
+        ),
     );
     world.create(
         "configmaps",
         config_map(
             "wrong-owner-uid",
-            &json!([reference("alive", "another-uid")]),
+            &json!([owner_reference("alive", "another-uid")]),
         ),
     );
     world.delete("configmaps/default/dead", "Background");
@@ -243,7 +251,7 @@ fn a_dependent_stays_while_one_owner_exists_and_loses_references_to_deleted_owne
     let shared = world.get("configmaps/default/shared").unwrap();
     assert_eq!(
         shared["metadata"]["ownerReferences"],
-        json!([reference("alive", &alive_uid)])
+        json!([owner_reference("alive", &alive_uid)])
     );
 }
 
@@ -322,15 +330,15 @@ fn a_recreated_namespace_contains_none_of_its_earlier_objects() {
 }
 
 #[test]
-fn a_change_queues_the_object_and_its_owners_and_a_deletion_queues_its_dependents() {
+fn a_change_affects_the_object_and_its_owners_and_a_deletion_also_affects_its_dependents() {
     let mut world = World::new();
     let owner = world.create("configmaps", config_map("owner", &json!([])));
     world.create(
         "configmaps",
-        config_map("a", &json!([reference("owner", &owner)])),
+        config_map("a", &json!([owner_reference("owner", &owner)])),
     );
     let mut change = crate::resource::cache::Change {
-        prefix: "configmaps".into(),
+        kind_prefix: "configmaps".into(),
         key: ObjectKey::new("default", "owner"),
         uid: owner.clone(),
         owners: vec![crate::resource::cache::Owner {
@@ -366,7 +374,7 @@ fn a_change_queues_the_object_and_its_owners_and_a_deletion_queues_its_dependent
 fn dependents_are_found_in_batches() {
     let mut world = World::new();
     let owner = world.create("configmaps", config_map("owner", &json!([])));
-    let owners = json!([reference("owner", &owner)]);
+    let owners = json!([owner_reference("owner", &owner)]);
     for n in 0..1_200 {
         world.create("configmaps", config_map(&format!("c{n:04}"), &owners));
     }
@@ -388,12 +396,13 @@ fn dependents_are_found_in_batches() {
 /// `a` owns `b`, and `b` owns `c`. `b` blocks the deletion of `a`, but `c` does not block the deletion of `b`.
 /// A finalizer of another program delays the deletion of `b` and `c`.
 #[test]
-fn terminating_object_with_other_finalizers_is_left_alone() {
+fn a_terminating_object_that_waits_for_another_finalizer_is_not_deleted_again() {
     let mut world = World::new();
+    // `owner` is the owner's name and UID. `blocks` is the value of `blockOwnerDeletion`.
     let mut create = |name: &str, owner: Option<(&str, &str)>, blocks: bool| {
         let mut owners = json!([]);
         if let Some((name, uid)) = owner {
-            owners = json!([reference(name, uid)]);
+            owners = json!([owner_reference(name, uid)]);
             owners[0]["blockOwnerDeletion"] = json!(blocks);
         }
         let mut object = config_map(name, &owners);

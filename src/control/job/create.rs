@@ -58,18 +58,24 @@ impl JobSync<'_> {
         } else {
             0
         };
-        let missing = desired.saturating_sub(active.len() + terminating);
-        if missing == 0 {
+        let pods_to_create = desired.saturating_sub(active.len() + terminating);
+        if pods_to_create == 0 {
             return;
         }
         if self.is_indexed() {
-            return self.create_indexed(missing, waits_for_terminating, tally, control, outcome);
+            return self.create_indexed(
+                pods_to_create,
+                waits_for_terminating,
+                tally,
+                control,
+                outcome,
+            );
         }
         let backoff = self.remaining_backoff();
         if !backoff.is_zero() {
             return outcome.requeue_within(backoff);
         }
-        for _ in 0..missing {
+        for _ in 0..pods_to_create {
             if control.is_full() {
                 return;
             }
@@ -86,20 +92,21 @@ impl JobSync<'_> {
         desired: usize,
     ) -> Vec<OwnedPod<'p>> {
         let mut sorted = active.to_vec();
-        // The number of replicas on a pod's node does not matter for a Job, so it is 0 for every pod.
+        // `deletion_order` takes each pod with the number of replicas on its node. A Job ignores that number and passes
+        // 0.
         sorted.sort_by(|a, b| deletion_order((a.1, 0), (b.1, 0)));
         let (mut surplus_pods, mut candidates) = (Vec::new(), sorted);
         if self.is_indexed() {
             let mut seen_indexes = BTreeSet::new();
             // If several pods have the same index, keep the most useful pod, which is the last in deletion order.
             candidates.reverse();
-            let keeps_index = |(_, pod): &OwnedPod<'_>| {
+            let is_needed = |(_, pod): &OwnedPod<'_>| {
                 let index = index_of(pod).filter(|index| self.has_index(*index));
                 index.is_some_and(|index| {
                     !tally.completed_indexes.contains(index) && seen_indexes.insert(index)
                 })
             };
-            (candidates, surplus_pods) = candidates.into_iter().partition(keeps_index);
+            (candidates, surplus_pods) = candidates.into_iter().partition(is_needed);
             candidates.reverse();
         }
         candidates.truncate(candidates.len().saturating_sub(desired));
@@ -110,7 +117,7 @@ impl JobSync<'_> {
     /// Creates pods for the lowest unfinished indexes that have no pod.
     fn create_indexed(
         &self,
-        missing: usize,
+        pods_to_create: usize,
         waits_for_terminating: bool,
         tally: &Tally<'_>,
         control: &mut PodControl<'_>,
@@ -132,12 +139,12 @@ impl JobSync<'_> {
             .filter_map(|(_, pod)| index_of(pod))
             .collect();
         let completions = self.spec.completions.unwrap_or_default();
-        // `missing` skips whole intervals of finished indexes, because a status may list two billion failed indexes.
+        // A status may list two billion failed indexes. This is fast, because `finished.missing` skips whole intervals.
         let finished = tally.completed_indexes.union(&tally.failed_indexes);
         let pending = finished
             .missing(completions)
             .filter(|index| !indexes_with_pod.contains(index));
-        for index in pending.take(missing) {
+        for index in pending.take(pods_to_create) {
             if control.is_full() {
                 return;
             }
@@ -205,17 +212,18 @@ impl JobSync<'_> {
         pod
     }
 
-    /// How long to wait before creating pods, after the most recent pods have failed. A disrupted pod (deleted, evicted
-    /// or lost) causes no back-off, unless the pod failed before any of its containers was created.
+    /// How long to wait before creating pods, after the most recent pods have failed. A disrupted pod (deleted,
+    /// evicted, or lost with its node) causes no back-off, unless the pod failed before any of its containers was
+    /// created.
     fn remaining_backoff(&self) -> Duration {
         let ended = self.pods.iter().filter(|(_, pod)| is_terminated(pod));
         let mut ended: Vec<(Timestamp, &Pod)> =
             ended.map(|(_, pod)| (ended_at(pod), &***pod)).collect();
         ended.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
-        let since_success = ended
+        let ended_since_last_success = ended
             .iter()
             .take_while(|(_, pod)| phase(pod) != "Succeeded");
-        let mut failed = since_success
+        let mut failed = ended_since_last_success
             .filter(|(_, pod)| !was_disrupted(pod) || has_finished_without_containers(pod));
         let Some((_, last)) = failed.next() else {
             return Duration::ZERO;

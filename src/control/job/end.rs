@@ -21,7 +21,7 @@ use crate::resource::request::time::whole_second;
 /// The result of a Job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct JobResult {
-    failed: bool,
+    is_failure: bool,
     reason: String,
     message: String,
 }
@@ -29,7 +29,7 @@ pub(super) struct JobResult {
 impl JobResult {
     fn failed(reason: &str, message: &str) -> Self {
         Self {
-            failed: true,
+            is_failure: true,
             reason: reason.into(),
             message: message.into(),
         }
@@ -37,7 +37,7 @@ impl JobResult {
 
     fn succeeded(reason: &str, message: &str) -> Self {
         Self {
-            failed: false,
+            is_failure: false,
             ..Self::failed(reason, message)
         }
     }
@@ -46,15 +46,15 @@ impl JobResult {
     fn from_condition(condition: &JobCondition) -> Self {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         Self {
-            failed: condition.type_ == "FailureTarget",
+            is_failure: condition.type_ == "FailureTarget",
             reason: text(&condition.reason),
             message: text(&condition.message),
         }
     }
 
     /// The type of the condition that records this result until the Job's remaining pods have stopped.
-    fn interim_condition(&self) -> &'static str {
-        if self.failed {
+    fn interim_condition_type(&self) -> &'static str {
+        if self.is_failure {
             "FailureTarget"
         } else {
             "SuccessCriteriaMet"
@@ -63,7 +63,8 @@ impl JobResult {
 }
 
 impl JobSync<'_> {
-    /// The Job's result, if it is decided. Once a condition records a result, the result never changes.
+    /// The Job's result, if it is decided. `tally` holds the counts of succeeded and failed pods. Once a condition
+    /// records a result, the result never changes.
     pub(super) fn result(&self, tally: &Tally<'_>, outcome: &mut Outcome) -> Option<JobResult> {
         self.condition("FailureTarget")
             .or_else(|| self.condition("SuccessCriteriaMet"))
@@ -84,17 +85,17 @@ impl JobSync<'_> {
             let message = "Job was active longer than specified deadline";
             return Some(JobResult::failed("DeadlineExceeded", message));
         }
-        let failed = tally.failed_indexes.len();
+        let failed_count = tally.failed_indexes.len();
         let max_failed = self
             .spec
             .max_failed_indexes
             .and_then(|max_failed| usize::try_from(max_failed).ok());
-        if max_failed.is_some_and(|max_failed| failed > max_failed) {
+        if max_failed.is_some_and(|max_failed| failed_count > max_failed) {
             let message = "Job has exceeded the specified maximal number of failed indexes";
             return Some(JobResult::failed("MaxFailedIndexesExceeded", message));
         }
         let completions = usize::try_from(self.spec.completions?).unwrap_or_default();
-        (failed > 0 && failed + tally.completed_indexes.len() >= completions)
+        (failed_count > 0 && failed_count + tally.completed_indexes.len() >= completions)
             .then(|| JobResult::failed("FailedIndexes", "Job has failed indexes"))
     }
 
@@ -149,7 +150,7 @@ impl JobSync<'_> {
         let rules = policy.into_iter().flat_map(|policy| &policy.rules);
         if let Some(index) = rules
             .into_iter()
-            .position(|rule| is_met(rule, &tally.completed_indexes))
+            .position(|rule| is_rule_met(rule, &tally.completed_indexes))
         {
             let message = format!("Matched rules at index {index}");
             return Some(JobResult::succeeded("SuccessPolicy", &message));
@@ -182,15 +183,15 @@ impl JobSync<'_> {
                 self.now,
             ));
         };
-        if self.condition(result.interim_condition()).is_none() {
-            add_condition(result.interim_condition());
+        if self.condition(result.interim_condition_type()).is_none() {
+            add_condition(result.interim_condition_type());
         }
         let has_running_pods =
             self.active().next().is_some() || self.terminating().next().is_some();
         if has_running_pods || !tally.counts_all_ended_pods() {
             return None;
         }
-        if result.failed {
+        if result.is_failure {
             add_condition("Failed");
             return Some(control.event(Level::Warning, &result.reason, &result.message));
         }
@@ -200,7 +201,7 @@ impl JobSync<'_> {
     }
 }
 
-fn is_met(rule: &SuccessPolicyRule, completed_indexes: &Indexes) -> bool {
+fn is_rule_met(rule: &SuccessPolicyRule, completed_indexes: &Indexes) -> bool {
     let required = rule.succeeded_indexes.as_deref().map(Indexes::parse);
     let count = rule
         .succeeded_count

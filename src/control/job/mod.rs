@@ -1,9 +1,9 @@
 //! [`Jobs`] runs pods until enough have succeeded, or until the Job exceeds one of its limits and fails.
 //!
-//! Pods are counted as in Kubernetes: each pod has a finalizer until the Job's status counts the pod. So a pod's result
-//! is not lost when its machine is lost, and no pod is counted twice.
+//! Pods are counted as in Kubernetes: each pod has a *tracking finalizer* until the Job's status counts the pod. So a
+//! pod's result is not lost when its machine is lost, and no pod is counted twice.
 //!
-//! One rule differs from Kubernetes, because Kagero's machines vanish all the time. A pod that was evicted, deleted or
+//! One rule differs from Kubernetes, because Kagero expects to lose machines often. A pod that was evicted, deleted or
 //! lost with its node does not use up a retry (it does not count towards `backoffLimit`), unless a `podFailurePolicy`
 //! rule with the action `Count` matches it.
 
@@ -24,7 +24,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::claim::{ControllerRefManager, ManagedObjects, adopters, is_orphan, managers};
+use super::claim::{ControllerRefManager, ManagedObjects, adopters, controlling_owners, is_orphan};
 use super::kinds::has_finalizer;
 use super::patches::omit_zero;
 use super::pod_control::{BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating};
@@ -60,9 +60,9 @@ impl Controller for Jobs {
     }
 
     fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            Job::PREFIX => vec![change.key.clone()],
-            Pod::PREFIX => managers::<Job>(change),
+        match change.kind_prefix.as_str() {
+            Job::KIND_PREFIX => vec![change.key.clone()],
+            Pod::KIND_PREFIX => controlling_owners::<Job>(change),
             _ => Vec::new(),
         }
     }
@@ -71,12 +71,12 @@ impl Controller for Jobs {
         is_orphan::<Pod>(change, cache)
     }
 
-    fn adopters(&self, pod: &ObjectKey, cache: &Cache, last: Option<&ObjectKey>) -> Adopters {
-        adopters::<Job, Pod>(pod, cache, last)
+    fn adopters(&self, pod: &ObjectKey, cache: &Cache, after: Option<&ObjectKey>) -> Adopters {
+        adopters::<Job, Pod>(pod, cache, after)
     }
 
-    fn prefix(&self) -> &'static str {
-        Job::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Job::KIND_PREFIX
     }
 
     fn reconcile(
@@ -100,9 +100,10 @@ impl Controller for Jobs {
             return Ok(outcome);
         }
         let owner = ControllerRefManager::of(WRITER, key, &**job)?;
-        let pods = owner.claim::<Pod>(cache, |_| true, &mut outcome);
+        let pods = owner.adopt_and_release::<Pod>(cache, |_| true, &mut outcome);
         if !outcome.writes.is_empty() {
-            // Finish adopting and releasing pods first. A second write to the same version of a pod would conflict.
+            // `claim` is still adopting or releasing pods. Wait for that, because a second write to the same version of
+            // a pod would conflict.
             return Ok(outcome);
         }
         let job_sync = JobSync {
@@ -124,7 +125,7 @@ impl Controller for Jobs {
         {
             job_sync.clean_up(final_condition, &mut control, &mut outcome);
         } else {
-            job_sync.advance(&mut control, &mut outcome);
+            job_sync.sync_unfinished(&mut control, &mut outcome);
         }
         Ok(outcome)
     }
@@ -183,7 +184,7 @@ impl<'a> JobSync<'a> {
     }
 
     /// Reconciles an unfinished Job: updates its status, and creates or deletes pods.
-    fn advance(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+    fn sync_unfinished(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         let tally = Tally::of(self);
         let result = self.result(&tally, outcome);
         let mut status = self.status_with_counts(&tally);
@@ -207,7 +208,7 @@ impl<'a> JobSync<'a> {
     /// The Job's current status, with updated pod counts.
     fn status_with_counts(&self, tally: &Tally<'_>) -> JobStatus {
         let count = |pods: usize| Some(pods as i32);
-        let before = self.job.status.clone().unwrap_or_default();
+        let old_status = self.job.status.clone().unwrap_or_default();
         let active = self.active().count();
         let ready = self.active().filter(|(_, pod)| is_ready(pod)).count();
         JobStatus {
@@ -225,7 +226,7 @@ impl<'a> JobSync<'a> {
                 .spec
                 .backoff_limit_per_index
                 .map(|_| tally.failed_indexes.to_string()),
-            ..before
+            ..old_status
         }
     }
 

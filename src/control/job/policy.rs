@@ -1,5 +1,5 @@
-//! Decides what the end of one pod means for its Job. The rules of `podFailurePolicy` decide. If no rule matches, a
-//! failed pod uses up a retry, unless the pod was disrupted.
+//! Decides what the end of one pod means for its Job. For a failed pod, the first matching rule of `podFailurePolicy`
+//! applies. If no rule matches, the pod uses up a retry, unless it was disrupted (for example, evicted).
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{
@@ -78,11 +78,11 @@ fn was_deleted_before_its_end(pod: &Pod) -> bool {
 /// The time at which the pod's last container ended. If no container has ended, this is the time of the last change of
 /// the pod's `Ready` condition. Without that condition, it is the pod's creation time.
 pub(super) fn ended_at(pod: &Pod) -> Timestamp {
-    let ends = terminated_containers(pod).filter_map(|(_, state)| state.finished_at.as_ref());
-    let last_end = ends.map(|end| end.0).max();
-    let ready_changed = condition(pod, "Ready").and_then(|c| c.last_transition_time.as_ref());
+    let end_times = terminated_containers(pod).filter_map(|(_, state)| state.finished_at.as_ref());
+    let last_end = end_times.map(|end| end.0).max();
+    let ready_changed_at = condition(pod, "Ready").and_then(|c| c.last_transition_time.as_ref());
     let created = pod.metadata.creation_timestamp.as_ref();
-    let fallback = ready_changed.or(created).map(|time| time.0);
+    let fallback = ready_changed_at.or(created).map(|time| time.0);
     last_end.or(fallback).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
@@ -98,8 +98,8 @@ pub(super) fn terminated_containers(
     statuses.filter_map(|status| Some((status, status.state.as_ref()?.terminated.as_ref()?)))
 }
 
-/// If the pod matches the rule, returns a message that describes the match. The caller replaces `POD` in this message
-/// with the pod's namespace and name.
+/// If the pod matches the rule, returns a message that describes the match. The message contains the placeholder `POD`,
+/// which the caller replaces with the pod's namespace and name.
 fn describe_match(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     if let Some(codes) = &rule.on_exit_codes {
         let (status, state) = terminated_containers(pod).find(|(status, state)| {

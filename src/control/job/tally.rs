@@ -1,9 +1,9 @@
 //! [`Tally`] counts the ended pods of a Job, and makes sure that each pod is counted exactly once.
 //!
-//! A pod that ends is first listed in the Job's status (`uncountedTerminatedPods`). Then its tracking finalizer is
-//! removed. Finally, the pod is added to `status.succeeded` or `status.failed`. If these steps are interrupted, the
-//! next reconciliation continues them. A succeeded pod of an indexed Job is not listed, because adding its index to the
-//! set of completed indexes twice is harmless.
+//! A pod that ends is first listed in the Job's status (`uncountedTerminatedPods`). Then its tracking finalizer, which
+//! has kept the pod from being deleted, is removed. Finally, the pod is added to `status.succeeded` or `status.failed`.
+//! If these steps are interrupted, the next reconciliation continues them. A succeeded pod of an indexed Job is not
+//! listed, because the status holds a set of completed indexes, and a set cannot count an index twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ pub(super) struct EndedPod<'a> {
     pub(super) pod_entry: OwnedPod<'a>,
     index: Option<i32>,
     verdict: Verdict,
-    /// How often its index has failed, this pod included.
+    /// How often the pod's completion index has failed, including this pod's failure.
     pub(super) failures: i32,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Tally<'a> {
     /// For each index, the failed pod that must be replaced. The failed pod keeps its finalizer until its replacement
     /// exists, because only the failed pod records how often the index has failed.
     pub(super) to_replace: BTreeMap<i32, EndedPod<'a>>,
-    /// The message of the rule in the failure policy that ends the Job.
+    /// The message for the Job's failure, if a pod matched a `FailJob` rule of the failure policy.
     pub(super) failure_message: Option<String>,
 }
 
@@ -91,7 +91,7 @@ impl<'a> Tally<'a> {
         for pod in ended {
             let (list, uid) = match pod.verdict {
                 Verdict::Ignored => (None, None),
-                // The pod's index is already in the set of succeeded indexes.
+                // The pod's index is already in `completed_indexes`.
                 Verdict::Succeeded if pod.index.is_some() => (None, None),
                 Verdict::Succeeded => (Some(SUCCEEDED), pod.pod_entry.1.metadata.uid.clone()),
                 _ => (Some(FAILED), pod.pod_entry.1.metadata.uid.clone()),
@@ -129,11 +129,12 @@ impl<'a> Tally<'a> {
         let tracked: BTreeSet<&str> = tracked
             .filter_map(|(_, pod)| pod.metadata.uid.as_deref())
             .collect();
+        // Returns the number of listed pods that have lost their finalizer, and the UIDs of the other listed pods.
         let split = |listed: Option<Vec<String>>| {
             let uids = listed.into_iter().flatten();
-            let (still_tracked, released): (BTreeSet<_>, BTreeSet<_>) =
+            let (still_tracked, untracked): (BTreeSet<_>, BTreeSet<_>) =
                 uids.partition(|uid| tracked.contains(&**uid));
-            (released.len() as i32, still_tracked)
+            (untracked.len() as i32, still_tracked)
         };
         let (succeeded, tracked_succeeded) = split(listed.succeeded);
         let (failed, tracked_failed) = split(listed.failed);
@@ -171,7 +172,8 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Fills `to_replace` with the failed pods whose failure count no other pod of the same index has inherited yet.
+    /// Fills `to_replace`. A failed pod is added unless another pod of the same index has already inherited its failure
+    /// count.
     fn find_pods_to_replace(&mut self, job_sync: &JobSync<'_>, ended: &[EndedPod<'a>]) {
         let mut successor_failures = BTreeMap::<i32, i32>::new();
         for (_, pod) in job_sync.pods.iter().filter(|(_, pod)| !has_ended(pod)) {

@@ -15,7 +15,7 @@ use crate::resource::cache::pods::phase;
 
 const JOB: &str = "jobs.batch/default/j";
 
-/// A world with one node and the Job `j`. `spec` overrides parts of the Job's spec.
+/// A simulated cluster with one node and the Job `j`. `spec` overrides parts of the Job's spec.
 fn world(spec: Value) -> World {
     let mut world = World::new();
     world.create("nodes", json!({"metadata": {"name": "n1"}}));
@@ -37,7 +37,8 @@ fn status(world: &World) -> Value {
     world.get(JOB).unwrap()["status"].clone()
 }
 
-/// Types and reasons of the conditions that are true.
+/// The Job's true conditions, each as `<type> <reason>`. A finished Job has two: its result, and `Complete` or
+/// `Failed`.
 fn conditions(world: &World) -> Vec<String> {
     let status = status(world);
     let conditions = status["conditions"].as_array().into_iter().flatten();
@@ -432,7 +433,7 @@ fn each_index_has_its_own_backoff_limit() {
 }
 
 #[test]
-fn the_failures_of_an_index_survive_the_loss_of_its_machine() {
+fn the_failure_count_of_an_index_survives_the_loss_of_its_machine() {
     let mut world = world(indexed_spec(json!({"backoffLimitPerIndex": 1})));
     let name = active_by_index(&world)[&1].clone();
     end_pod(&mut world, &name, 1);
@@ -455,7 +456,7 @@ fn the_failures_of_an_index_survive_the_loss_of_its_machine() {
 }
 
 #[test]
-fn the_failures_of_an_index_survive_the_eviction_of_its_pod() {
+fn the_failure_count_of_an_index_survives_the_eviction_of_its_pod() {
     let mut world = world(indexed_spec(json!({"backoffLimitPerIndex": 1})));
     let first = active_by_index(&world)[&1].clone();
     end_pod(&mut world, &first, 1);
@@ -489,7 +490,7 @@ fn an_exit_code_can_fail_an_index_without_a_retry() {
     assert_eq!(status(&world)["failed"], 2, "no index should be retried");
 }
 
-/// A Job fails once more than `maxFailedIndexes` indexes have failed.
+/// A Job fails when the number of failed indexes exceeds `maxFailedIndexes`.
 ///
 /// Conformance: `job-max-failed-indexes`.
 #[test]
@@ -507,10 +508,10 @@ fn a_job_fails_when_too_many_indexes_have_failed() {
     assert_eq!(conditions(&world)[1], "Failed MaxFailedIndexesExceeded");
 }
 
-/// Checks that the success policy `rule` completes a Job exactly when the indexes in `done` have succeeded.
-fn assert_success_policy(rule: Value, done: &[i32]) {
+/// Checks that the success policy `rule` completes a Job exactly when the indexes in `succeeded_indexes` have succeeded.
+fn assert_success_policy(rule: Value, succeeded_indexes: &[i32]) {
     let mut world = world(indexed_spec(json!({"successPolicy": {"rules": [rule]}})));
-    for index in done {
+    for index in succeeded_indexes {
         assert_eq!(conditions(&world), [""; 0]);
         let name = active_by_index(&world)[index].clone();
         end_pod(&mut world, &name, 0);
@@ -525,7 +526,7 @@ fn assert_success_policy(rule: Value, done: &[i32]) {
         conditions(&world),
         ["SuccessCriteriaMet SuccessPolicy", "Complete SuccessPolicy"]
     );
-    assert_eq!(status(&world)["succeeded"], done.len());
+    assert_eq!(status(&world)["succeeded"], succeeded_indexes.len());
 }
 
 /// Conformance: `job-success-all`.
@@ -569,7 +570,7 @@ fn the_replacement_policy_decides_when_a_terminating_pod_is_replaced() {
 
 /// Regression test: the controller looked at each failed index, and blocked the leader for seconds.
 #[test]
-fn two_billion_failed_indexes_are_skipped_at_once() {
+fn two_billion_failed_indexes_are_skipped_in_one_step() {
     let spec = json!({"completionMode": "Indexed", "completions": i32::MAX, "parallelism": 0, "backoffLimitPerIndex": 1});
     let mut world = world(spec);
     world.merge(JOB, json!({"status": {"failedIndexes": "0-1999999999"}}));

@@ -1,6 +1,6 @@
-//! Handles *awaited* machines: a scale set was ordered to create the machine, and has not created it yet. A cloud
-//! accepts the order at once, and may report only later that it has no capacity. So the order is repeated from time to
-//! time.
+//! Handles *awaited* machines. A machine is awaited if its scale set (a cloud's group of equal machines) was ordered to
+//! create it, and has not done so yet. A cloud accepts the order at once, and may report only later that it has no
+//! capacity. So the order is repeated from time to time.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ impl Fleet {
     ) {
         let mut seen_sets = BTreeSet::new();
         let awaited = pool.iter().filter_map(|(machine, _)| {
-            let set = machine.set_to_retry()?;
+            let set = machine.scale_set_to_retry()?;
             seen_sets.insert(set).then_some(*machine)
         });
         for machine in awaited {
@@ -45,15 +45,16 @@ impl Fleet {
     /// The scale sets of a pool whose last order failed, or was refused for lack of capacity.
     pub(super) fn refused_sets<'a>(&self, pool: &[PoolMachine<'a>]) -> BTreeSet<&'a str> {
         let refused = pool.iter().filter(|(machine, node)| {
-            // A cordoned machine is not started again, so the result of its last start attempt is outdated.
-            let is_kept_off = node.is_some_and(|(_, node)| is_cordoned_by_hand(node));
+            // A machine whose node an operator cordoned is not started again, so the result of its last start attempt
+            // is outdated.
+            let is_cordoned = node.is_some_and(|(_, node)| is_cordoned_by_hand(node));
             let is_refused = |attempts: &Attempts| match machine.power {
                 Power::On => false,
                 // For a stopped machine, only lack of capacity counts. Other failures may affect only that machine.
                 Power::Off => attempts.no_capacity,
                 _ => !attempts.may_succeed,
             };
-            !is_kept_off && self.attempts.get(&machine.id).is_some_and(is_refused)
+            !is_cordoned && self.attempts.get(&machine.id).is_some_and(is_refused)
         });
         refused
             .filter_map(|(machine, _)| machine.set.as_deref())

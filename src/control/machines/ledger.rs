@@ -1,4 +1,5 @@
-//! [`Ledger`] counts what the machines have cost this month, and how long evictions have interrupted pods.
+//! [`Ledger`] counts what the machines have cost this month, and how long pods were interrupted because the cloud
+//! evicted (stopped) their machines.
 //!
 //! The ledger is stored in a ConfigMap, so that the next leader can continue counting and `kubectl` can show the
 //! numbers. The operator sets the prices. The cloud's bill also includes disks and traffic, which are not counted.
@@ -19,8 +20,8 @@ use crate::store::View;
 pub const LEDGER_NAMESPACE: &str = "kube-system";
 /// The name of the ledger's ConfigMap.
 pub const LEDGER_NAME: &str = "kagero-machines";
-/// The time between two updates is counted only if it is at most this long. During a longer gap, the cluster was
-/// probably off.
+/// The longest gap between two updates of the ledger that still counts as running time. During a longer gap, the
+/// cluster was probably off.
 const GAP_MAX: SignedDuration = SignedDuration::from_hours(1);
 
 fn month_of(now: Timestamp) -> String {
@@ -104,7 +105,7 @@ impl Ledger {
 
     /// Adds the costs and evictions since the last call. `interrupted_pods` is the number of pods without a running machine.
     /// `stopped_by_leader` holds the ids of the machines that the leader itself has stopped since the last call.
-    pub fn add(
+    pub fn update(
         &mut self,
         options: &MachineOptions,
         machines: &[Machine],

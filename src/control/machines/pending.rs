@@ -35,8 +35,8 @@ fn waits_for_capacity(pod: &Pod) -> bool {
     node_name(pod).is_none() && is_active(pod) && message.is_some_and(is_capacity_problem)
 }
 
-/// The pods that wait for capacity. A pod is read only when it changes, because the leader uses this set on the thread
-/// that runs Raft.
+/// The pods that wait for capacity. The set is updated whenever a pod changes. Scanning all pods instead would block
+/// the leader's thread, which also runs Raft.
 #[derive(Debug, Default)]
 pub struct PendingPods(BTreeMap<ObjectKey, Requests>);
 
@@ -65,9 +65,9 @@ impl PendingRequests {
         Self(pending.0.values().copied().collect())
     }
 
-    /// Returns how many more machines of this pool the pods need, at most `limit`. Pods that fit on the pool's machines
-    /// are removed from `self`, so that the next pool does not count them. If no machine of the pool has ever joined,
-    /// the machines' capacity is unknown, and the result is 1.
+    /// Returns how many more machines of this pool (a named group of machines) the pods need, at most `limit`. Pods
+    /// that fit on the pool's machines are removed from `self`, so that the next pool does not count them. If no
+    /// machine of the pool has ever joined the cluster, the machines' capacity is unknown, and the result is 1.
     pub(super) fn machines_needed(&mut self, pool: &[PoolMachine<'_>], limit: usize) -> usize {
         if self.0.is_empty() || limit == 0 {
             return 0;

@@ -1,4 +1,4 @@
-//! Tests of [`Fleet`]: restarts, back-off, budgets, pools that grow and shrink, and the ledger.
+//! Tests of [`Fleet`]: restarts, back-off, budgets, pools of machines that grow and shrink, and the ledger of costs.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ struct Fixture {
     spent: f64,
 }
 
-/// Builds two pools: `main` has three running machines, and `batch` has four stopped machines. Each entry of `pools` is
-/// `(name, min, max)`.
+/// Builds two pools: `main` has three running machines, and `batch` has four stopped machines. The fleet manages only
+/// the pools that are listed in `pools`, each as `(name, min, max)`.
 fn fixture(pools: &[(&str, usize, usize)]) -> Fixture {
     let machine = |pool: &str, number: usize, power| Machine {
         id: format!("cloud://{pool}{number}"),
@@ -280,7 +280,7 @@ fn pending_pods_start_machines_and_idle_machines_are_stopped() {
     );
     let has_notice = |fixture: &Fixture, name: &str| {
         let node = fixture.world.get(&format!("nodes//{name}")).unwrap();
-        node["metadata"]["annotations"][EVICTION] != Value::Null
+        node["metadata"]["annotations"][TERMINATION_NOTICE] != Value::Null
     };
     assert!(has_notice(&fixture, "batch4") && !has_notice(&fixture, "batch3"));
     fixture.advance_clock(30);
@@ -288,7 +288,7 @@ fn pending_pods_start_machines_and_idle_machines_are_stopped() {
     assert_eq!(
         fixture.reconcile(),
         [""; 0],
-        "batch4 should keep running while it is a voter"
+        "batch4 should keep running while it is a Raft voter"
     );
     fixture.voters.clear();
     assert_eq!(fixture.reconcile(), ["-batch4"]);
@@ -317,7 +317,8 @@ fn a_started_machine_counts_as_running_before_the_cloud_shows_it() {
     assert_eq!(fixture.reconcile().len(), 2, "the start should be retried");
 }
 
-/// A fixture in which the pool `batch` is an empty scale set, and one pod waits for a machine.
+/// A fixture in which the pool `batch` is an empty scale set (a group in which the cloud creates machines on demand).
+/// One pod waits for a machine.
 fn scale_set_fixture() -> Fixture {
     let mut fixture = fixture(&[("main", 3, 3), ("batch", 0, 4)]);
     for name in ["batch1", "batch2", "batch3", "batch4"] {
@@ -342,7 +343,7 @@ fn a_scale_set_grows_only_as_far_as_pods_need_even_while_the_cloud_has_no_capaci
     assert_eq!(
         fixture.reconcile(),
         [""; 0],
-        "the set is creating the machine"
+        "the scale set is still creating the machine"
     );
     let mut actions = Vec::new();
     for _ in 0..120 {
@@ -394,11 +395,11 @@ fn a_scale_set_without_capacity_is_not_asked_for_additional_machines() {
 }
 
 #[test]
-fn a_machine_that_two_nodes_claim_is_not_stopped() {
+fn a_machine_is_not_stopped_if_two_nodes_report_its_id() {
     let mut fixture = fixture(&[("main", 0, 3)]);
     fixture.join("liar");
-    let claim = json!({"status": {"nodeInfo": {"machineID": "cloud://main1"}}});
-    fixture.world.merge("nodes//liar", claim);
+    let false_machine_id = json!({"status": {"nodeInfo": {"machineID": "cloud://main1"}}});
+    fixture.world.merge("nodes//liar", false_machine_id);
     fixture.reconcile();
     fixture.advance_clock(600);
     fixture.reconcile();
@@ -421,9 +422,9 @@ fn the_node_of_a_deleted_machine_is_deleted() {
     let unready = |fixture: &Fixture| unready_nodes(&fixture.world.cache, fixture.world.now);
     assert_eq!(unready(&fixture), []);
     fixture.advance_clock(120);
-    let ids = ("cloud://main1".to_owned(), "b".to_owned());
+    let (machine_id, boot_id) = ("cloud://main1".to_owned(), "b".to_owned());
     let key = ObjectKey::new("", "main1");
-    assert_eq!(unready(&fixture), [(key.clone(), ids.0, ids.1)]);
+    assert_eq!(unready(&fixture), [(key.clone(), machine_id, boot_id)]);
     let (cache, now) = (fixture.world.cache.clone(), fixture.world.now);
     for write in delete_node(&cache, &key, now, &mut fixture.world.entropy) {
         fixture.world.submit(&write);
@@ -442,32 +443,33 @@ fn the_node_of_a_deleted_machine_is_deleted() {
 fn the_ledger_counts_hours_evictions_and_months_across_leader_changes() {
     let mut fixture = fixture(&[("main", 3, 3)]);
     fixture.world.now = "2026-12-31T22:00:00Z".parse().unwrap();
-    let mut stopped = BTreeSet::new();
-    let update_ledger = |fixture: &mut Fixture, interrupted, stopped: &BTreeSet<String>| {
-        let mut ledger = Ledger::read(&fixture.world.cache);
-        let now = fixture.world.now;
-        ledger.add(
-            &fixture.options,
-            &fixture.machines,
-            interrupted,
-            stopped,
-            now,
-        );
-        let write = ledger.write_request(&fixture.world.cache);
-        fixture.world.submit(&write);
-        ledger
-    };
-    assert!(update_ledger(&mut fixture, 0, &stopped).cost() < 1e-9);
+    let mut stopped_by_leader = BTreeSet::new();
+    let update_ledger =
+        |fixture: &mut Fixture, interrupted, stopped_by_leader: &BTreeSet<String>| {
+            let mut ledger = Ledger::read(&fixture.world.cache);
+            let now = fixture.world.now;
+            ledger.update(
+                &fixture.options,
+                &fixture.machines,
+                interrupted,
+                stopped_by_leader,
+                now,
+            );
+            let write = ledger.write_request(&fixture.world.cache);
+            fixture.world.submit(&write);
+            ledger
+        };
+    assert!(update_ledger(&mut fixture, 0, &stopped_by_leader).cost() < 1e-9);
     fixture.advance_clock(1_800);
-    let ledger = update_ledger(&mut fixture, 4, &stopped);
+    let ledger = update_ledger(&mut fixture, 4, &stopped_by_leader);
     // Three machines ran for half an hour at an hourly price of 2.
     assert!((ledger.cost() - 3.0).abs() < 1e-9, "{ledger:?}");
     assert!((ledger.interrupted_pod_minutes - 120.0).abs() < 1e-9);
     fixture.set_power("main1", Power::Off);
     fixture.set_power("main2", Power::Off);
-    stopped.insert("cloud://main2".to_owned());
+    stopped_by_leader.insert("cloud://main2".to_owned());
     fixture.advance_clock(1_800);
-    let ledger = update_ledger(&mut fixture, 0, &stopped);
+    let ledger = update_ledger(&mut fixture, 0, &stopped_by_leader);
     assert_eq!(
         ledger.evictions, 1,
         "main2 should not count, because the leader stopped it"
@@ -485,11 +487,11 @@ fn the_ledger_counts_hours_evictions_and_months_across_leader_changes() {
         spent(fixture.world.now) < 1e-9,
         "the next month starts at zero"
     );
-    let ledger = update_ledger(&mut fixture, 0, &stopped);
+    let ledger = update_ledger(&mut fixture, 0, &stopped_by_leader);
     assert_eq!((&*ledger.month, ledger.evictions), ("2027-01", 0));
     assert_eq!(ledger.last_month, Some(4.0));
     fixture.advance_clock(7_200);
-    let ledger = update_ledger(&mut fixture, 0, &stopped);
+    let ledger = update_ledger(&mut fixture, 0, &stopped_by_leader);
     assert!(
         ledger.cost() <= 2.0 + 1e-9,
         "two hours without a leader are not counted: {ledger:?}"
@@ -505,12 +507,12 @@ fn the_number_of_evictions_does_not_overflow() {
         running_ids: BTreeSet::from(["gone".to_owned()]),
         ..Ledger::default()
     };
-    ledger.add(&MachineOptions::default(), &[], 0, &BTreeSet::new(), now);
+    ledger.update(&MachineOptions::default(), &[], 0, &BTreeSet::new(), now);
     assert_eq!(ledger.evictions, u64::MAX);
 }
 
 #[test]
-fn the_need_for_machines_is_computed_without_reading_pods() {
+fn the_number_of_needed_machines_follows_the_updates_of_pending_pods() {
     let mut fixture = fixture(&[]);
     fixture.add_pending_pod("a", "1", "0/3 nodes are available: 3 Insufficient cpu.");
     let (key, pod) = fixture.world.pods().remove(0);

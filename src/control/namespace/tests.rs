@@ -21,9 +21,9 @@ fn world() -> World {
         "deployments.apps",
         json!({"metadata": meta("d"), "spec": spec}),
     );
-    let mut held = meta("held");
-    held["finalizers"] = json!(["example.com/hold"]);
-    world.create("configmaps", json!({ "metadata": held }));
+    let mut held_meta = meta("held");
+    held_meta["finalizers"] = json!(["example.com/hold"]);
+    world.create("configmaps", json!({ "metadata": held_meta }));
     world.delete(NAMESPACE_KEY, "Background");
     world
 }

@@ -20,12 +20,12 @@ const COMPONENT: &str = "taint-eviction-controller";
 /// heartbeat, so its pods are replaced after 15 s. That time is enough for a process to restart or the network to
 /// recover.
 const EVICTION_DELAY: Duration = Duration::from_secs(5);
-/// While no node at all is ready, pods of unready nodes are not evicted. This is the delay until the next check.
+/// In a full outage (no node is ready), unready nodes keep their pods. This is the time until the next check.
 const OUTAGE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Evicts pods that do not tolerate the node's NoExecute taints, or whose toleration has expired.
 ///
-/// While no node at all is ready, no pod is evicted because its node is unready: replacements would have nowhere to
+/// If no node at all is ready, the pods stay on their unready nodes: replacements would have nowhere to
 /// run, and the fault is more likely on the leader's side of the network. Kubernetes has the same rule for a zone that
 /// is completely down. Kubernetes also evicts more slowly when more than half of a zone is unready. Kagero does not
 /// slow down, because losing one of two nodes is an ordinary event.
@@ -41,10 +41,10 @@ pub(super) fn evict(
     let is_no_node_ready = || !cache.list::<Node>().any(|(_, n)| is_ready(n));
     let is_full_outage = !health.is_ready() && is_no_node_ready();
     let is_health_taint = |taint: &Taint| matches!(taint.key.as_str(), NOT_READY | UNREACHABLE);
-    // A "health taint" is `NOT_READY` or `UNREACHABLE`. Health is read from the node's `Ready` condition, not from the
-    // taints that this controller wrote. So an outdated taint evicts no pods, and pods are replaced even if the taint
-    // cannot be written.
-    let current_health_taint = health.taint.map(|key| health_taint(node, key));
+    // A "health taint" is `NOT_READY` or `UNREACHABLE`. The health taints stored on the node are ignored here. Instead,
+    // the current health taint is derived from the node's `Ready` condition. So an outdated taint evicts no pods, and
+    // pods are replaced even if the taint cannot be written.
+    let current_health_taint = health.taint_key.map(|key| health_taint(node, key));
     let other_taints = taints(node).iter().filter(|taint| !is_health_taint(taint));
     for taint in other_taints
         .chain(&current_health_taint)
@@ -56,14 +56,15 @@ pub(super) fn evict(
             continue;
         }
         let added_at = taint.time_added.as_ref().map_or(now, |time| time.0);
-        let start = if is_due_to_health {
+        let tainted_since = if is_due_to_health {
             health.since.unwrap_or(added_at)
         } else {
             added_at
         };
-        let elapsed = Duration::try_from(now.duration_since(start)).unwrap_or_default();
-        let is_affected =
-            |pod: &Pod| !is_terminated(pod) || is_due_to_health && waits_for_removal_report(pod);
+        let elapsed = Duration::try_from(now.duration_since(tainted_since)).unwrap_or_default();
+        let is_affected = |pod: &Pod| {
+            !is_terminated(pod) || is_due_to_health && stays_until_node_confirms_removal(pod)
+        };
         let pods = cache.pods_on(&key.name);
         for (pod_key, pod) in pods.filter(|(_, pod)| is_affected(pod)) {
             if outcome.is_full() {
@@ -95,9 +96,10 @@ fn health_taint(node: &Node, key: &str) -> Taint {
         .unwrap_or_else(new_taint)
 }
 
-/// Whether the pod stays until its node reports that the pod is completely removed. This applies to a unique pod (a
-/// StatefulSet's pod) that is being deleted. A lost node never sends this report.
-fn waits_for_removal_report(pod: &Pod) -> bool {
+/// Whether the pod stays until its node reports that the pod is completely removed. A lost node never sends this
+/// report. Only a unique pod that is being deleted waits for it. A unique pod, such as a StatefulSet's, must never run
+/// on two machines at once.
+fn stays_until_node_confirms_removal(pod: &Pod) -> bool {
     is_unique(pod) && is_terminating(pod)
 }
 
@@ -119,9 +121,8 @@ fn toleration_duration(pod: &Pod, taint: &Taint, is_due_to_health: bool) -> Opti
         .map(seconds)
 }
 
-/// Deletes a pod. If the node is lost (it is unready), the pod gets no grace period, even if the pod is already being
-/// deleted, because the node cannot confirm that the pod has ended. On other nodes the pod gets its normal grace
-/// period.
+/// Deletes a pod, normally with its own grace period. But a lost (unready) node cannot confirm that a pod has ended. So
+/// a pod on such a node is deleted without a grace period, even if the pod is already being deleted.
 fn evict_pod(
     key: &ObjectKey,
     pod: &Pod,

@@ -2,8 +2,8 @@
 //! pods that do not tolerate the taints. It also drains a node whose machine has a termination notice (an announcement
 //! that the machine will soon be stopped).
 //!
-//! This controller sees no heartbeats. The leader's session with a node detects missing heartbeats, and writes the
-//! node's `Ready` condition. This controller acts only on that condition.
+//! This controller sees no heartbeats. The leader detects missing heartbeats in its session (its connection) with each
+//! node, and writes the node's `Ready` condition. This controller acts only on that condition.
 
 mod eviction;
 mod notice;
@@ -52,10 +52,10 @@ impl Controller for NodeLifecycle {
     /// If a node changed, returns that node. If a pod changed, returns the pod's node, but only if this controller may
     /// have to act on that node's pods.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        if change.prefix == Node::PREFIX {
+        if change.kind_prefix == Node::KIND_PREFIX {
             return vec![change.key.clone()];
         }
-        if change.prefix != Pod::PREFIX {
+        if change.kind_prefix != Pod::KIND_PREFIX {
             return Vec::new();
         }
         let pod = cache.get::<Pod>(&change.key);
@@ -78,8 +78,8 @@ impl Controller for NodeLifecycle {
         .collect()
     }
 
-    fn prefix(&self) -> &'static str {
-        Node::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Node::KIND_PREFIX
     }
 
     fn reconcile(
@@ -113,29 +113,29 @@ impl Controller for NodeLifecycle {
 
 /// The state of a node's `Ready` condition, and the time of the condition's last transition.
 struct Health {
-    /// The key of the taints that the node should have; `None` if the node is ready.
-    taint: Option<&'static str>,
+    /// The taint key for an unready node, `NOT_READY` or `UNREACHABLE`; `None` if the node is ready.
+    taint_key: Option<&'static str>,
     since: Option<Timestamp>,
 }
 
 impl Health {
-    /// A node that has never reported is not ready.
+    /// A node that has never reported its status counts as not ready.
     fn of(node: &Node) -> Self {
         let ready = nodes::condition(node, "Ready");
         let since = ready.and_then(|c| c.last_transition_time.as_ref());
-        let taint = match ready.map(|c| c.status.as_str()) {
+        let taint_key = match ready.map(|c| c.status.as_str()) {
             Some("True") => None,
             Some("Unknown") => Some(UNREACHABLE),
             _ => Some(NOT_READY),
         };
         Self {
-            taint,
+            taint_key,
             since: since.map(|time| time.0),
         }
     }
 
     fn is_ready(&self) -> bool {
-        self.taint.is_none()
+        self.taint_key.is_none()
     }
 }
 
@@ -195,7 +195,7 @@ fn sync_taints(
         meta: &node.metadata,
     };
     let message = format!("Node {} status is now: {event_reason}", key.name);
-    // A node that has not reported yet is new, not broken.
+    // A node that has not reported its status yet is new, so the Event announces its registration instead.
     let (event_reason, message) = if event_reason == "NodeNotReady" && health.since.is_none() {
         let message = format!(
             "Node {0} event: Registered Node {0} in Controller",
@@ -223,7 +223,7 @@ fn wanted_taints(node: &Node, health: &Health) -> Vec<(&'static str, &'static st
             wanted.push((taint, NO_SCHEDULE));
         }
     }
-    if let Some(taint) = health.taint {
+    if let Some(taint) = health.taint_key {
         wanted.push((taint, NO_SCHEDULE));
         wanted.push((taint, NO_EXECUTE));
     }
@@ -264,12 +264,13 @@ fn mark_pods_not_ready(
     }
 }
 
-/// Undoes [`mark_pods_not_ready`] for a node that is ready again. This is needed because the node sends no new pod
-/// statuses if its session with the leader never broke. Each patch applies only to the pod version that was read,
-/// because the node may report a status at the same time.
+/// Undoes [`mark_pods_not_ready`] for a node that is ready again. The node would not correct the condition itself: it
+/// sends its pod statuses again only after its session with the leader has broken. Each patch applies only to the pod
+/// version that was read, because the node may report a status at the same time.
 fn restore_pod_readiness(cache: &Cache, node: &ObjectKey, now: Timestamp, outcome: &mut Outcome) {
     let pods = cache.pods_on(&node.name);
-    for (key, pod) in pods.filter(|(_, pod)| is_marked_not_ready(pod) && is_ready_without_mark(pod))
+    for (key, pod) in
+        pods.filter(|(_, pod)| is_marked_not_ready(pod) && is_reported_ready_by_node(pod))
     {
         if outcome.is_full() {
             return;
@@ -303,7 +304,7 @@ fn is_marked_not_ready(pod: &Pod) -> bool {
 }
 
 /// Whether the node's last report shows the pod as ready: its containers are ready, and its readiness gates are met.
-fn is_ready_without_mark(pod: &Pod) -> bool {
+fn is_reported_ready_by_node(pod: &Pod) -> bool {
     let containers = condition(pod, "ContainersReady");
     containers.is_some_and(|condition| condition.status == "True") && are_readiness_gates_met(pod)
 }

@@ -14,7 +14,7 @@ use super::{Level, Outcome, WRITER, event, pod_event_source};
 use crate::control::EventSource;
 use crate::control::notice::{deletion_deadline, grace_seconds, has_moving_volume};
 use crate::control::patches::version_precondition;
-use crate::resource::cache::nodes::{EVICTION, termination_notice_of};
+use crate::resource::cache::nodes::{TERMINATION_NOTICE, termination_notice_of};
 use crate::resource::cache::pods::is_active;
 use crate::resource::{Cache, Deletion, ObjectKey};
 
@@ -35,10 +35,10 @@ pub(super) fn sync_cordon(
 ) -> bool {
     let notice = termination_notice_of(node);
     let annotations = node.metadata.annotations.as_ref();
-    let has_annotation = annotations.is_some_and(|all| all.contains_key(CORDONED_FOR_NOTICE));
+    let has_handled_notice = annotations.is_some_and(|all| all.contains_key(CORDONED_FOR_NOTICE));
     let is_cordoned = node.spec.as_ref().and_then(|s| s.unschedulable) == Some(true);
     let (event_reason, message) = match &notice {
-        Some(notice) if !has_annotation => {
+        Some(notice) if !has_handled_notice => {
             let deadline = notice.deadline;
             let message = format!(
                 "The machine of node {} will be terminated by {deadline}",
@@ -46,7 +46,7 @@ pub(super) fn sync_cordon(
             );
             ("NodeEvicting", message)
         }
-        None if has_annotation => {
+        None if has_handled_notice => {
             let message = format!(
                 "The machine of node {} will not be terminated any more",
                 key.name
@@ -76,8 +76,8 @@ pub(super) fn sync_cordon(
     };
     let mut annotations = json!({ CORDONED_FOR_NOTICE: annotation_value });
     if notice.is_none() {
-        // If `EVICTION` is still set, it holds a notice for an earlier incarnation (an earlier process of the node).
-        annotations[EVICTION] = Value::Null;
+        // The annotation may still hold an outdated notice, which was meant for an earlier process of this node.
+        annotations[TERMINATION_NOTICE] = Value::Null;
     }
     metadata.insert("annotations".into(), annotations);
     patch["metadata"] = metadata.into();
@@ -93,8 +93,8 @@ pub(super) fn sync_cordon(
     true
 }
 
-/// Deletes every pod whose deletion deadline has passed. The pod's grace period is limited to the time until the
-/// machine stops.
+/// Deletes each pod of the node at the time that `deletion_deadline` computes for the pod. The pod's grace period is
+/// limited to the time until the machine stops.
 pub(super) fn evict(
     cache: &Cache,
     key: &ObjectKey,
@@ -110,6 +110,7 @@ pub(super) fn evict(
         if outcome.is_full() {
             return;
         }
+        // A moving volume follows its pod to another node, and needs time to be saved after the pod has ended.
         let has_moving_volume = has_moving_volume(cache, pod);
         let wait = deletion_deadline(pod, &notice, has_moving_volume).duration_since(now);
         if let Ok(wait) = Duration::try_from(wait)

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::NodeLifecycle;
 use crate::control::world::{World, key, template};
 use crate::control::{Controller, OUTCOME_WRITES_MAX, ReplicaSets};
-use crate::resource::cache::nodes::{EVICTION, INCARNATION, TerminationNotice};
+use crate::resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
 use crate::resource::{ObjectKey, Verb};
 
 fn set_ready(world: &mut World, node: &str, status: &str) {
@@ -234,8 +234,9 @@ fn a_pod_becomes_ready_when_its_node_recovers_even_without_a_new_report() {
     assert_eq!(condition(&world, "unhealthy", "Ready")["status"], "False");
 }
 
+/// The write that marks a pod as not ready may arrive after the pod's node has recovered.
 #[test]
-fn a_pod_marked_not_ready_after_its_node_recovered_becomes_ready_unless_a_gate_fails() {
+fn a_late_not_ready_mark_is_undone_unless_a_readiness_gate_fails() {
     let mut world = world(&["n1"]);
     let spec = |gates: Value| json!({"containers": [{"name": "c", "image": "i"}], "readinessGates": gates});
     for (name, gates) in [
@@ -257,7 +258,7 @@ fn a_pod_marked_not_ready_after_its_node_recovered_becomes_ready_unless_a_gate_f
             json!({"status": {"conditions": conditions}}),
         );
         let change = crate::resource::cache::Change {
-            prefix: "pods".into(),
+            kind_prefix: "pods".into(),
             key: key(name),
             uid: String::new(),
             owners: Vec::new(),
@@ -290,7 +291,8 @@ fn tolerations_decide_when_a_pod_is_evicted() {
     assert_eq!(world.names::<Pod>(), ["forever"]);
 }
 
-/// A client's taint evicts each pod after the pod's `tolerationSeconds`, unless the taint has been removed by then.
+/// A taint that a user has set evicts each pod after the pod's `tolerationSeconds`, unless the taint has been removed
+/// by then.
 ///
 /// Conformance: `taint-evicts-on-time`, `taint-removed-in-time`.
 #[test]
@@ -299,9 +301,9 @@ fn a_taint_evicts_a_pod_when_its_toleration_expires() {
     let toleration = |seconds: i64| json!([{"key": "full", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds}]);
     add_pod(&mut world, "a", toleration(5));
     add_pod(&mut world, "b", toleration(25));
-    let full_taint = json!([{"key": "full", "value": "yes", "effect": "NoExecute"}]);
+    let user_taint = json!([{"key": "full", "value": "yes", "effect": "NoExecute"}]);
     // Sets the node's taints, waits for `seconds`, and returns the names of the remaining pods.
-    let mut pods_after = |taints: &Value, seconds: u64| {
+    let mut pods_after_tainting_for = |taints: &Value, seconds: u64| {
         world.patch("nodes//n1", json!({"spec": {"taints": taints}}));
         world.settle(&[&NodeLifecycle]);
         world.advance_clock(Duration::from_secs(seconds));
@@ -309,14 +311,16 @@ fn a_taint_evicts_a_pod_when_its_toleration_expires() {
         world.remove_terminating_pods();
         world.names::<Pod>()
     };
-    assert_eq!(pods_after(&full_taint, 4), ["a", "b"]);
-    assert_eq!(pods_after(&Value::Null, 60), ["a", "b"]);
-    assert_eq!(pods_after(&full_taint, 5), ["b"]);
-    assert_eq!(pods_after(&Value::Null, 60), ["b"]);
-    assert!(pods_after(&full_taint, 25).is_empty());
+    assert_eq!(pods_after_tainting_for(&user_taint, 4), ["a", "b"]);
+    assert_eq!(pods_after_tainting_for(&Value::Null, 60), ["a", "b"]);
+    assert_eq!(pods_after_tainting_for(&user_taint, 5), ["b"]);
+    assert_eq!(pods_after_tainting_for(&Value::Null, 60), ["b"]);
+    assert!(pods_after_tainting_for(&user_taint, 25).is_empty());
 }
 
-/// Only the pod whose deletion was requested is removed. The other pod stays, so that users can see how it ended.
+/// A unique pod, such as a StatefulSet's, normally stays until its node confirms the removal. Here two unique pods have
+/// failed. When their node is lost, only the pod whose deletion was requested is removed. The other pod stays, so that
+/// users can see how it ended.
 #[test]
 fn a_terminated_unique_pod_does_not_wait_for_a_lost_node() {
     let mut world = world(&["n1", "n2"]);
@@ -378,7 +382,7 @@ fn a_changed_pod_queues_its_node_only_if_the_controller_may_have_to_act() {
     let mut world = world(&["n1"]);
     add_pod(&mut world, "a", json!([]));
     let change = crate::resource::cache::Change {
-        prefix: "pods".into(),
+        kind_prefix: "pods".into(),
         key: key("a"),
         uid: String::new(),
         owners: Vec::new(),
@@ -424,9 +428,10 @@ fn the_pods_of_a_node_are_evicted_in_batches() {
         since: world.now,
         deadline: world.now + Duration::from_secs(1),
     };
-    let annotations = json!({INCARNATION: "0a", EVICTION: notice.encode()});
+    let annotations = json!({INCARNATION: "0a", TERMINATION_NOTICE: notice.encode()});
     let node = ObjectKey::new("", "n1");
-    // The first round evicts because of a termination notice, the second round because the node is unreachable.
+    // The first iteration evicts because of a termination notice (the machine will soon be stopped). The second
+    // iteration evicts because the node is unreachable.
     for is_unreachable in [false, true] {
         let patch = if is_unreachable {
             json!({"metadata": {"annotations": null}})

@@ -1,4 +1,4 @@
-//! The behaviour of a ReplicaSet: pods, owners, status, events.
+//! Tests how a ReplicaSet creates, adopts and deletes pods, and which status and Events it writes.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{ReplicaSets, ReplicationControllers};
 use crate::control::Controller;
 use crate::control::world::{World, key, template};
-use crate::resource::cache::nodes::{EVICTION, INCARNATION, TerminationNotice};
+use crate::resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
 
 fn world(replicas: i32) -> World {
     let mut world = World::new();
@@ -67,7 +67,11 @@ fn a_pod_of_another_namespace_is_not_a_replica() {
     }]);
     world.create("pods", foreign_pod);
     world.settle(&[&ReplicaSets]);
-    assert_eq!(world.pods().len(), 2, "no pod should be deleted as surplus");
+    assert_eq!(
+        world.pods().len(),
+        2,
+        "both pods should stay, although `replicas` is 1"
+    );
     assert_eq!(status(&world)["replicas"], 1);
 }
 
@@ -145,7 +149,11 @@ fn replaces_failed_and_terminating_pods() {
     let terminating = json!({"metadata": {"deletionTimestamp": world.now, "finalizers": ["x/y"]}});
     world.merge(&format!("pods/default/{}", names[1]), terminating);
     world.settle(&[&ReplicaSets]);
-    assert_eq!(world.names::<Pod>().len(), 4);
+    assert_eq!(
+        world.names::<Pod>().len(),
+        4,
+        "both old pods should have a replacement"
+    );
     assert_eq!(status(&world)["replicas"], 2);
 }
 
@@ -177,7 +185,7 @@ fn pods_that_fail_again_and_again_are_replaced_slowly_and_cleaned_up() {
     assert_eq!(
         world.names::<Pod>().len(),
         30,
-        "only ten new pods are created"
+        "ten new pods should be added to the 20 failed pods"
     );
     fail_all(&mut world);
     world.settle(&[&ReplicaSets]);
@@ -185,7 +193,7 @@ fn pods_that_fail_again_and_again_are_replaced_slowly_and_cleaned_up() {
     // After a long time without failures, all missing pods are created at once.
     world.advance_clock(Duration::from_secs(600));
     world.settle(&[&ReplicaSets]);
-    assert_eq!(world.names::<Pod>().len(), 70);
+    assert_eq!(world.names::<Pod>().len(), 20 + 50);
 }
 
 /// A ReplicaSet adopts a matching pod without a controller, and releases it when its labels no longer match.
@@ -303,7 +311,7 @@ fn a_changed_pod_queues_its_owner_and_an_orphan_queues_its_adopters() {
     let mut world = world(1);
     world.create("pods", pod("stray", json!({"app": "web"})));
     let change = |name: &str, owners| crate::resource::cache::Change {
-        prefix: "pods".into(),
+        kind_prefix: "pods".into(),
         key: key(name),
         uid: String::new(),
         owners,
@@ -332,7 +340,7 @@ fn a_changed_pod_queues_its_owner_and_an_orphan_queues_its_adopters() {
 #[test]
 fn pods_of_a_large_template_are_created_in_small_batches() {
     let mut world = World::new();
-    let mut count_created = |name: &str, variables: usize, value_bytes: usize| {
+    let mut count_pods_in_first_batch = |name: &str, variables: usize, value_bytes: usize| {
         let mut template = template(&json!({"app": name}), "web:1");
         let value = "v".repeat(value_bytes);
         let variable = |n: usize| json!({"name": format!("V{n}"), "value": value});
@@ -350,14 +358,21 @@ fn pods_of_a_large_template_are_created_in_small_batches() {
             .filter(|w| w.request.resource.plural == "pods");
         pods.count()
     };
-    assert_eq!(count_created("usual", 5, 1), 500);
-    let large = count_created("large", 1_000, 1);
-    assert!((10..40).contains(&large), "{large}");
-    let largest = count_created("largest", 1_000, 1_000);
-    assert!((1..10).contains(&largest), "{largest}");
+    assert_eq!(count_pods_in_first_batch("usual", 5, 1), 500);
+    let large_template_pods = count_pods_in_first_batch("large", 1_000, 1);
+    assert!(
+        (10..40).contains(&large_template_pods),
+        "{large_template_pods}"
+    );
+    let largest_template_pods = count_pods_in_first_batch("largest", 1_000, 1_000);
+    assert!(
+        (1..10).contains(&largest_template_pods),
+        "{largest_template_pods}"
+    );
 }
 
-/// New pods on a node with a termination notice would be evicted at once, and so would their replacements.
+/// A termination notice announces that the node's machine will soon be stopped. New pods on that node would be evicted
+/// at once, and so would their replacements.
 #[test]
 fn creates_no_pods_if_the_template_names_a_node_with_a_termination_notice() {
     let mut world = World::new();
@@ -366,7 +381,7 @@ fn creates_no_pods_if_the_template_names_a_node_with_a_termination_notice() {
         since: world.now,
         deadline: world.now + Duration::from_secs(600),
     };
-    let annotations = json!({INCARNATION: "0a", EVICTION: notice.encode()});
+    let annotations = json!({INCARNATION: "0a", TERMINATION_NOTICE: notice.encode()});
     world.create(
         "nodes",
         json!({"metadata": {"name": "n1", "annotations": annotations}}),
@@ -396,12 +411,12 @@ fn adopters_of_a_pod_are_found_in_batches() {
         world.create("replicasets.apps", json!({"metadata": meta, "spec": spec}));
     }
     let (mut last, mut found) = (None, Vec::new());
-    for batches in 1.. {
+    for batch_count in 1.. {
         let batch = ReplicaSets.adopters(&key("stray"), &world.cache, last.as_ref());
         found.extend(batch.keys);
         last = batch.last;
         if last.is_none() {
-            assert_eq!(batches, 3);
+            assert_eq!(batch_count, 3);
             break;
         }
     }

@@ -6,12 +6,14 @@
 use serde_json::{Value, json};
 
 use super::{aggregation_label, default_object};
-use crate::resource::rbac::{AUTHENTICATED, GROUP, MASTERS, Rule, UNAUTHENTICATED};
+use crate::resource::rbac::{
+    AUTHENTICATED, GROUP as RBAC_API_GROUP, MASTERS, Rule, UNAUTHENTICATED,
+};
 
 // Lists of verbs, separated by spaces.
 const READ: &str = "get list watch";
 const WRITE: &str = "create delete deletecollection patch update";
-const ALL: &str = "create delete deletecollection get list patch update watch";
+const READ_WRITE: &str = "create delete deletecollection get list patch update watch";
 
 /// A ClusterRole.
 pub(super) struct Role {
@@ -28,6 +30,7 @@ pub(super) struct Role {
 pub(super) struct Binding {
     pub(super) name: &'static str,
     role: &'static str,
+    /// The groups of users that get the role.
     groups: &'static [&'static str],
 }
 
@@ -77,7 +80,7 @@ pub(super) static ROLES: &[Role] = &[
                     "authorization.k8s.io",
                     "localsubjectaccessreviews",
                 ),
-                (ALL, GROUP, "rolebindings roles"),
+                (READ_WRITE, RBAC_API_GROUP, "rolebindings roles"),
             ],
         )
     },
@@ -107,7 +110,7 @@ pub(super) static ROLES: &[Role] = &[
                 ),
                 (WRITE, "autoscaling", "horizontalpodautoscalers"),
                 (WRITE, "batch", "cronjobs jobs"),
-                (ALL, "coordination.k8s.io", "leases"),
+                (READ_WRITE, "coordination.k8s.io", "leases"),
                 (WRITE, "networking.k8s.io", "ingresses networkpolicies"),
                 (WRITE, "policy", "poddisruptionbudgets"),
                 (
@@ -285,9 +288,11 @@ impl Role {
 impl Binding {
     pub(super) fn object(&self) -> Value {
         let mut binding = default_object("ClusterRoleBinding", self.name, &[]);
-        binding["roleRef"] = json!({"apiGroup": GROUP, "kind": "ClusterRole", "name": self.role});
-        let group = |name: &&str| json!({"apiGroup": GROUP, "kind": "Group", "name": name});
-        binding["subjects"] = self.groups.iter().map(group).collect();
+        binding["roleRef"] =
+            json!({"apiGroup": RBAC_API_GROUP, "kind": "ClusterRole", "name": self.role});
+        let group_subject =
+            |name: &&str| json!({"apiGroup": RBAC_API_GROUP, "kind": "Group", "name": name});
+        binding["subjects"] = self.groups.iter().map(group_subject).collect();
         binding
     }
 }

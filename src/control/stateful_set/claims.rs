@@ -1,5 +1,5 @@
-//! The PersistentVolumeClaims of a StatefulSet's pods. They are created before the pod, and kept or deleted according
-//! to the set's retention policy.
+//! The PersistentVolumeClaims of a StatefulSet's pods. A pod's claims are created before the pod. They are kept or
+//! deleted according to the StatefulSet's retention policy.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -45,7 +45,7 @@ impl StatefulPods<'_> {
                 },
                 "spec": template.spec,
             });
-            control.count_claim(&claim);
+            control.add_volume_claim_size(&claim);
             let resource = ResourceName::of::<PersistentVolumeClaim>();
             outcome.write(WRITER.create(resource, &key.namespace, claim));
         }
@@ -66,8 +66,8 @@ impl StatefulPods<'_> {
     }
 
     /// Sets the owner of each claim according to the retention policy, so that the garbage collector deletes the claim
-    /// with its owner. With `whenScaled: Delete`, a pod that is scaled away owns its claims. Otherwise, with
-    /// `whenDeleted: Delete`, the StatefulSet owns the claims.
+    /// with its owner. With `whenScaled: Delete`, a pod that is removed by scaling down becomes the owner of its
+    /// claims. Otherwise, with `whenDeleted: Delete`, the StatefulSet owns the claims.
     pub(super) fn sync_claim_owners(&self, outcome: &mut Outcome) {
         let policy = self.spec.persistent_volume_claim_retention_policy.as_ref();
         let is_delete = |when: Option<&String>| when.is_some_and(|when| when == "Delete");
@@ -105,18 +105,18 @@ impl StatefulPods<'_> {
         let Some(claim) = self.cache.get::<PersistentVolumeClaim>(key) else {
             return;
         };
-        let before = claim.metadata.owner_references.clone().unwrap_or_default();
+        let old_owners = claim.metadata.owner_references.clone().unwrap_or_default();
         let is_set_or_pod = |owner: &OwnerReference| {
             owner.kind == WORKLOAD.kind && owner.name == self.key.name || owner.kind == "Pod"
         };
-        let mut after: Vec<_> = before
+        let mut new_owners: Vec<_> = old_owners
             .iter()
             .filter(|owner| !is_set_or_pod(owner))
             .cloned()
             .collect();
-        after.extend(owner.cloned());
-        if after != before && claim.metadata.deletion_timestamp.is_none() {
-            let patch = owners_patch(&claim.metadata, &after);
+        new_owners.extend(owner.cloned());
+        if new_owners != old_owners && claim.metadata.deletion_timestamp.is_none() {
+            let patch = owners_patch(&claim.metadata, &new_owners);
             outcome.write(WRITER.patch::<PersistentVolumeClaim>(key, patch));
         }
     }

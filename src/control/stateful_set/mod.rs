@@ -3,9 +3,9 @@
 //! Pods are created in ascending order and deleted in descending order, one at a time, unless `podManagementPolicy` is
 //! `Parallel`.
 //!
-//! Each pod is a *unique* pod, which may run on only one machine at a time. The pod's name becomes free only when no
-//! machine can run the old pod any more (`actors/leader/dispatcher/unique.rs`). So this controller only has to wait
-//! until a name is free.
+//! Each pod is a *unique* pod, which may run on only one machine at a time. A deleted pod stays in the API until no
+//! machine can run it any more (`actors/leader/dispatcher/unique.rs`). So this controller can safely create the
+//! replacement as soon as the pod's name is free.
 
 mod claims;
 mod status;
@@ -22,7 +22,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::claim::{ControllerRefManager, adopters, is_orphan, managers};
+use super::claim::{ControllerRefManager, adopters, controlling_owners, is_orphan};
 use super::history::{self, History, REVISION_LABEL};
 use super::pod_control::{PodControl, Workload, is_namespace_terminating};
 use super::replicas::time_until_available;
@@ -55,10 +55,10 @@ impl Controller for StatefulSets {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            StatefulSet::PREFIX => vec![change.key.clone()],
-            Pod::PREFIX | ControllerRevision::PREFIX => {
-                let mut keys = managers::<StatefulSet>(change);
+        match change.kind_prefix.as_str() {
+            StatefulSet::KIND_PREFIX => vec![change.key.clone()],
+            Pod::KIND_PREFIX | ControllerRevision::KIND_PREFIX => {
+                let mut keys = controlling_owners::<StatefulSet>(change);
                 // The set may be waiting for this pod's name to become free, even if the set does not own the pod.
                 let set = parse_pod_name(&change.key.name).map(|(set, _)| set);
                 let set = set.map(|set| ObjectKey::new(&change.key.namespace, set));
@@ -78,8 +78,8 @@ impl Controller for StatefulSets {
         adopters::<StatefulSet, Pod>(pod, cache, last)
     }
 
-    fn prefix(&self) -> &'static str {
-        StatefulSet::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        StatefulSet::KIND_PREFIX
     }
 
     fn reconcile(
@@ -96,11 +96,11 @@ impl Controller for StatefulSets {
         let spec = set.spec.as_ref();
         let spec = spec.ok_or_else(|| ReconcileError::no_spec::<StatefulSet>(key))?;
         let owner = ControllerRefManager::of(WRITER, key, &**set)?;
-        let is_member = |pod: &Pod| {
+        let has_name_of_this_set = |pod: &Pod| {
             let name = pod.metadata.name.as_deref().and_then(parse_pod_name);
             name.is_some_and(|(set, _)| set == key.name)
         };
-        let pods = owner.claim::<Pod>(cache, is_member, &mut outcome);
+        let pods = owner.adopt_and_release::<Pod>(cache, has_name_of_this_set, &mut outcome);
         if !outcome.writes.is_empty() || set.metadata.deletion_timestamp.is_some() {
             // Finish adopting and releasing pods first: a second write to the same pod version would conflict.
             return Ok(outcome);
@@ -109,41 +109,43 @@ impl Controller for StatefulSets {
             // No new revision could match this selector, so the controller would create revisions endlessly.
             return Err(ReconcileError::SelectsByRevision(key.clone()));
         }
-        let collisions = set.status.as_ref().and_then(|s| s.collision_count);
+        let collision_count = set.status.as_ref().and_then(|s| s.collision_count);
         let template = &spec.template;
         let history = history::sync::<StatefulSet>(
             WORKLOAD,
             &owner,
             cache,
             template,
-            collisions,
+            collision_count,
             &mut outcome,
         );
         let Some(history) = history else {
             return Ok(outcome);
         };
-        let members = pods.into_iter().filter_map(|(key, pod)| {
+        let pods_by_ordinal = pods.into_iter().filter_map(|(key, pod)| {
             let (_, ordinal) = parse_pod_name(&key.name)?;
             Some((ordinal, (key, pod)))
         });
-        let stateful_pods =
-            StatefulPods::new(cache, key, set, spec, history, members.collect(), now);
+        let stateful_pods = StatefulPods::new(
+            cache,
+            key,
+            set,
+            spec,
+            history,
+            pods_by_ordinal.collect(),
+            now,
+        );
         let mut control = PodControl::new(WORKLOAD, key, &set.metadata, now, entropy);
         if !is_namespace_terminating(cache, &key.namespace) {
             stateful_pods.sync_claim_owners(&mut outcome);
             stateful_pods.advance(&mut control, &mut outcome);
         }
         stateful_pods.update_status(&mut outcome);
-        let mut in_use: BTreeSet<&str> = stateful_pods
-            .pods
-            .values()
-            .map(|(_, pod)| revision_name_of_pod(pod))
-            .collect();
-        in_use.insert(stateful_pods.current_revision_name());
+        let revisions_in_use = stateful_pods.revisions_in_use();
         let limit = spec.revision_history_limit;
         stateful_pods
             .history
-            .clean_up(WORKLOAD, limit, &in_use, &mut outcome);
+            .clean_up(WORKLOAD, limit, &revisions_in_use, &mut outcome);
         Ok(outcome)
     }
 }
@@ -208,6 +210,14 @@ impl<'a> StatefulPods<'a> {
     /// The name of the revision that the pods had before the latest update began.
     fn current_revision_name(&self) -> &'a str {
         revision_name(self.current_revision)
+    }
+
+    /// The names of the revisions that must be kept: the current revision, and the revision of each pod.
+    fn revisions_in_use(&self) -> BTreeSet<&str> {
+        let pods = self.pods.values();
+        let mut names: BTreeSet<&str> = pods.map(|(_, pod)| revision_name_of_pod(pod)).collect();
+        names.insert(self.current_revision_name());
+        names
     }
 
     /// The name of the revision to which the pods are updated (`status.updateRevision`).
@@ -290,15 +300,16 @@ impl<'a> StatefulPods<'a> {
                 .iter()
                 .filter(|(ordinal, _)| !desired_ordinals.contains(ordinal))
         };
-        let mut unready =
+        let mut unready_pods =
             surplus_pods().filter(|(_, (_, pod))| !self.is_available(pod, &mut Outcome::default()));
-        let first_unready = unready.next().map(|(ordinal, _)| *ordinal);
+        let first_unready = unready_pods.next().map(|(ordinal, _)| *ordinal);
         for (ordinal, (key, pod)) in surplus_pods().rev() {
-            // As in Kubernetes, an unready pod is deleted only if it is the first unready surplus pod. If several pods
-            // are unready, a deletion could break the application, so an operator must intervene.
-            let is_additional_unready =
+            // As in Kubernetes, ordered scaling deletes an unready pod only if no surplus pod with a lower ordinal is
+            // unready too. If several pods are unready, a deletion could break the application, so an operator must
+            // intervene.
+            let must_wait_for_readiness =
                 !self.is_available(pod, outcome) && first_unready != Some(*ordinal);
-            if is_ordered && (is_terminating(pod) || is_additional_unready) {
+            if is_ordered && (is_terminating(pod) || must_wait_for_readiness) {
                 return false;
             }
             if !is_terminating(pod) {
@@ -364,13 +375,13 @@ fn volumes_without_claim_template(
     volumes: &Value,
     templates: &[PersistentVolumeClaim],
 ) -> Vec<Value> {
-    let is_claimed = |volume: &Value| {
+    let has_claim_template = |volume: &Value| {
         let mut names = templates.iter().map(|template| &template.metadata.name);
         names.any(|name| volume["name"] == json!(name))
     };
     let volumes = volumes.as_array().into_iter().flatten();
     volumes
-        .filter(|volume| !is_claimed(volume))
+        .filter(|volume| !has_claim_template(volume))
         .cloned()
         .collect()
 }

@@ -1,4 +1,5 @@
-//! The status of a StatefulSet: the numbers of replicas, and the names of the current and the update revision.
+//! Writes the status of a StatefulSet: its replica counts and the names of two revisions. The "current revision" is the
+//! pod template from before the latest update, and the "update revision" is the newest template.
 
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetStatus};
 use serde_json::json;

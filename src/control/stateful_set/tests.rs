@@ -1,4 +1,4 @@
-//! Tests the order in which pods are created and deleted.
+//! Tests how a StatefulSet creates, updates and deletes its pods and their volume claims.
 
 use super::*;
 use crate::control::GarbageCollector;
@@ -105,13 +105,10 @@ fn pods_are_created_and_deleted_one_at_a_time_by_ordinal() {
         "an unready pod should not block scaling down to zero"
     );
     // In each round, the deleted pod ends, and the controller deletes the next pod.
-    for existing_pods in [2, 1, 0] {
+    for expected_live_pods in [1, 0, 0] {
         world.remove_terminating_pods();
         world.settle(&[&StatefulSets]);
-        assert_eq!(
-            live_pods(&world).len(),
-            usize::saturating_sub(existing_pods, 1)
-        );
+        assert_eq!(live_pods(&world).len(), expected_live_pods);
     }
 }
 
@@ -147,7 +144,7 @@ fn a_failed_pod_is_created_again_with_the_same_name() {
     let old_uid = uid(&world);
     world.merge("pods/default/db-0", json!({"status": {"phase": "Failed"}}));
     world.settle(&[&StatefulSets]);
-    assert_eq!(live_pods(&world), [""; 0]);
+    assert!(live_pods(&world).is_empty());
     run_to_completion(&mut world);
     assert_eq!(live_pods(&world), ["db-0"]);
     assert_ne!(uid(&world), old_uid);
@@ -241,7 +238,7 @@ fn pod_ordinals_start_at_the_configured_number() {
 }
 
 #[test]
-fn each_pod_gets_its_claims_and_keeps_them() {
+fn volume_claims_outlive_their_pod_and_are_deleted_only_by_scaling_down() {
     let claim = json!({"metadata": {"name": "data"}, "spec": {
         "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}});
     let retention = json!({"whenScaled": "Delete", "whenDeleted": "Retain"});
@@ -272,7 +269,7 @@ fn each_pod_gets_its_claims_and_keeps_them() {
     );
 }
 
-/// Regression test: one reconciliation built the claims of 500 pods, which took gigabytes.
+/// Regression test: one reconciliation used to build the claims of 500 pods, which took gigabytes of memory.
 #[test]
 fn one_reconciliation_creates_fewer_pods_if_their_claims_are_large() {
     let annotations = json!({"a": "x".repeat(200_000)});

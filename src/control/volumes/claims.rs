@@ -1,5 +1,8 @@
-//! [`VolumeClaims`]: finds or provisions a volume for each claim, reports why a claim waits, and protects a claim that
-//! is in use from deletion.
+//! [`VolumeClaims`]: finds or provisions a volume for each PersistentVolumeClaim ("claim"), reports why a claim waits,
+//! and delays the deletion of a claim while a pod uses it.
+//!
+//! A volume of the provisioner `LOCAL_PATH` is a folder on one node. If that node gets a termination notice (its
+//! machine will soon be stopped), the volume may move to another node (`follow.rs`).
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
@@ -15,8 +18,8 @@ use crate::resource::cache::nodes::{is_ready, termination_notice_of};
 use crate::resource::cache::storage::{
     CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RECREATED_AT, RESTORE, SAVED,
     SELECTED_NODE, STORAGE_PROVISIONER, annotation, best_available_volume, bytes, class_name,
-    class_of, default_class, folder_node, mismatch, phase, refers_to_claim, requested_bytes, users,
-    volume_name, waits_for_pod,
+    class_of, default_class, folder_node, mismatch, phase, pods_using_claim, refers_to_claim,
+    requested_bytes, volume_name, waits_for_first_consumer,
 };
 use crate::resource::cache::{Cached, Change};
 use crate::resource::request::time;
@@ -24,7 +27,7 @@ use crate::resource::{Cache, ObjectKey, Request};
 
 /// The condition that says why a claim has no volume, or cannot use its volume. Kubernetes has no such condition; it
 /// repeats an Event instead.
-const BOUND_CONDITION: &str = "kagero.dev/Bound";
+const WAITING_CONDITION: &str = "kagero.dev/Bound";
 /// The provisioner of classes whose volumes are all created by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
@@ -44,9 +47,9 @@ impl Controller for VolumeClaims {
             claims.map(|(key, _)| key.clone()).collect()
         };
         let name = change.key.name.as_str();
-        match change.prefix.as_str() {
-            PersistentVolumeClaim::PREFIX => vec![change.key.clone()],
-            PersistentVolume::PREFIX => {
+        match change.kind_prefix.as_str() {
+            PersistentVolumeClaim::KIND_PREFIX => vec![change.key.clone()],
+            PersistentVolume::KIND_PREFIX => {
                 let volume = cache.get::<PersistentVolume>(&change.key);
                 let claim_ref = volume.and_then(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
                 match claim_ref
@@ -58,14 +61,14 @@ impl Controller for VolumeClaims {
                     }),
                 }
             }
-            StorageClass::PREFIX => keys_where(&|claim| phase(claim) != "Bound"),
+            StorageClass::KIND_PREFIX => keys_where(&|claim| phase(claim) != "Bound"),
             // The claims whose volume is on this node, or will be created there.
-            Node::PREFIX => {
+            Node::KIND_PREFIX => {
                 keys_where(&|claim| annotation(&claim.metadata, SELECTED_NODE) == Some(name))
             }
-            Pod::PREFIX if change.deletion_progressed => {
+            Pod::KIND_PREFIX if change.deletion_progressed => {
                 let claims = cache.in_namespace::<PersistentVolumeClaim>(&change.key.namespace);
-                // These claims wait until their last pod is gone.
+                // A claim can be deleted, or its volume moved, only after the claim's last pod is gone.
                 let waiting_claims = claims.filter(|(_, claim)| {
                     claim.metadata.deletion_timestamp.is_some()
                         || is_on_terminating_node(cache, claim)
@@ -76,8 +79,8 @@ impl Controller for VolumeClaims {
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        PersistentVolumeClaim::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        PersistentVolumeClaim::KIND_PREFIX
     }
 
     fn reconcile(
@@ -126,14 +129,16 @@ impl ClaimReconciler<'_> {
     /// Removes the finalizer of a deleted claim as soon as no pod uses it.
     fn finalize(&mut self) {
         let meta = &self.claim.metadata;
-        if has_finalizer(meta, CLAIM_PROTECTION) && users(self.cache, self.key).next().is_none() {
+        if has_finalizer(meta, CLAIM_PROTECTION)
+            && pods_using_claim(self.cache, self.key).next().is_none()
+        {
             let patch = remove_finalizers_patch(meta, &[CLAIM_PROTECTION]);
             let request = WRITER.patch::<PersistentVolumeClaim>(self.key, patch);
             self.outcome.write(request);
         }
     }
 
-    /// Handles a claim that names a volume.
+    /// Binds a claim to the volume that its `spec.volumeName` names, or reports why that is not possible.
     fn bind(&mut self, name: &str) {
         let Some(volume) = self
             .cache
@@ -207,7 +212,7 @@ impl ClaimReconciler<'_> {
                 "accessModes": spec.access_modes,
                 "capacity": spec.capacity,
             });
-            self.clear_waiting(&mut status);
+            self.remove_waiting_condition(&mut status);
             let mark_bound = WRITER.merge_status::<PersistentVolumeClaim>(self.key, status);
             let is_newly_provisioned =
                 phase(self.claim) == "Pending" && folder_node(volume).is_some();
@@ -236,10 +241,11 @@ impl ClaimReconciler<'_> {
             return self.outcome.write(expand);
         }
         match lost::check_node(self.cache, self.claim, volume, self.events.now) {
-            lost::Verdict::Available if self.begin_or_cancel_move(volume, &volume_key) => {}
-            lost::Verdict::Available => {
+            // If `begin_or_cancel_move` returns true, it has added all necessary writes.
+            lost::Verdict::NodeNotLost if self.begin_or_cancel_move(volume, &volume_key) => {}
+            lost::Verdict::NodeNotLost => {
                 let mut status = json!({});
-                self.clear_waiting(&mut status);
+                self.remove_waiting_condition(&mut status);
                 if status != json!({}) {
                     let status = WRITER.merge_status::<PersistentVolumeClaim>(self.key, status);
                     self.outcome.write(status);
@@ -249,12 +255,19 @@ impl ClaimReconciler<'_> {
             lost::Verdict::WaitForNode(message) => {
                 self.report_waiting(Level::Warning, "NodeLost", &message);
             }
-            lost::Verdict::Recreate(message) => self.recreate(volume, &volume_key, &message),
+            lost::Verdict::Recreate(message) => {
+                self.discard_lost_volume(volume, &volume_key, &message);
+            }
         }
     }
 
     /// Removes the volume of a node that is gone, so that the next pod gets an empty volume.
-    fn recreate(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey, message: &str) {
+    fn discard_lost_volume(
+        &mut self,
+        volume: &PersistentVolume,
+        volume_key: &ObjectKey,
+        message: &str,
+    ) {
         let event = self
             .events
             .claim_event(self.claim, Level::Warning, "VolumeRecreated", message);
@@ -329,7 +342,9 @@ impl ClaimReconciler<'_> {
     fn reserve_or_provision(&mut self) {
         let class = class_of(self.cache, self.claim);
         let selected_node_name = annotation(&self.claim.metadata, SELECTED_NODE);
-        if selected_node_name.is_none() && class.is_some_and(|class| waits_for_pod(class)) {
+        if selected_node_name.is_none()
+            && class.is_some_and(|class| waits_for_first_consumer(class))
+        {
             let message = "waiting for first consumer to be created before binding";
             return self.report_waiting(Level::Normal, "WaitForFirstConsumer", message);
         }
@@ -398,7 +413,7 @@ impl ClaimReconciler<'_> {
         let mut metadata = version_precondition(&volume.metadata);
         metadata.insert(
             "annotations".into(),
-            // Remove the move annotations that an earlier claim left on the volume.
+            // The null values remove annotations that may be left from a move of the volume between nodes.
             json!({
                 "pv.kubernetes.io/bound-by-controller": "yes",
                 LEAVING: null,
@@ -424,13 +439,13 @@ impl ClaimReconciler<'_> {
             .iter()
             .flat_map(|status| status.conditions.iter().flatten());
         let is_reported = conditions.any(|condition| {
-            condition.type_ == BOUND_CONDITION && condition.message.as_deref() == Some(message)
+            condition.type_ == WAITING_CONDITION && condition.message.as_deref() == Some(message)
         });
         if is_reported {
             return;
         }
         let condition = json!({
-            "type": BOUND_CONDITION,
+            "type": WAITING_CONDITION,
             "status": "False",
             "reason": reason,
             "message": message,
@@ -443,7 +458,7 @@ impl ClaimReconciler<'_> {
     }
 
     /// Extends the patch `status` so that it removes the condition that `report_waiting` has set.
-    fn clear_waiting(&self, status: &mut Value) {
+    fn remove_waiting_condition(&self, status: &mut Value) {
         let conditions = self
             .claim
             .status
@@ -452,9 +467,9 @@ impl ClaimReconciler<'_> {
         if conditions.is_some_and(|conditions| {
             conditions
                 .iter()
-                .any(|condition| condition.type_ == BOUND_CONDITION)
+                .any(|condition| condition.type_ == WAITING_CONDITION)
         }) {
-            status["conditions"] = json!([{"type": BOUND_CONDITION, "$patch": "delete"}]);
+            status["conditions"] = json!([{"type": WAITING_CONDITION, "$patch": "delete"}]);
         }
     }
 }

@@ -1,5 +1,5 @@
-//! [`EphemeralVolumes`]: creates a claim for each pod volume that has an `ephemeral.volumeClaimTemplate`.
-//! Each claim belongs to its pod, so the garbage collector deletes it with the pod.
+//! [`EphemeralVolumes`]: creates a PersistentVolumeClaim for each volume in a pod's spec that has an
+//! `ephemeral.volumeClaimTemplate`. Each claim belongs to its pod, so the garbage collector deletes it with the pod.
 
 use jiff::Timestamp;
 use k8s_openapi::Resource as _;
@@ -26,8 +26,8 @@ impl Controller for EphemeralVolumes {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        match change.prefix.as_str() {
-            Pod::PREFIX
+        match change.kind_prefix.as_str() {
+            Pod::KIND_PREFIX
                 if cache
                     .get::<Pod>(&change.key)
                     .is_some_and(|pod| has_ephemeral_volume(pod)) =>
@@ -35,13 +35,15 @@ impl Controller for EphemeralVolumes {
                 vec![change.key.clone()]
             }
             // A claim that was deleted by hand is created again.
-            PersistentVolumeClaim::PREFIX if change.is_deleted_or_deleting => owners::<Pod>(change),
+            PersistentVolumeClaim::KIND_PREFIX if change.is_deleted_or_deleting => {
+                owners::<Pod>(change)
+            }
             _ => Vec::new(),
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        Pod::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        Pod::KIND_PREFIX
     }
 
     fn reconcile(

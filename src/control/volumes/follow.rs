@@ -1,8 +1,9 @@
-//! Moves a volume to another node when the cloud is about to terminate the volume's machine. A claim or its class opts
-//! in with `kagero.dev/follow`.
+//! Moves a volume to another node when the cloud is about to terminate the volume's machine. A PersistentVolumeClaim
+//! ("claim") or its StorageClass enables this with `kagero.dev/follow`. The cloud announces the termination with a
+//! "termination notice".
 //!
 //! At most one copy of a volume is ever in use, because each step waits until the result of the previous step is
-//! stored. The names in the last column are annotations (`kagero.dev/…`):
+//! stored. The table lists the steps in order. The names in the last column are annotations (`kagero.dev/…`):
 //!
 //! | step | done by | resulting state |
 //! |---|---|---|
@@ -31,7 +32,7 @@ use crate::resource::cache::nodes::termination_notice_of;
 use crate::resource::cache::pods::is_terminated;
 use crate::resource::cache::storage::{
     FORMER_NODE, LEAVING, RECLAIM_POLICY, RESTORE, SAVED, SELECTED_NODE, annotation, class_of,
-    folder_node, follows_pods, parse_move_id, phase, users,
+    folder_node, follows_pods, parse_move_id, phase, pods_using_claim,
 };
 
 /// How often to check whether the pods that use a volume have ended. Polling is needed because a pod can end without
@@ -51,9 +52,9 @@ impl ClaimReconciler<'_> {
         if volume_key.name != local_path::volume_name(claim_meta) {
             return false;
         }
-        let restore_id = parse_move_id(claim_meta, RESTORE);
-        if let Some(saved_id) = parse_move_id(volume_meta, SAVED) {
-            if restore_id == Some(saved_id) {
+        let move_id_to_restore = parse_move_id(claim_meta, RESTORE);
+        if let Some(saved_move_id) = parse_move_id(volume_meta, SAVED) {
+            if move_id_to_restore == Some(saved_move_id) {
                 // Set the claim to `Pending` first: a `Bound` claim without a volume would count as lost.
                 if phase(self.claim) == "Pending" {
                     self.force_delete_volume(volume, volume_key);
@@ -64,7 +65,7 @@ impl ClaimReconciler<'_> {
             } else {
                 let spec = volume.spec.as_ref();
                 self.annotate_claim(json!({
-                    RESTORE: saved_id.to_string(),
+                    RESTORE: saved_move_id.to_string(),
                     FORMER_NODE: folder_node(volume),
                     RECLAIM_POLICY: spec.and_then(|spec| spec.persistent_volume_reclaim_policy.as_ref()),
                     SELECTED_NODE: null,
@@ -73,14 +74,16 @@ impl ClaimReconciler<'_> {
             return true;
         }
         let is_bound = phase(self.claim) == "Bound";
-        // If the new machine also has a termination notice, there is no time to save the volume again. The new volume
-        // is then deleted below, which is safe because the object store still has the data.
+        // During a move, `volume` is now the new volume. If its machine also has a termination notice, there is no time
+        // to save the volume again. The new volume is then deleted below, which is safe because the object store still
+        // has the data.
         let node = folder_node(volume).map(|name| ObjectKey::new("", name));
         let node = node.and_then(|key| self.cache.get::<Node>(&key));
         let node_stays = node.is_some_and(|node| termination_notice_of(node).is_none());
-        let has_saved_data = parse_move_id(volume_meta, RESTORE) == restore_id;
-        let is_ready_to_bind = !is_bound && node_stays && has_saved_data;
-        if restore_id.is_none() || is_ready_to_bind {
+        let is_restored_from_expected_copy =
+            parse_move_id(volume_meta, RESTORE) == move_id_to_restore;
+        let is_ready_to_bind = !is_bound && node_stays && is_restored_from_expected_copy;
+        if move_id_to_restore.is_none() || is_ready_to_bind {
             return false;
         }
         if is_bound {
@@ -128,7 +131,7 @@ impl ClaimReconciler<'_> {
         if !is_leaving && (notice.is_none() || !follows_pods(self.claim, class, volume)) {
             return false;
         }
-        if !is_leaving && users(cache, self.key).any(|pod| !is_terminated(pod)) {
+        if !is_leaving && pods_using_claim(cache, self.key).any(|pod| !is_terminated(pod)) {
             self.outcome.requeue_within(IN_USE_RETRY_DELAY);
             return false;
         }
@@ -136,7 +139,8 @@ impl ClaimReconciler<'_> {
         // The id of a move is the current time. The id must grow with each move, even if the clock goes back.
         let min_move_id = parse_move_id(&volume.metadata, RESTORE)
             .map_or(0, |last_move_id| last_move_id.saturating_add(1));
-        // If the volume is already leaving, the notice was withdrawn. `None` then removes the annotation.
+        // At this point, `is_leaving` means that the notice was withdrawn. `None` then removes the annotation
+        // `LEAVING`.
         let move_id = (!is_leaving).then(|| now.max(min_move_id).to_string());
         let mut metadata = version_precondition(&volume.metadata);
         metadata.insert("annotations".into(), json!({ LEAVING: move_id }));

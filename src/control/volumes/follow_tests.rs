@@ -1,4 +1,8 @@
-//! Tests that a volume moves away from a machine with a termination notice, and that only one copy is in use at a time.
+//! Tests that a volume moves away from a machine that has a termination notice (it will soon be stopped), and that only
+//! one copy is in use at a time.
+//!
+//! A volume is a folder on a node. In a move, the old node saves the folder in an object store. The claim (the
+//! PersistentVolumeClaim) then gets the annotation `restore`, and the new node restores the folder.
 
 use std::time::Duration;
 
@@ -6,20 +10,22 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::{Value, json};
 
 use super::local_path::{self, mark_saved_request, pending_move_id};
-use super::tests::{CLAIM, phase, run_pod_with_claim, select_node, settle, world_with_bound_claim};
+use super::tests::{
+    CLAIM_KEY, phase, run_pod_with_claim, select_node, settle, world_with_bound_claim,
+};
 use crate::control::world::{World, key};
-use crate::resource::cache::nodes::{EVICTION, INCARNATION, TerminationNotice};
+use crate::resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
 use crate::resource::cache::split_key;
 use crate::resource::cache::storage::{
-    FOLLOW, LEAVING, LOCAL_PATH, RESTORE, SELECTED_NODE, bound_volume, class_of, folder_node,
+    FOLLOW_PODS, LEAVING, LOCAL_PATH, RESTORE, SELECTED_NODE, bound_volume, class_of, folder_node,
 };
 
-/// A world with a claim that has `kagero.dev/follow`. The claim's folder and pod are on `n1`. Also returns the store
-/// key of the volume.
-fn world_with_following_claim() -> (World, String) {
+/// A world with a claim whose annotation `kagero.dev/follow` lets its volume move. The volume and its pod are on `n1`.
+/// Also returns the store key of the volume.
+fn world_with_movable_volume() -> (World, String) {
     let (mut world, volume_key) = world_with_bound_claim(None);
-    let follow = json!({"metadata": {"annotations": {FOLLOW: "true"}}});
-    world.patch(CLAIM, follow);
+    let follow = json!({"metadata": {"annotations": {FOLLOW_PODS: "true"}}});
+    world.patch(CLAIM_KEY, follow);
     run_pod_with_claim(&mut world, "db", "n1");
     settle(&mut world);
     (world, volume_key)
@@ -32,7 +38,7 @@ fn add_termination_notice(world: &mut World) {
         since: world.now,
         deadline: world.now + Duration::from_secs(30),
     };
-    let annotations = json!({INCARNATION: "first", EVICTION: notice.encode()});
+    let annotations = json!({INCARNATION: "first", TERMINATION_NOTICE: notice.encode()});
     world.patch(
         "nodes//n1",
         json!({"metadata": {"annotations": annotations}}),
@@ -62,12 +68,12 @@ fn folder_name(world: &World, volume_key: &str) -> String {
 }
 
 fn restore_annotation(world: &World) -> Value {
-    world.get(CLAIM).unwrap()["metadata"]["annotations"][RESTORE].clone()
+    world.get(CLAIM_KEY).unwrap()["metadata"]["annotations"][RESTORE].clone()
 }
 
 #[test]
 fn a_volume_is_saved_after_its_pod_ends_and_is_restored_on_the_next_node() {
-    let (mut world, volume_key) = world_with_following_claim();
+    let (mut world, volume_key) = world_with_movable_volume();
     add_termination_notice(&mut world);
     assert_eq!(
         pending_move_id(&read_volume(&world, &volume_key), "n1"),
@@ -83,7 +89,7 @@ fn a_volume_is_saved_after_its_pod_ends_and_is_restored_on_the_next_node() {
         "no pod may begin to use the volume"
     );
     assert_eq!(
-        phase(&world, CLAIM),
+        phase(&world, CLAIM_KEY),
         "Bound",
         "the claim should stay bound until the volume is saved"
     );
@@ -92,17 +98,15 @@ fn a_volume_is_saved_after_its_pod_ends_and_is_restored_on_the_next_node() {
         &read_volume(&world, &volume_key),
         move_id,
     ));
-    assert!(
-        settle(&mut world).is_empty(),
-        "no node should remove a folder"
-    );
-    assert_eq!(phase(&world, CLAIM), "Pending");
+    let removed_folders = settle(&mut world);
+    assert!(removed_folders.is_empty(), "no node should remove a folder");
+    assert_eq!(phase(&world, CLAIM_KEY), "Pending");
     assert!(world.get(&volume_key).is_none());
     assert_eq!(restore_annotation(&world), move_id.to_string());
 
     select_node(&mut world, "n2");
     settle(&mut world);
-    assert_eq!(phase(&world, CLAIM), "Bound");
+    assert_eq!(phase(&world, CLAIM_KEY), "Bound");
     assert_eq!(node_of(&world, &volume_key), "n2");
     assert_eq!(
         restore_annotation(&world),
@@ -119,13 +123,13 @@ fn a_volume_is_saved_after_its_pod_ends_and_is_restored_on_the_next_node() {
 
 #[test]
 fn a_volume_stays_if_the_termination_notice_is_withdrawn() {
-    let (mut world, volume_key) = world_with_following_claim();
+    let (mut world, volume_key) = world_with_movable_volume();
     world.remove("pods/default/db");
     add_termination_notice(&mut world);
     assert!(pending_move_id(&read_volume(&world, &volume_key), "n1").is_some());
     world.patch(
         "nodes//n1",
-        json!({"metadata": {"annotations": {EVICTION: null}}}),
+        json!({"metadata": {"annotations": {TERMINATION_NOTICE: null}}}),
     );
     settle(&mut world);
     assert_eq!(
@@ -139,7 +143,7 @@ fn a_volume_stays_if_the_termination_notice_is_withdrawn() {
         world.events
     );
     assert_eq!(
-        world.get(CLAIM).unwrap()["status"]["conditions"],
+        world.get(CLAIM_KEY).unwrap()["status"]["conditions"],
         Value::Null
     );
 }
@@ -155,19 +159,19 @@ fn a_volume_moves_only_if_its_claim_or_class_opts_in() {
     let class = json!({
         "provisioner": LOCAL_PATH,
         "volumeBindingMode": "WaitForFirstConsumer",
-        "parameters": {FOLLOW: "true"},
+        "parameters": {FOLLOW_PODS: "true"},
     });
     let (mut world, volume_key) = world_with_bound_claim(Some(class));
     add_termination_notice(&mut world);
     assert!(pending_move_id(&read_volume(&world, &volume_key), "n1").is_some());
     world.patch(
         "nodes//n1",
-        json!({"metadata": {"annotations": {EVICTION: null}}}),
+        json!({"metadata": {"annotations": {TERMINATION_NOTICE: null}}}),
     );
     settle(&mut world);
     world.patch(
-        CLAIM,
-        json!({"metadata": {"annotations": {FOLLOW: "false"}}}),
+        CLAIM_KEY,
+        json!({"metadata": {"annotations": {FOLLOW_PODS: "false"}}}),
     );
     add_termination_notice(&mut world);
     assert_eq!(
@@ -179,7 +183,7 @@ fn a_volume_moves_only_if_its_claim_or_class_opts_in() {
 
 #[test]
 fn a_new_volume_without_the_saved_data_is_deleted() {
-    let (mut world, volume_key) = world_with_following_claim();
+    let (mut world, volume_key) = world_with_movable_volume();
     let outdated_claim = world
         .cache
         .get::<PersistentVolumeClaim>(&key("data"))
@@ -208,7 +212,7 @@ fn a_new_volume_without_the_saved_data_is_deleted() {
 
 #[test]
 fn a_volume_that_arrives_on_a_terminating_machine_is_restored_again_from_the_object_store() {
-    let (mut world, volume_key) = world_with_following_claim();
+    let (mut world, volume_key) = world_with_movable_volume();
     world.remove("pods/default/db");
     add_termination_notice(&mut world);
     let move_id = pending_move_id(&read_volume(&world, &volume_key), "n1").unwrap();
@@ -232,7 +236,7 @@ fn a_volume_that_arrives_on_a_terminating_machine_is_restored_again_from_the_obj
         "the claim should still refer to the saved data"
     );
     assert_eq!(
-        world.get(CLAIM).unwrap()["metadata"]["annotations"][SELECTED_NODE],
+        world.get(CLAIM_KEY).unwrap()["metadata"]["annotations"][SELECTED_NODE],
         Value::Null,
         "the terminating node should be deselected"
     );

@@ -1,4 +1,6 @@
-//! The StorageClass `local-path`. Each volume is a folder on the node that runs the first pod of the claim.
+//! The StorageClass `local-path`. Each volume is a folder on one node: the node of the first pod that uses the
+//! PersistentVolumeClaim ("claim"). Before a machine is stopped, its volumes may "move": the node saves them in an
+//! object store, and other nodes restore them.
 //!
 //! This module builds and reads the API objects. The node creates and removes the folder itself.
 
@@ -12,10 +14,10 @@ use serde_json::{Value, json};
 use crate::control::patches::{remove_finalizers_patch, version_precondition};
 use crate::resource::cache::nodes::{is_ready, termination_notice_of};
 use crate::resource::cache::storage::{
-    ENFORCED, FOLDER_FINALIZER, FORMER_NODE, IS_DEFAULT_CLASS, LEAVING, LOCAL_PATH, NODE_LOST,
+    FOLDER_FINALIZER, FORMER_NODE, IS_DEFAULT_CLASS, LEAVING, LOCAL_PATH, NODE_LOST_POLICY,
     PROVISIONED_BY, RECLAIM_POLICY, RECREATE_EMPTY, RECREATED_AT, RESTORE, SAVED, SELECTED_NODE,
-    SIZE_POLICY, STORAGE_PROVISIONER, VOLUME_PROTECTION, annotation, bytes, folder_node,
-    parse_move_id, phase, requested_bytes,
+    SIZE_ENFORCED, SIZE_POLICY, STORAGE_PROVISIONER, VOLUME_PROTECTION, annotation, bytes,
+    folder_node, parse_move_id, phase, requested_bytes,
 };
 use crate::resource::{Cache, ObjectKey, Request, ResourceName, Writer};
 use crate::store::View;
@@ -48,7 +50,7 @@ pub fn volume_name(claim: &ObjectMeta) -> String {
 /// folder name each time it is moved or recreated, so that an outdated folder is never used by mistake.
 pub fn folder_name(volume: &str, claim: &ObjectMeta) -> String {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    // Both annotations hold a time in seconds, so the larger value is the more recent one.
+    // `RESTORE` holds the id of a move, which is a time in seconds. `RECREATED_AT` holds such a time too.
     let replaced_at = parse_move_id(claim, RESTORE).max(parse_move_id(claim, RECREATED_AT));
     let suffix = replaced_at
         .map(|seconds| format!("_{seconds}"))
@@ -58,8 +60,8 @@ pub fn folder_name(volume: &str, claim: &ObjectMeta) -> String {
 }
 
 /// The folder in the object store that holds this cluster's volumes while they move between nodes. The name contains
-/// the UID of `kube-system`, so that another cluster that shares the store by mistake does not remove these volumes.
-/// `None` until the namespace `kube-system` exists.
+/// the UID of `kube-system`, which differs for each cluster. So two clusters that share an object store by mistake do
+/// not remove each other's volumes. `None` until the namespace `kube-system` exists.
 pub fn saved_volumes_folder(view: &View) -> Option<String> {
     let record = view.get("namespaces//kube-system")?;
     let namespace: Namespace = serde_json::from_slice(&record.value).ok()?;
@@ -119,12 +121,12 @@ pub fn should_provision(claim: &PersistentVolumeClaim, node: &str) -> bool {
 /// The size limit of the claim's folder, in bytes; `None` if the class does not enforce sizes.
 pub fn size_limit_for_claim(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<u64> {
     let value = class.parameters.as_ref()?.get(SIZE_POLICY)?;
-    (value == ENFORCED).then(|| requested_bytes(claim))
+    (value == SIZE_ENFORCED).then(|| requested_bytes(claim))
 }
 
 /// The size in bytes that a volume's folder may not exceed; `None` if it has no limit.
 pub fn enforced_size(volume: &PersistentVolume) -> Option<u64> {
-    let is_enforced = annotation(&volume.metadata, SIZE_POLICY) == Some(ENFORCED);
+    let is_enforced = annotation(&volume.metadata, SIZE_POLICY) == Some(SIZE_ENFORCED);
     let capacity = volume.spec.as_ref()?.capacity.as_ref();
     is_enforced.then(|| bytes(capacity))
 }
@@ -140,7 +142,7 @@ pub fn create_volume_request(
     let resources = spec.and_then(|spec| spec.resources.as_ref());
     let parameters = class.parameters.as_ref();
     let mut annotations = json!({PROVISIONED_BY: LOCAL_PATH});
-    for name in [NODE_LOST, SIZE_POLICY] {
+    for name in [NODE_LOST_POLICY, SIZE_POLICY] {
         if let Some(value) = parameters.and_then(|parameters| parameters.get(name)) {
             // Copy these parameters to the volume, because they are needed later, when the class may be gone.
             annotations[name] = json!(value);
@@ -177,12 +179,12 @@ pub fn create_volume_request(
     WRITER.create(ResourceName::of::<PersistentVolume>(), "", object)
 }
 
-/// Whether `node` may replace the volume's folder with an empty folder if the folder is missing, for example after the
-/// machine restarted with another disk. `None` if the volume is not on `node`, or is being deleted.
+/// Whether `node` may create an empty folder for a volume whose folder is missing. A folder is missing, for example,
+/// after the machine has restarted with another disk. `None` if the volume is not on `node`, or is being deleted.
 pub fn may_recreate_local_folder(volume: &PersistentVolume, node: &str) -> Option<bool> {
     let is_live = volume.metadata.deletion_timestamp.is_none();
     (is_live && folder_node(volume) == Some(node))
-        .then(|| annotation(&volume.metadata, NODE_LOST) == Some(RECREATE_EMPTY))
+        .then(|| annotation(&volume.metadata, NODE_LOST_POLICY) == Some(RECREATE_EMPTY))
 }
 
 /// What a node must do with the folder of a volume that is being deleted.

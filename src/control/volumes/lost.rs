@@ -1,5 +1,6 @@
-//! Decides what happens to a claim whose volume is on a lost node. The user chooses with the StorageClass parameter
-//! `kagero.dev/node-lost`, which is `wait` or `recreate-empty`.
+//! Decides what happens to a PersistentVolumeClaim whose volume is a folder on a lost node. A node is lost if it has
+//! left the cluster or, with `recreate-empty`, has been unready for too long. The user chooses with the StorageClass
+//! parameter `kagero.dev/node-lost`, which is `wait` or `recreate-empty`.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 
 use crate::resource::cache::nodes::{condition, is_ready};
-use crate::resource::cache::storage::{NODE_LOST, RECREATE_EMPTY, class_of, folder_node};
+use crate::resource::cache::storage::{NODE_LOST_POLICY, RECREATE_EMPTY, class_of, folder_node};
 use crate::resource::{Cache, ObjectKey};
 
 /// With `recreate-empty`, a node counts as lost once it has not been ready for this long. The data on its disk is then
@@ -17,7 +18,7 @@ const NODE_LOST_TIMEOUT: Duration = Duration::from_secs(300);
 /// The decision about a claim's volume.
 pub(super) enum Verdict {
     /// The volume's node does not count as lost, so nothing needs to be done.
-    Available,
+    NodeNotLost,
     /// The node is not ready. Check again after this time.
     RecheckAfter(Duration),
     /// The node is gone, and the claim waits until the node returns. Holds the message for the Event.
@@ -34,14 +35,14 @@ pub(super) fn check_node(
     now: Timestamp,
 ) -> Verdict {
     let Some(name) = folder_node(volume) else {
-        return Verdict::Available;
+        return Verdict::NodeNotLost;
     };
     let class = class_of(cache, claim);
     let parameters = class.and_then(|class| class.parameters.as_ref());
-    let policy = parameters.and_then(|parameters| parameters.get(NODE_LOST));
+    let policy = parameters.and_then(|parameters| parameters.get(NODE_LOST_POLICY));
     let should_recreate = policy.is_some_and(|policy| policy == RECREATE_EMPTY);
-    let node_state = match cache.get::<Node>(&ObjectKey::new("", name)) {
-        Some(node) if is_ready(node) || !should_recreate => return Verdict::Available,
+    let what_happened = match cache.get::<Node>(&ObjectKey::new("", name)) {
+        Some(node) if is_ready(node) || !should_recreate => return Verdict::NodeNotLost,
         Some(node) => {
             let unready_since =
                 condition(node, "Ready").and_then(|ready| ready.last_transition_time.as_ref());
@@ -58,12 +59,12 @@ pub(super) fn check_node(
     let volume = volume.metadata.name.as_deref().unwrap_or_default();
     if should_recreate {
         return Verdict::Recreate(format!(
-            "Node {name} {node_state}. Its class says {RECREATE_EMPTY}, so the claim gets a new, empty volume; the data of \
+            "Node {name} {what_happened}. Its class says {RECREATE_EMPTY}, so the claim gets a new, empty volume; the data of \
              {volume} stays on the node's disk"
         ));
     }
     Verdict::WaitForNode(format!(
-        "Its volume {volume} is on node {name}, which {node_state}. Its pods wait until the node is back; to give up the \
+        "Its volume {volume} is on node {name}, which {what_happened}. Its pods wait until the node is back; to give up the \
          data, delete the claim"
     ))
 }

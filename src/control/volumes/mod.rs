@@ -4,8 +4,8 @@
 //! [`VolumeClaims`] corresponds to Kubernetes' volume binder and claim protection. [`Volumes`] corresponds to
 //! Kubernetes' volume controller and volume protection.
 //!
-//! Each node creates and removes its own folders for the class `local-path` (`actors/worker/folders.rs`). The module
-//! [`local_path`] builds the API requests that the node sends.
+//! A volume of the StorageClass `local-path` is a folder on one node. That node creates and removes the folder
+//! (`actors/worker/folders.rs`). The module [`local_path`] builds the API requests that the node sends.
 
 mod claims;
 mod ephemeral;

@@ -1,5 +1,5 @@
-//! Tests claims and volumes from creation to deletion. The helper `settle` simulates the nodes, which create and remove
-//! the folders.
+//! Tests PersistentVolumeClaims ("claims") and their volumes from creation to deletion. A provisioned volume is a
+//! folder on a node. The helper `settle` simulates the nodes, which create and remove these folders.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use crate::control::Bootstrap;
 use crate::control::world::{World, key};
 use crate::resource::ObjectKey;
 use crate::resource::cache::storage::{
-    ENFORCED, NODE_LOST, RECREATE_EMPTY, SELECTED_NODE, SIZE_POLICY, class_of,
+    NODE_LOST_POLICY, RECREATE_EMPTY, SELECTED_NODE, SIZE_ENFORCED, SIZE_POLICY, class_of,
 };
 
-pub(super) const CLAIM: &str = "persistentvolumeclaims/default/data";
+pub(super) const CLAIM_KEY: &str = "persistentvolumeclaims/default/data";
 
 fn world(nodes: &[&str]) -> World {
     let mut world = World::new();
@@ -122,7 +122,7 @@ pub(super) fn run_pod_with_claim(world: &mut World, pod: &str, node: &str) {
 
 pub(super) fn select_node(world: &mut World, node: &str) {
     world.patch(
-        CLAIM,
+        CLAIM_KEY,
         json!({"metadata": {"annotations": {SELECTED_NODE: node}}}),
     );
 }
@@ -151,11 +151,11 @@ fn a_claim_waits_for_its_first_pod_and_then_gets_a_folder_on_its_node() {
     let mut world = world(&["n1", "n2"]);
     let uid = world.create("persistentvolumeclaims", claim(json!({})));
     assert_eq!(
-        world.get(CLAIM).unwrap()["spec"]["storageClassName"],
+        world.get(CLAIM_KEY).unwrap()["spec"]["storageClassName"],
         "local-path"
     );
     settle(&mut world);
-    assert_eq!(phase(&world, CLAIM), "Pending");
+    assert_eq!(phase(&world, CLAIM_KEY), "Pending");
     let expected_event =
         "WaitForFirstConsumer waiting for first consumer to be created before binding";
     assert_eq!(
@@ -165,7 +165,7 @@ fn a_claim_waits_for_its_first_pod_and_then_gets_a_folder_on_its_node() {
     );
     select_node(&mut world, "n2");
     settle(&mut world);
-    let claim = world.get(CLAIM).unwrap();
+    let claim = world.get(CLAIM_KEY).unwrap();
     assert_eq!(claim["status"]["phase"], "Bound");
     assert_eq!(claim["status"]["capacity"]["storage"], "1Gi");
     assert_eq!(
@@ -184,24 +184,27 @@ fn a_claim_waits_for_its_first_pod_and_then_gets_a_folder_on_its_node() {
 fn a_deleted_claim_and_its_folder_stay_until_no_pod_uses_the_claim() {
     let (mut world, volume) = world_with_bound_claim(None);
     run_pod_with_claim(&mut world, "db", "n1");
-    world.delete(CLAIM, "Background");
+    world.delete(CLAIM_KEY, "Background");
     world.delete(&volume, "Background");
-    assert!(settle(&mut world).is_empty());
     assert!(
-        world.get(CLAIM).is_some() && world.get(&volume).is_some(),
+        settle(&mut world).is_empty(),
+        "no folder should be removed yet"
+    );
+    assert!(
+        world.get(CLAIM_KEY).is_some() && world.get(&volume).is_some(),
         "the claim and the volume should stay while a pod uses them"
     );
     world.remove("pods/default/db");
-    assert_eq!(settle(&mut world).len(), 1);
-    assert!(world.get(CLAIM).is_none() && world.get(&volume).is_none());
+    assert_eq!(settle(&mut world).len(), 1, "the folder should be removed");
+    assert!(world.get(CLAIM_KEY).is_none() && world.get(&volume).is_none());
 }
 
 #[test]
 fn a_retained_volume_stays_with_its_data() {
     let class = json!({"provisioner": "rancher.io/local-path", "reclaimPolicy": "Retain", "volumeBindingMode": "WaitForFirstConsumer"});
     let (mut world, volume) = world_with_bound_claim(Some(class));
-    world.delete(CLAIM, "Background");
-    assert!(settle(&mut world).is_empty());
+    world.delete(CLAIM_KEY, "Background");
+    assert!(settle(&mut world).is_empty(), "no folder should be removed");
     assert_eq!(phase(&world, &volume), "Released");
     world.delete(&volume, "Background");
     assert!(settle(&mut world).is_empty(), "the folder should be kept");
@@ -212,7 +215,7 @@ fn a_retained_volume_stays_with_its_data() {
 fn a_larger_storage_request_expands_the_volume_and_the_claim() {
     let (mut world, volume) = world_with_bound_claim(None);
     world.patch(
-        CLAIM,
+        CLAIM_KEY,
         json!({"spec": {"resources": {"requests": {"storage": "3Gi"}}}}),
     );
     settle(&mut world);
@@ -221,7 +224,7 @@ fn a_larger_storage_request_expands_the_volume_and_the_claim() {
         "3Gi"
     );
     assert_eq!(
-        world.get(CLAIM).unwrap()["status"]["capacity"]["storage"],
+        world.get(CLAIM_KEY).unwrap()["status"]["capacity"]["storage"],
         "3Gi"
     );
 }
@@ -236,16 +239,16 @@ fn a_claim_waits_for_its_lost_node_to_return() {
         event.starts_with("NodeLost Its volume pvc-") && event.contains("on node n1"),
         "{event}"
     );
-    assert_eq!(phase(&world, CLAIM), "Bound");
+    assert_eq!(phase(&world, CLAIM_KEY), "Bound");
     add_node(&mut world, "n1");
     settle(&mut world);
     assert_eq!(
-        world.get(CLAIM).unwrap()["status"]["conditions"],
+        world.get(CLAIM_KEY).unwrap()["status"]["conditions"],
         Value::Null,
         "the condition should be removed when the node is back"
     );
     world.remove("nodes//n1");
-    world.delete(CLAIM, "Background");
+    world.delete(CLAIM_KEY, "Background");
     settle(&mut world);
     assert!(
         world.get(&volume).is_none(),
@@ -259,11 +262,11 @@ fn a_claim_waits_for_its_lost_node_to_return() {
 }
 
 #[test]
-fn a_claim_on_a_lost_node_gets_an_empty_volume_with_recreate_empty() {
+fn the_policy_recreate_empty_replaces_a_lost_nodes_volume_with_an_empty_one() {
     let class = json!({
         "provisioner": "rancher.io/local-path",
         "volumeBindingMode": "WaitForFirstConsumer",
-        "parameters": {NODE_LOST: RECREATE_EMPTY},
+        "parameters": {NODE_LOST_POLICY: RECREATE_EMPTY},
     });
     let (mut world, volume) = world_with_bound_claim(Some(class));
     let unknown_condition =
@@ -274,13 +277,13 @@ fn a_claim_on_a_lost_node_gets_an_empty_volume_with_recreate_empty() {
     );
     settle(&mut world);
     assert_eq!(
-        phase(&world, CLAIM),
+        phase(&world, CLAIM_KEY),
         "Bound",
         "the claim should stay bound before the timeout"
     );
     world.advance_clock(Duration::from_secs(301));
     settle(&mut world);
-    assert_eq!(phase(&world, CLAIM), "Pending");
+    assert_eq!(phase(&world, CLAIM_KEY), "Pending");
     assert!(world.get(&volume).is_none());
     assert!(
         world
@@ -290,14 +293,14 @@ fn a_claim_on_a_lost_node_gets_an_empty_volume_with_recreate_empty() {
     );
     select_node(&mut world, "n2");
     settle(&mut world);
-    assert_eq!(phase(&world, CLAIM), "Bound");
+    assert_eq!(phase(&world, CLAIM_KEY), "Bound");
     let term =
         &world.get(&volume).unwrap()["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0];
     assert_eq!(term["matchExpressions"][0]["values"], json!(["n2"]));
 }
 
 #[test]
-fn a_volume_keeps_the_size_setting_of_its_class() {
+fn a_volume_has_a_size_limit_only_if_its_class_enforces_sizes() {
     let class = |parameters: Value| {
         json!({
             "provisioner": "rancher.io/local-path",
@@ -307,7 +310,7 @@ fn a_volume_keeps_the_size_setting_of_its_class() {
     };
     for (parameters, expected) in [
         (json!({}), None),
-        (json!({SIZE_POLICY: ENFORCED}), Some(1 << 30)),
+        (json!({SIZE_POLICY: SIZE_ENFORCED}), Some(1 << 30)),
     ] {
         let (world, volume) = world_with_bound_claim(Some(class(parameters)));
         let volume: PersistentVolume = serde_json::from_value(world.get(&volume).unwrap()).unwrap();
@@ -337,14 +340,14 @@ fn a_claim_takes_the_smallest_free_volume_that_fits() {
         claim(json!({"storageClassName": "manual"})),
     );
     settle(&mut world);
-    assert_eq!(world.get(CLAIM).unwrap()["spec"]["volumeName"], "fits");
+    assert_eq!(world.get(CLAIM_KEY).unwrap()["spec"]["volumeName"], "fits");
     assert_eq!(
-        world.get(CLAIM).unwrap()["status"]["capacity"]["storage"],
+        world.get(CLAIM_KEY).unwrap()["status"]["capacity"]["storage"],
         "2Gi"
     );
     assert_eq!(phase(&world, "persistentvolumes//fits"), "Bound");
     assert_eq!(phase(&world, "persistentvolumes//large"), "Available");
-    world.delete(CLAIM, "Background");
+    world.delete(CLAIM_KEY, "Background");
     settle(&mut world);
     assert_eq!(
         phase(&world, "persistentvolumes//fits"),
@@ -370,7 +373,7 @@ fn a_claim_and_a_volume_are_bound_if_either_names_the_other() {
         claim(json!({"storageClassName": "manual"})),
     );
     settle(&mut world);
-    assert_eq!(world.get(CLAIM).unwrap()["spec"]["volumeName"], "mine");
+    assert_eq!(world.get(CLAIM_KEY).unwrap()["spec"]["volumeName"], "mine");
     let spec_with_volume_name = json!({"storageClassName": "manual", "volumeName": "fits"});
     let mut other_claim = claim(spec_with_volume_name);
     other_claim["metadata"]["name"] = json!("other");

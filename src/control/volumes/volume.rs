@@ -1,5 +1,6 @@
-//! [`Volumes`]: keeps a volume's phase up to date, protects a bound volume from deletion, and reclaims a volume after
-//! its claim is deleted.
+//! [`Volumes`]: keeps a PersistentVolume's phase up to date, protects a bound volume from deletion, and reclaims a
+//! volume after its PersistentVolumeClaim is deleted. A volume that Kagero has provisioned is a folder on one node,
+//! which `folder_node` returns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
@@ -32,9 +33,9 @@ impl Controller for Volumes {
             let volumes = volumes.filter(|(_, volume)| predicate(volume));
             volumes.map(|(key, _)| key.clone()).collect()
         };
-        match change.prefix.as_str() {
-            PersistentVolume::PREFIX => vec![change.key.clone()],
-            PersistentVolumeClaim::PREFIX => {
+        match change.kind_prefix.as_str() {
+            PersistentVolume::KIND_PREFIX => vec![change.key.clone()],
+            PersistentVolumeClaim::KIND_PREFIX => {
                 let provisioned_volume_key = ObjectKey::new("", format!("pvc-{}", change.uid));
                 if cache
                     .get::<PersistentVolume>(&provisioned_volume_key)
@@ -53,7 +54,7 @@ impl Controller for Volumes {
                     })
                 })
             }
-            Node::PREFIX if cache.get::<Node>(&change.key).is_none() => {
+            Node::KIND_PREFIX if cache.get::<Node>(&change.key).is_none() => {
                 let is_terminating =
                     |volume: &PersistentVolume| volume.metadata.deletion_timestamp.is_some();
                 keys_where(&|volume| {
@@ -64,8 +65,8 @@ impl Controller for Volumes {
         }
     }
 
-    fn prefix(&self) -> &'static str {
-        PersistentVolume::PREFIX
+    fn kind_prefix(&self) -> &'static str {
+        PersistentVolume::KIND_PREFIX
     }
 
     fn reconcile(
@@ -144,8 +145,8 @@ fn finalize(
     }
 }
 
-/// Applies the volume's reclaim policy after its claim is gone. Returns true if the volume is deleted or has the phase
-/// `Failed`, and false if the volume should stay as `Released`.
+/// Applies the volume's reclaim policy after its claim is gone. Returns true if the policy deletes the volume or sets
+/// its phase to `Failed`. Returns false if the caller should set the phase `Released`.
 fn reclaim(
     key: &ObjectKey,
     volume: &PersistentVolume,

@@ -1,4 +1,4 @@
-//! A small S3 server for tests, with the requests that [`super::Bucket`] sends: conditional PUT, GET, LIST, bulk
+//! A small S3 server for tests. It supports the requests that [`super::Bucket`] sends: conditional PUT, GET, LIST, bulk
 //! DELETE.
 //!
 //! The server checks the access key id of a request, but does not verify the signature.
@@ -56,12 +56,12 @@ impl Server {
         }
     }
 
-    /// The address that it listens on.
+    /// The address that the server listens on.
     pub(super) fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The names of all objects.
+    /// The keys of all objects in the bucket.
     pub(super) fn keys(&self) -> Vec<String> {
         let objects = self.state.objects.lock().expect("the lock is not poisoned");
         objects.keys().cloned().collect()

@@ -40,9 +40,9 @@ const SESSION_SECONDS: &str = "21600";
 const CREDENTIALS_RENEWAL_MARGIN: Duration = Duration::from_secs(240);
 /// EC2's API: its name and version.
 const EC2_API: (&str, &str) = ("ec2", "2016-11-15");
-/// The tag with which EC2 marks the machines of a scale set.
+/// The tag with which EC2 marks the machines of a scale set (an Auto Scaling group).
 const SCALE_SET_TAG: &str = "aws:autoscaling:groupName";
-/// The maximum number of pages that are read from a list. Each page has up to 1,000 machines.
+/// The maximum number of pages that are read from a paginated API response. Each page has up to 1,000 machines.
 const PAGES_MAX: usize = 10;
 
 /// The URLs of the metadata service and the API.
@@ -176,7 +176,7 @@ impl Instance {
     fn power(&self) -> Option<Power> {
         match self.instance_state.name.as_str() {
             "pending" | "running" => Some(Power::On),
-            // The instance may have hibernated, so its processes may resume. `Stopping` covers that case.
+            // The instance may have hibernated, so its processes may resume. `Off` would mean that they have ended.
             "stopped" if self.hibernation_options.configured => Some(Power::Stopping),
             "stopped" => Some(Power::Off),
             "terminated" => None,
@@ -194,9 +194,9 @@ impl Instance {
 pub struct Aws {
     web: Web,
     /// The URL of the metadata service that answered in [`Self::connect`].
-    metadata: String,
+    metadata_url: String,
     /// See [`Urls::api`].
-    api: String,
+    api_url: String,
     identity: Identity,
     clock: Rc<dyn Clock>,
     /// The session token for the metadata service.
@@ -211,13 +211,13 @@ impl Aws {
     /// Creates the client, and reads this machine's identity from the metadata service.
     pub async fn connect(web: Web, urls: Urls, clock: Rc<dyn Clock>) -> Result<Self, CloudError> {
         let mut last_error = CloudError("no address of the metadata service".to_owned());
-        for metadata in urls.metadata {
-            match open_session(&web, &metadata).await {
+        for metadata_url in urls.metadata {
+            match open_session(&web, &metadata_url).await {
                 Ok(session_token) => {
                     let mut aws = Self {
                         web,
-                        metadata,
-                        api: urls.api,
+                        metadata_url,
+                        api_url: urls.api,
                         identity: Identity {
                             instance_id: String::new(),
                             region: String::new(),
@@ -260,11 +260,11 @@ impl Aws {
     /// Reads a path from the metadata service; `None` if it does not exist. Starts a new session if the old one has
     /// expired.
     async fn read_metadata(&self, path: &str) -> Result<Option<web::Answer>, CloudError> {
-        let url = format!("{}/latest/{path}", self.metadata);
+        let url = format!("{}/latest/{path}", self.metadata_url);
         let token = self.session_token.borrow().clone();
         let mut answer = self.read_with_session(&url, &token).await?;
         if answer.status == StatusCode::UNAUTHORIZED {
-            let new_token = open_session(&self.web, &self.metadata).await?;
+            let new_token = open_session(&self.web, &self.metadata_url).await?;
             answer = self.read_with_session(&url, &new_token).await?;
             *self.session_token.borrow_mut() = new_token;
         }
@@ -289,7 +289,7 @@ impl Aws {
     /// The credentials of the machine's role.
     async fn credentials(&self) -> Result<Rc<RoleCredentials>, CloudError> {
         const ROLES_PATH: &str = "meta-data/iam/security-credentials/";
-        let now = self.clock.wall();
+        let now = self.clock.wall_time();
         let cached = self.credentials.borrow().clone();
         let is_fresh = |credentials: &Rc<RoleCredentials>| {
             let time_left = credentials.expiration.duration_since(now);
@@ -300,9 +300,9 @@ impl Aws {
             return Ok(credentials);
         }
         let no_role = || CloudError("this machine has no role (instance profile)".to_owned());
-        let names = self.read_metadata(ROLES_PATH).await?.ok_or_else(no_role)?;
-        let name = names.body.lines().next().ok_or_else(no_role)?;
-        let credentials = self.read_metadata(&format!("{ROLES_PATH}{name}")).await?;
+        let role_names = self.read_metadata(ROLES_PATH).await?.ok_or_else(no_role)?;
+        let role = role_names.body.lines().next().ok_or_else(no_role)?;
+        let credentials = self.read_metadata(&format!("{ROLES_PATH}{role}")).await?;
         let credentials: Rc<RoleCredentials> = Rc::new(credentials.ok_or_else(no_role)?.json()?);
         *self.credentials.borrow_mut() = Some(credentials.clone());
         Ok(credentials)
@@ -320,8 +320,8 @@ impl Aws {
         let body = url::form_urlencoded::Serializer::new(String::new())
             .extend_pairs(parameters)
             .finish();
-        let form = "application/x-www-form-urlencoded; charset=utf-8";
-        let headers = [("content-type", form)];
+        let content_type = "application/x-www-form-urlencoded; charset=utf-8";
+        let headers = [("content-type", content_type)];
         self.post(service, &self.identity.region, &headers, body)
             .await
     }
@@ -337,11 +337,11 @@ impl Aws {
     ) -> Result<web::Answer, CloudError> {
         let credentials = self.credentials().await?;
         let to_cloud_error = |error: &dyn std::fmt::Display| CloudError(error.to_string());
-        let url = if self.api.is_empty() {
+        let url = if self.api_url.is_empty() {
             let china_suffix = if region.starts_with("cn-") { ".cn" } else { "" };
             format!("https://{service}.{region}.amazonaws.com{china_suffix}/")
         } else {
-            format!("{}/", self.api)
+            format!("{}/", self.api_url)
         };
         let mut signed_request = HttpRequest::new(body.clone().into());
         *signed_request.method_mut() = reqwest::Method::POST;
@@ -396,10 +396,10 @@ impl Aws {
     }
 }
 
-/// Begins a session with the metadata service.
-async fn open_session(web: &Web, metadata: &str) -> Result<String, CloudError> {
+/// Begins a session with the metadata service. Returns the session token.
+async fn open_session(web: &Web, metadata_url: &str) -> Result<String, CloudError> {
     let request = web
-        .put(&format!("{metadata}/latest/api/token"))
+        .put(&format!("{metadata_url}/latest/api/token"))
         .header("X-aws-ec2-metadata-token-ttl-seconds", SESSION_SECONDS);
     Ok(web
         .send(request, METADATA_TIMEOUT)
@@ -421,8 +421,8 @@ fn parse_error(answer: &web::Answer) -> ApiError {
 }
 
 /// Extracts the EC2 instance id from a machine id; `None` for a machine of another cloud.
-fn instance_id(machine: &str) -> Option<&str> {
-    let (_, instance) = machine.strip_prefix(ID_PREFIX)?.split_once('/')?;
+fn instance_id(machine_id: &str) -> Option<&str> {
+    let (_, instance) = machine_id.strip_prefix(ID_PREFIX)?.split_once('/')?;
     Some(instance)
 }
 
@@ -450,7 +450,7 @@ impl Cloud for Aws {
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
         if let Some(action) = self.read_metadata("meta-data/spot/instance-action").await? {
             let SpotInterruption { time } = action.json()?;
-            let time_left = time.duration_since(self.clock.wall());
+            let time_left = time.duration_since(self.clock.wall_time());
             let within = Duration::try_from(time_left).unwrap_or_default();
             return Ok(Some(Notice::Termination { within }));
         }
@@ -493,16 +493,17 @@ impl Cloud for Aws {
             })
         });
         let mut machines: Vec<_> = machines.collect();
+        // A placeholder stands for a machine that a scale set has not created yet.
         let placeholders = self.placeholders(&machines).await?;
         machines.extend(placeholders);
         Ok(Some(machines))
     }
 
     async fn start(&self, machine: &Machine) -> Result<StartAnswer, CloudError> {
-        if let Some(set) = machine.set_to_grow() {
+        if let Some(set) = machine.scale_set_to_grow() {
             return self.grow(set).await;
         }
-        if let Some(set) = machine.set_to_retry() {
+        if let Some(set) = machine.scale_set_to_retry() {
             return self.last_launch_result(set).await;
         }
         let id = instance_id(&machine.id).unwrap_or_default();
@@ -519,7 +520,7 @@ impl Cloud for Aws {
                 Ok(StartAnswer::NoCapacity(text))
             }
             // Only EC2 itself can restart an instance that it has interrupted.
-            "IncorrectSpotRequestState" => Ok(StartAnswer::ByCloud(text)),
+            "IncorrectSpotRequestState" => Ok(StartAnswer::StartsLater(text)),
             _ => Err(answer.to_error()),
         }
     }

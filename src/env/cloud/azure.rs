@@ -31,14 +31,14 @@ const EVENTS_PATH: &str = "/metadata/scheduledevents?api-version=2020-07-01";
 const IDENTITY_PATH: &str = "/metadata/instance/compute?api-version=2021-02-01";
 const TOKEN_PATH: &str = "/metadata/identity/oauth2/token?api-version=2018-02-01";
 const API_VERSION: &str = "api-version=2022-03-01";
-/// The first request enables Scheduled Events, which may take two minutes.
+/// Timeout for the first request for Scheduled Events. That request enables the service, which may take two minutes.
 const FIRST_EVENTS_TIMEOUT: Duration = Duration::from_secs(130);
 /// A token is renewed this long before it expires.
 const TOKEN_RENEWAL_MARGIN: Duration = Duration::from_secs(300);
 /// How long to wait for the result of a start. Azure reports a lack of capacity within seconds.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// The maximum number of pages that are read from a list. Each page has several hundred machines.
+/// The maximum number of pages that are read from a paginated response. A page has several hundred machines.
 const PAGES_MAX: usize = 20;
 /// Error codes with which Azure refuses a start for lack of capacity.
 const NO_CAPACITY_CODES: [&str; 5] = [
@@ -147,7 +147,7 @@ impl Resource {
         self.tags.as_ref()?.get(POOL_TAG)?.as_str()
     }
 
-    /// Converts a listed scale set. `machines` are all existing machines.
+    /// Converts this resource, which must be a scale set. `machines` are all existing machines.
     fn to_scale_set(&self, machines: &[Machine]) -> ScaleSet {
         let members = machines
             .iter()
@@ -233,7 +233,7 @@ impl Azure {
     }
 
     async fn token(&self) -> Result<String, CloudError> {
-        let now = self.clock.wall();
+        let now = self.clock.wall_time();
         let cached = self.token.borrow().clone();
         if let Some((token, _)) = cached.filter(|(_, renew_at)| now < *renew_at) {
             return Ok(token);
@@ -260,7 +260,7 @@ impl Azure {
         answer?.json()
     }
 
-    /// The domain of the vaults in this machine's Azure cloud, and a token for them.
+    /// Returns the domain of Key Vault in this machine's Azure cloud, and an access token for Key Vault.
     pub(super) async fn vault_access(&self) -> Result<(&'static str, String), CloudError> {
         let domain = match self.identity.az_environment.as_str() {
             "AzureChinaCloud" => "vault.azure.cn",
@@ -340,16 +340,16 @@ impl Azure {
 
     /// Waits for the result of a start. Azure accepts the request first, and checks for capacity later.
     async fn wait_for_start(&self, answer: &web::Answer) -> Result<StartAnswer, CloudError> {
-        let operation = answer.headers.get("azure-asyncoperation");
-        let operation = operation.and_then(|operation| operation.to_str().ok());
+        let operation_url = answer.headers.get("azure-asyncoperation");
+        let operation_url = operation_url.and_then(|url| url.to_str().ok());
         // The token must not be sent to any other host than the API.
-        let operation = operation.filter(|operation| operation.starts_with(&self.urls.api));
-        let Some(operation) = operation else {
+        let operation_url = operation_url.filter(|url| url.starts_with(&self.urls.api));
+        let Some(operation_url) = operation_url else {
             return start_result(answer);
         };
         let started_at = Instant::now();
         while started_at.elapsed() < START_TIMEOUT {
-            let response = self.call_api(self.web.get(operation)).await?;
+            let response = self.call_api(self.web.get(operation_url)).await?;
             let state: Value = response.ok_or_error()?.json()?;
             match state["status"].as_str() {
                 Some("InProgress") => sleep(START_POLL_INTERVAL).await,
@@ -362,7 +362,7 @@ impl Azure {
     }
 }
 
-/// The machine id for a resource id. It is normalised, because Azure varies the case of the resource group's name.
+/// Converts a resource id to a machine id. The resource group's name is made lowercase, because Azure varies its case.
 pub(super) fn to_machine_id(resource: &str) -> String {
     const GROUP_INDEX: usize = 4; // /subscriptions/…/resourceGroups/NAME/…
     let mut parts: Vec<_> = resource.split('/').map(str::to_owned).collect();
@@ -433,7 +433,7 @@ impl Cloud for Azure {
         if !registries::is_azure_registry(host) {
             return Ok(None);
         }
-        // Use a token for registries only, because the usual token could also start and stop machines.
+        // Use a token for registries only, because the API token could also start and stop machines.
         let base = &self.urls.metadata;
         let url = format!("{base}{TOKEN_PATH}&resource=https://containerregistry.azure.net");
         let request = with_metadata_header(self.web.get(&url));
@@ -458,11 +458,11 @@ impl Cloud for Azure {
         let answer = self.web.send(request, timeout).await?;
         let events: Events = answer.ok_or_error()?.json()?;
         self.has_read_events.set(true);
-        let now = self.clock.wall();
+        let now = self.clock.wall_time();
         // All machines of a placement group receive each other's events.
-        let is_own = |name: &String| name.eq_ignore_ascii_case(&self.identity.name);
+        let is_this_machine = |name: &String| name.eq_ignore_ascii_case(&self.identity.name);
         let own_events = events.events.iter();
-        let own_events = own_events.filter(|event| event.resources.iter().any(is_own));
+        let own_events = own_events.filter(|event| event.resources.iter().any(is_this_machine));
         let notices: Vec<_> = own_events
             .filter_map(|event| Some((event, event.notice(now)?)))
             .collect();
@@ -485,8 +485,8 @@ impl Cloud for Azure {
         if events.is_empty() {
             return Ok(());
         }
-        let starts = events.iter().map(|id| json!({ "EventId": id }));
-        let body = json!({ "StartRequests": starts.collect::<Vec<_>>() });
+        let start_requests = events.iter().map(|id| json!({ "EventId": id }));
+        let body = json!({ "StartRequests": start_requests.collect::<Vec<_>>() });
         let url = format!("{}{EVENTS_PATH}", self.urls.metadata);
         let request = with_metadata_header(self.web.post(&url)).body(body.to_string());
         let answer = self.web.send(request, METADATA_TIMEOUT).await?;
@@ -529,7 +529,7 @@ impl Cloud for Azure {
                 "this machine's identity may not list the machines of {resource_group_name}"
             ))
         };
-        let mut members = Vec::new(); // (pool, id of the scale set, machine)
+        let mut pool_members = Vec::new(); // (pool, id of the scale set, machine)
         for machine in machines.await?.ok_or_else(forbidden)? {
             // A machine does not inherit its scale set's tag, so the set's tag is used as a fallback.
             // `to_machine_id` normalises the ids of scale sets too, so that they can be compared.
@@ -537,18 +537,18 @@ impl Cloud for Azure {
             let is_same_set = |set: &&Resource| set_id == Some(to_machine_id(&set.id));
             let set = sets.iter().find(is_same_set);
             let pool = machine.pool().or_else(|| set?.pool()).map(str::to_owned);
-            members.extend(pool.map(|pool| (pool, set.map(|set| set.id.clone()), machine)));
+            pool_members.extend(pool.map(|pool| (pool, set.map(|set| set.id.clone()), machine)));
         }
         for set in &sets {
             let pool = set.pool().unwrap_or_default();
-            // The list above has only the machines of flexible sets. Other sets have their own lists.
+            // The machine list above omits the machines of sets that are not in `Flexible` mode, so list them here.
             if set.properties["orchestrationMode"] != "Flexible" {
                 let url = format!("{}{}/virtualMachines?{API_VERSION}", self.urls.api, set.id);
                 let machines = self.list(url).await?.into_iter().flatten();
-                members.extend(machines.map(|vm| (pool.to_owned(), Some(set.id.clone()), vm)));
+                pool_members.extend(machines.map(|vm| (pool.to_owned(), Some(set.id.clone()), vm)));
             }
         }
-        let machines = members.into_iter().map(async |(pool, set, machine)| {
+        let machines = pool_members.into_iter().map(async |(pool, set, machine)| {
             let id = to_machine_id(&machine.id);
             let size = machine.properties["hardwareProfile"]["vmSize"].as_str();
             let size = size.or_else(|| machine.sku["name"].as_str());
@@ -574,11 +574,11 @@ impl Cloud for Azure {
     }
 
     async fn start(&self, machine: &Machine) -> Result<StartAnswer, CloudError> {
-        if let Some(set) = machine.set_to_grow() {
+        if let Some(set) = machine.scale_set_to_grow() {
             return start_result(&self.resize(set, 1).await?);
         }
-        if let Some(set) = machine.set_to_retry() {
-            // Setting the same size again makes Azure retry, and the outcome shows why the machine is missing.
+        if let Some(set) = machine.scale_set_to_retry() {
+            // The set has not created the ordered machine. Setting the same size makes Azure retry and report why.
             return self.wait_for_start(&self.resize(set, 0).await?).await;
         }
         let url = self.resource_url(&machine.id, "start");

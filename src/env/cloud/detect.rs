@@ -16,7 +16,7 @@ use super::gcp::{self, Gcp};
 use super::{Cloud, CloudError, Web};
 use crate::env::clock::Clock;
 
-/// Where the kernel shows the firmware's tables.
+/// The folder in which the kernel shows the firmware's DMI tables.
 pub const DMI_PATH: &str = "/sys/class/dmi/id";
 /// How long to retry the metadata service, which may be unavailable just after the machine has started.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -69,7 +69,7 @@ pub async fn connect(
     }
 }
 
-/// Connects to a cloud, and uses the given HTTP client for all requests.
+/// Like [`connect`], but tries only once, and sends all requests through the HTTP client `web`.
 pub async fn connect_with(
     web: Web,
     provider: Provider,

@@ -24,17 +24,17 @@ use super::{
 
 /// The prefix of a machine's id in Kubernetes' `spec.providerID`. The full id is `gce://PROJECT/ZONE/NAME`.
 const ID_PREFIX: &str = "gce://";
-/// The minimum time between a preemption notice and the termination. Machines with a `preemptionNoticeDuration` get
-/// 120 s, but the metadata server does not report that setting.
+/// The minimum time between a preemption notice and the termination. The setting `preemptionNoticeDuration` raises this
+/// time to 120 s, but the metadata server does not report that setting, so the minimum is always assumed.
 const PREEMPTION_NOTICE: Duration = Duration::from_secs(30);
 /// A token is renewed this long before it expires. The metadata server renews its own cached token just as early.
 const TOKEN_RENEWAL_MARGIN: Duration = Duration::from_secs(240);
 /// How long to wait for the result of a start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// The maximum number of pages that are read from a list. Each page has up to 500 machines.
+/// The maximum number of pages that are read from a paginated response. Each page has up to 500 machines.
 const PAGES_MAX: usize = 20;
-/// The name of the collection of scale sets in Google's API.
+/// The API's name for the collection of managed instance groups. Kagero calls such a group a scale set.
 const GROUPS_COLLECTION: &str = "instanceGroupManagers";
 /// Error codes with which Google refuses a start for lack of capacity.
 const NO_CAPACITY_CODES: [&str; 3] = [
@@ -215,9 +215,9 @@ impl Gcp {
         Ok(answer)
     }
 
-    /// The API's address of a machine; `None` for a machine of another cloud.
-    fn resource_url(&self, machine: &str) -> Option<String> {
-        let mut parts = machine.strip_prefix(ID_PREFIX)?.splitn(3, '/');
+    /// A machine's URL in the API; `None` for a machine of another cloud.
+    fn machine_url(&self, machine_id: &str) -> Option<String> {
+        let mut parts = machine_id.strip_prefix(ID_PREFIX)?.splitn(3, '/');
         let (project, zone, name) = (parts.next()?, parts.next()?, parts.next()?);
         let api = &self.urls.api;
         Some(format!(
@@ -232,20 +232,20 @@ impl Gcp {
             "{api}/compute/v1/projects/{project}/aggregated/{collection}?maxResults=500{query}"
         );
         let mut zones = Vec::new();
-        let mut next: Option<String> = None;
+        let mut page_token: Option<String> = None;
         for _ in 0..PAGES_MAX {
-            let token = next.take();
+            let token = page_token.take();
             let page_query = token.map_or_else(String::new, |token| format!("&pageToken={token}"));
             let answer = self
                 .call_api(self.web.get(&format!("{url}{page_query}")))
                 .await?;
             if answer.status == StatusCode::FORBIDDEN && collection == GROUPS_COLLECTION {
-                break; // not an error: the account may be limited to machines outside scale sets
+                break; // not an error: a cluster without scale sets does not need this permission
             }
             let page: Page = answer.ok_or_error()?.json()?;
             zones.extend(page.items.into_values());
-            next = page.next_page_token;
-            if next.is_none() {
+            page_token = page.next_page_token;
+            if page_token.is_none() {
                 break;
             }
         }
@@ -267,10 +267,10 @@ impl Gcp {
                 last_segment(&group.zone),
                 group.name
             );
-            let members = machines
+            let machines_in_set = machines
                 .iter()
                 .filter(|machine| machine.set.as_ref() == Some(&id));
-            let first = members.clone().next();
+            let first = machines_in_set.clone().next();
             // Take the pool from the set's first machine. For an empty set, take the pool from `allInstancesConfig`.
             let label = group.all_instances_config["properties"]["labels"][POOL_TAG].as_str();
             let pool = first.map(|machine| &*machine.pool).or(label)?;
@@ -278,7 +278,7 @@ impl Gcp {
                 pool: pool.to_owned(),
                 size: first.map_or_else(String::new, |machine| machine.size.clone()),
                 name: group.name,
-                current: members.count(),
+                current: machines_in_set.count(),
                 desired: group.target_size,
                 max: usize::MAX,
                 id,
@@ -287,8 +287,8 @@ impl Gcp {
         Ok(sets.flat_map(ScaleSet::placeholders).collect())
     }
 
-    /// The API's address of a scale set.
-    fn group_url(&self, set: &str) -> String {
+    /// A scale set's URL in the API.
+    fn scale_set_url(&self, set: &str) -> String {
         let (api, project) = (&self.urls.api, &self.project);
         format!("{api}/compute/v1/projects/{project}/zones/{set}")
     }
@@ -296,7 +296,7 @@ impl Gcp {
     /// Increases a scale set's size by one.
     async fn grow(&self, set: &str) -> Result<StartAnswer, CloudError> {
         let _guard = self.resize_lock.lock().await;
-        let url = self.group_url(set);
+        let url = self.scale_set_url(set);
         let group: Group = self
             .call_api(self.web.get(&url))
             .await?
@@ -310,9 +310,9 @@ impl Gcp {
             .map(|_| StartAnswer::Yes)
     }
 
-    /// Why a scale set has not created its next machine, if there was an error. The set retries automatically.
+    /// The result of a scale set's last attempt to create a machine. The set retries automatically.
     async fn last_launch_result(&self, set: &str) -> Result<StartAnswer, CloudError> {
-        let url = format!("{}/listManagedInstances", self.group_url(set));
+        let url = format!("{}/listManagedInstances", self.scale_set_url(set));
         let answer = self.call_api(self.web.post(&url).body("")).await?;
         let list: Value = answer.ok_or_error()?.json()?;
         let machines = list["managedInstances"].as_array().into_iter().flatten();
@@ -331,9 +331,9 @@ impl Gcp {
         machine: &Machine,
         verb: &str,
     ) -> Result<web::Answer, CloudError> {
-        let resource = self.resource_url(&machine.id);
-        let resource = resource.ok_or_else(|| CloudError("a machine of another cloud".into()))?;
-        let request = self.web.post(&format!("{resource}/{verb}")).body("");
+        let url = self.machine_url(&machine.id);
+        let url = url.ok_or_else(|| CloudError("a machine of another cloud".into()))?;
+        let request = self.web.post(&format!("{url}/{verb}")).body("");
         self.call_api(request).await
     }
 }
@@ -396,7 +396,7 @@ impl Cloud for Gcp {
         let maintenance =
             read_metadata(&self.web, &self.urls, "instance/maintenance-event").await?;
         Ok(match maintenance.as_str() {
-            // Most machines get this warning an hour before the maintenance, but the response contains no time.
+            // Not a `Termination`, because the response gives no time. Most machines are warned an hour in advance.
             "TERMINATE_ON_HOST_MAINTENANCE" | "MIGRATE_ON_HOST_MAINTENANCE" => Some(Notice::AtRisk),
             _ => None,
         })
@@ -407,10 +407,10 @@ impl Cloud for Gcp {
         machine_id: &str,
         _: &str,
     ) -> Result<InstanceStatus, CloudError> {
-        let Some(resource) = self.resource_url(machine_id) else {
+        let Some(url) = self.machine_url(machine_id) else {
             return Ok(InstanceStatus::Unknown);
         };
-        let answer = self.call_api(self.web.get(&resource)).await?;
+        let answer = self.call_api(self.web.get(&url)).await?;
         if answer.status == StatusCode::NOT_FOUND {
             return Ok(InstanceStatus::of(None));
         }
@@ -441,10 +441,10 @@ impl Cloud for Gcp {
     }
 
     async fn start(&self, machine: &Machine) -> Result<StartAnswer, CloudError> {
-        if let Some(set) = machine.set_to_grow() {
+        if let Some(set) = machine.scale_set_to_grow() {
             return self.grow(set).await;
         }
-        if let Some(set) = machine.set_to_retry() {
+        if let Some(set) = machine.scale_set_to_retry() {
             return self.last_launch_result(set).await;
         }
         let answer = self.instance_action(machine, "start").await?;
@@ -459,7 +459,7 @@ impl Cloud for Gcp {
             sleep(delay).await;
             delay = START_POLL_INTERVAL;
             let link = operation["selfLink"].as_str().unwrap_or_default();
-            // Google's links use either of two host names, so take only the path from the link.
+            // The link's host may differ from `self.urls.api`, so take only the path from the link.
             let path = link.split_once("/compute/v1/").map(|(_, path)| path);
             let Some(path) = path else { break };
             let url = format!("{}/compute/v1/{path}", self.urls.api);
@@ -479,7 +479,7 @@ impl Cloud for Gcp {
         if let Some(set) = &machine.set {
             let (zone, _) = set.split_once('/').unwrap_or_default();
             let instance = format!("zones/{zone}/instances/{}", machine.name);
-            let url = format!("{}/deleteInstances", self.group_url(set));
+            let url = format!("{}/deleteInstances", self.scale_set_url(set));
             let body = json!({ "instances": [instance] }).to_string();
             let delete = self
                 .web

@@ -1,6 +1,7 @@
 //! Recognises the clouds' own image registries, and builds a pull secret for them from the machine's identity.
 //!
-//! A pod's author chooses the registry, so credentials are only sent to hosts that the cloud itself runs.
+//! A pod's author can name any registry, including a malicious one. So credentials are only sent to hosts that the
+//! cloud itself runs.
 
 use kagero_images::Reference;
 use serde_json::json;
@@ -41,7 +42,8 @@ pub(super) fn ecr_region(host: &str) -> Option<&str> {
         .unwrap_or(host)
         .strip_suffix(".amazonaws.com")?
         .split_once(".dkr.ecr.")?;
-    // Accept only region names such as `eu-west-1`. Any AWS customer can create hosts under names like `s3-eu-west-1`.
+    // Accept only region names such as `eu-west-1`, because any AWS customer can create a host that ends in
+    // `.s3-eu-west-1.amazonaws.com`.
     let (region_prefix, _) = region.split_once('-')?;
     let is_valid_prefix = region_prefix.len() == 2
         && region_prefix

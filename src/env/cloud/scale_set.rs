@@ -2,12 +2,13 @@
 //! calls it an Auto Scaling group, and Google a managed instance group.
 //!
 //! Kagero only chooses how many machines the set has. A machine that the set could still create is listed as a
-//! placeholder, and "starting" a placeholder grows the set. So the same code can grow a pool of single machines or a
-//! pool of scale sets.
+//! placeholder, and "starting" a placeholder grows the set. So the caller can add capacity in the same way, whether a
+//! pool (a named group of machines) consists of single machines or of scale sets.
 
 use super::{Machine, Power};
 
-/// The maximum number of placeholders beyond the desired size. This limits how much a set grows between two listings.
+/// The maximum number of placeholders beyond a set's desired size. This limits how much the set can grow before the
+/// machines are listed again.
 const PLACEHOLDERS_MAX: usize = 20;
 
 /// A scale set of a pool.
@@ -38,6 +39,7 @@ impl ScaleSet {
             name: format!("{} (number {number})", self.name),
             pool: self.pool.clone(),
             size: self.size.clone(),
+            // The set is already trying to create the machines up to its desired size.
             power: if number <= self.desired {
                 Power::Awaited
             } else {

@@ -1,7 +1,7 @@
 //! Detects that this machine's operating system is shutting down, or that a shutdown is scheduled (`shutdown +5`).
 //!
-//! Providers without termination notices press the machine's virtual power button (ACPI). systemd then stops all
-//! services. Each service gets the stop timeout from its unit file.
+//! Some cloud providers send no notice before they terminate a machine. They only press its virtual power button
+//! (ACPI). systemd then stops all services. Each service gets the stop timeout from its unit file.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -16,12 +16,12 @@ use tokio::time::timeout;
 use super::{Cloud, CloudError, InstanceStatus, Machine, Notice, RegistryLogin, StartAnswer};
 use crate::env::clock::Clock;
 
-/// Where systemd writes a shutdown that is planned for later.
+/// The file in which systemd announces a scheduled shutdown.
 pub const SCHEDULE_PATH: &str = "/run/systemd/shutdown/scheduled";
 /// Timeout for systemd's answer. The timeout is short, because this process may have little time left to stop.
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether this machine is shutting down now. `systemctl` is the name or path of that program.
+/// Whether this machine is shutting down now. The argument is the name or path of the program `systemctl`.
 pub async fn is_shutting_down(systemctl: &str) -> bool {
     let output = Command::new(systemctl)
         .arg("is-system-running")
@@ -58,7 +58,7 @@ impl WithShutdownNotices {
         let text = std::fs::read_to_string(&self.schedule_path).ok()?;
         let micros = text.lines().find_map(|line| line.strip_prefix("USEC="))?;
         let shutdown_time = Timestamp::from_microsecond(micros.parse().ok()?).ok()?;
-        let time_left = shutdown_time.duration_since(self.clock.wall());
+        let time_left = shutdown_time.duration_since(self.clock.wall_time());
         Some(Duration::try_from(time_left).unwrap_or_default())
     }
 }
@@ -121,7 +121,7 @@ mod tests {
         let clock = Rc::new(SystemClock::new());
         let cloud = WithShutdownNotices::new(Rc::new(NoCloud), clock.clone(), &file);
         assert_eq!(cloud.notice().await, Ok(None));
-        let shutdown_time = clock.wall() + Duration::from_secs(300);
+        let shutdown_time = clock.wall_time() + Duration::from_secs(300);
         let text = format!(
             "USEC={}\nWARN_WALL=1\nMODE=poweroff\n",
             shutdown_time.as_microsecond()
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_restart_of_the_service_is_not_a_shutdown() {
+    async fn only_the_systemd_state_stopping_means_a_shutdown() {
         let folder = tempfile::tempdir().unwrap();
         for (state, expected) in [("stopping", true), ("running", false), ("degraded", false)] {
             // Use a new file each time, because a program cannot be started while it is being written.

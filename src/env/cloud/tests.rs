@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use fake_clouds::azure::{GROUP, event};
+use fake_clouds::azure::{RESOURCE_GROUP, event};
 use fake_clouds::server::Server;
 use fake_clouds::{Power as FakePower, State};
 use jiff::Timestamp;
@@ -57,11 +57,11 @@ fn seconds_left(notice: Option<Notice>) -> u64 {
 
 /// The time `seconds` from now.
 fn in_seconds(seconds: u64) -> Timestamp {
-    SystemClock::new().wall() + Duration::from_secs(seconds)
+    SystemClock::new().wall_time() + Duration::from_secs(seconds)
 }
 
 #[actix::test]
-async fn azure_reports_only_this_machines_events_and_acknowledges_them() {
+async fn azure_reports_and_acknowledges_only_events_for_this_machine() {
     let fake = Server::start();
     // The client runs on the machine `n1`. Azure answers the first request for events slowly.
     fake.state().next_events_delay = Some(Duration::from_millis(300));
@@ -116,7 +116,8 @@ async fn aws_reports_notices_even_after_its_metadata_session_has_expired() {
     assert_eq!(cloud.notice().await, Ok(None));
     // Make the metadata session expire.
     fake.state().token += 1;
-    fake.state().rebalance = Some(r#"{"noticeTime": "2026-11-05T08:22:00Z"}"#.to_owned());
+    fake.state().rebalance_recommendation =
+        Some(r#"{"noticeTime": "2026-11-05T08:22:00Z"}"#.to_owned());
     assert_eq!(cloud.notice().await, Ok(Some(Notice::AtRisk)));
     fake.state().terminations = [("n1".to_owned(), in_seconds(120))].into();
     let seconds = seconds_left(cloud.notice().await.unwrap());
@@ -129,7 +130,7 @@ async fn a_google_preemption_counts_down_thirty_seconds_from_the_first_notice() 
     let cloud = gcp(&fake).await;
     assert_eq!(cloud.machine_id(), "gce://p/europe-west1-b/n1");
     assert_eq!(cloud.notice().await, Ok(None));
-    fake.state().maintenance = Some("MIGRATE_ON_HOST_MAINTENANCE");
+    fake.state().maintenance_event = Some("MIGRATE_ON_HOST_MAINTENANCE");
     assert_eq!(cloud.notice().await, Ok(Some(Notice::AtRisk)));
     fake.state().terminations = [("n1".to_owned(), in_seconds(30))].into();
     let first = cloud.notice().await.unwrap();
@@ -164,7 +165,7 @@ async fn a_failing_metadata_service_is_an_error_and_not_a_notice() {
 async fn clouds(fake: &Server) -> Vec<(Rc<dyn Cloud>, fn(&str) -> String)> {
     vec![
         (Rc::new(azure(fake).await), |name| {
-            format!("azure://{GROUP}/providers/Microsoft.Compute/virtualMachines/{name}")
+            format!("azure://{RESOURCE_GROUP}/providers/Microsoft.Compute/virtualMachines/{name}")
         }),
         (Rc::new(aws(fake).await), |name| {
             format!("aws:///eu-west-1a/i-{name}")
@@ -176,7 +177,7 @@ async fn clouds(fake: &Server) -> Vec<(Rc<dyn Cloud>, fn(&str) -> String)> {
 }
 
 #[actix::test]
-async fn only_a_machine_that_is_off_or_deleted_is_proven_dead() {
+async fn only_a_machine_that_is_off_or_deleted_counts_as_dead() {
     let fake = Server::start();
     for (cloud, id_of) in clouds(&fake).await {
         for (power, expected) in [
@@ -193,8 +194,8 @@ async fn only_a_machine_that_is_off_or_deleted_is_proven_dead() {
         // Revoke the API token. The first request may fail, and the next request uses a new token.
         fake.state().token += 1;
         let _ = cloud.instance_status(&id_of("n2"), "boot").await;
-        let again = cloud.instance_status(&id_of("n2"), "boot").await;
-        assert_eq!(again, Ok(InstanceStatus::Stopped));
+        let retried = cloud.instance_status(&id_of("n2"), "boot").await;
+        assert_eq!(retried, Ok(InstanceStatus::Stopped));
         for foreign_id in [
             "4c4c4544",
             "aws:///us-east-1a/i-n3",
@@ -207,7 +208,7 @@ async fn only_a_machine_that_is_off_or_deleted_is_proven_dead() {
 }
 
 #[actix::test]
-async fn machines_of_pools_are_started_and_stopped() {
+async fn machines_with_a_pool_tag_can_be_listed_started_and_stopped() {
     let fake = Server::start();
     for (cloud, id_of) in clouds(&fake).await {
         let machines = [
@@ -227,13 +228,13 @@ async fn machines_of_pools_are_started_and_stopped() {
         ];
         assert_eq!(found, expected);
         assert!(!listed[0].size.is_empty() && !listed[0].size.contains('/'));
-        fake.state().is_full = true;
+        fake.state().has_no_capacity = true;
         let result = cloud.start(&listed[1]).await;
         assert!(
             matches!(result, Ok(StartAnswer::NoCapacity(_))),
             "{result:?}"
         );
-        fake.state().is_full = false;
+        fake.state().has_no_capacity = false;
         assert_eq!(cloud.start(&listed[1]).await, Ok(StartAnswer::Yes));
         assert_eq!(fake.state().machines["n2"].1, FakePower::On);
         cloud.stop(&listed[1]).await.unwrap();
@@ -246,17 +247,20 @@ async fn starting_an_interrupted_spot_instance_is_left_to_ec2() {
     let fake = Server::start();
     let cloud = aws(&fake).await;
     fake.state().machines = [("n2".to_owned(), (Some("main"), FakePower::Off))].into();
-    fake.state().only_cloud_starts = true;
+    fake.state().refuses_spot_restarts = true;
     let machine = cloud.machines().await.unwrap().unwrap().remove(0);
     let result = cloud.start(&machine).await;
-    assert!(matches!(result, Ok(StartAnswer::ByCloud(_))), "{result:?}");
+    assert!(
+        matches!(result, Ok(StartAnswer::StartsLater(_))),
+        "{result:?}"
+    );
 }
 
 #[actix::test]
 async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
     let fake = Server::start();
     for (cloud, _) in clouds(&fake).await {
-        let list = async || {
+        let list_set = async || {
             let machines = cloud.machines().await.unwrap().unwrap();
             let in_set = machines
                 .into_iter()
@@ -269,35 +273,37 @@ async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
         };
         fake.state().machines = [("n1".to_owned(), (Some("main"), FakePower::On))].into();
         fake.state().scale_set_size = Some(0);
-        let empty_set = list().await;
+        // An empty set lists only placeholders. Starting a placeholder orders a machine, which is then `Awaited`.
+        let placeholders = list_set().await;
         assert!(
-            empty_set
+            placeholders
                 .iter()
                 .all(|machine| machine.power == Power::Placeholder)
         );
-        assert!(empty_set.len() >= 5, "{empty_set:?}");
-        let (first, second) = tokio::join!(cloud.start(&empty_set[0]), cloud.start(&empty_set[1]));
+        assert!(placeholders.len() >= 5, "{placeholders:?}");
+        let (first, second) =
+            tokio::join!(cloud.start(&placeholders[0]), cloud.start(&placeholders[1]));
         assert_eq!(
             (first, second),
             (Ok(StartAnswer::Yes), Ok(StartAnswer::Yes))
         );
         assert_eq!(fake.state().scale_set_size, Some(2));
-        assert_eq!(count(&list().await, Power::Awaited), 2);
+        assert_eq!(count(&list_set().await, Power::Awaited), 2);
         for name in ["batch-0", "batch-1"] {
             let running = (Some("batch"), FakePower::On);
             fake.state().machines.insert(name.to_owned(), running);
         }
-        let full_set = list().await;
-        let counts = [Power::On, Power::Awaited].map(|power| count(&full_set, power));
-        assert_eq!(counts, [2, 0], "{full_set:?}");
-        assert!(!full_set[0].size.is_empty(), "{full_set:?}");
-        cloud.stop(&full_set[0]).await.unwrap();
-        let remaining = list().await;
-        let counts = [Power::On, Power::Awaited].map(|power| count(&remaining, power));
+        let after_creation = list_set().await;
+        let counts = [Power::On, Power::Awaited].map(|power| count(&after_creation, power));
+        assert_eq!(counts, [2, 0], "{after_creation:?}");
+        assert!(!after_creation[0].size.is_empty(), "{after_creation:?}");
+        cloud.stop(&after_creation[0]).await.unwrap();
+        let after_stop = list_set().await;
+        let counts = [Power::On, Power::Awaited].map(|power| count(&after_stop, power));
         assert_eq!(
             counts,
             [1, 0],
-            "the machine should not be replaced: {remaining:?}"
+            "the machine should not be replaced: {after_stop:?}"
         );
     }
 }
@@ -307,7 +313,7 @@ async fn a_scale_set_that_cannot_grow_says_why() {
     let fake = Server::start();
     for (cloud, _) in clouds(&fake).await {
         fake.state().machines = [("n1".to_owned(), (Some("main"), FakePower::On))].into();
-        (fake.state().scale_set_size, fake.state().is_full) = (Some(0), true);
+        (fake.state().scale_set_size, fake.state().has_no_capacity) = (Some(0), true);
         let first_in_set = async || {
             let machines = cloud.machines().await.unwrap().unwrap();
             let mut in_set = machines
@@ -326,7 +332,7 @@ async fn a_scale_set_that_cannot_grow_says_why() {
             matches!(result, Ok(StartAnswer::NoCapacity(_))),
             "{result:?}"
         );
-        fake.state().is_full = false;
+        fake.state().has_no_capacity = false;
         assert_eq!(cloud.start(&ordered_machine).await, Ok(StartAnswer::Yes));
         assert_eq!(
             fake.state().scale_set_size,
@@ -341,7 +347,7 @@ async fn a_machine_that_azure_failed_to_provision_is_started_like_a_stopped_mach
     let fake = Server::start();
     let cloud = azure(&fake).await;
     fake.state().machines = [("batch-0".to_owned(), (Some("batch"), FakePower::Off))].into();
-    (fake.state().scale_set_size, fake.state().is_full) = (Some(1), true);
+    (fake.state().scale_set_size, fake.state().has_no_capacity) = (Some(1), true);
     fake.state().failed_starts.insert("batch-0".to_owned());
     let machine = cloud.machines().await.unwrap().unwrap().remove(0);
     assert_eq!((&*machine.name, machine.power), ("batch-0", Power::Off));
@@ -356,7 +362,7 @@ async fn a_machine_that_azure_failed_to_provision_is_started_like_a_stopped_mach
         matches!(result, Ok(StartAnswer::NoCapacity(_))),
         "{result:?}"
     );
-    fake.state().is_full = false;
+    fake.state().has_no_capacity = false;
     assert_eq!(cloud.start(&machine).await, Ok(StartAnswer::Yes));
 }
 
@@ -364,12 +370,12 @@ async fn a_machine_that_azure_failed_to_provision_is_started_like_a_stopped_mach
 async fn azure_machine_ids_ignore_the_case_of_the_resource_group() {
     let fake = Server::start();
     let own_id = azure(&fake).await.machine_id();
-    let group = GROUP.replace("/rg", "/RG");
+    let group = RESOURCE_GROUP.replace("/rg", "/RG");
     let other = format!("{group}/providers/Microsoft.Compute/virtualMachines/n1");
     assert_eq!(azure::to_machine_id(&other), own_id);
 }
 
-/// Checks that requests go to the clouds' real addresses, which the tests over loopback cannot see.
+/// The other tests replace the clouds' URLs with that of the fake server. This test keeps the real URLs.
 #[actix::test]
 async fn requests_go_to_the_real_urls_of_each_cloud() {
     for provider in [Provider::Azure, Provider::Aws, Provider::Gcp] {

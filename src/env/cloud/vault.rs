@@ -35,7 +35,7 @@ pub struct VaultAddress {
     name: String,
 }
 
-/// Why a vault was not read or written.
+/// Why reading or writing the secret failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VaultError {
     /// The metadata service or the vault was not reached, or the machine has no identity.
@@ -54,7 +54,7 @@ pub enum VaultError {
         /// The permission that the request needs.
         permission: &'static str,
     },
-    /// The secret is binary.
+    /// The secret is stored as binary data, and not as text.
     #[error("the vault's answer has no text: store what `kagero secret` prints as plain text")]
     NoText,
 }
@@ -79,13 +79,13 @@ impl FromStr for VaultAddress {
             "expected a file, azure://VAULT/NAME, aws://REGION/NAME or gcp://PROJECT/NAME";
         let (scheme, rest) = text.split_once("://").ok_or(EXPECTED)?;
         let (location, name) = rest.split_once('/').ok_or(EXPECTED)?;
-        let (provider, name_punctuation) = match scheme {
+        let (provider, allowed_in_name) = match scheme {
             "azure" => (Provider::Azure, "-"),
             "aws" => (Provider::Aws, "-_/+=.@:"),
             "gcp" => (Provider::Gcp, "-_"),
             _ => return Err(EXPECTED.to_owned()),
         };
-        for (part, punctuation) in [(location, "-"), (name, name_punctuation)] {
+        for (part, punctuation) in [(location, "-"), (name, allowed_in_name)] {
             let is_allowed = |c: char| c.is_ascii_alphanumeric() || punctuation.contains(c);
             if part.is_empty() || !part.chars().all(is_allowed) {
                 return Err(format!(
@@ -113,7 +113,7 @@ impl fmt::Display for VaultAddress {
 }
 
 impl Vault {
-    /// The text of the newest version.
+    /// Reads the newest version of the secret.
     pub async fn read(&self) -> Result<String, VaultError> {
         let (permission, json_pointer) = match self.address.provider {
             Provider::Azure => ("the role \"Key Vault Secrets User\"", "/value"),
@@ -226,7 +226,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::env::clock::SystemClock;
 
-    /// Creates a fake vault that stores `text`. Returns a client for the vault, and the fake's state.
+    /// Creates a fake vault that stores `text`. Returns a client for the vault, and the state of the fake cloud.
     pub(crate) fn fake(address: &str, text: &str) -> (Vault, Rc<RefCell<State>>) {
         let state = Rc::new(RefCell::new(State::default()));
         state.borrow_mut().vault.versions.push(text.to_owned());
@@ -246,7 +246,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn each_vault_gives_its_newest_version() {
+    async fn read_returns_the_newest_version_in_each_cloud() {
         for address in ADDRESSES {
             let (vault, state) = fake(address, "old\n");
             assert_eq!(vault.address.to_string(), address);
@@ -279,8 +279,8 @@ pub(crate) mod tests {
             assert_contains(vault.read().await.unwrap_err(), read_permission);
             state.borrow_mut().has_no_identity = true;
             assert_contains(vault.read().await.unwrap_err(), "this machine has no");
-            let (missing_secret, _) = fake(&format!("{address}2"), "old");
-            assert_contains(missing_secret.read().await.unwrap_err(), "NotFound");
+            let (vault_without_secret, _) = fake(&format!("{address}2"), "old");
+            assert_contains(vault_without_secret.read().await.unwrap_err(), "NotFound");
         }
     }
 

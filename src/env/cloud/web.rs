@@ -20,14 +20,14 @@ use super::CloudError;
 
 /// Timeout for connecting. It is short, because metadata services run on the machine's own physical host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for an answer of a metadata service, unless its documentation says that it may take longer.
+/// The usual timeout for an answer of a metadata service.
 pub(super) const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for an answer of the cloud's API. An answer normally takes less than a second.
 pub(super) const API_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum size of an answer. For comparison, a list of a hundred machines has about 300 KiB.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of characters that an error message quotes from an answer or from another error.
-const ERROR_TEXT_MAX: usize = 300;
+const ERROR_CHARS_MAX: usize = 300;
 
 /// The answer to a request.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl Answer {
 
     /// Converts the answer to an error that quotes its body.
     pub(super) fn to_error(&self) -> CloudError {
-        let text: String = self.body.chars().take(ERROR_TEXT_MAX).collect();
+        let text: String = self.body.chars().take(ERROR_CHARS_MAX).collect();
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         CloudError(format!("{}: {text}", self.status))
     }
@@ -60,7 +60,7 @@ impl Answer {
     }
 }
 
-/// Answers requests in place of the network, for the simulation.
+/// A function that answers requests without using the network. Tests and the simulation use it.
 pub type RequestHandler = Rc<dyn Fn(Request<Bytes>) -> LocalBoxFuture<'static, Response<Bytes>>>;
 
 /// The HTTP client for cloud APIs and metadata services.
@@ -159,5 +159,5 @@ impl Web {
 /// Converts an error and omits its URL, because the resource names in a URL can be very long.
 fn to_cloud_error(error: reqwest::Error) -> CloudError {
     let text = error.without_url().to_string();
-    CloudError(text.chars().take(ERROR_TEXT_MAX).collect())
+    CloudError(text.chars().take(ERROR_CHARS_MAX).collect())
 }

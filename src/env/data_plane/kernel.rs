@@ -2,7 +2,7 @@
 //! to other machines.
 //!
 //! If several nodes share a machine, each node answers the DNS queries of its own pods, but only the node that holds
-//! the [`WriterLock`] writes the rules. When that node dies, another node takes over within [`LOCK_RETRY_INTERVAL`].
+//! the [`WriterLock`] writes nftables rules. If that node dies, another node takes over within [`LOCK_RETRY_INTERVAL`].
 //! Until then the old rules stay in force.
 
 use std::io;
@@ -38,18 +38,18 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before the DNS server tries again to listen.
 const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(5);
 const DNS_PORT: u16 = 53;
-/// Many programs expect the cluster's DNS server at this index of the Service range (`x.x.x.10`). Other distributions
+/// Many programs expect the cluster's DNS server at this offset in the Service range (`x.x.x.10`). Other distributions
 /// give that address to the Service `kube-system/kube-dns`. In Kagero, each machine answers at that address itself.
-const DNS_ADDRESS_INDEX: u128 = 10;
+const DNS_ADDRESS_OFFSET: u128 = 10;
 
 /// The settings of a [`KernelDataPlane`].
 #[derive(Clone, Debug)]
 pub struct KernelOptions {
-    /// The addresses of all pods of the cluster.
+    /// The address ranges of the cluster's pods.
     pub pods: Ranges,
-    /// The addresses of Services.
+    /// The address ranges of Services.
     pub services: Ranges,
-    /// `--pod-network`.
+    /// How pods' packets travel between machines (`--pod-network`).
     pub mode: PodNetworkMode,
     /// This machine's settings for the routes to other machines.
     pub routes: RouteOptions,
@@ -57,7 +57,7 @@ pub struct KernelOptions {
     pub upstream: Upstream,
 }
 
-/// The data plane of a node whose pods have addresses of their own.
+/// The data plane of a node whose pods have their own IP addresses, and do not share the host's network.
 pub struct KernelDataPlane {
     info: PodNetworkInfo,
     commands: Sender<(Command, oneshot::Sender<()>)>,
@@ -116,12 +116,12 @@ impl KernelDataPlane {
             machines: None,
             policies: None,
             rules: None,
-            is_locked_by_other: false,
+            other_node_has_lock: false,
             problems: problems.clone(),
         };
         let thread = |name: &str| thread::Builder::new().name(name.to_owned());
         thread("data-plane").spawn(move || writer.run(&queue))?;
-        // DNS runs on its own thread, because one pod can send more queries than the node can answer.
+        // DNS runs on its own thread, so that a flood of queries from one pod cannot block the node.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -137,8 +137,8 @@ impl KernelDataPlane {
     }
 
     async fn send_command(&self, command: Command) {
-        let (done, reply) = oneshot::channel();
-        let sent = self.commands.send((command, done));
+        let (done_sender, reply) = oneshot::channel();
+        let sent = self.commands.send((command, done_sender));
         sent.expect("the writer thread lives as long as the data plane");
         reply.await.expect("the writer thread answers each command");
     }
@@ -184,7 +184,7 @@ impl DataPlane for KernelDataPlane {
 }
 
 fn dns_address(services: Ranges) -> IpAddr {
-    services.first().at(DNS_ADDRESS_INDEX)
+    services.first().at(DNS_ADDRESS_OFFSET)
 }
 
 /// The Service name and the DNS record of the node's own DNS server.
@@ -201,7 +201,7 @@ fn dns_service(services: Ranges) -> (ServiceName, DnsService) {
     (ServiceName::new("kube-system", "kube-dns"), service)
 }
 
-/// Adds a binding for the node's DNS server, unless a Service already uses the DNS address and port.
+/// Adds an entry that forwards the DNS address and port to the node's DNS server, unless a Service already uses them.
 fn with_dns_binding(wanted: &ServiceChanges, services: Ranges, gateway: Gateway) -> ServiceChanges {
     let mut all = wanted.clone();
     for protocol in [Protocol::Udp, Protocol::Tcp] {
@@ -250,7 +250,7 @@ struct DnsTask {
 }
 
 impl DnsTask {
-    /// Serves at the pods' gateway until the runtime ends.
+    /// Serves DNS at the pods' gateway address, until the container runtime is dropped.
     async fn run(mut self) {
         if self
             .names_loaded
@@ -302,15 +302,15 @@ struct Writer {
     /// Becomes true when pods may start, because the NetworkPolicies are in force or none are needed.
     policies_loaded: watch::Sender<bool>,
     /// `Some` while this process holds the lock.
-    rules: Option<Rules>,
-    /// Whether another process has the lock. This is logged once, when it becomes true.
-    is_locked_by_other: bool,
+    rules: Option<InstalledRules>,
+    /// Set while another node on this machine holds the lock. A message is logged when the flag becomes true.
+    other_node_has_lock: bool,
     problems: watch::Sender<Problems>,
 }
 
 /// The kernel state that this process maintains. Each part is `None` until its desired state is known. Each `Vec` has
 /// one entry for each IP family of the pods.
-struct Rules {
+struct InstalledRules {
     gateway: Gateway,
     services: Option<(Vec<Services>, TakenPorts)>,
     routes: Option<NodeRoutes>,
@@ -329,16 +329,16 @@ impl Writer {
             } else {
                 LOCK_RETRY_INTERVAL
             };
-            // Measured from the last repair, so that a stream of commands cannot delay the next repair.
+            // The wait counts from the last repair, so that a stream of commands cannot delay the next repair.
             let Some(wait_time) = wait_time.checked_sub(repaired_at.elapsed()) else {
                 self.sync();
                 repaired_at = Instant::now();
                 continue;
             };
             match commands.recv_timeout(wait_time) {
-                Ok((command, done)) => {
+                Ok((command, done_sender)) => {
                     self.execute(command);
-                    let _ = done.send(()); // the caller may have stopped waiting
+                    let _ = done_sender.send(()); // the caller may have stopped waiting
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -403,10 +403,10 @@ impl Writer {
     fn sync(&mut self) {
         let gateway = *self.gateway.borrow();
         self.sync_rules(gateway);
-        // A runtime without a pod network drops the sender of `gateway`.
+        // A container runtime without a pod network drops the sender of `gateway`.
         let has_no_pod_network = self.gateway.has_changed().is_err();
         // If nodes share a machine, only one writes rules. The others cannot see its progress, so they do not wait.
-        let are_policies_written = self.is_locked_by_other
+        let are_policies_written = self.other_node_has_lock
             || self
                 .rules
                 .as_ref()
@@ -435,9 +435,9 @@ impl Writer {
         if self.rules.is_none() {
             match WriterLock::try_acquire(LOCK_NAME) {
                 Ok(Some(lock)) => {
-                    self.is_locked_by_other = false;
+                    self.other_node_has_lock = false;
                     info!("this node writes the rules of Services for its machine");
-                    self.rules = Some(Rules {
+                    self.rules = Some(InstalledRules {
                         gateway,
                         services: None,
                         routes: None,
@@ -447,7 +447,7 @@ impl Writer {
                     });
                 }
                 Ok(None) => {
-                    if !std::mem::replace(&mut self.is_locked_by_other, true) {
+                    if !std::mem::replace(&mut self.other_node_has_lock, true) {
                         info!(
                             "another node of this machine writes the rules of Services; if that node belongs to another cluster, this cluster's Services do not work here"
                         );
@@ -492,7 +492,7 @@ impl Writer {
             return Ok(());
         };
         if let Some((per_family, taken_ports)) = &mut rules.services {
-            let freed = taken_ports.take_freed(wanted);
+            let freed = taken_ports.forget_freed(wanted);
             for services in per_family {
                 if services.repair().map_err(|error| error.to_string())? {
                     warn!("another program removed the rules of Services; they are loaded again");
@@ -566,8 +566,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Records the result of updating `part` (`services`, `machines` or `policies`). After an error the part's state in
-    /// the kernel is unknown, so the next sync sets the part up again.
+    /// Records the result of updating `part` (`services`, `policies`, or `machines` for routes). After an error the
+    /// part's state in the kernel is unknown, so the next sync sets the part up again.
     fn record_result(&mut self, part: &'static str, result: Result<(), String>) {
         if result.is_err()
             && let Some(rules) = &mut self.rules

@@ -3,7 +3,7 @@
 //!
 //! The caller passes the desired state, and the data plane only applies it. The first call of an `update_*` method
 //! passes the complete state, and later calls pass only the changes. A `set_*` method always gets the complete state.
-//! Until the first call, the rules of the node's previous process stay in force.
+//! After a restart of the node, the old rules stay in force until the first call.
 
 mod kernel;
 pub mod mode;
@@ -26,11 +26,11 @@ pub const OVERLAY_PORT: u16 = 7443;
 /// The UDP port for encrypted packets. WireGuard's usual port is left free for the machine's owner.
 pub const WIREGUARD_PORT: u16 = 7444;
 
-/// The new endpoints of Services. A Service without endpoints refuses connections.
+/// The new endpoints of Services, by address, protocol and port. A Service without endpoints refuses connections.
 pub type ServiceChanges = BTreeMap<Binding, Backends>;
 /// The new DNS records of Services; `None` if the Service was removed.
 pub type NameChanges = BTreeMap<ServiceName, Option<DnsService>>;
-/// The pod ranges of other machines, each with that machine's address and the kind of route to it.
+/// Maps the pod address range of each other machine to that machine's address and the kind of route to it.
 pub type MachineRoutes = PeerRanges;
 /// The allowed incoming and outgoing connections of each pod on this machine. A pod that is not listed may not open
 /// or accept any connection.
@@ -56,8 +56,8 @@ pub trait DataPlane {
     /// no NetworkPolicy.
     async fn set_policies(&self, pods: Option<PodPolicies>);
 
-    /// Waits until the rules from the first call of [`Self::set_policies`] are in force. A pod that started earlier would be
-    /// unprotected.
+    /// Waits until the rules from the first call of [`Self::set_policies`] are in force. Pods must not start before
+    /// then, because no NetworkPolicy would protect them.
     async fn wait_for_policies(&self);
 
     /// The settings that other nodes need to reach this node's pods. They never change.

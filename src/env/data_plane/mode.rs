@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PodNetworkMode {
-    /// WireGuard if either of the two machines has a public address, otherwise the overlay.
+    /// WireGuard if this machine or the other machine has a public address, otherwise `Overlay`.
     Auto,
     /// Always WireGuard.
     WireGuard,
@@ -57,7 +57,7 @@ impl PodNetworkInfo {
         Self { mode, public_key }
     }
 
-    /// Whether these are the settings that other nodes assume by default.
+    /// Whether these are the default settings, which apply to a node that publishes none.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }

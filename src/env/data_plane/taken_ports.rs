@@ -15,7 +15,7 @@ const PORTS_LISTED_MAX: usize = 5;
 /// The ports that Services cannot use on this machine.
 #[derive(Debug)]
 pub(super) struct TakenPorts {
-    /// The range of ClusterIPs. Programs of the machine never listen on these addresses.
+    /// The range of ClusterIPs. Programs on this machine never listen on these addresses, so they are not checked.
     cluster_ips: Ranges,
     taken: BTreeSet<Binding>,
 }
@@ -27,8 +27,9 @@ impl TakenPorts {
         Self { cluster_ips, taken }
     }
 
-    /// Removes the entries for taken ports from `changes`, and remembers these ports. `existing` holds the Service
-    /// ports from before these changes. Those ports are checked again only when all rules are reloaded.
+    /// Removes the entries for taken ports from `changes`, and remembers these ports. Only new ports are checked. The
+    /// ports in `existing`, which Services used before these changes, are checked again only when all rules are
+    /// reloaded.
     pub(super) fn remove_taken(&mut self, changes: &mut ServiceChanges, existing: &ServiceChanges) {
         changes.retain(|binding, backends| {
             if backends.endpoints.is_empty() {
@@ -40,8 +41,9 @@ impl TakenPorts {
         });
     }
 
-    /// Forgets the ports that have become free. Returns the entries of `wanted` for these ports.
-    pub(super) fn take_freed(&mut self, wanted: &ServiceChanges) -> ServiceChanges {
+    /// Forgets the ports that have become free. Returns the entries of `wanted` for these ports, so that the caller can
+    /// install their rules.
+    pub(super) fn forget_freed(&mut self, wanted: &ServiceChanges) -> ServiceChanges {
         let (still_taken, freed) = self
             .taken
             .iter()

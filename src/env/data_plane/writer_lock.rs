@@ -1,4 +1,5 @@
-//! [`WriterLock`]: decides which of several nodes on one machine writes the rules for all of them.
+//! [`WriterLock`]: if several nodes share a machine, this lock decides which node writes the machine's nftables rules
+//! and routes.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -6,8 +7,8 @@ use std::os::unix::net::{SocketAddr, UnixListener};
 
 /// The lock for writing a machine's rules. The lock is released on drop, or when the process ends in any way.
 ///
-/// The lock is a Unix socket with an abstract name. An abstract name is unique within a network namespace, and the
-/// rules also apply to one network namespace. An abstract socket leaves no file that would need to be removed.
+/// The lock is a Unix socket with an abstract name. The lock therefore has the same scope as the rules: one network
+/// namespace. An abstract socket leaves no file that would need to be removed.
 #[derive(Debug)]
 pub(super) struct WriterLock(
     #[expect(dead_code, reason = "it only has to stay open")] UnixListener,

@@ -14,7 +14,7 @@ use crate::agent::{CPU_PERIOD_US, ContainerSpec, Mount, MountSource, SandboxSpec
 const LOG_SIZE_MAX: &str = "10m";
 
 /// The request body for a sandbox's pause container, which holds the pod's network namespace and its published ports.
-/// `scope` identifies the cluster and the node.
+/// `scope` is a label value that identifies the cluster and the node.
 pub(super) fn sandbox_body(
     spec: &SandboxSpec,
     hostname: &str,
@@ -36,17 +36,18 @@ pub(super) fn sandbox_body(
     let mut exposed: Vec<String> = bindings.keys().cloned().collect();
     exposed.sort();
     let aliases = spec.host_aliases.iter();
-    let hosts = aliases.flat_map(|(ip, names)| names.iter().map(move |n| format!("{n}:{ip}")));
-    let mode = if spec.host_network { "host" } else { "bridge" };
+    let extra_hosts =
+        aliases.flat_map(|(ip, names)| names.iter().map(move |name| format!("{name}:{ip}")));
+    let network_mode = if spec.host_network { "host" } else { "bridge" };
     let host_config = HostConfig {
-        network_mode: Some(mode.to_owned()),
+        network_mode: Some(network_mode.to_owned()),
         port_bindings: Some(bindings),
-        extra_hosts: Some(hosts.collect()),
+        extra_hosts: Some(extra_hosts.collect()),
         ipc_mode: Some(if spec.host_ipc { "host" } else { "shareable" }.to_owned()),
         sysctls: Some(spec.sysctls.clone().into_iter().collect()),
         cap_drop: Some(vec!["ALL".to_owned()]),
         readonly_rootfs: Some(true),
-        // The lowest weight that the kernel allows.
+        // The lowest CPU weight that the kernel allows.
         cpu_shares: Some(2),
         log_config: Some(log_config()),
         ..HostConfig::default()
@@ -70,12 +71,12 @@ pub(super) fn container_body(
     sources: &[PathBuf],
     message_file: Option<&Path>,
 ) -> ContainerCreateBody {
-    let (created_by_engine, other_mounts): (Vec<_>, Vec<_>) = spec
+    let (mounts_to_create, other_mounts): (Vec<_>, Vec<_>) = spec
         .mounts
         .iter()
         .zip(sources)
-        .partition(|(mount, source)| is_created_by_engine(mount, source));
-    let binds = created_by_engine.iter().map(|(mount, source)| {
+        .partition(|(mount, source)| should_engine_create_source(mount, source));
+    let binds = mounts_to_create.iter().map(|(mount, source)| {
         let access = if mount.read_only { "ro" } else { "rw" };
         format!("{}:{}:{access}", source.display(), mount.target)
     });
@@ -160,10 +161,10 @@ fn image_mount(mount: &Mount, name: &str) -> EngineMount {
     }
 }
 
-/// Whether the engine should create the mount's directory on the host if the directory is missing. The engine can
-/// write in places where this process cannot. The engine only creates directories for the older mount syntax (`binds`),
-/// and paths in that syntax cannot contain a colon.
-fn is_created_by_engine(mount: &Mount, source: &Path) -> bool {
+/// Whether the engine should create the mount's directory on the host if the directory is missing. This is left to the
+/// engine, because the engine can write in places where this process cannot. It requires the older mount syntax
+/// (`binds`), in which paths cannot contain a colon.
+fn should_engine_create_source(mount: &Mount, source: &Path) -> bool {
     let has_colon = source.display().to_string().contains(':') || mount.target.contains(':');
     let may_create = matches!(&mount.source, MountSource::HostPath { create: true, .. });
     may_create && mount.sub_path.is_empty() && source.is_absolute() && !has_colon

@@ -1,23 +1,25 @@
-//! [`Creations`]: counts the containers that the engine is creating, and refuses new ones when the runtime closes.
+//! [`Creations`]: counts the containers that the Docker engine is creating. Once the container runtime shuts down, new
+//! creations are refused.
 //!
 //! The Docker engine finishes creating a container even if the client has disconnected, and lists the container only
-//! afterwards. So `close` waits for all creations. `close` has no timeout; its caller must set one.
+//! afterwards. A node that stopped in between would leave such a container behind, so `close` waits for all creations.
+//! The caller of `close` must set a timeout.
 
 use std::cell::Cell;
 
 use tokio::sync::watch;
 
-/// Counts creations in progress. Invariant: once `closed` is set, the count only falls.
+/// Counts creations in progress. Invariant: once `is_closed` is set, the count only falls.
 #[derive(Debug)]
 pub(super) struct Creations {
-    closed: Cell<bool>,
+    is_closed: Cell<bool>,
     in_progress: watch::Sender<usize>,
 }
 
 impl Default for Creations {
     fn default() -> Self {
         Self {
-            closed: Cell::new(false),
+            is_closed: Cell::new(false),
             in_progress: watch::Sender::new(0),
         }
     }
@@ -36,7 +38,7 @@ impl Drop for CreationGuard {
 impl Creations {
     /// Counts a new creation until the returned guard is dropped. Returns `None` if `close` was called.
     pub(super) fn begin(&self) -> Option<CreationGuard> {
-        if self.closed.get() {
+        if self.is_closed.get() {
             return None;
         }
         self.in_progress.send_modify(|count| *count += 1);
@@ -45,7 +47,7 @@ impl Creations {
 
     /// Refuses new creations, and waits for those in progress.
     pub(super) async fn close(&self) {
-        self.closed.set(true);
+        self.is_closed.set(true);
         let mut count = self.in_progress.subscribe();
         let wait_result = count.wait_for(|count| *count == 0).await;
         wait_result.expect("`self` holds the sender");

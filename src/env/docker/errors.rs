@@ -4,13 +4,14 @@ use bollard::errors::Error;
 
 use super::super::runtime::{PullError, SandboxError, StartError};
 
-/// Whether the error says that the object does not exist.
+/// Whether the error says that the requested container or image does not exist.
 pub(super) fn is_missing(error: &Error) -> bool {
     status_of(error) == Some(404)
 }
 
-/// Whether the request does not fit the object's current state. Status 304 means that the operation was already done.
-/// Status 409 means, for example, that a name is taken or that a container is stopped or is being removed.
+/// Whether the request conflicts with the current state of the container or image. Status 304 means that the operation
+/// was already done. Status 409 means, for example, that a name is taken or that a container is stopped or is being
+/// removed.
 pub(super) fn is_conflict(error: &Error) -> bool {
     matches!(status_of(error), Some(304 | 409))
 }
@@ -55,7 +56,7 @@ fn is_sandbox_gone(message: &str, sandbox_id: &str) -> bool {
     message.contains(sandbox_id) && phrases.iter().any(|phrase| message.contains(phrase))
 }
 
-/// Whether the command cannot be executed, according to runc's message.
+/// Whether runc's message says that the container's command cannot be executed.
 fn is_command_error(message: &str) -> bool {
     let phrases = [
         "executable file not found",
@@ -92,8 +93,9 @@ pub(super) fn to_pull_error(error: &Error) -> PullError {
             "{message}: check the name, and give credentials for it (imagePullSecrets)"
         ));
     }
-    let phrases = ["not found", "denied", "manifest unknown", "does not exist"];
-    if status_of(error) == Some(404) || phrases.iter().any(|phrase| message.contains(phrase)) {
+    let not_found_phrases = ["not found", "denied", "manifest unknown", "does not exist"];
+    let is_in_message = |phrase: &&str| message.contains(phrase);
+    if is_missing(error) || not_found_phrases.iter().any(is_in_message) {
         return PullError::NotFound(message);
     }
     PullError::Unavailable(message)

@@ -1,5 +1,5 @@
-//! Increments a counter whenever the engine reports a change of a container. The events' content is not used: the agent
-//! lists the containers instead.
+//! Increments a counter whenever the Docker engine reports a change of a container. The node's agent watches the
+//! counter, and lists the containers to find out what has changed.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use super::{errors, labels};
 
 /// Delay before the engine's event stream is opened again.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
-/// After an event, the longest wait for the engine's container list to show the change. The wait is limited, so that a
+/// How long to wait after an event until the engine's container list shows the change. The wait is limited, so that a
 /// hanging container does not block the events of other containers.
 const LIST_UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The events after which the agent lists containers.
 const EVENTS: [&str; 4] = ["start", "die", "destroy", "oom"];
 
-/// Parses the engine's time from `/info` (RFC 3339). If the result is `None`, the caller cannot ask the engine to
-/// replay the events from before the event stream was opened.
+/// Parses the engine's current time, as reported by `/info` (RFC 3339). The result is meant as the argument `since` of
+/// [`watch_events`].
 pub(super) fn engine_time(system_time: Option<&str>) -> Option<Timestamp> {
     match system_time?.parse() {
         Ok(time) => Some(time),
@@ -35,7 +35,7 @@ pub(super) fn engine_time(system_time: Option<&str>) -> Option<Timestamp> {
 
 /// Increments `change_count` at every event after `since`, which is a time on the engine's clock. The engine replays
 /// events from before the stream was opened, or from while it was broken. While the stream is broken, the counter is
-/// incremented at each attempt to reopen it.
+/// also incremented at each attempt to reconnect, so the agent polls.
 pub(super) async fn watch_events(
     docker: Docker,
     scope: String,

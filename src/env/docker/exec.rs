@@ -63,12 +63,18 @@ pub(super) async fn start(docker: &Docker, id: &str, spec: &ExecSpec) -> Result<
             "the engine detached a command".to_owned(),
         ));
     };
-    let size = spec
+    let size_sender = spec
         .terminal
         .then(|| forward_resizes(docker.clone(), Terminal::Command(exec_id.clone())));
     let (docker, id) = (docker.clone(), id.to_owned());
     let exit_status = async move { wait_for_exit_code(&docker, &exec_id, &id).await };
-    Ok(bridge_streams(output, input, spec.stdin, size, exit_status))
+    Ok(bridge_streams(
+        output,
+        input,
+        spec.stdin,
+        size_sender,
+        exit_status,
+    ))
 }
 
 /// Attaches to the input and output of the main process of the container `id`.
@@ -86,7 +92,7 @@ pub(super) async fn attach(
     };
     let attached = docker.attach_container(id, Some(options)).await;
     let attached = attached.map_err(|error| to_exec_error(&error, id))?;
-    let size = spec
+    let size_sender = spec
         .terminal
         .then(|| forward_resizes(docker.clone(), Terminal::Container(id.to_owned())));
     let exit_status = std::future::ready(Ok(0));
@@ -94,13 +100,14 @@ pub(super) async fn attach(
         attached.output,
         attached.input,
         spec.stdin,
-        size,
+        size_sender,
         exit_status,
     ))
 }
 
-/// Connects to a pod's port. Connects from inside the pod's network namespace if this process may enter the namespace.
-/// Otherwise connects to the pod's IP address.
+/// Connects to a port of the pod whose pause container is `id`. The connection is returned as an [`Exec`], whose input
+/// and output carry the bytes. Connects from inside the pod's network namespace if this process may enter the
+/// namespace. Otherwise connects to the pod's IP address.
 pub(super) async fn connect(docker: &Docker, id: &str, port: u16) -> Result<Exec, ExecError> {
     let inspected = docker.inspect_container(id, None).await;
     let inspected = inspected.map_err(|error| to_exec_error(&error, id))?;
@@ -123,12 +130,13 @@ pub(super) async fn connect(docker: &Docker, id: &str, port: u16) -> Result<Exec
     connection.map(exec_from_stream)
 }
 
-/// Connects a client to the engine's stream for a command. `exit_status` fetches the exit code after the output has ended.
+/// Wraps the engine's input and output streams of a command in an [`Exec`]. `exit_status` fetches the exit code after
+/// the output has ended.
 fn bridge_streams(
     mut output: Pin<Box<dyn Stream<Item = Result<LogOutput, Error>> + Send>>,
     input: Pin<Box<dyn AsyncWrite + Send>>,
     has_stdin: bool,
-    size: Option<watch::Sender<TerminalSize>>,
+    size_sender: Option<watch::Sender<TerminalSize>>,
     exit_status: impl Future<Output = Result<i32, ExecError>> + 'static,
 ) -> Exec {
     // Keep `input` open even without stdin. The engine would treat a closed `input` as a disconnected client.
@@ -166,7 +174,7 @@ fn bridge_streams(
     });
     Exec {
         stdin,
-        size,
+        size: size_sender,
         output: receiver,
     }
 }
@@ -188,18 +196,18 @@ fn forward_resizes(docker: Docker, terminal: Terminal) -> watch::Sender<Terminal
             // An error means that the command or the container has ended.
             let _ = match &terminal {
                 Terminal::Command(id) => {
-                    let size = ResizeExecOptions {
+                    let options = ResizeExecOptions {
                         height: size.rows,
                         width: size.columns,
                     };
-                    docker.resize_exec(id, size).await
+                    docker.resize_exec(id, options).await
                 }
                 Terminal::Container(id) => {
-                    let size = ResizeContainerTTYOptions {
+                    let options = ResizeContainerTTYOptions {
                         h: size.rows.into(),
                         w: size.columns.into(),
                     };
-                    docker.resize_container_tty(id, size).await
+                    docker.resize_container_tty(id, options).await
                 }
             };
         }

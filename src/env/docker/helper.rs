@@ -1,4 +1,4 @@
-//! Runs this program in a helper container that shares the machine's processes and network. `cli/helper.rs` uses the
+//! Runs this program in a helper container that shares the host's PID and network namespaces. `cli/helper.rs` uses the
 //! helper to set up the pods' network for a user who is not root but may use Docker.
 
 use bollard::models::{ContainerCreateBody, HostConfig, HostConfigCgroupnsModeEnum};
@@ -41,7 +41,7 @@ impl DockerRuntime {
         let id = created.map_err(to_sandbox_error)?.id;
         let started = self.docker.start_container(&id, None).await;
         started.map_err(to_sandbox_error)?;
-        // Any response means that the container has ended. The response is an exit code, or "no such container".
+        // The response is an exit code or "no such container". Both mean that the container has ended.
         self.docker.wait_container(&id, None).next().await;
         Ok(())
     }

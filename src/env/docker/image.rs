@@ -1,5 +1,5 @@
-//! [`Program`]: builds images from this program's own executable, so that pause containers and the demo need no
-//! registry.
+//! [`Program`]: builds images from this program's own executable, so that pause containers and the demo web server need
+//! no registry.
 //!
 //! An image contains the executable. For a dynamically linked executable, it also contains the libraries and the
 //! dynamic loader (`ld.so`).
@@ -79,7 +79,7 @@ impl Program {
         TarStream::new(self.files())
     }
 
-    /// The files of the image: their path on disk, and their path in the image.
+    /// The files of the image, each as (path on disk, path in the image).
     fn files(&self) -> Vec<(PathBuf, PathBuf)> {
         let executable_path = PathBuf::from(self.path_in_image().trim_start_matches('/'));
         let mut files = vec![(self.executable.clone(), executable_path)];
@@ -136,10 +136,10 @@ fn path_and_symlinks(library: &Path) -> Vec<PathBuf> {
         return names;
     };
     for entry in entries.flatten() {
-        let alias = entry.file_name().to_string_lossy().into_owned();
+        let entry_name = entry.file_name().to_string_lossy().into_owned();
         let path = entry.path();
-        let is_similar = alias.starts_with(&stem) && alias.contains(".so");
-        if is_similar && fs::canonicalize(&path).is_ok_and(|target| target == library) {
+        let has_similar_name = entry_name.starts_with(&stem) && entry_name.contains(".so");
+        if has_similar_name && fs::canonicalize(&path).is_ok_and(|target| target == library) {
             names.push(path);
         }
     }
@@ -148,11 +148,11 @@ fn path_and_symlinks(library: &Path) -> Vec<PathBuf> {
     names
 }
 
-/// The shared libraries in a `/proc/<pid>/maps` (proc_pid_maps(5)).
+/// The shared libraries that are listed in the text of a `/proc/<pid>/maps` file.
 fn mapped_libraries(maps: &str) -> BTreeSet<PathBuf> {
     let paths = maps
         .lines()
-        .filter_map(|line| line.find('/').map(|at| &line[at..]));
+        .filter_map(|line| line.find('/').map(|offset| &line[offset..]));
     let is_shared_library = |path: &&str| {
         path.rsplit('/')
             .next()
@@ -173,9 +173,9 @@ fn read_headers(executable: &Path) -> io::Result<Vec<u8>> {
 /// The loader's path: `PT_INTERP` of a 64-bit little-endian ELF file (elf(5)).
 fn loader_path(elf: &[u8]) -> Option<PathBuf> {
     const PT_INTERP: u64 = 3;
-    let read_number = |at: usize, bytes: usize| -> Option<usize> {
+    let read_number = |offset: usize, bytes: usize| -> Option<usize> {
         let mut padded = [0; 8];
-        padded[..bytes].copy_from_slice(elf.get(at..at + bytes)?);
+        padded[..bytes].copy_from_slice(elf.get(offset..offset + bytes)?);
         usize::try_from(u64::from_le_bytes(padded)).ok()
     };
     if elf.get(..5)? != b"\x7fELF\x02" {
@@ -249,10 +249,10 @@ mod tests {
         let (new_tag, new_hash) = write(&content);
         assert_ne!(first_tag, new_tag, "a rewritten file should have a new tag");
         assert_eq!(first_hash, new_hash);
-        for at in [0, 9, content.len() - 1] {
+        for offset in [0, 9, content.len() - 1] {
             let mut changed_content = content.clone();
-            changed_content[at] = 8;
-            assert_ne!(write(&changed_content).1, first_hash, "byte {at}");
+            changed_content[offset] = 8;
+            assert_ne!(write(&changed_content).1, first_hash, "byte {offset}");
         }
         let not_executable = fs::Permissions::from_mode(0o600);
         let before = write(&content).1;

@@ -1,4 +1,4 @@
-//! [`Identity`]: the labels and the name by which the runtime recognises its containers.
+//! [`Identity`]: the labels and the name by which Kagero recognises its Docker containers.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,9 @@ use crate::agent::{ContainerSpec, GRACE_DEFAULT, PodRef, SandboxSpec};
 
 /// The label that names the cluster and the node that a container belongs to.
 pub(super) const SCOPE: &str = "kagero.dev/scope";
-/// A label of images that are built from this program: the image's name and entry point.
+/// Set on images that contain this program's executable. The value identifies the image's name and entry point.
 pub(super) const SELF_IMAGE: &str = "kagero.dev/self-image";
-/// A label of images that are built from this program: the hash of the image's content.
+/// Set on images that contain this program's executable. The value is a hash of the image's content.
 pub(super) const CONTENT_HASH: &str = "kagero.dev/content";
 const KIND: &str = "kagero.dev/kind";
 const ATTEMPT: &str = "kagero.dev/attempt";
@@ -16,7 +16,7 @@ const SANDBOX: &str = "kagero.dev/sandbox";
 const SPEC_HASH: &str = "kagero.dev/spec-hash";
 const GRACE: &str = "kagero.dev/grace-seconds";
 const IMAGE: &str = "kagero.dev/image";
-/// Only set if the container's last log lines should be used when it writes no termination message.
+/// If this label is set and the container writes no termination message, its last log lines are used instead.
 const MESSAGE_FROM_LOG: &str = "kagero.dev/message-from-log";
 /// Only set for unique pods, which may run on only one machine at a time (the pods of a StatefulSet).
 const UNIQUE: &str = "kagero.dev/unique";
@@ -30,11 +30,13 @@ const CONTAINER: &str = "io.kubernetes.container.name";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) pod: PodRef,
+    /// Counts the restarts of this container or sandbox.
     pub(super) attempt: u32,
     pub(super) grace_seconds: u64,
     pub(super) role: Role,
 }
 
+/// Whether a Docker container is a pod's sandbox (its pause container) or one of the containers in the pod's spec.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Sandbox,

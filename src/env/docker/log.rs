@@ -22,7 +22,7 @@ const MESSAGE_LINES_MAX: usize = 80;
 /// The maximum number of log bytes in a termination message (the kubelet's `MaxContainerTerminationMessageLogLength`).
 const MESSAGE_BYTES_MAX: usize = 2_048;
 
-/// Delay before an engine that does not answer is asked again.
+/// Delay before a retry if the engine does not answer.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Streams a container's log.
@@ -45,8 +45,8 @@ pub(super) async fn open(
         match open_log_files(path.into(), query.clone()).await {
             Ok(reader) => {
                 let (docker, id) = (docker.clone(), id.to_owned());
-                let ended = async move { wait_for_exit(&docker, &id).await };
-                return Ok(log_files::stream(reader, ended));
+                let container_exit = async move { wait_for_exit(&docker, &id).await };
+                return Ok(log_files::stream(reader, container_exit));
             }
             // The files belong to another user, or the engine runs on another machine. Use the engine's API instead.
             Err(error)
@@ -58,8 +58,8 @@ pub(super) async fn open(
         }
     }
     if has_terminal && query.follow {
-        // The engine sends a terminal's log without framing, so bollard returns only complete lines. Output without a
-        // newline, such as a prompt, would never arrive.
+        // The engine sends a terminal's log as a raw stream, and the client library bollard returns only its complete
+        // lines. Output without a newline, such as a prompt, would never arrive.
         return Err(LogError::Engine(
             "the log of a container with a terminal (`tty: true`) can be followed only where Kagero may read \
              Docker's files: ask without `--follow`, or run Kagero as root beside the engine"
@@ -70,7 +70,7 @@ pub(super) async fn open(
 }
 
 async fn open_log_files(path: PathBuf, query: LogQuery) -> io::Result<Reader> {
-    log_files::read_in_turn(move || Reader::open(Format::Json, path, &query)).await
+    log_files::run_on_log_thread(move || Reader::open(Format::Json, path, &query)).await
 }
 
 /// Waits until a container has ended.
@@ -120,7 +120,7 @@ fn stream_from_engine(docker: &Docker, id: &str, query: &LogQuery) -> LogPieces 
     receiver
 }
 
-/// The last lines of a container's log; "" if the engine does not return them.
+/// The last lines of a container's log, for its termination message. Empty if the engine does not return them.
 pub(super) async fn last_lines(docker: &Docker, id: &str) -> String {
     let options = LogsOptions {
         stdout: true,

@@ -2,8 +2,8 @@
 //! pod's other containers join the network namespace of the pause container.
 //!
 //! The pause container's image is built from this program ([`image`]), so it needs no registry. Containers outlive the
-//! agent; their labels say which pod they belong to. The engine's restart policies, health checks and statistics are
-//! not used, and container sizes are never requested, because that is very slow.
+//! node's agent; their labels say which pod they belong to. The engine's restart policies, health checks and statistics
+//! are not used. Containers' disk usage is never requested, because that is very slow.
 
 mod create;
 mod creations;
@@ -59,13 +59,13 @@ use crate::agent::{
     CPU_PERIOD_US, ContainerRecord, ContainerSpec, ContainerState, Exit, Inventory, Limits, PodRef,
     PodUsage, SandboxRecord, SandboxSpec, Volume,
 };
-use crate::resource::image as reference;
+use crate::resource::image as image_reference;
 
 /// The image of pause containers, without its tag.
 const PAUSE_IMAGE: &str = "kagero.dev/pause";
-/// How many containers are inspected at once. With fewer, a hanging container would delay the others.
+/// How many containers are inspected concurrently, so that a hanging container does not delay the others.
 const INSPECTIONS_MAX: usize = 8;
-/// Timeout for the start of any response. The timeout is long, because stopping a container waits for the grace period.
+/// How long to wait until the engine begins a response. This is long, because a stop waits for the grace period.
 /// Callers set shorter timeouts.
 const RESPONSE_TIMEOUT_SECONDS: u64 = 3_600;
 
@@ -90,7 +90,7 @@ pub struct DockerOptions {
 }
 
 impl DockerOptions {
-    /// The settings of a node, whose pause containers run this program's `pause` command.
+    /// The default settings of a node. Pause containers run this program's `pause` command.
     pub fn new(scope: &str, run_dir: &Path, data_dir: &Path) -> std::io::Result<Self> {
         Ok(Self {
             scope: scope.to_owned(),
@@ -114,7 +114,7 @@ pub struct DockerRuntime {
     states: states::StateCache,
     creations: creations::Creations,
     start_locks: start::StartLocks,
-    changed: Rc<watch::Sender<u64>>,
+    change_count: Rc<watch::Sender<u64>>,
     tasks: Vec<actix_rt::task::JoinHandle<()>>,
     /// `None` if pods use the engine's bridge.
     network: Option<Arc<NodeNetwork>>,
@@ -144,12 +144,12 @@ impl DockerRuntime {
         let docker = docker.map_err(|error| VersionError::Unavailable(error.to_string()))?;
         let info = docker.info().await;
         let info = info.map_err(|error| VersionError::Unavailable(errors::text(&error)))?;
-        let changed = Rc::new(watch::Sender::new(0));
+        let change_count = Rc::new(watch::Sender::new(0));
         let event_task = actix_rt::spawn(events::watch_events(
             docker.clone(),
             options.scope.clone(),
             events::engine_time(info.system_time.as_deref()),
-            Rc::clone(&changed),
+            Rc::clone(&change_count),
         ));
         let network = network::open(&options).await;
         let repair_task = network.clone().map(node_network::repair_loop);
@@ -162,7 +162,7 @@ impl DockerRuntime {
             states: states::StateCache::default(),
             creations: creations::Creations::default(),
             start_locks: start::StartLocks::default(),
-            changed,
+            change_count,
             tasks: tasks.collect(),
             network,
         })
@@ -240,13 +240,13 @@ impl DockerRuntime {
         removed.map_err(|error| RemoveError::Engine(errors::text(&error)))
     }
 
-    async fn summaries(&self) -> Result<Vec<ContainerSummary>, ListError> {
+    async fn list_own_containers(&self) -> Result<Vec<ContainerSummary>, ListError> {
         let label = format!("{}={}", labels::SCOPE, self.options.scope);
         let list = list_by_label(&self.docker, label).await;
         list.map_err(|error| ListError::Unavailable(errors::text(&error)))
     }
 
-    /// Converts a listed container to a record; `None` if the container is gone or does not belong to the agent. After
+    /// Converts a listed container to a record; `None` if the container is gone or has invalid labels. After
     /// `deadline`, no more requests are sent to the engine.
     async fn to_record(
         &self,
@@ -405,7 +405,7 @@ impl ContainerRuntime for DockerRuntime {
         self.creations.close().await;
     }
 
-    async fn retire(&self) -> Result<(), RemoveError> {
+    async fn clean_up_after_node(&self) -> Result<(), RemoveError> {
         self.volumes.unmount_all().await?;
         let Some(network) = self.network.clone() else {
             return Ok(());
@@ -416,7 +416,7 @@ impl ContainerRuntime for DockerRuntime {
 
     async fn use_pod_range(&self, range: Option<&str>) -> Result<(), NetworkError> {
         match &self.network {
-            Some(network) => node_network::use_pod_range(network, range, &self.changed).await,
+            Some(network) => node_network::use_pod_range(network, range, &self.change_count).await,
             None => Ok(()),
         }
     }
@@ -438,13 +438,13 @@ impl ContainerRuntime for DockerRuntime {
     }
 
     fn changed(&self) -> watch::Receiver<u64> {
-        self.changed.subscribe()
+        self.change_count.subscribe()
     }
 
     async fn list(&self) -> Result<Inventory, ListError> {
         let mut inventory = Inventory::default();
         let addresses = self.pod_addresses().await?;
-        let summaries = self.summaries().await?;
+        let summaries = self.list_own_containers().await?;
         let ids: BTreeSet<_> = summaries.iter().filter_map(|s| s.id.as_ref()).collect();
         self.states.retain(&ids);
         self.free_leaked_addresses(&addresses, &ids).await;
@@ -535,7 +535,7 @@ impl ContainerRuntime for DockerRuntime {
     }
 
     async fn find_image(&self, image: &str) -> Result<Option<String>, ListError> {
-        if reference::parse(image).is_err() {
+        if image_reference::parse(image).is_err() {
             return Ok(None);
         }
         match self.docker.inspect_image(image).await {
@@ -550,7 +550,7 @@ impl ContainerRuntime for DockerRuntime {
 
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError> {
         let parts =
-            reference::parse(image).map_err(|error| PullError::invalid_name(image, error))?;
+            image_reference::parse(image).map_err(|error| PullError::invalid_name(image, error))?;
         // Without a tag the engine would pull all tags.
         let has_tag_or_digest = parts.tag.or(parts.digest).is_some();
         let options = CreateImageOptions {
@@ -594,6 +594,6 @@ impl ContainerRuntime for DockerRuntime {
     }
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
-        Ok(usage::read_pods(&self.summaries().await?))
+        Ok(usage::read_pods(&self.list_own_containers().await?))
     }
 }

@@ -1,5 +1,5 @@
-//! Kagero's pod network for Docker. Pause containers start without a network and then get an address from the node's
-//! range, as with `--runtime kagero`.
+//! Kagero's pod network for Docker. A pod's pause container starts without a network, and then gets an address from the
+//! node's pod range. Kagero's own container runtime uses the same network.
 //!
 //! This network is faster than the Docker engine's networks, and it connects pods on different machines. It needs root
 //! or the equivalent capabilities, and an engine that runs on this machine. Otherwise pods use the engine's bridge.
@@ -30,8 +30,8 @@ pub fn can_use_pod_network() -> bool {
 
 /// Whether the engine runs on this machine, and is reached through a Unix socket.
 pub fn is_engine_local() -> bool {
-    let engine = std::env::var("DOCKER_HOST").unwrap_or_default();
-    engine.is_empty() || engine.starts_with("unix:")
+    let docker_host = std::env::var("DOCKER_HOST").unwrap_or_default();
+    docker_host.is_empty() || docker_host.starts_with("unix:")
 }
 
 /// Opens the pod network, if the options enable it.
@@ -53,9 +53,9 @@ pub(super) async fn open(options: &DockerOptions) -> Option<Arc<NodeNetwork>> {
 pub(super) fn disable_network(body: &mut ContainerCreateBody) {
     body.network_disabled = Some(true);
     body.exposed_ports = None;
-    if let Some(host) = &mut body.host_config {
-        (host.network_mode, host.port_bindings) = (None, None);
-        host.extra_hosts = None;
+    if let Some(host_config) = &mut body.host_config {
+        (host_config.network_mode, host_config.port_bindings) = (None, None);
+        host_config.extra_hosts = None;
     }
 }
 
@@ -75,7 +75,7 @@ impl DockerRuntime {
         let started = self.docker.start_container(id, None).await;
         started.map_err(to_sandbox_error)?;
         let Some(network) = self.pod_network_for(spec) else {
-            let summaries = self.summaries().await;
+            let summaries = self.list_own_containers().await;
             let summaries = summaries.map_err(|error| SandboxError::Engine(error.to_string()))?;
             let summary = summaries.iter().find(|s| s.id.as_deref() == Some(id));
             return Ok(summary.map(engine_addresses).unwrap_or_default());
@@ -89,7 +89,7 @@ impl DockerRuntime {
         let pid =
             pid.ok_or_else(|| SandboxError::Engine("the pause container has ended".into()))?;
         let (id, spec) = (id.to_owned(), spec.clone());
-        let pod_dir = pod_files::locate(&self.volumes, &spec.pod.uid);
+        let pod_dir = pod_files::directory(&self.volumes, &spec.pod.uid);
         let connected = run_blocking(move || {
             let namespace = PathBuf::from(format!("/proc/{pid}/ns/net"));
             let ips = network.connect(&namespace, &id, &spec)?;
@@ -103,14 +103,14 @@ impl DockerRuntime {
     /// Adds mounts for the pod's `/etc/hosts`, `/etc/hostname` and `/etc/resolv.conf`. The engine does not write these
     /// files for a container that starts without a network.
     pub(super) fn mount_pod_files(&self, body: &mut ContainerCreateBody, spec: &ContainerSpec) {
-        let pod_dir = pod_files::locate(&self.volumes, &spec.pod.uid);
+        let pod_dir = pod_files::directory(&self.volumes, &spec.pod.uid);
         if self.network.is_none() || !pod_files::exist_in(&pod_dir) {
             return;
         }
         let is_mounted_by_spec = |path: &str| spec.mounts.iter().any(|mount| mount.target == path);
         let files = pod_files::mounts(&pod_dir, is_mounted_by_spec, spec.read_only_root);
-        let host = body.host_config.get_or_insert_default();
-        let mounts = host.mounts.get_or_insert_default();
+        let host_config = body.host_config.get_or_insert_default();
+        let mounts = host_config.mounts.get_or_insert_default();
         mounts.extend(files.into_iter().filter_map(|file| match file.source {
             MountSource::Host(source) => Some(create::bind_mount(
                 &file.destination,
@@ -131,17 +131,17 @@ impl DockerRuntime {
     }
 
     /// Frees the addresses of pause containers that another program removed. The caller must read `pod_addresses` before it
-    /// lists `containers`. Otherwise a pod that starts in between would look like a removed pod.
+    /// lists `container_ids`. Otherwise a pod that starts in between would look like a removed pod.
     pub(super) async fn free_leaked_addresses(
         &self,
         pod_addresses: &PodAddresses,
-        containers: &BTreeSet<&String>,
+        container_ids: &BTreeSet<&String>,
     ) {
         // An id that is not in Docker's format is left over from an earlier run of the node with another runtime.
         let is_docker_id =
             |id: &&String| id.len() == 64 && id.bytes().all(|b| b.is_ascii_hexdigit());
         let sandbox_ids = pod_addresses.keys().filter(is_docker_id);
-        for id in sandbox_ids.filter(|id| !containers.contains(id)) {
+        for id in sandbox_ids.filter(|id| !container_ids.contains(id)) {
             if let Err(error) = self.disconnect(id).await {
                 tracing::warn!(%error, container = id, "cannot free a lost pod's address");
             }
@@ -170,7 +170,7 @@ pub(super) fn sandbox_addresses(
     let mode = summary
         .host_config
         .as_ref()
-        .and_then(|host| host.network_mode.as_deref());
+        .and_then(|host_config| host_config.network_mode.as_deref());
     let is_connected = !ips.is_empty() || mode == Some("host");
     (ips, is_connected)
 }

@@ -33,18 +33,21 @@ impl DockerRuntime {
             return Ok(full_name);
         }
         let content_hash = program.content_hash(entrypoint).map_err(read_error)?;
-        let self_label = format!("{name}.{:016x}", fingerprint(&entrypoint));
-        let old_images = self.self_images(&self_label).await.map_err(pull_error)?;
+        let image_label = format!("{name}.{:016x}", fingerprint(&entrypoint));
+        let old_images = self
+            .self_images(&image_label)
+            .await
+            .map_err(to_pull_error)?;
         let has_same_content =
             |image: &&ImageSummary| image.labels.get(labels::CONTENT_HASH) == Some(&content_hash);
-        if let Some(same_image) = old_images.iter().find(has_same_content) {
-            self.tag_image(&same_image.id, name, &tag).await?;
+        if let Some(identical_image) = old_images.iter().find(has_same_content) {
+            self.tag_image(&identical_image.id, name, &tag).await?;
             return Ok(full_name);
         }
         let dockerfile_lines = [
             format!("ENTRYPOINT {}", serde_json::json!(entrypoint)),
             format!(
-                "LABEL {}={self_label} {}={content_hash}",
+                "LABEL {}={image_label} {}={content_hash}",
                 labels::SELF_IMAGE,
                 labels::CONTENT_HASH
             ),
@@ -60,7 +63,7 @@ impl DockerRuntime {
         let body = bollard::body_try_stream(futures::stream::iter(program.tar()));
         let mut progress = self.docker.create_image(Some(options), Some(body), None);
         while let Some(step) = progress.next().await {
-            step.map_err(pull_error)?;
+            step.map_err(to_pull_error)?;
         }
         for old_image in &old_images {
             if let Err(error) = self.remove_if_unused(old_image).await {
@@ -79,14 +82,15 @@ impl DockerRuntime {
             tag: Some(tag.to_owned()),
         };
         let tagged = self.docker.tag_image(image, Some(options)).await;
-        tagged.map_err(pull_error)
+        tagged.map_err(to_pull_error)
     }
 
-    /// All images that were imported under `self_label`, whatever build of the program they contain.
-    async fn self_images(&self, self_label: &str) -> Result<Vec<ImageSummary>, Error> {
+    /// All self images whose label has this value. They have the same name and entry point, but may contain different
+    /// builds of the program.
+    async fn self_images(&self, image_label: &str) -> Result<Vec<ImageSummary>, Error> {
         let filters = [(
             "label".to_owned(),
-            vec![format!("{}={self_label}", labels::SELF_IMAGE)],
+            vec![format!("{}={image_label}", labels::SELF_IMAGE)],
         )];
         let options = ListImagesOptions {
             filters: Some(filters.into_iter().collect()),
@@ -107,8 +111,8 @@ impl DockerRuntime {
         if !containers.is_empty() {
             return Ok(());
         }
-        // The engine removes an image by id only if the image has at most one name, so the names are removed one by
-        // one. An image without names is listed as `<none>`.
+        // Remove the names one by one, because the engine refuses to remove an image by id if it has several names. The
+        // image is deleted with its last name. An image without names is listed as `<none>`, and is removed by id.
         let names = image
             .repo_tags
             .iter()
@@ -129,6 +133,6 @@ impl DockerRuntime {
     }
 }
 
-fn pull_error(error: Error) -> PullError {
+fn to_pull_error(error: Error) -> PullError {
     PullError::Unavailable(errors::text(&error))
 }

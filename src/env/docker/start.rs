@@ -1,9 +1,9 @@
 //! Starts a container in such a way that other containers of its pod cannot redirect its mounts.
 //!
-//! A mount with a `subPath` is given to the engine as a path without symbolic links. The engine resolves that path
-//! again, as root, when the container starts. Between these two moments, another container that writes to the volume
-//! could replace a directory with a link to the machine's own files. So the containers that write to the pod's volumes
-//! are paused during the start, and no other container of the pod starts at the same time.
+//! A mount with a `subPath` is given to the Docker engine as a path without symbolic links. The engine resolves that
+//! path again, as root, when the container starts. Between these two moments, another container that writes to the
+//! volume could replace a directory with a link to the machine's own files. To prevent that, the start pauses every
+//! container that can write to the pod's volumes. Also, no other container of the pod may start at the same time.
 //!
 //! Several pods may share a PersistentVolumeClaim, which is mounted as a host path. For a `subPath` in a host path, all
 //! containers of the node that write to that host path are paused. Writers on other machines (NFS) cannot be paused.
@@ -69,7 +69,7 @@ impl StartLocks {
     pub(super) async fn resume(&self, docker: &Docker, uid: &str, id: &str) {
         let try_acquire = |key| self.semaphore(key).try_acquire_owned().ok();
         if let Some(permits) = try_acquire(uid).zip(try_acquire(HOST_PATHS_KEY)) {
-            // If this fails, the next listing tries again.
+            // If this fails, it is tried again when the containers are next listed.
             let _ = docker.unpause_container(id).await;
             drop(permits);
         }
@@ -90,14 +90,14 @@ struct PendingStart {
     scope_filter: String,
     id: String,
     /// The path on the host of each mount, as resolved when the container was created.
-    sources: Vec<PathBuf>,
+    mount_sources: Vec<PathBuf>,
 }
 
 impl DockerRuntime {
     /// The user that a container runs as; `None` if the image's own user applies.
     async fn user(&self, spec: &ContainerSpec) -> Result<Option<String>, StartError> {
         let mut configured_user = None;
-        if image_user::is_needed(spec) {
+        if image_user::needs_image_user(spec) {
             let image = self.docker.inspect_image(&spec.image).await;
             let image = image.map_err(|error| errors::to_start_error(&error, &spec.sandbox_id))?;
             configured_user = image.config.and_then(|config| config.user);
@@ -118,7 +118,7 @@ impl DockerRuntime {
             let is_exclusive = host_paths(spec).any(|(_, has_sub_path)| has_sub_path);
             permits.push(self.start_locks.acquire(HOST_PATHS_KEY, is_exclusive).await);
         }
-        let sources = resolve_mounts(&self.volumes, spec)
+        let mount_sources = resolve_mounts(&self.volumes, spec)
             .await
             .map_err(config_error)?;
         let message_file = spec.message_path.as_ref().map(|_| {
@@ -128,23 +128,23 @@ impl DockerRuntime {
         });
         let message_file = message_file.transpose().map_err(config_error)?;
         let scope = &self.options.scope;
-        let mut body = create::container_body(spec, scope, &sources, message_file.as_deref());
+        let mut body = create::container_body(spec, scope, &mount_sources, message_file.as_deref());
         self.mount_pod_files(&mut body, spec);
         body.user = self.user(spec).await?;
         let name = Identity::of_container(spec).name(scope);
         let id = self.create(&name, body).await.map_err(start_error)?;
-        let start = PendingStart {
+        let pending_start = PendingStart {
             docker: self.docker.clone(),
             volumes: self.volumes.clone(),
             spec: spec.clone(),
             scope_filter: format!("{}={scope}", labels::SCOPE),
             id: id.clone(),
-            sources,
+            mount_sources,
         };
         // The start runs in its own task, because it must finish even if the caller is cancelled. Otherwise containers
         // would stay paused.
         let started = actix_rt::spawn(async move {
-            let started = start.perform().await;
+            let started = pending_start.pause_writers_and_start().await;
             drop(permits);
             started
         });
@@ -163,7 +163,7 @@ impl DockerRuntime {
                 Ok(StartedContainer { id, started_at })
             }
             Err(error) => {
-                // If this fails too, the agent finds the container at its next listing.
+                // If the removal fails too, the agent finds this container when it next lists the containers.
                 let _ = force_remove(&self.docker, &id).await;
                 Err(start_error(error))
             }
@@ -176,9 +176,11 @@ impl DockerRuntime {
     /// the user what to do.
     fn check_image_mounts_supported(&self, spec: &ContainerSpec) -> Result<(), StartError> {
         let version = self.docker.client_version();
-        let is_old = (version.major_version, version.minor_version) < IMAGE_MOUNTS_API_VERSION_MIN;
-        let has_image = |mount: &crate::agent::Mount| matches!(mount.source, MountSource::Image(_));
-        if is_old && spec.mounts.iter().any(has_image) {
+        let is_too_old =
+            (version.major_version, version.minor_version) < IMAGE_MOUNTS_API_VERSION_MIN;
+        let is_image_mount =
+            |mount: &crate::agent::Mount| matches!(mount.source, MountSource::Image(_));
+        if is_too_old && spec.mounts.iter().any(is_image_mount) {
             let text = "volumes of images need Docker 28 or newer; or use --runtime kagero";
             return Err(StartError::Config(text.to_owned()));
         }
@@ -187,7 +189,7 @@ impl DockerRuntime {
 }
 
 impl PendingStart {
-    async fn perform(&self) -> Result<(), Error> {
+    async fn pause_writers_and_start(&self) -> Result<(), Error> {
         if !has_sub_path_mount(&self.spec) {
             return self.docker.start_container(&self.id, None).await;
         }
@@ -195,7 +197,7 @@ impl PendingStart {
         let pause_result = self.pause_writers(&mut paused_ids).await;
         let current_sources = resolve_mounts(&self.volumes, &self.spec).await;
         let started = match pause_result {
-            Ok(()) if current_sources.ok().as_ref() == Some(&self.sources) => {
+            Ok(()) if current_sources.ok().as_ref() == Some(&self.mount_sources) => {
                 self.docker.start_container(&self.id, None).await
             }
             Ok(()) => {
@@ -257,7 +259,7 @@ fn has_sub_path_mount(spec: &ContainerSpec) -> bool {
     spec.mounts.iter().any(has_sub_path)
 }
 
-/// The host paths that the container mounts, each with a flag for whether only a `subPath` is mounted.
+/// The host paths that the container mounts, as pairs of `(path, has_sub_path)`.
 fn host_paths(spec: &ContainerSpec) -> impl Iterator<Item = (&Path, bool)> {
     spec.mounts.iter().filter_map(|mount| match &mount.source {
         MountSource::HostPath { path, .. } => Some((Path::new(path), !mount.sub_path.is_empty())),
@@ -301,7 +303,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_pods_container_is_paused_if_it_writes_to_the_claim() {
+    fn a_container_of_another_pod_is_paused_if_it_can_write_to_the_shared_path() {
         let is_paused = |source: &str, is_writable: bool| {
             let container =
                 json!({"State": "running", "Mounts": [{"Source": source, "RW": is_writable}]});

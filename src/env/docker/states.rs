@@ -1,9 +1,9 @@
 //! [`StateCache`]: a cache of containers' states. Docker's container list does not include start and end times, so each
 //! container is inspected once after its state has changed.
 //!
-//! The engine does not answer requests about a container while it is working on that container. With a malicious image,
-//! the engine may never finish: for example, the engine blocks when it opens an `/etc/passwd` that is a FIFO. So each
-//! inspection has its own timeout, and one hanging container does not affect other containers or the node.
+//! The Docker engine does not answer requests about a container while it is working on that container. With a malicious
+//! image, the engine may never finish: for example, the engine blocks when it opens an `/etc/passwd` that is a FIFO. So
+//! each inspection has its own timeout, and one hanging container does not affect other containers or the node.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,8 +22,8 @@ pub(super) const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for all inspections during one listing of the containers. Even if hundreds of containers hang, the states of
 /// the other containers must be reported soon.
 pub(super) const INSPECT_ALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The delay before the first retry of a failed inspection. The delay doubles with each failure, because each
-/// unanswered request uses memory in the engine.
+/// The delay before the first retry of a failed inspection. The delay doubles with each failure, because the engine
+/// keeps each unanswered request in memory.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(60);
 /// The longest delay before a failed inspection is retried.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(3_600);
@@ -34,7 +34,7 @@ pub(super) struct StateCache(RefCell<BTreeMap<String, CacheEntry>>);
 
 struct CacheEntry {
     /// The state that Docker's list showed when this entry was made.
-    listed: ListedState,
+    listed_state: ListedState,
     state: ContainerState,
     /// Set if the engine did not answer, and `state` was derived from the list.
     backoff: Option<Backoff>,
@@ -75,19 +75,19 @@ impl StateCache {
         deadline: Instant,
         inspection: impl Future<Output = Result<Option<ContainerState>, String>>,
     ) -> Option<ContainerState> {
-        let listed = summary.state?;
+        let listed_state = summary.state?;
         let mut previous_backoff = None;
         if let Some(cached) = self.0.borrow().get(id) {
             previous_backoff = cached.backoff;
             let is_fresh = previous_backoff.is_none_or(|backoff| Instant::now() < backoff.end);
-            if cached.listed == listed && is_fresh {
+            if cached.listed_state == listed_state && is_fresh {
                 return Some(cached.state.clone());
             }
         }
         let inspect_deadline = Instant::now() + INSPECT_TIMEOUT;
         let result = timeout_at(inspect_deadline.min(deadline), inspection).await;
         if result.is_err() && deadline < inspect_deadline {
-            return Some(state_from_summary(listed, summary));
+            return Some(state_from_summary(listed_state, summary));
         }
         let result = result.unwrap_or_else(|_| Err("no answer".to_owned()));
         let (state, backoff) = match result {
@@ -102,11 +102,11 @@ impl StateCache {
                     error,
                     "cannot inspect a container; using its state from the list, next attempt in {seconds} s"
                 );
-                (state_from_summary(listed, summary), Some(backoff))
+                (state_from_summary(listed_state, summary), Some(backoff))
             }
         };
         let cached = CacheEntry {
-            listed,
+            listed_state,
             state: state.clone(),
             backoff,
         };
@@ -123,8 +123,8 @@ pub(super) fn created_at(summary: &ContainerSummary) -> Timestamp {
 
 /// Derives a state from the container's entry in Docker's list. The entry has only the creation time, so that time is
 /// also used as the start or end time.
-fn state_from_summary(listed: ListedState, summary: &ContainerSummary) -> ContainerState {
-    match listed {
+fn state_from_summary(listed_state: ListedState, summary: &ContainerSummary) -> ContainerState {
+    match listed_state {
         ListedState::CREATED | ListedState::EMPTY => ContainerState::Created,
         ListedState::EXITED | ListedState::DEAD => ContainerState::Exited(Exit {
             code: exit_code(summary).unwrap_or(EXIT_CODE_UNKNOWN),
@@ -169,29 +169,29 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_hanging_container_gets_its_listed_state_and_is_rarely_inspected() {
         let states = StateCache::default();
-        let listed = summary(ListedState::RUNNING, "Up 2 minutes");
+        let entry = summary(ListedState::RUNNING, "Up 2 minutes");
         let started_at = Timestamp::from_second(7).unwrap();
         let running = Some(ContainerState::Running { started_at });
-        let began = Instant::now();
+        let start = Instant::now();
         let hanging = std::future::pending();
         assert_eq!(
             states
-                .get_or_inspect("a", &listed, listing_deadline(), hanging)
+                .get_or_inspect("a", &entry, listing_deadline(), hanging)
                 .await,
             running
         );
-        assert_eq!(began.elapsed(), INSPECT_TIMEOUT);
+        assert_eq!(start.elapsed(), INSPECT_TIMEOUT);
         let unexpected_inspection = async { panic!("inspected again during the backoff") };
         assert_eq!(
             states
-                .get_or_inspect("a", &listed, listing_deadline(), unexpected_inspection)
+                .get_or_inspect("a", &entry, listing_deadline(), unexpected_inspection)
                 .await,
             running
         );
         tokio::time::sleep(RETRY_DELAY_MIN).await;
         let answer = async { Ok(Some(ContainerState::Created)) };
         let result = states
-            .get_or_inspect("a", &listed, listing_deadline(), answer)
+            .get_or_inspect("a", &entry, listing_deadline(), answer)
             .await;
         assert_eq!(result, Some(ContainerState::Created));
         tokio::time::sleep(2 * RETRY_DELAY_MIN).await;
@@ -199,7 +199,7 @@ mod tests {
             async { panic!("inspected again although the state is cached") };
         assert_eq!(
             states
-                .get_or_inspect("a", &listed, listing_deadline(), unexpected_inspection)
+                .get_or_inspect("a", &entry, listing_deadline(), unexpected_inspection)
                 .await,
             result
         );
@@ -209,9 +209,9 @@ mod tests {
     async fn a_failed_inspection_falls_back_to_the_listed_exit_code() {
         let states = StateCache::default();
         let failed_inspection = || async { Err("layer does not exist".to_owned()) };
-        let listed = summary(ListedState::EXITED, "Exited (3) 2 minutes ago");
+        let entry = summary(ListedState::EXITED, "Exited (3) 2 minutes ago");
         match states
-            .get_or_inspect("a", &listed, listing_deadline(), failed_inspection())
+            .get_or_inspect("a", &entry, listing_deadline(), failed_inspection())
             .await
         {
             Some(ContainerState::Exited(exit)) => assert_eq!(exit.code, 3),
@@ -220,7 +220,7 @@ mod tests {
         let removed_container = async { Ok(None) };
         assert_eq!(
             states
-                .get_or_inspect("b", &listed, listing_deadline(), removed_container)
+                .get_or_inspect("b", &entry, listing_deadline(), removed_container)
                 .await,
             None
         );
@@ -229,16 +229,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn inspections_of_a_hanging_container_back_off() {
         let states = StateCache::default();
-        let listed = summary(ListedState::RUNNING, "Up 2 minutes");
+        let entry = summary(ListedState::RUNNING, "Up 2 minutes");
         let mut inspection_minutes = Vec::new();
-        let began = Instant::now();
-        while began.elapsed() < Duration::from_hours(6) {
+        let start = Instant::now();
+        while start.elapsed() < Duration::from_hours(6) {
             let inspection = async {
-                inspection_minutes.push(began.elapsed().as_secs() / 60);
+                inspection_minutes.push(start.elapsed().as_secs() / 60);
                 std::future::pending().await
             };
             states
-                .get_or_inspect("a", &listed, listing_deadline(), inspection)
+                .get_or_inspect("a", &entry, listing_deadline(), inspection)
                 .await;
             tokio::time::sleep(Duration::from_secs(10)).await;
         }
@@ -248,29 +248,29 @@ mod tests {
         );
     }
 
-    /// Without the shared deadline, 1,000 hanging containers would delay a listing by two minutes (eight inspections at
-    /// a time, one second each). No listing may take that long.
+    /// All inspections of one listing share a deadline. Without that deadline, 1,000 hanging containers would delay the
+    /// listing by two minutes: the runtime runs eight inspections at a time, and each takes one second.
     #[tokio::test(start_paused = true)]
     async fn many_hanging_containers_delay_a_listing_by_seconds_only() {
         let states = StateCache::default();
-        let listed = summary(ListedState::RUNNING, "Up 2 minutes");
-        let began = Instant::now();
+        let entry = summary(ListedState::RUNNING, "Up 2 minutes");
+        let start = Instant::now();
         let deadline = listing_deadline();
         for n in 0..1_000 {
             let hanging = std::future::pending();
             let id = n.to_string();
             assert!(
                 states
-                    .get_or_inspect(&id, &listed, deadline, hanging)
+                    .get_or_inspect(&id, &entry, deadline, hanging)
                     .await
                     .is_some()
             );
         }
-        assert_eq!(began.elapsed(), INSPECT_ALL_TIMEOUT);
+        assert_eq!(start.elapsed(), INSPECT_ALL_TIMEOUT);
         // The next listing inspects the containers that were skipped.
         let answer = async { Ok(Some(ContainerState::Created)) };
         let result = states
-            .get_or_inspect("999", &listed, listing_deadline(), answer)
+            .get_or_inspect("999", &entry, listing_deadline(), answer)
             .await;
         assert_eq!(result, Some(ContainerState::Created));
     }

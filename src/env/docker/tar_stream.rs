@@ -1,5 +1,5 @@
-//! Streams a tar archive. Files are read while they are sent, so the container image that holds the `kagero` program
-//! is never in memory as a whole.
+//! Streams a tar archive. It is used to build the container image that holds the `kagero` program. Files are read while
+//! they are sent, so the archive is never in memory as a whole.
 //!
 //! Only regular files with relative names are supported. The crate `tar` builds the headers.
 
@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-/// How many bytes are read from a file at once. This needs little memory, but is enough to keep a local socket busy.
+/// How many bytes are read from a file at once. This amount needs little memory, but is enough to keep a local socket
+/// busy.
 const PIECE_BYTES: usize = 256 << 10;
 /// A tar archive consists of blocks of this size.
 const BLOCK_BYTES: usize = 512;
@@ -23,7 +24,7 @@ pub(in crate::env) struct TarStream {
     files: VecDeque<(PathBuf, PathBuf)>,
     /// The file that is being read, and the length of the padding after it.
     current_file: Option<(io::Take<File>, usize)>,
-    has_ended: bool,
+    is_finished: bool,
 }
 
 impl TarStream {
@@ -32,7 +33,7 @@ impl TarStream {
         Self {
             files: files.into_iter().collect(),
             current_file: None,
-            has_ended: false,
+            is_finished: false,
         }
     }
 
@@ -80,8 +81,8 @@ impl TarStream {
         if let Some((path, archive_path)) = self.files.pop_front() {
             return self.begin_file(&path, &archive_path).map(Some);
         }
-        let is_end_unsent = !std::mem::replace(&mut self.has_ended, true);
-        Ok(is_end_unsent.then(|| Bytes::from_static(&END_OF_ARCHIVE)))
+        let was_finished = std::mem::replace(&mut self.is_finished, true);
+        Ok((!was_finished).then(|| Bytes::from_static(&END_OF_ARCHIVE)))
     }
 }
 
@@ -91,7 +92,7 @@ impl Iterator for TarStream {
     fn next(&mut self) -> Option<Self::Item> {
         let piece = self.next_piece().transpose();
         if matches!(piece, Some(Err(_))) {
-            (self.current_file, self.has_ended) = (None, true);
+            (self.current_file, self.is_finished) = (None, true);
             self.files.clear();
         }
         piece
@@ -106,7 +107,7 @@ mod tests {
     fn the_archive_can_be_read_back() {
         let dir = tempfile::tempdir().unwrap();
         let sizes = [0, 1, BLOCK_BYTES, BLOCK_BYTES + 1, 2 * PIECE_BYTES + 7];
-        let content = |size: usize| (0..size).map(|at| at as u8).collect::<Vec<u8>>();
+        let content = |size: usize| (0..size).map(|index| index as u8).collect::<Vec<u8>>();
         let files = sizes.map(|size| {
             let path = dir.path().join(size.to_string());
             std::fs::write(&path, content(size)).unwrap();

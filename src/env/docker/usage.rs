@@ -1,4 +1,4 @@
-//! Reads the resource usage of containers from their cgroups, because the engine's own statistics are slow.
+//! Reads the resource usage of containers from their cgroups, because Docker's own statistics API is slow.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use rand::{Rng, RngCore};
 
-/// The upper limit of the first delay. A restarted process accepts connections again after about this time.
-pub const BACKOFF_MS_MIN: u64 = 100;
+/// The upper limit of the first delay. A peer whose process restarts needs about this long until it accepts connections
+/// again.
+pub const FIRST_BACKOFF_MS_MAX: u64 = 100;
 
 /// The longest delay. When a peer is reachable again, the connection is restored within this time.
 pub const BACKOFF_MS_MAX: u64 = 5_000;
 
-/// Generates reconnect delays. The upper limit doubles from [`BACKOFF_MS_MIN`] to [`BACKOFF_MS_MAX`]. Each delay is a
-/// random value between half the limit and the limit, so nodes that lost the same peer do not all reconnect at once.
+/// Generates reconnect delays. The upper limit doubles from [`FIRST_BACKOFF_MS_MAX`] to [`BACKOFF_MS_MAX`]. Each delay
+/// is a random value between half the limit and the limit, so nodes that lost the same peer do not all reconnect at
+/// once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backoff {
     limit_ms: u64,
@@ -20,7 +22,7 @@ pub struct Backoff {
 impl Default for Backoff {
     fn default() -> Self {
         Self {
-            limit_ms: BACKOFF_MS_MIN,
+            limit_ms: FIRST_BACKOFF_MS_MAX,
         }
     }
 }
@@ -48,7 +50,7 @@ mod tests {
     fn the_delay_doubles_up_to_the_limit_and_can_be_reset() {
         let mut entropy = Entropy::from_seed(1);
         let mut backoff = Backoff::default();
-        let mut limit = BACKOFF_MS_MIN;
+        let mut limit = FIRST_BACKOFF_MS_MAX;
         for _ in 0..20 {
             let delay_ms = backoff.next_delay(&mut entropy).as_millis() as u64;
             assert!(
@@ -59,7 +61,7 @@ mod tests {
         }
         assert_eq!(limit, BACKOFF_MS_MAX);
         backoff.reset();
-        assert!(backoff.next_delay(&mut entropy) <= Duration::from_millis(BACKOFF_MS_MIN));
+        assert!(backoff.next_delay(&mut entropy) <= Duration::from_millis(FIRST_BACKOFF_MS_MAX));
     }
 
     #[test]

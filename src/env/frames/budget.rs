@@ -1,12 +1,12 @@
 //! [`Budget`]: limits the total memory that a node's connections use for unfinished (partly received) messages.
 //!
-//! `FRAME_BYTES_MAX` limits each connection, but thousands of connections with 8 MB each would still use up a machine's
-//! memory.
+//! One message may have up to 8 MB (`FRAME_BYTES_MAX`). Thousands of connections with one such message each would use
+//! up a machine's memory.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// The limit for the total size of unfinished messages. Frames are decoded as soon as they are complete, so ordinary
+/// The limit for the total size of unfinished messages. Messages are decoded as soon as they are complete, so ordinary
 /// peers stay far below this limit.
 pub const UNFINISHED_BYTES_MAX: usize = 256 << 20;
 
@@ -20,25 +20,26 @@ struct Totals {
     connections: Cell<usize>,
 }
 
-/// One connection's part of the budget. Invariant: `bytes` is included in `totals.bytes`.
+/// The bytes that one connection holds. Invariant: `bytes` is included in `totals.bytes`.
 #[derive(Debug)]
-pub(super) struct Share {
+pub(super) struct ConnectionUsage {
     totals: Rc<Totals>,
     bytes: usize,
 }
 
 impl Budget {
-    /// Counts a new connection until the returned [`Share`] is dropped.
-    pub(super) fn add_connection(&self) -> Share {
+    /// Counts a new connection until the returned [`ConnectionUsage`] is dropped.
+    pub(super) fn add_connection(&self) -> ConnectionUsage {
         let totals = Rc::clone(&self.0);
         totals.connections.set(totals.connections.get() + 1);
-        Share { totals, bytes: 0 }
+        ConnectionUsage { totals, bytes: 0 }
     }
 }
 
-impl Share {
+impl ConnectionUsage {
     /// Sets how many bytes this connection holds. Returns false if the caller must close the connection. That is the
-    /// case when the budget is exceeded and this connection holds more than an equal share of it.
+    /// case when the budget is exceeded and this connection holds more than the budget divided by the number of
+    /// connections.
     pub(super) fn set_usage(&mut self, bytes: usize) -> bool {
         let total = self.totals.bytes.get() - self.bytes + bytes;
         self.totals.bytes.set(total);
@@ -48,7 +49,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for ConnectionUsage {
     fn drop(&mut self) {
         self.set_usage(0);
         self.totals

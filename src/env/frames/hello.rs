@@ -1,7 +1,7 @@
 //! The handshake of a connection: each side sends one "hello" message, with a timeout.
 //!
-//! The side that connects sends first, so that the other side can check the message before it answers. The callers
-//! define the content of the messages. This module only adds a preamble that identifies the protocol.
+//! The connecting side sends its message first, so that the accepting side can check that message before it answers.
+//! The callers define the content of the messages. This module only adds a preamble that identifies the protocol.
 
 use std::time::Duration;
 
@@ -64,10 +64,10 @@ fn check_size(bytes: usize) -> Result<usize, ConnectionError> {
 }
 
 async fn with_timeout<T>(
-    ms: u64,
+    timeout_ms: u64,
     operation: impl Future<Output = Result<T, ConnectionError>>,
 ) -> Result<T, ConnectionError> {
-    let duration = Duration::from_millis(ms);
+    let duration = Duration::from_millis(timeout_ms);
     let timed_out = |_| Err(ConnectionError::Silent(duration));
     timeout(duration, operation).await.unwrap_or_else(timed_out)
 }

@@ -18,8 +18,8 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, ReadBuf, ReadHalf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::budget::Share;
-use super::outbox::{Phase, Shared};
+use super::budget::ConnectionUsage;
+use super::outbox::{Phase, SharedState};
 use super::shape::count_values;
 use super::{
     BoxStream, ConnectionError, FAREWELL_HEADER, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT_HEADER,
@@ -37,15 +37,17 @@ pub struct Inbox<R> {
     read_half: Option<ReadHalf<BoxStream>>,
     buffer: BytesMut,
     /// The maximum size of a frame.
-    bytes_max: usize,
+    frame_bytes_max: usize,
     /// The maximum number of MessagePack values in one message. `None` means the default limit.
     values_max: Option<usize>,
-    /// This connection's part of the memory budget.
-    budget_share: Share,
-    /// Fires when the peer has been silent for too long. The timer is kept between polls. It fires only after tokio has checked the sockets once
-    /// more. So a caller that was busy for longer than the timeout still receives the data that arrived meanwhile.
+    /// Counts this connection's buffered bytes against the memory limit that all connections share.
+    memory_usage: ConnectionUsage,
+    /// Fires when the peer has been silent for too long. The timer is kept between polls. Tokio checks the sockets for
+    /// new data before it fires a timer. So a caller that was busy for longer than the timeout still receives the data
+    /// that arrived meanwhile.
     silence_timer: Option<Pin<Box<Sleep>>>,
-    shared: Rc<Shared>,
+    /// The state that the inbox shares with the outbox and its writing task.
+    shared: Rc<SharedState>,
     timeouts: Timeouts,
     message: PhantomData<fn() -> R>,
 }
@@ -53,16 +55,16 @@ pub struct Inbox<R> {
 impl<R> Inbox<R> {
     pub(super) fn new(
         read_half: ReadHalf<BoxStream>,
-        shared: Rc<Shared>,
+        shared: Rc<SharedState>,
         timeouts: Timeouts,
-        budget_share: Share,
+        memory_usage: ConnectionUsage,
     ) -> Self {
         Self {
             read_half: Some(read_half),
             buffer: BytesMut::new(),
-            bytes_max: FRAME_BYTES_MAX,
+            frame_bytes_max: FRAME_BYTES_MAX,
             values_max: None,
-            budget_share,
+            memory_usage,
             silence_timer: None,
             shared,
             timeouts,
@@ -71,8 +73,8 @@ impl<R> Inbox<R> {
     }
 
     /// Lowers the maximum frame size, for an untrusted peer. A larger frame closes the connection, and is not read.
-    pub fn limit_frame_size(&mut self, bytes_max: usize) {
-        self.bytes_max = self.bytes_max.min(bytes_max);
+    pub fn limit_frame_size(&mut self, frame_bytes_max: usize) {
+        self.frame_bytes_max = self.frame_bytes_max.min(frame_bytes_max);
     }
 
     /// Lowers the maximum number of MessagePack values in a message, for an untrusted peer that may send large frames.
@@ -83,7 +85,7 @@ impl<R> Inbox<R> {
 
     fn end(&mut self, phase: Phase) {
         self.buffer = BytesMut::new();
-        self.budget_share.set_usage(0);
+        self.memory_usage.set_usage(0);
         self.silence_timer = None;
         if let Some(read_half) = self.read_half.take() {
             self.shared.release_read_half(read_half);
@@ -98,7 +100,7 @@ impl<R: DeserializeOwned> Inbox<R> {
         StreamExt::next(self).await
     }
 
-    /// The next message, `None` after a farewell.
+    /// Returns the next message, or `None` after a farewell.
     fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<R>, ConnectionError>> {
         loop {
             match self.take_frame()? {
@@ -120,8 +122,8 @@ impl<R: DeserializeOwned> Inbox<R> {
             match header {
                 HEARTBEAT_HEADER => self.buffer.advance(HEADER_BYTES),
                 FAREWELL_HEADER => return Ok(Some(Frame::Farewell)),
-                _ if bytes > self.bytes_max => {
-                    let max = self.bytes_max;
+                _ if bytes > self.frame_bytes_max => {
+                    let max = self.frame_bytes_max;
                     return Err(ConnectionError::TooLarge { bytes, max });
                 }
                 _ if body.len() < bytes => return Ok(None),
@@ -134,7 +136,7 @@ impl<R: DeserializeOwned> Inbox<R> {
                     }
                     let message = decode(&body[..bytes])?;
                     self.buffer.advance(HEADER_BYTES + bytes);
-                    self.budget_share.set_usage(self.buffer.len());
+                    self.memory_usage.set_usage(self.buffer.len());
                     return Ok(Some(Frame::Message(message)));
                 }
             }
@@ -158,7 +160,7 @@ impl<R: DeserializeOwned> Inbox<R> {
                 return Poll::Ready(Err(ConnectionError::Gone(io::ErrorKind::UnexpectedEof)));
             }
             self.buffer.extend_from_slice(chunk.filled());
-            if !self.budget_share.set_usage(self.buffer.len()) {
+            if !self.memory_usage.set_usage(self.buffer.len()) {
                 return Poll::Ready(Err(ConnectionError::OverBudget));
             }
             let deadline = Instant::now() + self.timeouts.silence;
@@ -167,7 +169,7 @@ impl<R: DeserializeOwned> Inbox<R> {
             }
             return Poll::Ready(Ok(()));
         }
-        if let Some(failure) = self.shared.take_failure() {
+        if let Some(failure) = self.shared.take_write_error() {
             return Poll::Ready(Err(failure));
         }
         self.shared.wake_on_close(cx.waker());

@@ -1,7 +1,7 @@
 //! [`Outbox`]: the sending half of a connection. It is a bounded queue of encoded frames, with a task that writes them.
 //!
-//! `send` never waits. If the queue is full, the message is refused. Raft tolerates lost messages, and only the caller
-//! knows which messages are worth resending. The task writes all queued frames in one batch.
+//! The task writes all queued frames in one batch. `send` never waits: if the queue is full, the message is refused.
+//! Only the caller knows whether to resend it; Raft, for example, tolerates lost messages.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -24,8 +24,8 @@ use super::{
 };
 use crate::env::timers;
 
-/// The maximum number of queued messages. It is enough for a burst from one turn of the event loop. A longer queue
-/// means that the peer cannot keep up.
+/// The maximum number of queued messages. It is enough for all messages that a node sends in one iteration of its event
+/// loop. A longer queue means that the peer cannot keep up.
 pub const OUTBOX_MESSAGES_MAX: usize = 4_096;
 
 /// The maximum number of queued bytes, including the bytes that are being written. It is twice the largest frame, so
@@ -37,7 +37,8 @@ pub const OUTBOX_BYTES_MAX: usize = 2 * (FRAME_BYTES_MAX + HEADER_BYTES);
 pub const OUTBOX_READY_BYTES_MAX: usize = 256 << 10;
 
 /// How long a closed connection still reads and discards incoming data. Otherwise the kernel would answer unread bytes
-/// with a TCP reset. The reset could arrive before the farewell, and the peer would think that this process has died.
+/// with a TCP reset. The reset could arrive before the farewell (the closing frame), and the peer would think that this
+/// process has died.
 const LINGER_MS_MAX: u64 = 1_000;
 
 /// Why a message was not queued. No part of it was sent.
@@ -46,7 +47,7 @@ pub enum SendError {
     /// [`OUTBOX_MESSAGES_MAX`] or [`OUTBOX_BYTES_MAX`] is reached. The caller may try again later.
     #[error("the send queue is full")]
     Full,
-    /// The connection has ended. The inbox returns the reason.
+    /// The connection has ended. The receiving half (the inbox) returns the reason.
     #[error("the connection is closed")]
     Closed,
     /// The message is larger than a frame can be.
@@ -63,12 +64,12 @@ pub enum SendError {
 /// The sending half of a connection. When the outbox is dropped, the queued messages and a farewell (the closing frame)
 /// are still sent. Then the connection is closed.
 pub struct Outbox<S> {
-    shared: Rc<Shared>,
+    shared: Rc<SharedState>,
     message: PhantomData<fn(S)>,
 }
 
 impl<S> Outbox<S> {
-    pub(super) fn new(shared: Rc<Shared>) -> Self {
+    pub(super) fn new(shared: Rc<SharedState>) -> Self {
         Self {
             shared,
             message: PhantomData,
@@ -127,25 +128,25 @@ pub(super) enum Phase {
 }
 
 /// State that both halves of a connection share with its writing task.
-pub(super) struct Shared {
+pub(super) struct SharedState {
     queue: RefCell<Queue>,
     has_work: Notify,
     /// Notified when something was written, or when the connection ended.
-    progress: Notify,
+    write_progress: Notify,
     phase: Cell<Phase>,
-    failure: RefCell<Option<ConnectionError>>,
+    write_error: RefCell<Option<ConnectionError>>,
     inbox_waker: RefCell<Option<Waker>>,
     released_read_half: RefCell<Option<ReadHalf<BoxStream>>>,
 }
 
-impl Shared {
+impl SharedState {
     pub(super) fn new() -> Rc<Self> {
         Rc::new(Self {
             queue: RefCell::default(),
             has_work: Notify::new(),
-            progress: Notify::new(),
+            write_progress: Notify::new(),
             phase: Cell::new(Phase::Open),
-            failure: RefCell::default(),
+            write_error: RefCell::default(),
             inbox_waker: RefCell::default(),
             released_read_half: RefCell::default(),
         })
@@ -159,7 +160,7 @@ impl Shared {
     pub(super) fn close(&self, phase: Phase) {
         self.phase.set(self.phase.get().max(phase));
         self.has_work.notify_one();
-        self.progress.notify_waiters();
+        self.write_progress.notify_waiters();
         if let Some(inbox_waker) = self.inbox_waker.take() {
             inbox_waker.wake();
         }
@@ -169,13 +170,13 @@ impl Shared {
     async fn wait_until_drained(&self) {
         loop {
             // Register first, then check, so that no notification is missed in between.
-            let mut progress = std::pin::pin!(self.progress.notified());
-            progress.as_mut().enable();
+            let mut write_progress = std::pin::pin!(self.write_progress.notified());
+            write_progress.as_mut().enable();
             let unsent_bytes = self.queue.borrow().unsent_bytes();
             if unsent_bytes <= OUTBOX_READY_BYTES_MAX || self.phase.get() != Phase::Open {
                 return;
             }
-            progress.await;
+            write_progress.await;
         }
     }
 
@@ -195,8 +196,8 @@ impl Shared {
     }
 
     /// Returns why writing failed. Later calls return `None`.
-    pub(super) fn take_failure(&self) -> Option<ConnectionError> {
-        self.failure.take()
+    pub(super) fn take_write_error(&self) -> Option<ConnectionError> {
+        self.write_error.take()
     }
 
     /// Registers the waker of the task that polls the inbox. That task is woken when the connection ends.
@@ -221,6 +222,7 @@ impl Shared {
 enum NextWrite {
     Frames(BytesMut),
     Farewell,
+    /// The connection is closed, so the writing task ends.
     Nothing,
 }
 
@@ -281,13 +283,13 @@ impl Queue {
 /// The writing task. It runs until the connection ends.
 pub(super) async fn run_writer(
     mut stream: WriteHalf<BoxStream>,
-    shared: Rc<Shared>,
+    shared: Rc<SharedState>,
     timeouts: Timeouts,
 ) {
     match write_frames(&mut stream, &shared, timeouts).await {
         Ok(()) => linger(&shared).await,
         Err(error) => {
-            *shared.failure.borrow_mut() = Some(error);
+            *shared.write_error.borrow_mut() = Some(error);
             shared.close(Phase::Closed);
         }
     }
@@ -295,7 +297,7 @@ pub(super) async fn run_writer(
 
 async fn write_frames(
     stream: &mut WriteHalf<BoxStream>,
-    shared: &Shared,
+    shared: &SharedState,
     timeouts: Timeouts,
 ) -> Result<(), ConnectionError> {
     loop {
@@ -316,7 +318,7 @@ async fn write_frames(
 async fn write_all(
     stream: &mut WriteHalf<BoxStream>,
     mut frames: BytesMut,
-    shared: &Shared,
+    shared: &SharedState,
     timeouts: Timeouts,
 ) -> Result<(), ConnectionError> {
     while frames.has_remaining() {
@@ -326,7 +328,7 @@ async fn write_all(
         }
         frames.advance(written);
         shared.queue.borrow_mut().bytes_in_flight = frames.len();
-        shared.progress.notify_waiters();
+        shared.write_progress.notify_waiters();
     }
     with_timeout(timeouts.silence, stream.flush()).await
 }
@@ -354,7 +356,7 @@ async fn with_timeout<T>(
 }
 
 /// Reads and discards incoming data until the peer also closes the connection. [`LINGER_MS_MAX`] explains why.
-async fn linger(shared: &Shared) {
+async fn linger(shared: &SharedState) {
     let drain = async {
         let mut read = shared.wait_for_read_half().await;
         let mut sink = [0; 1 << 12];

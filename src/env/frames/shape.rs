@@ -1,8 +1,8 @@
 //! Checks the structure of a MessagePack message before it is decoded.
 //!
-//! A frame's length limits its bytes, but not the memory of the decoded message: 8 MB of `nil` become half a gigabyte
-//! of JSON values, and a few KB of nested arrays overflow a thread's stack. [`check`] finds such frames in one pass,
-//! without allocating. Whether the fields have the right types is checked by serde later.
+//! A limit on a message's size does not limit the memory that decoding needs. For example, 8 MB of `nil` values become
+//! half a gigabyte of JSON values, and a few KB of nested arrays overflow a thread's stack. [`check`] finds such
+//! messages in one pass, without allocating. Later, serde checks that the fields have the right types.
 
 /// The maximum nesting depth of arrays and maps. An API object has at most 128 levels (the limit of the JSON parser),
 /// and forwarding it in a request to another node adds 9 levels.
@@ -10,14 +10,15 @@ pub const MESSAGE_DEPTH_MAX: usize = 144;
 
 /// The maximum number of values in one message, including map keys.
 ///
-/// Valid messages stay below this limit. A frame full of the smallest Raft log entries has half a million values, and a
-/// forwarded request is bounded by the API's limit for request bodies. A decoded JSON value usually takes 32 bytes of
-/// memory. The worst case is an array of maps with one entry each, where a value takes 350 bytes on average.
+/// Valid messages stay below this limit. The largest message, filled with the smallest Raft log entries, has half a
+/// million values, and a forwarded request is bounded by the API's limit for request bodies. A decoded JSON value
+/// usually takes 32 bytes of memory. The worst case is an array of maps with one entry each, where a value takes 350
+/// bytes on average.
 pub const MESSAGE_VALUES_MAX: usize = 1 << 20;
 
 /// Why a message is not decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum InvalidFrame {
+pub(super) enum InvalidMessage {
     /// A length or a count is larger than the rest of the message.
     #[error("it ends in the middle of a value")]
     Truncated,
@@ -44,45 +45,47 @@ enum Header {
 }
 
 /// Checks that `message` is exactly one value, within the limits.
-pub(super) fn check(message: &[u8]) -> Result<(), InvalidFrame> {
+pub(super) fn check(message: &[u8]) -> Result<(), InvalidMessage> {
     count_values(message).map(drop)
 }
 
 /// Like [`check`], but also returns the number of values.
-pub(super) fn count_values(message: &[u8]) -> Result<usize, InvalidFrame> {
+pub(super) fn count_values(message: &[u8]) -> Result<usize, InvalidMessage> {
     let mut rest = message;
     // For each open level: how many values are still to come.
-    let mut remaining = [0_usize; MESSAGE_DEPTH_MAX + 1];
-    remaining[0] = 1;
-    let (mut depth, mut values) = (0, 1);
+    let mut values_left = [0_usize; MESSAGE_DEPTH_MAX + 1];
+    values_left[0] = 1;
+    let (mut depth, mut value_count) = (0, 1);
     loop {
-        while remaining[depth] == 0 {
+        while values_left[depth] == 0 {
             if depth == 0 {
                 return rest
                     .is_empty()
-                    .then_some(values)
-                    .ok_or(InvalidFrame::Trailing);
+                    .then_some(value_count)
+                    .ok_or(InvalidMessage::Trailing);
             }
             depth -= 1;
         }
-        remaining[depth] -= 1;
+        values_left[depth] -= 1;
         match read_header(&mut rest)? {
             Header::Scalar(bytes) => drop(take(&mut rest, bytes)?),
             // Each value takes at least one byte, so a count that is too large can be refused before any value is read.
-            Header::Container(count) if count > rest.len() => return Err(InvalidFrame::Truncated),
+            Header::Container(count) if count > rest.len() => {
+                return Err(InvalidMessage::Truncated);
+            }
             Header::Container(count) => {
-                values += count;
-                if values > MESSAGE_VALUES_MAX {
-                    return Err(InvalidFrame::TooManyValues);
+                value_count += count;
+                if value_count > MESSAGE_VALUES_MAX {
+                    return Err(InvalidMessage::TooManyValues);
                 }
                 depth += 1;
-                *remaining.get_mut(depth).ok_or(InvalidFrame::TooDeep)? = count;
+                *values_left.get_mut(depth).ok_or(InvalidMessage::TooDeep)? = count;
             }
         }
     }
 }
 
-fn read_header(rest: &mut &[u8]) -> Result<Header, InvalidFrame> {
+fn read_header(rest: &mut &[u8]) -> Result<Header, InvalidMessage> {
     use Header::{Container, Scalar};
     let marker = take(rest, 1)?[0];
     let low_bits = |mask: u8| usize::from(marker & mask);
@@ -112,20 +115,20 @@ fn read_header(rest: &mut &[u8]) -> Result<Header, InvalidFrame> {
         0xdd => Container(read_length(rest, 4)?),
         0xde => Container(2 * read_length(rest, 2)?),
         0xdf => Container(2 * read_length(rest, 4)?),
-        0xc1 => return Err(InvalidFrame::NotMessagePack),
+        0xc1 => return Err(InvalidMessage::NotMessagePack),
     })
 }
 
 /// Reads a big-endian length that is encoded in `bytes` bytes (at most 4).
-fn read_length(rest: &mut &[u8], bytes: usize) -> Result<usize, InvalidFrame> {
+fn read_length(rest: &mut &[u8], bytes: usize) -> Result<usize, InvalidMessage> {
     let digits = take(rest, bytes)?.iter();
     Ok(digits.fold(0, |number, byte| number << 8 | usize::from(*byte)))
 }
 
-fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> Result<&'a [u8], InvalidFrame> {
+fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> Result<&'a [u8], InvalidMessage> {
     let (taken, remainder) = rest
         .split_at_checked(bytes)
-        .ok_or(InvalidFrame::Truncated)?;
+        .ok_or(InvalidMessage::Truncated)?;
     *rest = remainder;
     Ok(taken)
 }
@@ -137,7 +140,7 @@ mod tests {
     use super::*;
 
     /// A `nil` inside `levels` nested arrays.
-    fn nested(levels: usize) -> Vec<u8> {
+    fn nested_arrays(levels: usize) -> Vec<u8> {
         let mut message = vec![0x91; levels];
         message.push(0xc0);
         message
@@ -188,13 +191,13 @@ mod tests {
         for end in 0..message.len() {
             assert_eq!(
                 check(&message[..end]),
-                Err(InvalidFrame::Truncated),
+                Err(InvalidMessage::Truncated),
                 "{end}"
             );
         }
         let longer = [&message[..], &[0]].concat();
-        assert_eq!(check(&longer), Err(InvalidFrame::Trailing));
-        assert_eq!(check(&[0xc1]), Err(InvalidFrame::NotMessagePack));
+        assert_eq!(check(&longer), Err(InvalidMessage::Trailing));
+        assert_eq!(check(&[0xc1]), Err(InvalidMessage::NotMessagePack));
     }
 
     #[test]
@@ -202,19 +205,23 @@ mod tests {
         for marker in [0xdd, 0xdf, 0xdb, 0xc6, 0xc9] {
             let mut message = vec![marker, 0xff, 0xff, 0xff, 0xff];
             message.resize(1_000, 0);
-            assert_eq!(check(&message), Err(InvalidFrame::Truncated), "{marker:x}");
+            assert_eq!(
+                check(&message),
+                Err(InvalidMessage::Truncated),
+                "{marker:x}"
+            );
         }
     }
 
     #[test]
     fn depth_and_count_are_bounded() {
-        assert_eq!(check(&nested(MESSAGE_DEPTH_MAX)), Ok(()));
+        assert_eq!(check(&nested_arrays(MESSAGE_DEPTH_MAX)), Ok(()));
         assert_eq!(
-            check(&nested(MESSAGE_DEPTH_MAX + 1)),
-            Err(InvalidFrame::TooDeep)
+            check(&nested_arrays(MESSAGE_DEPTH_MAX + 1)),
+            Err(InvalidMessage::TooDeep)
         );
-        assert_eq!(check(&nested(1 << 20)), Err(InvalidFrame::TooDeep));
-        // An array of `count` times `nil`.
+        assert_eq!(check(&nested_arrays(1 << 20)), Err(InvalidMessage::TooDeep));
+        // Encodes an array of `count` values, which are all `nil`.
         let nils = |count: usize| {
             let mut message = vec![0xdd];
             message.extend((count as u32).to_be_bytes());
@@ -224,7 +231,7 @@ mod tests {
         assert_eq!(check(&nils(MESSAGE_VALUES_MAX - 1)), Ok(()));
         assert_eq!(
             check(&nils(MESSAGE_VALUES_MAX)),
-            Err(InvalidFrame::TooManyValues)
+            Err(InvalidMessage::TooManyValues)
         );
     }
 }

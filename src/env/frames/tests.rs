@@ -1,4 +1,7 @@
-//! Tests connections over in-memory pipes with paused time: heartbeats, timeouts, closing, limits and bad input.
+//! Tests for connections: heartbeats, timeouts, closing, limits and bad input. The tests use in-memory pipes and paused
+//! time.
+//!
+//! A "farewell" is the last frame of a connection that is closed on purpose.
 
 mod hello;
 
@@ -24,14 +27,14 @@ async fn in_local_set<T>(test: impl Future<Output = T>) -> T {
 }
 
 fn connected_pair() -> (TextConnection, TextConnection) {
-    let (one, other) = duplex(PIPE_BYTES);
-    (open(Box::new(one)), open(Box::new(other)))
+    let (stream, peer_stream) = duplex(PIPE_BYTES);
+    (open(Box::new(stream)), open(Box::new(peer_stream)))
 }
 
 /// A connection, and the raw stream of its peer.
-fn with_raw_peer() -> (TextConnection, DuplexStream) {
-    let (one, other) = duplex(PIPE_BYTES);
-    (open(Box::new(one)), other)
+fn connection_with_raw_peer() -> (TextConnection, DuplexStream) {
+    let (stream, peer_stream) = duplex(PIPE_BYTES);
+    (open(Box::new(stream)), peer_stream)
 }
 
 fn frame(message: &str) -> Vec<u8> {
@@ -60,13 +63,16 @@ async fn messages_arrive_in_order_both_ways() {
 #[tokio::test(start_paused = true)]
 async fn queued_messages_go_out_in_one_write() {
     in_local_set(async {
-        let ((outbox, _inbox), mut peer) = with_raw_peer();
+        let ((outbox, _inbox), mut peer) = connection_with_raw_peer();
         for message in ["a", "b", "c"] {
             outbox.send(&message.into()).unwrap();
         }
-        let mut first = vec![0; PIPE_BYTES];
-        let read = peer.read(&mut first).await.unwrap();
-        assert_eq!(first[..read], [frame("a"), frame("b"), frame("c")].concat());
+        let mut buffer = vec![0; PIPE_BYTES];
+        let length = peer.read(&mut buffer).await.unwrap();
+        assert_eq!(
+            buffer[..length],
+            [frame("a"), frame("b"), frame("c")].concat()
+        );
     })
     .await;
 }
@@ -97,7 +103,7 @@ async fn heartbeats_keep_an_idle_connection_open() {
 #[tokio::test(start_paused = true)]
 async fn a_silent_peer_is_reported_once() {
     in_local_set(async {
-        let ((outbox, mut inbox), _peer) = with_raw_peer();
+        let ((outbox, mut inbox), _peer) = connection_with_raw_peer();
         let start = Instant::now();
         assert_eq!(
             inbox.next().await,
@@ -111,9 +117,9 @@ async fn a_silent_peer_is_reported_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn frequent_polling_does_not_hide_silence() {
+async fn a_silent_peer_is_reported_even_if_the_inbox_is_polled_often() {
     in_local_set(async {
-        let ((_outbox, mut inbox), _peer) = with_raw_peer();
+        let ((_outbox, mut inbox), _peer) = connection_with_raw_peer();
         let start = Instant::now();
         let step = Duration::from_millis(100);
         let result = loop {
@@ -131,8 +137,8 @@ async fn frequent_polling_does_not_hide_silence() {
 async fn a_reader_that_polls_late_does_not_report_its_peer_as_silent() {
     in_local_set(async {
         let ((_outbox_a, mut inbox_a), (outbox_b, _inbox_b)) = connected_pair();
-        let first = tokio::time::timeout(Duration::from_millis(1), inbox_a.next()).await;
-        assert!(first.is_err(), "no message should have arrived yet");
+        let early_poll = tokio::time::timeout(Duration::from_millis(1), inbox_a.next()).await;
+        assert!(early_poll.is_err(), "no message should have arrived yet");
         sleep(3 * SILENCE_TIMEOUT).await;
         outbox_b.send(&"alive".into()).unwrap();
         assert_eq!(inbox_a.next().await, Some(Ok("alive".into())));
@@ -143,7 +149,7 @@ async fn a_reader_that_polls_late_does_not_report_its_peer_as_silent() {
 #[tokio::test(start_paused = true)]
 async fn a_slowly_arriving_frame_does_not_count_as_silence() {
     in_local_set(async {
-        let ((_outbox, mut inbox), mut peer) = with_raw_peer();
+        let ((_outbox, mut inbox), mut peer) = connection_with_raw_peer();
         let message = "slow".repeat(5);
         let bytes = frame(&message);
         tokio::task::spawn_local(async move {
@@ -163,12 +169,12 @@ async fn eof_without_farewell_reports_the_peer_as_gone() {
     // The stream ends: at once, inside a header, inside a body, and after a heartbeat.
     for last_bytes in [&[][..], &[0, 0], &[0, 0, 0, 9, 1], &[0, 0, 0, 0]] {
         in_local_set(async {
-            let ((outbox, mut inbox), mut peer) = with_raw_peer();
+            let ((outbox, mut inbox), mut peer) = connection_with_raw_peer();
             peer.write_all(last_bytes).await.unwrap();
             drop(peer);
-            let gone = inbox.next().await.unwrap().unwrap_err();
-            assert_eq!(gone, ConnectionError::Gone(io::ErrorKind::UnexpectedEof));
-            assert!(gone.is_gone());
+            let error = inbox.next().await.unwrap().unwrap_err();
+            assert_eq!(error, ConnectionError::Gone(io::ErrorKind::UnexpectedEof));
+            assert!(error.is_gone());
             assert!(outbox.is_closed());
         })
         .await;
@@ -200,10 +206,10 @@ async fn dropping_either_half_closes_the_other_half() {
         assert_eq!(outbox_a.send(&String::new()), Err(SendError::Closed));
 
         let ((outbox_a, mut inbox_a), _other) = connected_pair();
-        let ended = tokio::task::spawn_local(async move { inbox_a.next().await });
+        let reader_task = tokio::task::spawn_local(async move { inbox_a.next().await });
         sleep(HEARTBEAT_INTERVAL).await;
         drop(outbox_a);
-        assert_eq!(ended.await.unwrap(), None);
+        assert_eq!(reader_task.await.unwrap(), None);
     })
     .await;
 }
@@ -213,10 +219,13 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(HEARTBEAT_MS);
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_does_not_read_fills_the_outbox_and_then_counts_as_silent() {
     in_local_set(async {
-        let ((outbox, mut inbox), mut peer) = with_raw_peer();
+        let ((outbox, mut inbox), mut peer) = connection_with_raw_peer();
         let megabyte = "x".repeat(1 << 20);
-        let sent = (0..100).take_while(|_| outbox.send(&megabyte).is_ok());
-        assert_eq!(sent.count(), OUTBOX_BYTES_MAX / frame(&megabyte).len());
+        let accepted_sends = (0..100).take_while(|_| outbox.send(&megabyte).is_ok());
+        assert_eq!(
+            accepted_sends.count(),
+            OUTBOX_BYTES_MAX / frame(&megabyte).len()
+        );
         assert_eq!(outbox.send(&megabyte), Err(SendError::Full));
         outbox.send(&"a small one still fits".into()).unwrap();
         tokio::task::spawn_local(async move {
@@ -241,8 +250,8 @@ async fn a_peer_that_does_not_read_fills_the_outbox_and_then_counts_as_silent() 
 async fn a_full_outbox_accepts_messages_again_after_it_is_drained() {
     in_local_set(async {
         let ((outbox, _inbox), (_outbox_b, mut inbox_b)) = connected_pair();
-        let sent = (0..).take_while(|_| outbox.send(&String::new()).is_ok());
-        assert_eq!(sent.count(), OUTBOX_MESSAGES_MAX);
+        let accepted_sends = (0..).take_while(|_| outbox.send(&String::new()).is_ok());
+        assert_eq!(accepted_sends.count(), OUTBOX_MESSAGES_MAX);
         assert_eq!(inbox_b.next().await, Some(Ok(String::new())));
         outbox.send(&String::new()).unwrap();
     })
@@ -270,7 +279,7 @@ async fn bad_frames_are_errors_and_end_the_connection() {
     let not_a_string = [0, 0, 0, 1, 0xc0];
     for bad_frame in [&too_large[..], &not_a_string] {
         in_local_set(async {
-            let ((_outbox, mut inbox), mut peer) = with_raw_peer();
+            let ((_outbox, mut inbox), mut peer) = connection_with_raw_peer();
             peer.write_all(&frame("good")).await.unwrap();
             peer.write_all(bad_frame).await.unwrap();
             peer.write_all(&frame("never delivered")).await.unwrap();
@@ -289,8 +298,8 @@ async fn bad_frames_are_errors_and_end_the_connection() {
     }
 }
 
-/// serde alone would decode both messages. The first is nested deeper than any API object. The second would need 32
-/// times its encoded size in memory.
+/// The test sends two messages that serde alone would accept. The first message is nested deeper than any API object.
+/// The second message would need 32 times its encoded size in memory.
 #[tokio::test(start_paused = true)]
 async fn messages_are_bounded_in_depth_and_count() {
     // In MessagePack, 0x91 begins an array of one value, 0xdd begins a long array, and 0xc0 is `nil`.
@@ -303,8 +312,8 @@ async fn messages_are_bounded_in_depth_and_count() {
         (wide, "more than 1048576 values"),
     ] {
         in_local_set(async {
-            let (one, mut peer) = duplex(FRAME_BYTES_MAX);
-            let (_outbox, mut inbox) = open::<(), serde_json::Value>(Box::new(one));
+            let (stream, mut peer) = duplex(FRAME_BYTES_MAX);
+            let (_outbox, mut inbox) = open::<(), serde_json::Value>(Box::new(stream));
             peer.write_u32(message.len() as u32).await.unwrap();
             peer.write_all(&message).await.unwrap();
             let error = inbox.next().await.unwrap().unwrap_err();
@@ -325,8 +334,8 @@ proptest! {
             let mut framed = (body.len() as u32).to_be_bytes().to_vec();
             framed.extend(&body);
             for bytes in [garbage, framed] {
-                let (one, mut peer) = duplex(PIPE_BYTES);
-                let (_outbox, mut inbox) = open::<(), Vec<Option<(u8, String)>>>(Box::new(one));
+                let (stream, mut peer) = duplex(PIPE_BYTES);
+                let (_outbox, mut inbox) = open::<(), Vec<Option<(u8, String)>>>(Box::new(stream));
                 peer.write_all(&bytes).await.unwrap();
                 drop(peer);
                 while inbox.next().await.is_some() {}
@@ -339,8 +348,8 @@ proptest! {
 #[tokio::test(start_paused = true)]
 async fn a_message_above_a_lowered_value_limit_is_refused() {
     in_local_set(async {
-        let (one, mut peer) = duplex(FRAME_BYTES_MAX);
-        let (_outbox, mut inbox) = open::<(), serde_json::Value>(Box::new(one));
+        let (stream, mut peer) = duplex(FRAME_BYTES_MAX);
+        let (_outbox, mut inbox) = open::<(), serde_json::Value>(Box::new(stream));
         inbox.limit_values(3);
         // The arrays `[1, 2]` and `[1, 2, 3]`. The array itself also counts as a value.
         for (message, fits) in [

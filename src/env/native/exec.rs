@@ -21,13 +21,13 @@ use crate::env::tcp;
 
 /// The maximum number of commands that can be starting in one pod at the same time.
 ///
-/// A start normally takes milliseconds. But a container can suspend the starting command, which blocks a thread for 20
-/// s. With this limit, even a full node (110 pods) cannot use up tokio's 512 blocking threads, which other work needs
-/// too.
+/// A start normally takes milliseconds. But a container can suspend a command during its start, and that blocks a
+/// thread for 20 seconds. With this limit, even a full node (110 pods) cannot use up all of tokio's 512 blocking
+/// threads.
 const STARTS_PER_POD_MAX: usize = 3;
 
-/// Limits how many commands start at once, with one semaphore for each pod UID. An entry lives as long as a start holds
-/// or awaits a permit.
+/// Limits how many commands start at once, with one semaphore for each pod UID. A pod's semaphore exists only while
+/// some command holds or awaits one of its permits.
 #[derive(Default)]
 pub(super) struct ExecLimiter(RefCell<BTreeMap<String, Weak<Semaphore>>>);
 
@@ -58,7 +58,7 @@ impl NativeRuntime {
     pub(super) async fn exec_command(&self, id: &str, spec: &ExecSpec) -> Result<Exec, ExecError> {
         let description = ExecDescription {
             command: spec.command.clone(),
-            env: terminal_environment(spec.terminal),
+            env: terminal_variables(spec.terminal),
             stdin: spec.stdin,
             terminal: spec.terminal,
         };
@@ -75,7 +75,8 @@ impl NativeRuntime {
                 return Err(ExecError::NotRunning(id));
             }
             let started = inner.containers.exec(&id, &description);
-            // The blocking thread holds the permit, because the thread keeps running if the caller (a probe) times out.
+            // The blocking thread holds the permit, because the thread keeps running if the caller, such as a probe,
+            // times out.
             drop(permit);
             started.map_err(|error| match error {
                 StartError::Command(text) => ExecError::Command(text),
@@ -175,7 +176,7 @@ fn async_writer(file: OwnedFd) -> io::Result<Box<dyn AsyncWrite + Unpin>> {
 }
 
 /// The environment variables for a terminal, as containerd sets them.
-fn terminal_environment(has_terminal: bool) -> Vec<(String, String)> {
+fn terminal_variables(has_terminal: bool) -> Vec<(String, String)> {
     let term = has_terminal.then(|| ("TERM".to_owned(), "xterm".to_owned()));
     term.into_iter().collect()
 }
@@ -232,6 +233,7 @@ mod tests {
     #[test]
     fn concurrent_starts_are_limited_for_each_pod_separately() {
         let exec_limiter = ExecLimiter::default();
+        // A container's id has the form `POD_UID.NAME.ATTEMPT`.
         let try_acquire = |container: &str| {
             exec_limiter
                 .for_container(container)

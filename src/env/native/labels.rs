@@ -1,4 +1,5 @@
-//! [`Identity`]: the label that the runtime sets on its containers and sandboxes, to find them again after a restart.
+//! [`Identity`]: the label that the container runtime sets on its containers and pod sandboxes, so that it can find
+//! them again after the node restarts.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +30,7 @@ pub(super) struct ContainerIdentity {
     pub(super) spec_hash: String,
     pub(super) image: String,
     pub(super) image_id: String,
+    /// Whether the end of the log may serve as the termination message.
     pub(super) message_from_log: bool,
 }
 
@@ -69,7 +71,7 @@ impl Identity {
         BTreeMap::from([(LABEL.to_owned(), text)])
     }
 
-    /// Reads the identity from labels; `None` if this program did not set them.
+    /// Reads the identity from `labels`; `None` if the label is missing or invalid.
     pub(super) fn parse(labels: &BTreeMap<String, String>) -> Option<Self> {
         serde_json::from_str(labels.get(LABEL)?).ok()
     }

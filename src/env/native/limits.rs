@@ -1,8 +1,8 @@
 //! Limits for all pods together, so that they cannot starve the node's process or the rest of the system. The kubelet
 //! does the same with its cgroup `kubepods`.
 //!
-//! The limits of [`ROOT_CGROUP`] depend only on the machine, so all its nodes write the same values. They do not change
-//! a node's allocatable resources.
+//! The limits of [`ROOT_CGROUP`] depend only on the machine. If several nodes run on one machine, they all write the
+//! same values. These limits do not change a node's allocatable resources.
 
 use kagero_containers::{Resources, limit_cgroup};
 use tracing::warn;
@@ -16,13 +16,13 @@ pub(super) const ROOT_CGROUP: &str = "/kagero";
 /// weight becomes 39, while `system.slice` has 100. With cgroup v1 the two weights are equal. Pods still get all CPU
 /// time that the system leaves idle.
 const CPU_SHARES: u64 = 1_024;
-/// The memory that pods leave to the system, in bytes. It is twice the eviction threshold
-/// (`agent/machine_resources.rs`). A much larger reserve would keep the machine above that threshold, and pods would
-/// always be killed instead of evicted.
+/// The memory that is reserved for the system, in bytes. It is twice the amount of free memory below which the node
+/// evicts pods (`agent/machine_resources.rs`). With a much larger reserve, free memory would never fall that low. The
+/// kernel would then always kill pods before the node could evict them.
 const MEMORY_RESERVE_BYTES: u64 = 200 << 20;
 /// The memory reserve is at most the machine's memory divided by this number. This matters only on small machines.
 const MEMORY_RESERVE_DIVISOR: u64 = 5;
-/// The number of process ids that are reserved for the system is the machine's total divided by this number. The node
+/// The machine's process ids are divided by this number to get the reserve for the system. The node
 /// reports PID pressure at the same threshold.
 const PIDS_RESERVE_DIVISOR: u64 = 10;
 /// The smallest reserve of process ids. A machine with 512 MB allows only about 3,500 threads.
@@ -35,8 +35,9 @@ const CONTAINER_PIDS_MAX: u64 = 32_768;
 pub(super) fn apply(node_cgroup: &str, reserved_memory_bytes: u64) {
     let memory_bytes = memory_total_bytes().ok();
     let machine = machine_limits(memory_bytes, pids_max());
-    // The limit is written even if nothing is reserved, to replace the limit of an earlier start. A limit of 0 would
-    // kill the running pods, so it is not written; a node that reserves all memory refuses to start anyway.
+    // The node's memory limit is written even if nothing is reserved, to replace the limit from an earlier run. A limit
+    // of 0 is never written, because it would kill the running pods. A node that reserves all memory refuses to start
+    // anyway.
     let node = Resources {
         memory_bytes: memory_bytes
             .map(|total| total.saturating_sub(reserved_memory_bytes))

@@ -137,15 +137,15 @@ impl NativeRuntime {
         &self.inner.images
     }
 
-    /// Runs `work` on a blocking thread.
-    async fn with<T: Send + 'static>(&self, work: impl FnOnce(&Inner) -> T + Send + 'static) -> T {
+    /// Runs `f` on a blocking thread.
+    async fn offload<T: Send + 'static>(&self, f: impl FnOnce(&Inner) -> T + Send + 'static) -> T {
         let inner = Arc::clone(&self.inner);
-        run_blocking(move || work(&inner)).await
+        run_blocking(move || f(&inner)).await
     }
 }
 
 impl Inner {
-    /// `kagero` is the program that becomes the containers' helper processes.
+    /// `kagero` is the path of the program that is run with [`HELPER_SUBCOMMAND`] to create a container.
     fn open(kagero: PathBuf, options: &RuntimeOptions) -> io::Result<Self> {
         if !rustix::process::geteuid().is_root() {
             return Err(io::Error::other(
@@ -213,8 +213,8 @@ impl Inner {
         Ok(())
     }
 
-    /// The name under which a container holds its images. It includes the node's id, because nodes share the image
-    /// store.
+    /// The name under which a container marks images as in use. It includes the node's id, because the nodes of a
+    /// machine share the image store.
     fn image_holder(&self, container: &str) -> String {
         format!("{}.{container}", self.node_id)
     }
@@ -258,7 +258,7 @@ impl Inner {
                 let code = exit.code.unwrap_or(EXIT_CODE_UNKNOWN);
                 let mut message = self.volumes.message(uid, &details.name, identity.attempt);
                 if message.is_empty() && details.message_from_log && code != 0 {
-                    message = self.last_lines(&info.id);
+                    message = self.log_tail(&info.id);
                 }
                 let reason = match exit.code {
                     None => Some("ContainerStatusUnknown"),
@@ -307,7 +307,7 @@ impl Inner {
     }
 
     /// The end of a container's log; "" if it cannot be read.
-    fn last_lines(&self, id: &str) -> String {
+    fn log_tail(&self, id: &str) -> String {
         let query = LogQuery {
             tail_lines: Some(MESSAGE_LINES_MAX),
             ..LogQuery::default()
@@ -324,7 +324,7 @@ impl Inner {
         String::from_utf8_lossy(&text).into_owned()
     }
 
-    fn retire(&self) -> io::Result<()> {
+    fn clean_up_after_node(&self) -> io::Result<()> {
         self.network.remove()?;
         let containers = self.containers.clone();
         containers.shut_down().map_err(io::Error::other)
@@ -340,7 +340,7 @@ async fn watch_exits(inner: Arc<Inner>, changed: Rc<watch::Sender<u64>>) {
             Ok::<_, kagero_containers::Error>(socket)
         });
         let result = match socket.await {
-            Ok(socket) => count_messages(socket, &changed).await,
+            Ok(socket) => forward_keeper_events(socket, &changed).await,
             Err(error) => Err(io::Error::other(error)),
         };
         if let Err(error) = result {
@@ -350,7 +350,7 @@ async fn watch_exits(inner: Arc<Inner>, changed: Rc<watch::Sender<u64>>) {
         let inner = Arc::clone(&inner);
         let reopened = run_blocking(move || {
             if inner.network.is_removed() {
-                return Ok(None); // the runtime was retired, which ended the keeper
+                return Ok(None); // `clean_up_after_node` has ended the keeper on purpose
             }
             Containers::open(inner.settings.clone()).map(Some)
         });
@@ -364,7 +364,7 @@ async fn watch_exits(inner: Arc<Inner>, changed: Rc<watch::Sender<u64>>) {
 }
 
 /// Increments `changed` for each message of the keeper, until the keeper ends.
-async fn count_messages(socket: OwnedFd, changed: &watch::Sender<u64>) -> io::Result<()> {
+async fn forward_keeper_events(socket: OwnedFd, changed: &watch::Sender<u64>) -> io::Result<()> {
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let read = move || {
         let mut message = [0; 256];
@@ -387,7 +387,7 @@ async fn count_messages(socket: OwnedFd, changed: &watch::Sender<u64>) -> io::Re
 async fn image_gc_loop(inner: Arc<Inner>, clock: Rc<dyn Clock>) {
     loop {
         tokio::time::sleep(IMAGE_GC_INTERVAL).await;
-        let (inner, now) = (Arc::clone(&inner), clock.wall().into());
+        let (inner, now) = (Arc::clone(&inner), clock.wall_time().into());
         let collect = move || inner.images.collect(kagero_images::Limits::default(), now);
         match run_blocking(collect).await {
             Ok(collected) if collected.is_still_full => warn!(
@@ -429,10 +429,10 @@ impl ContainerRuntime for NativeRuntime {
         })
     }
 
-    async fn retire(&self) -> Result<(), RemoveError> {
+    async fn clean_up_after_node(&self) -> Result<(), RemoveError> {
         self.inner.volumes.unmount_all().await?;
-        let retired = self.with(Inner::retire).await;
-        retired.map_err(|error| RemoveError::Engine(error.to_string()))
+        let result = self.offload(Inner::clean_up_after_node).await;
+        result.map_err(|error| RemoveError::Engine(error.to_string()))
     }
 
     async fn use_pod_range(&self, range: Option<&str>) -> Result<(), NetworkError> {
@@ -448,7 +448,7 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn list(&self) -> Result<Inventory, ListError> {
-        let listed = self.with(Inner::list).await;
+        let listed = self.offload(Inner::list).await;
         listed.map_err(|error| ListError::Unavailable(error.to_string()))
     }
 
@@ -465,20 +465,20 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<StartedSandbox, SandboxError> {
-        let (spec, now) = (spec.clone(), self.clock.wall());
-        self.with(move |inner| inner.start_sandbox(&spec, now))
+        let (spec, now) = (spec.clone(), self.clock.wall_time());
+        self.offload(move |inner| inner.start_sandbox(&spec, now))
             .await
     }
 
     async fn remove_sandbox(&self, id: &str) -> Result<(), RemoveError> {
         let id = id.to_owned();
-        let removed = self.with(move |inner| inner.remove_sandbox(&id)).await;
+        let removed = self.offload(move |inner| inner.remove_sandbox(&id)).await;
         removed.map_err(|error| RemoveError::Engine(error.to_string()))
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError> {
-        let (spec, now) = (spec.clone(), self.clock.wall());
-        self.with(move |inner| inner.start_container(&spec, now))
+        let (spec, now) = (spec.clone(), self.clock.wall_time());
+        self.offload(move |inner| inner.start_container(&spec, now))
             .await
     }
 
@@ -490,7 +490,7 @@ impl ContainerRuntime for NativeRuntime {
             let exited = async {
                 loop {
                     let id = id.to_owned();
-                    let state = self.with(move |inner| inner.containers.state(&id)).await;
+                    let state = self.offload(move |inner| inner.containers.state(&id)).await;
                     if !matches!(
                         state.map_err(to_stop_error)?,
                         Some(State::Created | State::Running { .. })
@@ -504,7 +504,7 @@ impl ContainerRuntime for NativeRuntime {
             };
             let id_copy = id.to_owned();
             let result = self
-                .with(move |inner| inner.containers.send_stop_signal(&id_copy))
+                .offload(move |inner| inner.containers.send_stop_signal(&id_copy))
                 .await;
             result.map_err(to_stop_error)?;
             if let Ok(ended) = tokio::time::timeout(grace, exited).await {
@@ -512,19 +512,19 @@ impl ContainerRuntime for NativeRuntime {
             }
         }
         let id = id.to_owned();
-        let stopped = self.with(move |inner| inner.containers.stop(&id, Duration::ZERO));
+        let stopped = self.offload(move |inner| inner.containers.stop(&id, Duration::ZERO));
         stopped.await.map(drop).map_err(to_stop_error)
     }
 
     async fn resize_container(&self, id: &str, limits: Limits) -> Result<(), ResizeError> {
         let id = id.to_owned();
-        let resized = self.with(move |inner| inner.resize_container(&id, limits));
+        let resized = self.offload(move |inner| inner.resize_container(&id, limits));
         resized.await
     }
 
     async fn remove_container(&self, id: &str) -> Result<(), RemoveError> {
         let id = id.to_owned();
-        let removed = self.with(move |inner| {
+        let removed = self.offload(move |inner| {
             inner.containers.remove(&id).map_err(io::Error::other)?;
             let holder = inner.image_holder(&id);
             inner.images.release(&holder).map_err(io::Error::other)
@@ -535,7 +535,7 @@ impl ContainerRuntime for NativeRuntime {
 
     async fn find_image(&self, image: &str) -> Result<Option<String>, ListError> {
         let image = image.to_owned();
-        let found = self.with(move |inner| inner.images.find(&image)).await;
+        let found = self.offload(move |inner| inner.images.find(&image)).await;
         let found = found.map_err(|error| ListError::Unavailable(error.to_string()))?;
         Ok(found.map(|image| image.id.to_string()))
     }
@@ -551,7 +551,7 @@ impl ContainerRuntime for NativeRuntime {
 
     async fn open_log(&self, id: &str, query: &LogQuery) -> Result<LogPieces, LogError> {
         let (inner, id_copy, query) = (Arc::clone(&self.inner), id.to_owned(), query.clone());
-        let reader = log_files::read_in_turn(move || inner.open_log(&id_copy, &query)).await;
+        let reader = log_files::run_on_log_thread(move || inner.open_log(&id_copy, &query)).await;
         let exited = wait_for_exit(Arc::clone(&self.inner), id.to_owned(), self.changed());
         Ok(log_files::stream(reader?, exited))
     }
@@ -569,17 +569,17 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn disk_usage(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodDiskUse>) {
-        let (disk, mut files) = self.inner.volumes.measure(uids).await;
+        let (disk, mut usage_by_pod) = self.inner.volumes.measure(uids).await;
         let pod_uids = uids.to_vec();
-        let written = self.with(move |inner| inner.disk_usage(&pod_uids)).await;
-        for (uid, containers) in written {
-            files.entry(uid).or_default().containers = containers;
+        let written_bytes = self.offload(move |inner| inner.disk_usage(&pod_uids)).await;
+        for (uid, containers) in written_bytes {
+            usage_by_pod.entry(uid).or_default().containers = containers;
         }
-        (disk, files)
+        (disk, usage_by_pod)
     }
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
-        let usage = self.with(Inner::usage).await;
+        let usage = self.offload(Inner::usage).await;
         usage.map_err(|error| ListError::Unavailable(error.to_string()))
     }
 }

@@ -1,4 +1,5 @@
-//! Imports a container image that holds the running `kagero` program, so that the demo needs no registry.
+//! Imports a container image that holds the running `kagero` program, so that Kagero's demo can run without an image
+//! registry.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -34,11 +35,11 @@ pub async fn import_program(
             return Ok(());
         }
         let config = json!({"Entrypoint": entrypoint, "Labels": {CONTENT_LABEL: content_hash}});
-        let archive = PieceReader {
+        let tar_reader = PieceReader {
             pieces: program.tar(),
             piece: Bytes::new(),
         };
-        store.import_root(archive, &config, &name)?;
+        store.import_root(tar_reader, &config, &name)?;
         match old_image.map(|image| store.remove(&image.id.to_string())) {
             // Containers of a running cluster may still use the old image.
             None | Some(Ok(()) | Err(RemoveError::InUse { .. } | RemoveError::NotFound(_))) => {

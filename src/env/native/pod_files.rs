@@ -23,13 +23,13 @@ const SYSTEMD_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 /// Returns the pod directory that holds these files.
 ///
-/// The directory is on disk, because containers may write to the files. In the run directory (a tmpfs), they could fill
-/// all the space and stop the node. Pods that an earlier version of Kagero started still have the files in the run
-/// directory.
-pub(in crate::env) fn locate(volumes: &VolumeStore, uid: &str) -> PathBuf {
-    let in_memory = volumes.memory_dir(uid);
-    if exist_in(&in_memory) {
-        in_memory
+/// The directory is on disk, because containers may write to the files. If the files were in the node's run directory
+/// (a tmpfs), a container could fill that tmpfs and stop the node. The exception is a pod that was started by an
+/// earlier version of Kagero: its files are still in the run directory.
+pub(in crate::env) fn directory(volumes: &VolumeStore, uid: &str) -> PathBuf {
+    let tmpfs_dir = volumes.memory_dir(uid);
+    if exist_in(&tmpfs_dir) {
+        tmpfs_dir
     } else {
         volumes.disk_dir(uid)
     }
@@ -85,8 +85,8 @@ fn host_names(spec: &SandboxSpec) -> String {
     }
 }
 
-/// The host's `resolv.conf`. If it names only loopback servers, which pods cannot reach, returns the file of
-/// systemd-resolved instead.
+/// The host's `resolv.conf`. Pods cannot reach loopback servers. So if the file names only such servers, this function
+/// returns the file of systemd-resolved instead.
 fn host_resolv_conf() -> String {
     let host_config = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let mut servers = host_config
@@ -129,10 +129,10 @@ mod tests {
     fn files_that_containers_may_write_to_are_on_disk() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
-        assert_eq!(locate(&volumes, "u"), volumes.disk_dir("u"));
+        assert_eq!(directory(&volumes, "u"), volumes.disk_dir("u"));
         let legacy_dir = etc_dir(&volumes.memory_dir("u"));
         fs::create_dir_all(&legacy_dir).unwrap();
         fs::write(legacy_dir.join(HOSTS), "").unwrap();
-        assert_eq!(locate(&volumes, "u"), volumes.memory_dir("u"));
+        assert_eq!(directory(&volumes, "u"), volumes.memory_dir("u"));
     }
 }

@@ -1,4 +1,4 @@
-//! Finds out whether this machine can run containers without an engine.
+//! Finds out whether this machine can run containers with Kagero's built-in runtime, without an engine such as Docker.
 
 use std::io;
 
@@ -9,18 +9,18 @@ use super::Inner;
 use crate::env::runtime::RuntimeOptions;
 use crate::env::volumes::run_blocking;
 
-/// Address ranges reserved for documentation (RFC 5737). Some test machines use one of these ranges anyway, so the
-/// probe needs alternatives.
-const RANGES: [&str; 3] = ["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"];
+/// Candidate address ranges for the probe's temporary pod network. They are reserved for documentation (RFC 5737).
+/// There are three candidates, because some test machines use one of these ranges anyway.
+const CANDIDATE_RANGES: [&str; 3] = ["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"];
 
-/// Calls `use_range` with each of the [`RANGES`], until a range does not overlap with the machine's own networks.
+/// Calls `use_range` with each of the [`CANDIDATE_RANGES`], until a range does not overlap with the machine's own networks.
 fn use_free_range(mut use_range: impl FnMut(&str) -> io::Result<()>) -> io::Result<()> {
     let overlaps = |error: &io::Error| {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
         matches!(cause, Some(OpenError::Overlaps { .. }))
     };
     let mut result = Ok(());
-    for range in RANGES {
+    for range in CANDIDATE_RANGES {
         result = use_range(range);
         if !result.as_ref().is_err_and(overlaps) {
             break;
@@ -47,11 +47,11 @@ pub async fn probe(options: RuntimeOptions) -> io::Result<()> {
         let started = inner
             .containers
             .start(ID, &image, &[layer], &description, Output::Log);
-        let retired = inner.retire();
+        let cleanup_result = inner.clean_up_after_node();
         network_result?;
         match started {
             // This is the expected error: only the program was missing.
-            Err(StartError::Command(_)) => retired,
+            Err(StartError::Command(_)) => cleanup_result,
             Err(error) => Err(io::Error::other(error)),
             Ok(_) => Err(io::Error::other("a container without a program started")),
         }
@@ -76,14 +76,14 @@ mod tests {
         let mut tried = Vec::new();
         use_free_range(|range| {
             tried.push(range.to_owned());
-            if range == RANGES[0] {
+            if range == CANDIDATE_RANGES[0] {
                 Err(overlap_error(range))
             } else {
                 Ok(())
             }
         })
         .unwrap();
-        assert_eq!(tried, RANGES[..2]);
+        assert_eq!(tried, CANDIDATE_RANGES[..2]);
     }
 
     #[test]
@@ -96,6 +96,9 @@ mod tests {
         assert_eq!(refused.unwrap_err().to_string(), "no nftables");
         assert_eq!(tried, 1, "only an overlap should lead to another attempt");
         let refused = use_free_range(|range| Err(overlap_error(range))).unwrap_err();
-        assert!(refused.to_string().contains(RANGES[2]), "{refused}");
+        assert!(
+            refused.to_string().contains(CANDIDATE_RANGES[2]),
+            "{refused}"
+        );
     }
 }

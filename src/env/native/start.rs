@@ -33,7 +33,8 @@ impl Inner {
         let id = sandbox_id(spec);
         // An interrupted start may have left a sandbox with this id.
         self.remove_sandbox(&id).map_err(sandbox_error)?;
-        // Compute the host name first. If that failed after the allocation below, the range of user ids would leak.
+        // Computing the host name can fail. Do it before a range of user ids is allocated, so that a failure cannot
+        // leak the range.
         let hostname = spec.kernel_hostname().map_err(SandboxError::Engine)?;
         let description = SandboxDescription {
             first_host_id: self
@@ -53,8 +54,8 @@ impl Inner {
             self.release_user_range(&description);
         }
         let sandbox = created.map_err(sandbox_error)?;
-        let started = self.connect(&sandbox, spec).and_then(|ips| {
-            let pod_dir = pod_files::locate(&self.volumes, &spec.pod.uid);
+        let started = self.attach_network(&sandbox, spec).and_then(|ips| {
+            let pod_dir = pod_files::directory(&self.volumes, &spec.pod.uid);
             let node_address = self.network.address();
             pod_files::write(&pod_dir, spec, &ips, node_address).map_err(sandbox_error)?;
             Ok(ips)
@@ -62,15 +63,20 @@ impl Inner {
         match started {
             Ok(ips) => Ok(StartedSandbox { id, ips }),
             Err(error) => {
-                // If this fails too, the agent finds the sandbox at its next listing.
+                // If the removal fails too, the agent finds this sandbox when it next lists the sandboxes.
                 let _ = self.remove_sandbox(&id);
                 Err(error)
             }
         }
     }
 
-    /// Gives a sandbox its addresses and publishes its host ports. Returns no addresses if it uses the host's network.
-    fn connect(&self, sandbox: &Sandbox, spec: &SandboxSpec) -> Result<Vec<IpAddr>, SandboxError> {
+    /// Gives a sandbox its addresses and publishes its host ports. Returns no addresses if the sandbox uses the host's
+    /// network.
+    fn attach_network(
+        &self,
+        sandbox: &Sandbox,
+        spec: &SandboxSpec,
+    ) -> Result<Vec<IpAddr>, SandboxError> {
         let Some(namespace) = sandbox.network() else {
             return Ok(Vec::new());
         };
@@ -137,16 +143,18 @@ impl Inner {
         let engine_error = |error: kagero_containers::Error| ResizeError::Engine(error.to_string());
         let pod_limits = limits.shared.as_ref().map(pod_resources);
         let set_pod_limit = || {
-            let wanted = pod_limits.iter();
-            let mut results = wanted.map(|wanted| self.containers.limit_group(id, wanted));
-            results.try_for_each(|result| result.map_err(engine_error))
+            let Some(pod_limits) = &pod_limits else {
+                return Ok(());
+            };
+            let result = self.containers.set_group_limits(id, pod_limits);
+            result.map_err(engine_error)
         };
         if let Some(pod_limits) = &pod_limits {
             let usage = self.containers.group_usage(id).unwrap_or_default();
             ResizeError::check_memory_limit(pod_limits.memory_bytes, usage.memory_bytes)?;
         }
-        // With cgroup v1 a container cannot have more CPU than its pod. So the pod's limit must be changed first when
-        // it grows, and last when it shrinks. Try it first, and if that fails, try again at the end.
+        // With cgroup v1 a container cannot have more CPU than its pod. So the pod's limit must be raised before the
+        // container's limit, but lowered after it. Try to set the pod's limit now. If that fails, try again at the end.
         let is_pod_limit_set = set_pod_limit().is_ok();
         let resources = Resources {
             cpu_shares: Some(limits.cpu_shares),
@@ -191,14 +199,16 @@ impl Inner {
             .any(|variable| variable.starts_with("HOSTNAME="));
         let hostname = sandbox.description.hostname.clone();
         let hostname = (!sets_hostname).then(|| ("HOSTNAME".to_owned(), hostname));
-        let groups = spec.groups.iter().map(|group| u32::try_from(*group));
+        let group_ids = spec.groups.iter().map(|group| u32::try_from(*group));
         let limits = spec.limits;
         Ok(ContainerDescription {
             command: spec.command.clone(),
             args: spec.args.clone(),
             env: hostname.into_iter().chain(spec.env.clone()).collect(),
             working_dir: spec.working_dir.clone(),
-            groups: groups.collect::<Result<_, _>>().map_err(io::Error::other)?,
+            additional_gids: group_ids
+                .collect::<Result<_, _>>()
+                .map_err(io::Error::other)?,
             mounts: self.mounts(spec)?,
             resources: Resources {
                 cpu_shares: Some(limits.cpu_shares),
@@ -229,14 +239,15 @@ impl Inner {
         })
     }
 
-    /// All mounts of a container: the pod's own files, volumes, and the file for its termination message.
+    /// All mounts of a container: the pod's files in `/etc`, the volumes, and the file for the container's termination
+    /// message.
     fn mounts(&self, spec: &ContainerSpec) -> io::Result<Vec<Mount>> {
         let uid = &spec.pod.uid;
         let mut mounts = Vec::new();
         for mount in &spec.mounts {
             mounts.push(match &mount.source {
                 agent::MountSource::Image(name) => self.mount_image(spec, mount, name)?,
-                _ => self.mount(uid, mount)?,
+                _ => self.mount_volume(uid, mount)?,
             });
         }
         if let Some(path) = &spec.message_path {
@@ -249,9 +260,9 @@ impl Inner {
                 read_only: false,
             });
         }
-        let is_taken = |path: &str| mounts.iter().any(|mount| mount.destination == path);
-        let pod_dir = pod_files::locate(&self.volumes, uid);
-        let etc_mounts = pod_files::mounts(&pod_dir, is_taken, spec.read_only_root);
+        let has_mount_at = |path: &str| mounts.iter().any(|mount| mount.destination == path);
+        let pod_dir = pod_files::directory(&self.volumes, uid);
+        let etc_mounts = pod_files::mounts(&pod_dir, has_mount_at, spec.read_only_root);
         Ok(etc_mounts.into_iter().chain(mounts).collect())
     }
 
@@ -278,7 +289,7 @@ impl Inner {
         })
     }
 
-    fn mount(&self, uid: &str, mount: &agent::Mount) -> io::Result<Mount> {
+    fn mount_volume(&self, uid: &str, mount: &agent::Mount) -> io::Result<Mount> {
         // `resolve` creates missing directories, and refuses links that lead out of the volume.
         let resolved = self.volumes.resolve(uid, mount)?;
         let source = match &mount.source {

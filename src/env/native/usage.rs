@@ -37,9 +37,9 @@ impl Inner {
         let mut pods: BTreeMap<String, BTreeMap<String, Usage>> = BTreeMap::new();
         for info in self.containers.list().map_err(io::Error::other)? {
             let identity = Identity::parse(&info.labels);
-            let measured = self.containers.usage(&info.id);
-            let (Some(identity), Some(measured), State::Running { .. }) =
-                (identity, measured, info.state)
+            let cgroup_usage = self.containers.usage(&info.id);
+            let (Some(identity), Some(cgroup_usage), State::Running { .. }) =
+                (identity, cgroup_usage, info.state)
             else {
                 continue;
             };
@@ -48,8 +48,8 @@ impl Inner {
                 .map(|container| container.name)
                 .unwrap_or_default();
             let usage = Usage {
-                cpu_nanos: measured.cpu_nanos,
-                memory_bytes: measured.memory_bytes,
+                cpu_nanos: cgroup_usage.cpu_nanos,
+                memory_bytes: cgroup_usage.memory_bytes,
             };
             let pod = pods.entry(identity.pod.uid).or_default();
             pod.insert(name, usage);

@@ -21,16 +21,16 @@ const KERNEL_MIN: (u32, u32) = (6, 3);
 #[derive(Debug)]
 pub(super) struct UserRanges {
     /// The first id of this node's first range.
-    first: u32,
+    base_id: u32,
     /// The first ids of the allocated ranges.
-    used: Mutex<BTreeSet<u32>>,
-    /// Why this node cannot give pods their own user ids.
+    allocated: Mutex<BTreeSet<u32>>,
+    /// Why this node cannot give pods their own user ids; `None` if it can.
     unsupported_reason: Option<&'static str>,
 }
 
 impl UserRanges {
-    /// Creates the ranges of a node. `used` holds the ranges that are already allocated.
-    pub(super) fn new(options: &RuntimeOptions, used: BTreeSet<u32>) -> Self {
+    /// Creates the ranges of a node. `allocated` holds the first ids of the ranges that pods already use.
+    pub(super) fn new(options: &RuntimeOptions, allocated: BTreeSet<u32>) -> Self {
         let unsupported_reason =
             unsupported_reason(Path::new("/proc"), options.oci_runtime.is_some());
         if let Some(reason) = unsupported_reason {
@@ -42,8 +42,8 @@ impl UserRanges {
         let node_index = u32::try_from(node_hash % u64::from(NODES_MAX)).unwrap_or_default();
         Self {
             // Lower ids belong to the host and to the ranges in `/etc/subuid`.
-            first: (1 + node_index) * RANGES_MAX * USER_IDS_PER_POD,
-            used: Mutex::new(used),
+            base_id: (1 + node_index) * RANGES_MAX * USER_IDS_PER_POD,
+            allocated: Mutex::new(allocated),
             unsupported_reason,
         }
     }
@@ -59,36 +59,42 @@ impl UserRanges {
         if requested == UserNamespaceMode::Host {
             return Ok(None);
         }
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut first_ids = (0..RANGES_MAX).map(|number| self.first + number * USER_IDS_PER_POD);
-        let first_id = first_ids.find(|first| !used.contains(first)).ok_or_else(|| {
+        let mut allocated = self
+            .allocated
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let mut first_ids = (0..RANGES_MAX).map(|number| self.base_id + number * USER_IDS_PER_POD);
+        let first_id = first_ids.find(|id| !allocated.contains(id)).ok_or_else(|| {
             format!(
                 "this node has {RANGES_MAX} pods with users of their own, and can have no more: lower --max-pods, or set \
                  hostUsers: true in some pods"
             )
         })?;
-        used.insert(first_id);
+        allocated.insert(first_id);
         Ok(Some(first_id))
     }
 
-    /// Frees the range that begins with the user id `first`.
-    pub(super) fn release(&self, first: u32) {
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
-        used.remove(&first);
+    /// Frees the range that begins with the user id `first_id`.
+    pub(super) fn release(&self, first_id: u32) {
+        let mut allocated = self
+            .allocated
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        allocated.remove(&first_id);
     }
 }
 
-/// Why pods cannot have user namespaces; `None` if they can. `proc` is the path of `/proc`.
-fn unsupported_reason(proc: &Path, has_other_runtime: bool) -> Option<&'static str> {
-    let namespaces_max = std::fs::read_to_string(proc.join("sys/user/max_user_namespaces"));
+/// Why pods cannot have user namespaces; `None` if they can. `proc_dir` is the path of `/proc`.
+fn unsupported_reason(proc_dir: &Path, uses_oci_runtime: bool) -> Option<&'static str> {
+    let namespaces_max = std::fs::read_to_string(proc_dir.join("sys/user/max_user_namespaces"));
     let (major, minor) = KERNEL_MIN;
-    if has_other_runtime {
+    if uses_oci_runtime {
         Some("--oci-runtime gets no user namespaces")
     } else if namespaces_max.is_ok_and(|text| text.trim() == "0") {
         Some(
             "user namespaces are switched off; set the sysctl user.max_user_namespaces to 1000 or more",
         )
-    } else if !proc.join("self/ns/user").exists() || !kernel_at_least(major, minor) {
+    } else if !proc_dir.join("self/ns/user").exists() || !kernel_at_least(major, minor) {
         Some("user namespaces need Linux 6.3 with CONFIG_USER_NS")
     } else {
         None
@@ -101,19 +107,19 @@ mod tests {
 
     #[test]
     fn a_kernel_without_user_namespaces_is_detected() {
-        let proc = tempfile::tempdir().unwrap();
-        let reason = || unsupported_reason(proc.path(), false).unwrap();
+        let proc_dir = tempfile::tempdir().unwrap();
+        let reason = || unsupported_reason(proc_dir.path(), false).unwrap();
         assert!(reason().contains("CONFIG_USER_NS"));
-        std::fs::create_dir_all(proc.path().join("sys/user")).unwrap();
-        std::fs::write(proc.path().join("sys/user/max_user_namespaces"), "0\n").unwrap();
+        std::fs::create_dir_all(proc_dir.path().join("sys/user")).unwrap();
+        std::fs::write(proc_dir.path().join("sys/user/max_user_namespaces"), "0\n").unwrap();
         assert!(reason().contains("switched off"));
     }
 
     #[test]
     fn pods_get_distinct_ranges_until_no_range_is_free() {
         let ranges = UserRanges {
-            first: USER_IDS_PER_POD,
-            used: Mutex::new([USER_IDS_PER_POD].into()),
+            base_id: USER_IDS_PER_POD,
+            allocated: Mutex::new([USER_IDS_PER_POD].into()),
             unsupported_reason: None,
         };
         let allocate = || ranges.allocate(UserNamespaceMode::OwnIfPossible);
@@ -133,7 +139,8 @@ mod tests {
 
     #[test]
     fn the_last_range_fits_into_32_bit_user_ids() {
-        let last = u64::from(NODES_MAX) * u64::from(RANGES_MAX) * u64::from(USER_IDS_PER_POD);
-        assert!(last + u64::from(RANGES_MAX * USER_IDS_PER_POD) < u64::from(u32::MAX));
+        let last_base_id =
+            u64::from(NODES_MAX) * u64::from(RANGES_MAX) * u64::from(USER_IDS_PER_POD);
+        assert!(last_base_id + u64::from(RANGES_MAX * USER_IDS_PER_POD) < u64::from(u32::MAX));
     }
 }

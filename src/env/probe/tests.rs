@@ -19,8 +19,9 @@ fn http_check(url: String) -> HttpCheck {
     }
 }
 
-/// Starts a server that passes each request's head to `answer` and sends the result. Returns its address.
-async fn server(answer: impl Fn(&str) -> String + 'static) -> String {
+/// Starts an HTTP server, and returns its address. The server passes the head of each request (the request line and the
+/// headers) to `answer`, and sends the result as the response.
+async fn start_http_server(answer: impl Fn(&str) -> String + 'static) -> String {
     let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::task::spawn_local(async move {
@@ -39,8 +40,8 @@ async fn server(answer: impl Fn(&str) -> String + 'static) -> String {
 
 #[actix::test]
 async fn http_statuses_are_interpreted_as_in_the_kubelet() {
-    let address = server(|head| {
-        let line = |status: &str| format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n");
+    let address = start_http_server(|head| {
+        let response_head = |status: &str| format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n");
         let path = head.split(' ').nth(1).unwrap();
         assert!(head.contains("x-which: this\r\n") && head.contains("user-agent: kube-probe/1.33"));
         let (status, extra_headers) = match path {
@@ -51,7 +52,7 @@ async fn http_statuses_are_interpreted_as_in_the_kubelet() {
             "/loop" => ("302 Found", "location: /loop\r\n"),
             other => panic!("{other}"),
         };
-        format!("{}{extra_headers}\r\n", line(status))
+        format!("{}{extra_headers}\r\n", response_head(status))
     })
     .await;
     let failed = |text: &str| Verdict::Failed(text.to_owned());
@@ -119,7 +120,7 @@ async fn a_probe_fails_if_the_server_does_not_answer_in_time() {
 
 /// Starts a gRPC health server, and returns its address. The service `well` and the whole server (`""`) are healthy.
 /// The service `ill` is unhealthy. Any other service gets the status UNIMPLEMENTED.
-async fn grpc_server() -> String {
+async fn start_grpc_server() -> String {
     let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::task::spawn_local(async move {
@@ -130,7 +131,8 @@ async fn grpc_server() -> String {
                 assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
                 tokio::task::spawn_local(async move {
                     let request_body = request.into_body().data().await.unwrap().unwrap();
-                    // After the frame's 5-byte header: the field's tag (0x0a), the name's length, and the name.
+                    // The frame's 5-byte header is followed by the field's tag (0x0a), the name's length, and the name.
+                    // State 1 is SERVING, and state 2 is NOT_SERVING. State 0 marks an unknown service.
                     let state = match &request_body[5..] {
                         b"" | b"\x0a\x04well" => 1,
                         b"\x0a\x03ill" => 2,
@@ -146,7 +148,8 @@ async fn grpc_server() -> String {
                     let mut body = responder
                         .send_response(head.body(()).unwrap(), false)
                         .unwrap();
-                    // The frame's header with the length 2, then the field's tag (8) and the state.
+                    // The frame has a 5-byte header that gives the length 2, then the field's tag (8), and then the
+                    // state.
                     let frame = Bytes::from(vec![0, 0, 0, 0, 2, 8, state]);
                     body.send_data(frame, false).unwrap();
                     let mut trailers = HeaderMap::new();
@@ -161,12 +164,12 @@ async fn grpc_server() -> String {
 
 #[actix::test]
 async fn grpc_servers_report_their_health() {
-    let address = grpc_server().await;
+    let address = start_grpc_server().await;
     let probe = async |service: &str| prober().grpc(&address, service, TIMEOUT).await;
     assert_eq!(probe("").await, Verdict::Succeeded);
     assert_eq!(probe("well").await, Verdict::Succeeded);
     let unhealthy = "service unhealthy (responded with \"NOT_SERVING\")";
     assert_eq!(probe("ill").await, Verdict::Failed(unhealthy.to_owned()));
-    let missing = probe(&"x".repeat(200)).await;
-    assert!(matches!(missing, Verdict::Failed(text) if text.contains("does not implement")));
+    let verdict = probe(&"x".repeat(200)).await;
+    assert!(matches!(verdict, Verdict::Failed(text) if text.contains("does not implement")));
 }

@@ -1,4 +1,5 @@
-//! Limits plain processes with cgroups (version 1 or 2). Without write access to cgroups there are no limits.
+//! Uses cgroups (version 1 or 2) to limit containers that run as plain processes. Without write access to cgroups there
+//! are no limits.
 //!
 //! Only CPU and memory are limited.
 //!
@@ -36,7 +37,8 @@ pub(super) fn detect() -> Cgroups {
     let root = Path::new(ROOT);
     if root.join("cgroup.controllers").exists() {
         let parent = root.join(PARENT);
-        // Controllers must be enabled for children at each level. If this write fails, the next one fails too.
+        // Each level must enable the controllers for its children. The result of this write can be ignored: without the
+        // controllers, the write to `parent` below fails too.
         let _ = fs::write(root.join("cgroup.subtree_control"), "+cpu +memory");
         let is_enabled = fs::create_dir_all(&parent).is_ok()
             && fs::write(parent.join("cgroup.subtree_control"), "+cpu +memory").is_ok();
@@ -103,24 +105,24 @@ impl Cgroups {
 
     /// Moves a process group into the cgroup. Fails only if the group's leader cannot be moved. Errors for the other
     /// processes are ignored, because those processes may have exited meanwhile.
-    pub(super) fn move_process_group(self, id: &str, leader: i32) -> io::Result<()> {
+    pub(super) fn move_process_group(self, id: &str, leader_pid: i32) -> io::Result<()> {
         let dirs = self.dirs(id);
         let move_process = |pid: i32| {
-            let mut procs = dirs.iter().map(|dir| dir.join("cgroup.procs"));
-            procs.try_for_each(|procs| fs::write(procs, pid.to_string()))
+            let mut procs_files = dirs.iter().map(|dir| dir.join("cgroup.procs"));
+            procs_files.try_for_each(|file| fs::write(file, pid.to_string()))
         };
-        let leader_result = move_process(leader);
-        let mut seen = BTreeSet::from([leader]);
+        let leader_result = move_process(leader_pid);
+        let mut seen_pids = BTreeSet::from([leader_pid]);
         if dirs.is_empty() {
             return leader_result;
         }
         loop {
-            let all = procfs::process::all_processes().into_iter().flatten();
-            let stats = all.filter_map(|process| process.ok()?.stat().ok());
-            let members = stats.filter(|stat| stat.pgrp == leader);
+            let processes = procfs::process::all_processes().into_iter().flatten();
+            let stats = processes.filter_map(|process| process.ok()?.stat().ok());
+            let members = stats.filter(|stat| stat.pgrp == leader_pid);
             let new_pids: Vec<i32> = members
                 .map(|stat| stat.pid)
-                .filter(|pid| seen.insert(*pid))
+                .filter(|pid| seen_pids.insert(*pid))
                 .collect();
             if new_pids.is_empty() {
                 break;

@@ -2,7 +2,8 @@
 //! container's main process.
 //!
 //! The environment is read from `/proc`, because the runtime does not save it. Some programs overwrite their
-//! environment's memory, to change the title that `ps` shows. `exec` commands then get only a part of the environment.
+//! environment's memory, to change the title that `ps` shows. In such a container, `exec` commands get only a part of
+//! the environment.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -19,8 +20,8 @@ use crate::env::exec::{CommandIo, Exec, ExecError, ExecSpec};
 use crate::env::native::{non_blocking, resizer};
 use crate::env::volumes::run_blocking_with_permit;
 
-/// How many threads start commands at once. Hundreds of clients may ask together, and Raft's thread must still get the
-/// CPU.
+/// How many threads start commands at once. Hundreds of clients may request commands at the same time, and Raft's
+/// thread must still get the CPU.
 const STARTING_THREADS_MAX: usize = 4;
 
 static START_PERMITS: Semaphore = Semaphore::const_new(STARTING_THREADS_MAX);
@@ -40,8 +41,8 @@ pub(super) async fn start(
     let spawned = run_blocking_with_permit(&START_PERMITS, move || {
         spawn(main_process, &id, cgroups, &owned_spec)
     });
-    let (mut running, terminal) = spawned.await?;
-    let child = &mut running.child;
+    let (mut running_command, terminal) = spawned.await?;
+    let child = &mut running_command.child;
     let mut command_io = CommandIo {
         stdin: child.stdin.take().map(|stdin| Box::new(stdin) as _),
         stdout: child.stdout.take().map(|stdout| Box::new(stdout) as _),
@@ -60,7 +61,7 @@ pub(super) async fn start(
         command_io.stdout = Some(Box::new(stdout));
         command_io.resize = Some(resizer(terminal));
     }
-    Ok(command_io.connect(running.wait()))
+    Ok(command_io.connect(running_command.wait()))
 }
 
 /// Starts a command in the container's cgroup. Returns the command and its terminal. This blocks for some milliseconds.
@@ -102,18 +103,18 @@ fn spawn(
     let process = child.id().and_then(|pid| i32::try_from(pid).ok());
     let process = process.and_then(Process::with_pid);
     let process = process.ok_or_else(|| engine_error("the process is not in /proc"))?;
-    let running = RunningCommand {
+    let running_command = RunningCommand {
         process,
         child,
         has_ended: false,
     };
-    // A process that has already ended cannot be moved into the cgroup.
+    // Moving a process into the cgroup fails if the process has already ended. That is not an error.
     if let Err(error) = cgroups.move_process_group(id, process.pid)
         && process.is_alive()
     {
         return Err(engine_error(error));
     }
-    Ok((running, terminal))
+    Ok((running_command, terminal))
 }
 
 /// Gives a command the user, directory and environment of a running process.

@@ -18,7 +18,7 @@ use tokio::io::AsyncReadExt;
 
 use super::cgroup::Cgroups;
 use super::proc::Process;
-use super::refusals::refuse_groups;
+use super::refusals::refuse_supplementary_groups;
 use super::state::{ContainerDirectory, MessageLocation, SavedContainer, SavedExit, save};
 use super::user::parse_user;
 use super::{ProcessRuntime, log};
@@ -37,12 +37,12 @@ impl ProcessRuntime {
         directory: &ContainerDirectory,
         spec: &ContainerSpec,
     ) -> Result<PlainCommand, StartError> {
-        // There is no image, so a container that names no user runs as this process's user.
+        // There is no image, so by default a container runs as the same user as the agent.
         let own_uid = rustix::process::geteuid().to_string();
         let user = image_user::user(spec, &own_uid)?;
         let user = user.as_deref().map(parse_user).transpose()?;
         if let Some((_, gid)) = user {
-            refuse_groups(&spec.groups, gid)?;
+            refuse_supplementary_groups(&spec.groups, gid)?;
         }
         let root = directory.root();
         let default_env = [
@@ -94,7 +94,8 @@ impl ProcessRuntime {
             message_from_log: spec.message_from_log,
         };
         save(&directory.state_file(), &saved)?;
-        // The kernel has one lock for all cgroups. Each start of a process holds it for some milliseconds.
+        // Creating a cgroup may block: the kernel has one lock for all cgroups, and each start of a process holds that
+        // lock for some milliseconds.
         let (cgroups, id, limits) = (self.cgroups, directory.id.clone(), spec.limits);
         run_blocking(move || cgroups.create(&id, &limits)).await?;
         Ok(log)
@@ -114,38 +115,42 @@ impl ProcessRuntime {
         Ok(started.started_at)
     }
 
-    /// Waits in the background for a process to exit, and saves the exit. Does nothing if a task already waits for it.
+    /// Waits in the background for a process to exit, and saves the exit. Does nothing if a task already waits for this
+    /// process.
     pub(super) fn supervise(&self, directory: &ContainerDirectory, process: Process) {
-        let shared = Rc::clone(&self.shared);
+        let supervision = Rc::clone(&self.supervision);
         if directory.exit_file().exists()
-            || !shared.supervised.borrow_mut().insert(directory.id.clone())
+            || !supervision
+                .supervised
+                .borrow_mut()
+                .insert(directory.id.clone())
         {
             return;
         }
         let (directory, keeper) = (directory.clone(), self.keeper.clone());
         let (clock, cgroups) = (Rc::clone(&self.clock), self.cgroups);
         actix_rt::spawn(async move {
-            let ended = async {
+            let process_exit = async {
                 // An error means that no keeper is running: either the process has already exited, or the keeper was
                 // killed.
                 let _ = wait_until_reaped(keeper, directory.keeper_file()).await;
                 process.wait_for_exit(ORPHAN_POLL_INTERVAL).await;
             };
-            log::trim_until(&directory, ended).await;
+            log::trim_until(&directory, process_exit).await;
             // A container ends when its main process exits, so kill the remaining child processes.
             process.signal(Signal::KILL);
             cgroups.kill(&directory.id);
             log::trim_after_exit(&directory).await;
-            // If this fails, the next listing tries again.
+            // If saving fails, it is tried again when the containers are next listed.
             let saved = save(
                 &directory.exit_file(),
-                &read_exit(&directory, cgroups, clock.wall()),
+                &read_exit(&directory, cgroups, clock.wall_time()),
             );
             if saved.is_err() {
                 tokio::time::sleep(ORPHAN_POLL_INTERVAL).await;
             }
-            shared.supervised.borrow_mut().remove(&directory.id);
-            shared.changed.send_modify(|count| *count += 1);
+            supervision.supervised.borrow_mut().remove(&directory.id);
+            supervision.changed.send_modify(|count| *count += 1);
         });
     }
 
@@ -156,8 +161,8 @@ impl ProcessRuntime {
         process: Process,
     ) {
         self.supervise(directory, process);
-        let mut changed = self.shared.changed.subscribe();
-        while self.shared.supervised.borrow().contains(&directory.id)
+        let mut changed = self.supervision.changed.subscribe();
+        while self.supervision.supervised.borrow().contains(&directory.id)
             && changed.changed().await.is_ok()
         {}
     }

@@ -1,5 +1,5 @@
-//! Links a pod's volumes into its containers' directories, because a process without its own mount namespace cannot
-//! have its own mounts.
+//! Creates symbolic links to a pod's volumes in the directory of each container. The links replace mounts, because
+//! these containers are plain processes without their own mount namespace.
 
 use std::io;
 use std::os::unix::fs::symlink;
@@ -20,7 +20,7 @@ impl ProcessRuntime {
     ) -> io::Result<()> {
         let (volumes, mode, root) = (self.volumes.clone(), self.dirs_mode, directory.root());
         let (uid, mounts) = (spec.pod.uid.clone(), spec.mounts.clone());
-        let link = move || {
+        let create_links = move || {
             make_dirs(&root, mode)?;
             for mount in &mounts {
                 let source = volumes.resolve(&uid, mount)?;
@@ -32,7 +32,7 @@ impl ProcessRuntime {
             }
             Ok(())
         };
-        run_blocking(link).await
+        run_blocking(create_links).await
     }
 }
 
@@ -55,8 +55,8 @@ mod tests {
     #[test]
     fn a_mount_path_outside_the_container_is_refused() {
         let root = Path::new("/r");
-        let found = path_inside(root, "/etc/./app").unwrap();
-        assert_eq!(found, Path::new("/r/etc/app"));
+        let path = path_inside(root, "/etc/./app").unwrap();
+        assert_eq!(path, Path::new("/r/etc/app"));
         assert!(path_inside(root, "/../etc").is_err());
         assert!(path_inside(root, "/a/../../etc").is_err());
     }

@@ -5,7 +5,7 @@
 //!   time at the moment when the line is read.
 //! - With `since`, the result is the whole file, or nothing if the file was not modified after that time.
 //! - There is no backpressure. The log is on a tmpfs, so everything that a process writes stays in memory until the
-//!   log is next trimmed. That memory counts towards the container's memory limit.
+//!   log is next trimmed (its older part is freed). That memory counts towards the container's memory limit.
 #![expect(
     clippy::disallowed_methods,
     reason = "no simulation has processes of the host; freeing and searching their logs runs on other threads"
@@ -22,7 +22,7 @@ use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use tokio::sync::mpsc;
 
-use super::super::log_files::read_in_turn;
+use super::super::log_files::run_on_log_thread;
 use super::super::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
 use super::state::ContainerDirectory;
 
@@ -38,22 +38,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The largest page size, in bytes. Only whole pages can be freed.
 const PAGE_BYTES: u64 = 64 << 10;
 
-/// Trims a log whenever it is too long, until the future `ended` completes. Returns the output of `ended`.
+/// Trims a log whenever it is too long, until the future `process_exit` completes. Returns that future's output.
 pub(super) async fn trim_until<T>(
     directory: &ContainerDirectory,
-    ended: impl Future<Output = T>,
+    process_exit: impl Future<Output = T>,
 ) -> T {
     let log = directory.log_file();
     let trim = async {
         let mut length_at_last_trim = 0;
         loop {
             tokio::time::sleep(TRIM_INTERVAL).await;
-            // A missing log was removed with its container.
+            // If the log is missing, it was removed with its container.
             let Ok(current_length) = fs::metadata(&log).map(|meta| meta.len()) else {
                 continue;
             };
-            // Trimming does not change the length. So trim only if the log has grown enough since the last trim, or was
-            // emptied.
+            // Trimming punches a hole into the file, and does not change its length. So a long file is trimmed again
+            // only if it has grown enough since the last trim, or if it was emptied.
             if current_length > 2 * LOG_BYTES_KEPT
                 && (current_length > length_at_last_trim + LOG_BYTES_KEPT
                     || current_length < length_at_last_trim)
@@ -63,15 +63,15 @@ pub(super) async fn trim_until<T>(
             }
         }
     };
-    let ended = std::pin::pin!(ended);
+    let process_exit = std::pin::pin!(process_exit);
     let trim = std::pin::pin!(trim);
-    match futures::future::select(ended, trim).await {
+    match futures::future::select(process_exit, trim).await {
         futures::future::Either::Left((value, _)) => value,
         futures::future::Either::Right((never, _)) => never,
     }
 }
 
-/// Trims a log after its process has ended, because it may have grown much since the last check.
+/// Trims a log after its process has ended, because the log may have grown a lot since the last check.
 pub(super) async fn trim_after_exit(directory: &ContainerDirectory) {
     trim_in_background(directory.log_file()).await;
 }
@@ -129,7 +129,7 @@ pub(super) fn open(
         let log_error = |error: io::Error| LogError::Engine(error.to_string());
         let (path, owned_query) = (log.clone(), query.clone());
         // Searching for lines may read the whole file.
-        let range = match read_in_turn(move || requested_range(&path, &owned_query)).await {
+        let range = match run_on_log_thread(move || requested_range(&path, &owned_query)).await {
             Ok(range) => range,
             // If the receiver is gone, nobody needs the error.
             Err(error) => return drop(sender.send(Err(log_error(error))).await),
@@ -181,16 +181,16 @@ fn modified_at(file: &fs::File) -> Timestamp {
 
 /// The position after the end of the line that contains `from`; `end` if the line is not complete.
 fn next_line_offset(file: &mut fs::File, from: u64, end: u64) -> io::Result<u64> {
-    let mut at = from;
-    while at < end {
-        let piece = read_at(file, at, end)?;
+    let mut offset = from;
+    while offset < end {
+        let piece = read_at(file, offset, end)?;
         if let Some(index) = piece.iter().position(|byte| *byte == b'\n') {
-            return Ok(at + index as u64 + 1);
+            return Ok(offset + index as u64 + 1);
         }
         if piece.is_empty() {
             break;
         }
-        at += piece.len() as u64;
+        offset += piece.len() as u64;
     }
     Ok(end)
 }
@@ -200,10 +200,10 @@ fn tail_start(file: &mut fs::File, first_offset: u64, end: u64, lines: u64) -> i
     if lines == 0 {
         return Ok(end);
     }
-    let (mut at, mut line_breaks) = (end, 0);
-    while at > first_offset {
-        let from = at.saturating_sub(PIECE_BYTES as u64).max(first_offset);
-        let piece = read_at(file, from, at)?;
+    let (mut offset, mut line_breaks) = (end, 0);
+    while offset > first_offset {
+        let from = offset.saturating_sub(PIECE_BYTES as u64).max(first_offset);
+        let piece = read_at(file, from, offset)?;
         for (index, _) in piece.iter().enumerate().rev().filter(|(_, b)| **b == b'\n') {
             let line_start = from + index as u64 + 1;
             // The line break at the very end does not separate two lines.
@@ -215,7 +215,7 @@ fn tail_start(file: &mut fs::File, first_offset: u64, end: u64, lines: u64) -> i
                 return Ok(line_start);
             }
         }
-        at = from;
+        offset = from;
     }
     Ok(first_offset)
 }
@@ -254,7 +254,8 @@ impl Reader {
         let stamp = format!("{:.9} ", modified_at(&file));
         let mut stamped = Vec::with_capacity(piece.len());
         for line in piece.split_inclusive(|byte| *byte == b'\n') {
-            // A timestamp makes an empty line 32 times as long. The next piece gets the remaining lines.
+            // Timestamps can make a piece much longer: an empty line grows from 1 to 32 bytes. So stop when the piece
+            // is full, and leave the remaining lines for the next piece.
             if stamped.len() >= PIECE_BYTES {
                 break;
             }
@@ -277,10 +278,10 @@ async fn stream(
     sender: &mpsc::Sender<Result<Bytes, LogError>>,
 ) -> io::Result<()> {
     loop {
-        // Check before reading, so that the last lines of a process that has just ended are still read.
+        // Check `is_running` before reading, so that the last lines of a process that has just ended are still read.
         let is_last_read = end < u64::MAX || !is_running();
         let next;
-        (next, reader) = read_in_turn(move || (reader.next(end), reader)).await;
+        (next, reader) = run_on_log_thread(move || (reader.next(end), reader)).await;
         let piece = match next {
             // The log was removed with its container.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -316,10 +317,10 @@ mod tests {
         let range = requested_range(path, &query).unwrap();
         let mut file = fs::File::open(path).unwrap();
         let mut text = Vec::new();
-        let mut at = range.start;
-        while at < range.end {
-            let piece = read_at(&mut file, at, range.end).unwrap();
-            at += piece.len() as u64;
+        let mut offset = range.start;
+        while offset < range.end {
+            let piece = read_at(&mut file, offset, range.end).unwrap();
+            offset += piece.len() as u64;
             text.extend(piece);
         }
         String::from_utf8(text).unwrap()

@@ -14,13 +14,13 @@ use crate::env::volumes::message::{read_file_tail, read_tail};
 use crate::env::volumes::{VolumeStore, make_dirs};
 
 /// The mode of the message file. All users may write to it, because the container may run as another user.
-const MODE: u32 = 0o666;
+const FILE_MODE: u32 = 0o666;
 /// The maximum number of log bytes in a termination message (the kubelet's `MaxContainerTerminationMessageLogLength`).
 const LOG_BYTES_MAX: usize = 2_048;
 
 impl MessageLocation {
     /// Locates the termination message file. Returns `None` if the container has no such file. Also returns `None` if
-    /// the file is in a `hostPath` volume, because other processes could replace that volume's directories.
+    /// the file is in an image volume, or in a `hostPath` volume, whose directories other processes could replace.
     pub(super) fn of(
         volumes: &VolumeStore,
         directory: &ContainerDirectory,
@@ -31,14 +31,15 @@ impl MessageLocation {
             |mount: &Mount| path.strip_prefix(to_relative_path(&mount.target)).ok();
         let mounts = spec.mounts.iter();
         let mounts = mounts.filter_map(|mount| Some((path_below_mount(mount)?, mount)));
-        let innermost = mounts.min_by_key(|(rest, _)| rest.components().count());
-        let location = match innermost {
-            Some((rest, mount)) => Self {
+        let innermost_mount =
+            mounts.min_by_key(|(path_in_mount, _)| path_in_mount.components().count());
+        let location = match innermost_mount {
+            Some((path_in_mount, mount)) => Self {
                 root: match &mount.source {
                     MountSource::Volume(name) => volumes.path(&spec.pod.uid, name),
                     MountSource::HostPath { .. } | MountSource::Image(_) => return None,
                 },
-                path: Path::new(&mount.sub_path).join(rest),
+                path: Path::new(&mount.sub_path).join(path_in_mount),
                 in_volume: true,
             },
             None => Self {
@@ -56,7 +57,7 @@ impl MessageLocation {
     pub(super) fn create_file(&self, dirs_mode: u32) -> io::Result<()> {
         let file = path_inside(&self.root, &self.path.to_string_lossy())?;
         if self.in_volume {
-            return make_file(&self.root, &self.path, MODE);
+            return make_file(&self.root, &self.path, FILE_MODE);
         }
         if file.exists() {
             return Ok(());
@@ -65,7 +66,7 @@ impl MessageLocation {
             make_dirs(dir, dirs_mode)?;
         }
         fs::write(&file, "")?;
-        fs::set_permissions(&file, fs::Permissions::from_mode(MODE))
+        fs::set_permissions(&file, fs::Permissions::from_mode(FILE_MODE))
     }
 }
 
@@ -73,7 +74,7 @@ fn to_relative_path(path: &str) -> &Path {
     Path::new(path.trim_start_matches('/'))
 }
 
-/// The message of a container that ended with `code`; "" if there is none.
+/// The termination message of a container that ended with the exit code `code`; "" if there is no message.
 pub(super) fn read(directory: &ContainerDirectory, saved: &SavedContainer, code: i32) -> String {
     let location = saved.message.as_ref();
     // A file that was removed, is not readable, or was replaced by a link to a file of the host counts as empty.

@@ -1,8 +1,9 @@
 //! [`ProcessRuntime`]: runs containers as plain processes of the host, without a container engine.
 //!
-//! A pod uses the host's network, users and files. Images are ignored, except for [`WEB_IMAGE`]. Nothing can be mounted
-//! at an absolute path without a namespace, so volumes are linked under a directory of the container. The environment
-//! variable `CONTAINER_SANDBOX_MOUNT_POINT` holds the path of that directory, as for HostProcess containers on Windows.
+//! A pod uses the host's network, users and files. Images are ignored, except for [`WEB_IMAGE`]. Without a mount
+//! namespace, a volume cannot be mounted at the path that the pod asks for. So each container has a directory with
+//! symbolic links to its volumes. The environment variable `CONTAINER_SANDBOX_MOUNT_POINT` holds the path of that
+//! directory, as for HostProcess containers on Windows.
 //!
 //! This runtime does not support capabilities, read-only root file systems or terminals. It does not publish ports,
 //! because a process can listen on any port of the host. It refuses read-only `hostPath` mounts.
@@ -38,7 +39,7 @@ use self::cgroup::Cgroups;
 use self::proc::{Process, STOP_POLL_INTERVAL};
 use self::refusals::refuse_unsupported;
 use self::state::{
-    ContainerDirectory, SavedContainer, SavedExit, SavedSandbox, StartedProcess, entries, load,
+    ContainerDirectory, SavedContainer, SavedExit, SavedSandbox, StartedProcess, load, paths_in,
     save,
 };
 use super::clock::Clock;
@@ -61,32 +62,35 @@ use crate::resource::image;
 pub const WEB_IMAGE: &str = "kagero.dev/web";
 /// How long a removal waits for a killed process to end.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a listing reads files before other tasks get a turn. A node may have a thousand containers.
+/// How long `list` may read files before it yields to other tasks. A node may have a thousand containers.
 const LIST_TIME_SLICE: Duration = Duration::from_millis(2);
 
 /// Runs pods as processes.
 ///
-/// Invariant: a container without an exit file is in `Shared::supervised`. A container is added to that set when it
-/// starts or, after a restart of the agent, when a listing first finds it.
+/// Invariant: a container without an exit file is in `Supervision::supervised`. A container is added to that set when
+/// it starts or, after a restart of the agent, when `list` first finds it.
 pub struct ProcessRuntime {
     volumes: VolumeStore,
     pods_dir: PathBuf,
     /// The permission bits of the parent directories of a container's directory.
     dirs_mode: u32,
+    /// The path of the `kagero` program.
     executable: PathBuf,
+    /// Starts processes through the keeper, which is the parent process of all containers.
     keeper: PlainProcesses,
     cgroups: Cgroups,
     clock: Rc<dyn Clock>,
-    shared: Rc<Shared>,
+    supervision: Rc<Supervision>,
     /// Held while a process is prepared, so that starts run one at a time and other tasks can run between them.
     start_lock: tokio::sync::Mutex<()>,
 }
 
 /// The state that the runtime shares with its supervising tasks.
 #[derive(Debug)]
-struct Shared {
+struct Supervision {
     /// The ids of the supervised containers. For each of them, a task waits for the exit and saves it.
     supervised: RefCell<BTreeSet<String>>,
+    /// A counter that is incremented when a container's state may have changed.
     changed: watch::Sender<u64>,
 }
 
@@ -97,8 +101,8 @@ impl ProcessRuntime {
         Self::with_program(std::env::current_exe()?, run_dir, data_dir, clock)
     }
 
-    /// Like [`Self::new`], for another program that links this crate, such as a test. `kagero` is the path of the
-    /// program that runs as the keeper (the parent process of all containers).
+    /// Like [`Self::new`], for callers that are not the `kagero` program, such as tests. The argument `kagero` is the
+    /// path of that program, which is started as the keeper.
     pub fn with_program(
         kagero: PathBuf,
         run_dir: &Path,
@@ -122,7 +126,7 @@ impl ProcessRuntime {
             executable: kagero,
             cgroups: cgroup::detect(),
             clock,
-            shared: Rc::new(Shared {
+            supervision: Rc::new(Supervision {
                 supervised: RefCell::default(),
                 changed: watch::Sender::new(0),
             }),
@@ -189,9 +193,9 @@ impl ProcessRuntime {
         })
     }
 
-    fn container_directories(&self, pod: &Path) -> Vec<ContainerDirectory> {
-        let uid = file_name(pod);
-        let dirs = entries(&pod.join("containers"));
+    fn container_directories(&self, pod_dir: &Path) -> Vec<ContainerDirectory> {
+        let uid = file_name(pod_dir);
+        let dirs = paths_in(&pod_dir.join("containers"));
         let directory = |dir: &PathBuf| self.directory(&format!("{uid}.{}", file_name(dir)));
         dirs.iter().filter_map(directory).collect()
     }
@@ -228,13 +232,13 @@ impl ContainerRuntime for ProcessRuntime {
     }
 
     fn changed(&self) -> watch::Receiver<u64> {
-        self.shared.changed.subscribe()
+        self.supervision.changed.subscribe()
     }
 
     async fn list(&self) -> Result<Inventory, ListError> {
         let mut inventory = Inventory::default();
         let mut slice_began = self.clock.now();
-        for pod in entries(&self.pods_dir) {
+        for pod in paths_in(&self.pods_dir) {
             if self.clock.now() > slice_began + LIST_TIME_SLICE {
                 tokio::task::yield_now().await;
                 slice_began = self.clock.now();
@@ -252,7 +256,7 @@ impl ContainerRuntime for ProcessRuntime {
             }
             for directory in self.container_directories(&pod) {
                 // A container that ended while no agent ran must not be reported as running.
-                let is_unsupervised = !self.shared.supervised.borrow().contains(&directory.id);
+                let is_unsupervised = !self.supervision.supervised.borrow().contains(&directory.id);
                 if is_unsupervised
                     && let Some(process) = process_without_saved_exit(&directory)
                     && !process.is_alive()
@@ -291,7 +295,7 @@ impl ContainerRuntime for ProcessRuntime {
         let saved = SavedSandbox {
             pod: spec.pod.clone(),
             attempt: spec.attempt,
-            created_at: self.clock.wall(),
+            created_at: self.clock.wall_time(),
             grace_seconds: spec.grace_seconds,
         };
         make_dirs(&dir, self.dirs_mode)
@@ -344,7 +348,7 @@ impl ContainerRuntime for ProcessRuntime {
                 self.kill_and_remove_cgroup(&directory.id)
                     .await
                     .map_err(config_error)?;
-                // If this fails, the next attempt or the pod's removal removes the rest.
+                // If this fails, the directory is removed at the next attempt, or together with the pod.
                 let _ = directory.remove().await;
                 Err(StartError::Command(format!("exec {program:?}: {error}")))
             }
@@ -424,7 +428,7 @@ impl ContainerRuntime for ProcessRuntime {
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
         let mut pod_usages = Vec::new();
-        for pod in entries(&self.pods_dir) {
+        for pod in paths_in(&self.pods_dir) {
             let mut containers = BTreeMap::new();
             for directory in self.container_directories(&pod) {
                 let Some(saved) = load::<SavedContainer>(&directory.state_file()) else {
@@ -454,7 +458,7 @@ impl ContainerRuntime for ProcessRuntime {
 }
 
 impl ProcessRuntime {
-    /// Removes a container's cgroup. Kills the processes that are still in the cgroup until the removal succeeds.
+    /// Removes a container's cgroup. If processes are still in the cgroup, kills them and tries again.
     async fn kill_and_remove_cgroup(&self, id: &str) -> io::Result<()> {
         let removed = async {
             loop {

@@ -16,7 +16,7 @@ const TICKS_PER_SECOND: u64 = 100;
 /// The length of a tick in nanoseconds.
 const NANOS_PER_TICK: u64 = 1_000_000_000 / TICKS_PER_SECOND;
 
-/// How often a process that is being stopped is checked. Each check is a short read of `/proc`.
+/// How often `stop` checks whether the process has ended. Each check is a short read of `/proc`.
 pub(super) const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A process, identified by its pid and its start time.
@@ -28,6 +28,7 @@ pub(super) struct Process {
     pub(super) start_ticks: u64,
 }
 
+/// The needed fields of `/proc/<pid>/stat`.
 struct Stat {
     is_zombie: bool,
     cpu_ticks: u64,
@@ -94,8 +95,8 @@ impl Process {
 
     /// Sends a signal to the process group. This also works if the process has exited and only its children remain.
     ///
-    /// The group's id is not reused while any member lives. So if another process has the pid now, the group was
-    /// already empty, and no signal is sent.
+    /// No signal is sent if another process has the pid now. In that case the group is already empty, because the
+    /// kernel does not reuse a group's id while any member lives.
     pub(super) fn signal(self, signal: Signal) {
         let is_pid_reused = stat(self.pid).is_some_and(|stat| stat.start_ticks != self.start_ticks);
         if !is_pid_reused && let Some(pid) = Pid::from_raw(self.pid) {
@@ -104,7 +105,7 @@ impl Process {
         }
     }
 
-    /// Waits until the process has ended, and checks it once per `poll_interval`.
+    /// Waits until the process has ended. Checks once per `poll_interval`.
     pub(super) async fn wait_for_exit(self, poll_interval: Duration) {
         while self.is_alive() {
             tokio::time::sleep(poll_interval).await;

@@ -8,7 +8,7 @@ use crate::env::runtime::StartError;
 /// Refuses a container that has one of the following:
 /// - An image volume, because this runtime has no images.
 /// - A read-only `hostPath` mount, because this runtime cannot prevent writes.
-/// - A working directory that does not exist, because the later error would wrongly blame the command.
+/// - A working directory that does not exist, because starting the process would fail with an error that wrongly blames the command.
 pub(super) fn refuse_unsupported(spec: &ContainerSpec) -> Result<(), StartError> {
     for mount in &spec.mounts {
         if let MountSource::Image(image) = &mount.source {
@@ -16,7 +16,9 @@ pub(super) fn refuse_unsupported(spec: &ContainerSpec) -> Result<(), StartError>
                 "the process runtime has no images, so it cannot mount the files of {image}; use --runtime kagero"
             )));
         }
-        if let (MountSource::HostPath { path, .. }, true) = (&mount.source, mount.read_only) {
+        if let MountSource::HostPath { path, .. } = &mount.source
+            && mount.read_only
+        {
             return Err(StartError::Config(format!(
                 "the process runtime cannot mount the host's {path} read-only; leave readOnly away if the pod may write there"
             )));
@@ -32,7 +34,10 @@ pub(super) fn refuse_unsupported(spec: &ContainerSpec) -> Result<(), StartError>
 
 /// Refuses supplementary groups. This runtime can give a process only its primary group, and a pod that relies on more
 /// groups must not start without them.
-pub(super) fn refuse_groups(groups: &[i64], primary_group: Option<u32>) -> Result<(), StartError> {
+pub(super) fn refuse_supplementary_groups(
+    groups: &[i64],
+    primary_group: Option<u32>,
+) -> Result<(), StartError> {
     let supplementary_group = groups
         .iter()
         .find(|group| primary_group.map(i64::from) != Some(**group));

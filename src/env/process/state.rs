@@ -18,7 +18,8 @@ use crate::agent::{ContainerSpec, PodRef};
 use crate::env::trees;
 use crate::env::volumes::run_blocking;
 
-/// A sandbox. In this runtime a sandbox is only a record, because processes use the host's network.
+/// A pod's sandbox (the environment that its containers share). In this runtime a sandbox is only a record, because
+/// processes use the host's network.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct SavedSandbox {
     pub(super) pod: PodRef,
@@ -46,9 +47,9 @@ pub(super) struct SavedContainer {
 
 /// The location of the termination message file.
 ///
-/// When the file is opened, no symbolic link may lead out of `root`, because the container could have created that
-/// link. But this runtime itself uses symbolic links to mount volumes. So for a file in a volume, `root` is the
-/// volume's own directory.
+/// The file is opened without following symbolic links that lead out of `root`, because the container could have
+/// created such a link. That rule would also block the links with which this runtime mounts volumes. So for a file in a
+/// volume, `root` is the volume's own directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct MessageLocation {
     /// A directory that the container cannot replace.
@@ -141,8 +142,8 @@ impl ContainerDirectory {
         self.dir.join("root")
     }
 
-    /// Removes the directory, which may contain a million files. The directory is renamed first. Otherwise a concurrent
-    /// listing could mistake it for an exited container, and write an exit file into it.
+    /// Removes the directory, which may contain a million files. The directory is renamed first. Otherwise a task that
+    /// lists the containers meanwhile could mistake it for an exited container, and write an exit file into it.
     pub(super) async fn remove(&self) -> io::Result<()> {
         let dir = self.dir.clone();
         let mut name = dir.clone().into_os_string();
@@ -173,8 +174,8 @@ pub(super) fn save(path: &Path, value: &impl Serialize) -> io::Result<()> {
     fs::rename(temporary, path)
 }
 
-/// The paths in a directory, sorted; none if it does not exist.
-pub(super) fn entries(dir: &Path) -> Vec<PathBuf> {
+/// The sorted paths of a directory's entries; empty if the directory does not exist.
+pub(super) fn paths_in(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else {
         return Vec::new();
     };
@@ -202,7 +203,7 @@ mod tests {
         fs::create_dir_all(containers.join("c.0.removed/root")).unwrap();
         fs::create_dir_all(directory.root()).unwrap();
         directory.remove().await.unwrap();
-        assert!(entries(containers).is_empty());
+        assert!(paths_in(containers).is_empty());
         directory.remove().await.unwrap();
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::env::runtime::StartError;
 
-/// Parses `uid[:gid]`. Only numbers are allowed, because there is no image with named users.
+/// Parses `uid[:gid]`. Only numbers are allowed, because this runtime has no image in which to look up names.
 pub(super) fn parse_user(user: &str) -> Result<(u32, Option<u32>), StartError> {
     let (uid, gid) = user.split_once(':').unwrap_or((user, ""));
     let parse_id = |text: &str| {

@@ -1,4 +1,5 @@
-//! Tests frames over real loopback sockets: addresses, handshakes, and how the end of a peer is recognised.
+//! Tests TCP connections and framed messages on real loopback sockets. The tests cover addresses, handshakes, and the
+//! detection of a peer whose process has died (a peer that is "gone").
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::LocalSet;
@@ -20,9 +21,9 @@ async fn listen_on_free_port(host: &str) -> (Box<dyn Listener>, String) {
 /// Both ends of a connection.
 async fn connected_pair() -> (BoxStream, BoxStream) {
     let (mut listener, address) = listen_on_free_port("127.0.0.1").await;
-    let one = Tcp.connect(&address).await.unwrap();
-    let (other, _) = listener.accept().await.unwrap();
-    (one, other)
+    let client_end = Tcp.connect(&address).await.unwrap();
+    let (server_end, _) = listener.accept().await.unwrap();
+    (client_end, server_end)
 }
 
 #[tokio::test]
@@ -51,12 +52,12 @@ async fn the_kernel_keeps_few_unsent_bytes_of_a_connection() {
 async fn connections_work_with_ipv4_ipv6_and_host_names() {
     for host in ["127.0.0.1", "[::1]", "localhost"] {
         let (mut listener, address) = listen_on_free_port(host).await;
-        let mut one = Tcp.connect(&address).await.unwrap();
-        let (mut other, from) = listener.accept().await.unwrap();
+        let mut client_end = Tcp.connect(&address).await.unwrap();
+        let (mut server_end, from) = listener.accept().await.unwrap();
         assert!(from.address.ip().is_loopback());
-        one.write_all(b"ping").await.unwrap();
+        client_end.write_all(b"ping").await.unwrap();
         let mut received = [0; 4];
-        other.read_exact(&mut received).await.unwrap();
+        server_end.read_exact(&mut received).await.unwrap();
         assert_eq!(&received, b"ping");
     }
 }
@@ -64,12 +65,12 @@ async fn connections_work_with_ipv4_ipv6_and_host_names() {
 #[tokio::test]
 async fn a_restarted_node_listens_at_its_address_at_once() {
     let (mut listener, address) = listen_on_free_port("127.0.0.1").await;
-    let mut one = Tcp.connect(&address).await.unwrap();
-    let (mut other, _) = listener.accept().await.unwrap();
+    let mut client_end = Tcp.connect(&address).await.unwrap();
+    let (mut server_end, _) = listener.accept().await.unwrap();
     // The side that closes first keeps the port in TIME_WAIT.
-    other.shutdown().await.unwrap();
-    assert_eq!(one.read(&mut [0]).await.unwrap(), 0);
-    drop((one, other, listener));
+    server_end.shutdown().await.unwrap();
+    assert_eq!(client_end.read(&mut [0]).await.unwrap(), 0);
+    drop((client_end, server_end, listener));
     Tcp.listen(&address).await.unwrap();
 }
 
@@ -120,12 +121,12 @@ async fn a_refused_connection_reports_the_peer_as_gone() {
 #[tokio::test]
 async fn a_killed_peer_is_reported_as_gone() {
     in_local_set(async {
-        let (one, mut other) = connected_pair().await;
-        let (outbox, mut inbox) = open::<String, String>(one);
+        let (client_end, mut server_end) = connected_pair().await;
+        let (outbox, mut inbox) = open::<String, String>(client_end);
         outbox.send(&"unread".into()).unwrap();
-        other.read_u8().await.unwrap();
+        server_end.read_u8().await.unwrap();
         // Close the socket as the kernel does when a process dies. Because bytes are unread, the kernel sends a reset.
-        drop(other);
+        drop(server_end);
         let gone = inbox.next().await.unwrap().unwrap_err();
         assert!(gone.is_gone(), "{gone}");
     })
@@ -137,10 +138,10 @@ async fn a_killed_peer_is_reported_as_gone() {
 #[tokio::test]
 async fn an_orderly_close_under_load_is_not_reported_as_gone() {
     in_local_set(async {
-        let (one, other) = connected_pair().await;
-        let (outbox_a, mut inbox_a) = open::<String, String>(one);
-        let (outbox_b, mut inbox_b) = open::<String, String>(other);
-        let flooding = tokio::task::spawn_local(async move {
+        let (client_end, server_end) = connected_pair().await;
+        let (outbox_a, mut inbox_a) = open::<String, String>(client_end);
+        let (outbox_b, mut inbox_b) = open::<String, String>(server_end);
+        let flood_task = tokio::task::spawn_local(async move {
             let chunk = "x".repeat(100_000);
             while outbox_a.send(&chunk) != Err(SendError::Closed) {
                 tokio::task::yield_now().await;
@@ -150,11 +151,11 @@ async fn an_orderly_close_under_load_is_not_reported_as_gone() {
         let last_message = "x".repeat(1 << 20);
         outbox_b.send(&last_message).unwrap();
         drop((outbox_b, inbox_b));
-        // Read late, so that a lot of data is still unsent when the other side closes.
+        // Side A reads late, so that a lot of B's data is still unsent when B closes.
         tokio::time::sleep(Duration::from_millis(100)).await;
         assert_eq!(inbox_a.next().await, Some(Ok(last_message)));
         assert_eq!(inbox_a.next().await, None);
-        flooding.await.unwrap();
+        flood_task.await.unwrap();
     })
     .await;
 }

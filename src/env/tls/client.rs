@@ -39,21 +39,21 @@ impl TlsClient {
         certificate_and_key: Option<(&[u8], &[u8])>,
         server_name: &str,
     ) -> io::Result<Self> {
-        let invalid = |what: &str, error: &dyn std::fmt::Display| {
+        let error_in = |what: &str, error: &dyn std::fmt::Display| {
             io::Error::other(format!("{what}: {error}"))
         };
-        let certificates = |pem: &[u8], what: &str| {
+        let parse_certificates = |pem: &[u8], what: &str| {
             let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-            certificates.map_err(|error| invalid(what, &error))
+            certificates.map_err(|error| error_in(what, &error))
         };
         let mut roots = if authorities.is_empty() {
             RootCertStore::clone(&SYSTEM_ROOTS)
         } else {
             RootCertStore::empty()
         };
-        for root in certificates(authorities, "the certificate authority")? {
+        for root in parse_certificates(authorities, "the certificate authority")? {
             let added = roots.add(root);
-            added.map_err(|error| invalid("the certificate authority", &error))?;
+            added.map_err(|error| error_in("the certificate authority", &error))?;
         }
         let config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
@@ -62,18 +62,18 @@ impl TlsClient {
         let config = match certificate_and_key {
             None => config.with_no_client_auth(),
             Some((certificate, key)) => {
-                let chain = certificates(certificate, "the client certificate")?;
+                let chain = parse_certificates(certificate, "the client certificate")?;
                 let key = PrivateKeyDer::from_pem_slice(key);
-                let key = key.map_err(|error| invalid("the client key", &error))?;
+                let key = key.map_err(|error| error_in("the client key", &error))?;
                 let config = config.with_client_auth_cert(chain, key);
-                config.map_err(|error| invalid("the client certificate", &error))?
+                config.map_err(|error| error_in("the client certificate", &error))?
             }
         };
         let server_name = ServerName::try_from(server_name.to_owned());
         Ok(Self {
             network,
             config: Arc::new(config),
-            server_name: server_name.map_err(|error| invalid("the server's name", &error))?,
+            server_name: server_name.map_err(|error| error_in("the server's name", &error))?,
         })
     }
 
@@ -85,7 +85,7 @@ impl TlsClient {
     }
 
     /// Runs the TLS handshake over an open connection.
-    pub async fn secure(&self, stream: BoxStream) -> io::Result<BoxStream> {
+    pub async fn handshake(&self, stream: BoxStream) -> io::Result<BoxStream> {
         let connector = TlsConnector::from(self.config.clone());
         let connected = connector.connect(self.server_name.clone(), stream).await?;
         Ok(Box::new(connected))
@@ -99,6 +99,6 @@ impl Network for TlsClient {
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
-        self.secure(self.network.connect(address).await?).await
+        self.handshake(self.network.connect(address).await?).await
     }
 }

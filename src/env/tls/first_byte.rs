@@ -1,4 +1,4 @@
-//! [`FirstByte`]: wraps a stream whose first byte was already read, and gives that byte to the next reader.
+//! [`PeekedStream`]: wraps a stream whose first byte was already read, and gives that byte to the next reader.
 
 use std::io;
 use std::pin::Pin;
@@ -8,12 +8,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::env::network::BoxStream;
 
-pub(super) struct FirstByte {
+pub(super) struct PeekedStream {
     first_byte: Option<u8>,
     stream: BoxStream,
 }
 
-impl FirstByte {
+impl PeekedStream {
     pub(super) fn new(first_byte: u8, stream: BoxStream) -> Self {
         Self {
             first_byte: Some(first_byte),
@@ -22,7 +22,7 @@ impl FirstByte {
     }
 }
 
-impl AsyncRead for FirstByte {
+impl AsyncRead for PeekedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -38,7 +38,7 @@ impl AsyncRead for FirstByte {
     }
 }
 
-impl AsyncWrite for FirstByte {
+impl AsyncWrite for PeekedStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
-use super::first_byte::FirstByte;
+use super::first_byte::PeekedStream;
 use super::recheck::Recheck;
 use crate::env::connection_limiter::ConnectionLimiter;
 use crate::env::network::{BoxStream, Certificate, Listener, PeerRole, Remote};
@@ -28,19 +28,19 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of concurrent handshakes. Further clients wait in the kernel's queue.
 const HANDSHAKES_MAX: usize = 256;
 /// The number of unfinished handshakes that each client address may always keep. If an address has more, its oldest
-/// handshakes may be aborted to make room for waiting clients. One would be too few: all clients behind a load balancer
-/// or a worker share one address, and a node opens three connections at once.
+/// handshakes may be aborted to make room for waiting clients. The number must be greater than 1, because all clients
+/// behind a load balancer or a forwarding node share one address, and because a node opens three connections at once.
 const HANDSHAKES_KEPT_PER_ADDRESS: usize = 4;
-/// When [`HANDSHAKES_MAX`] handshakes are running, new ones are rate-limited to that many in this period. So in a burst
-/// of honest clients, later clients wait, and earlier handshakes have time to finish before they can be aborted.
+/// While the listener is full, at most [`HANDSHAKES_MAX`] handshakes may start within this period. So if many honest
+/// clients connect at once, the later ones wait, and the earlier handshakes can finish without being aborted.
 const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// The first byte of every TLS connection: the record type "handshake".
 const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 /// How much of a plain HTTP request is read before it is answered. Closing with unread data could lose the response.
 const REQUEST_READ_BYTES: usize = 4_096;
 
-/// The result of a handshake: the decrypted stream, the certificate if the client is a user, and the role if it is a
-/// node.
+/// The result of a handshake: the decrypted stream, the client's certificate (if the client is a user), and the
+/// client's role (if the client is a node).
 type HandshakeResult = io::Result<(BoxStream, Option<Rc<Certificate>>, PeerRole)>;
 /// Runs the handshake with one client.
 pub(super) type HandshakeFn = Rc<dyn Fn(BoxStream) -> LocalBoxFuture<'static, HandshakeResult>>;
@@ -127,13 +127,13 @@ pub(super) async fn handshake_with_client(
     now: SystemTime,
     recheck: Recheck,
 ) -> HandshakeResult {
-    let first = stream.read_u8().await?;
-    if first != HANDSHAKE_RECORD_TYPE {
+    let first_byte = stream.read_u8().await?;
+    if first_byte != HANDSHAKE_RECORD_TYPE {
         refuse_plain_http(stream).await?;
         return Err(io::Error::other("the client sent plain HTTP"));
     }
     let stream = TlsAcceptor::from(config)
-        .accept(FirstByte::new(first, stream))
+        .accept(PeekedStream::new(first_byte, stream))
         .await?;
     let certificates = stream.get_ref().1.peer_certificates();
     let certificate = certificates.and_then(<[_]>::first);
@@ -172,9 +172,25 @@ mod tests {
 
     use super::*;
 
-    /// A fake listener. It accepts one connection from each of these addresses, the last address first. A client with
-    /// port 1 sends one byte. All other clients stay silent. The second field keeps the clients' streams open.
-    struct FakeListener(Vec<SocketAddr>, Vec<BoxStream>);
+    /// A client with this port sends one byte. All other clients stay silent.
+    const HONEST_PORT: u16 = 1;
+    const SILENT_PORT: u16 = 2;
+
+    /// Accepts one connection from each of `addresses`, the last address first.
+    struct FakeListener {
+        addresses: Vec<SocketAddr>,
+        /// Keeps the clients' streams open.
+        client_ends: Vec<BoxStream>,
+    }
+
+    impl FakeListener {
+        fn new(addresses: Vec<SocketAddr>) -> Self {
+            Self {
+                addresses,
+                client_ends: Vec::new(),
+            }
+        }
+    }
 
     #[async_trait(?Send)]
     impl Listener for FakeListener {
@@ -183,15 +199,15 @@ mod tests {
         }
 
         async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
-            let Some(from) = self.0.pop() else {
+            let Some(from) = self.addresses.pop() else {
                 return pending().await;
             };
             let (server_end, mut client_end) = duplex(1);
-            if from.port() == 1 {
-                // If this yielded to other tasks, the connection could be lost.
+            if from.port() == HONEST_PORT {
+                // The write must not yield, because the caller could then cancel `accept` and lose the connection.
                 tokio::task::unconstrained(client_end.write_u8(1)).await?;
             }
-            self.1.push(Box::new(client_end));
+            self.client_ends.push(Box::new(client_end));
             Ok((Box::new(server_end), from.into()))
         }
     }
@@ -204,20 +220,23 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn silent_clients_do_not_block_an_honest_client() {
         // The honest client shares its address with half of the silent ones.
-        let honest = SocketAddr::from(([10, 0, 0, 1], 1));
-        let silent =
-            (0..2 * HANDSHAKES_MAX).map(|n| SocketAddr::from(([10, 0, 0, (n % 2) as u8], 2)));
-        let fake_listener =
-            FakeListener(std::iter::once(honest).chain(silent).collect(), Vec::new());
+        let honest_client = SocketAddr::from(([10, 0, 0, 1], HONEST_PORT));
+        let silent_clients = (0..2 * HANDSHAKES_MAX)
+            .map(|n| SocketAddr::from(([10, 0, 0, (n % 2) as u8], SILENT_PORT)));
+        let fake_listener = FakeListener::new(
+            std::iter::once(honest_client)
+                .chain(silent_clients)
+                .collect(),
+        );
         let handshake_fn: HandshakeFn = Rc::new(|stream| Box::pin(read_a_byte(stream)));
         let mut listener = HandshakeListener::new(Box::new(fake_listener), handshake_fn);
         let accepted = timeout(HANDSHAKE_TIMEOUT / 2, listener.accept()).await;
-        assert_eq!(accepted.unwrap().unwrap().1.address, honest);
+        assert_eq!(accepted.unwrap().unwrap().1.address, honest_client);
     }
 
     #[tokio::test(start_paused = true)]
     async fn honest_clients_of_one_address_are_all_served_when_they_come_at_once() {
-        let clients = vec![SocketAddr::from(([10, 0, 0, 1], 1)); 3 * HANDSHAKES_MAX];
+        let clients = vec![SocketAddr::from(([10, 0, 0, 1], HONEST_PORT)); 3 * HANDSHAKES_MAX];
         let handshake_fn: HandshakeFn = Rc::new(|stream| {
             Box::pin(async {
                 tokio::time::sleep(HANDSHAKE_GRACE_PERIOD / 5).await;
@@ -225,7 +244,7 @@ mod tests {
             })
         });
         let mut listener =
-            HandshakeListener::new(Box::new(FakeListener(clients, Vec::new())), handshake_fn);
+            HandshakeListener::new(Box::new(FakeListener::new(clients)), handshake_fn);
         for _ in 0..3 * HANDSHAKES_MAX {
             let accepted = timeout(HANDSHAKE_TIMEOUT, listener.accept()).await;
             assert!(accepted.is_ok_and(|accepted| accepted.is_ok()));

@@ -1,5 +1,5 @@
-//! [`Keys`]: the certificates and keys of a node's connections. A member builds them from the cluster's secret. A
-//! worker (a node without the secret) builds them from its [`WorkerCredentials`].
+//! [`Keys`]: the certificates and keys of a node's connections. A member (a node that has the cluster's secret) builds
+//! them from that secret. A worker (a node without the secret) builds them from its [`WorkerCredentials`].
 
 use std::io;
 use std::rc::Rc;
@@ -18,8 +18,9 @@ use super::verifiers::{AnyClientVerifier, FixedTime, NodeVerifier};
 use super::{NODE_SERVER_NAME, ServerNames, days};
 use crate::env::entropy::Entropy;
 
-/// How long before and after its creation the API's certificate is valid. The margin before is needed because clients'
-/// clocks may be wrong by weeks. The sum must not exceed 398 days, because macOS refuses such certificates.
+/// The validity period of the API's certificate, as `[time before its creation, time after its creation]`. The first
+/// part is needed because clients' clocks may be wrong by weeks. The sum must not exceed 398 days, because macOS
+/// refuses such certificates.
 const API_VALIDITY: [Duration; 2] = [days(30), days(365)];
 
 /// A worker's credentials: its own certificate, and the authorities by which it recognises members.
@@ -58,7 +59,7 @@ impl Keys {
         entropy: &Entropy,
     ) -> io::Result<Self> {
         let member_authorities = Authorities::new(secret, Realm::Members);
-        let own_pair = issue_member_certificate(&member_authorities, entropy)?;
+        let own_certificate = issue_member_certificate(&member_authorities, entropy)?;
         let worker_authorities = Authorities::new(secret, Realm::Workers);
         let node_verifier = NodeVerifier::new(
             &roots(member_authorities.roots())?,
@@ -72,7 +73,7 @@ impl Keys {
         Self::build(
             secret_and_fingerprint,
             node_verifier,
-            (&own_pair, Some(&own_pair)),
+            (&own_certificate, Some(&own_certificate)),
             names,
             now,
             entropy,
@@ -86,36 +87,39 @@ impl Keys {
         entropy: &Entropy,
     ) -> io::Result<Self> {
         let authorities = credentials.authorities.iter().map(Vec::as_slice);
-        let authority = credentials.authorities.first().map(Vec::as_slice);
-        let fingerprint = authority.and_then(issuer_fingerprint).unwrap_or_default();
+        let first_authority = credentials.authorities.first().map(Vec::as_slice);
+        let fingerprint = first_authority
+            .and_then(issuer_fingerprint)
+            .unwrap_or_default();
+        // The end of the error message if a peer has another cluster secret.
         let remedy = "this node's --token is for that: make a new one with `kagero token`";
         let secret_and_fingerprint = (None, fingerprint.clone());
         let node_verifier = NodeVerifier::new(&roots(authorities)?, None, (fingerprint, remedy))?;
-        let throwaway_pair = issue_member_certificate(
+        let throwaway_certificate = issue_member_certificate(
             &Authorities::new(&throwaway_secret(entropy)?, Realm::Members),
             entropy,
         )?;
         // Without its own certificate, a worker listens with the throwaway certificate, and connects with none.
-        let server_and_client_pair = (
-            credentials.own.as_ref().unwrap_or(&throwaway_pair),
+        let server_and_client_certificates = (
+            credentials.own.as_ref().unwrap_or(&throwaway_certificate),
             credentials.own.as_ref(),
         );
         Self::build(
             secret_and_fingerprint,
             node_verifier,
-            server_and_client_pair,
+            server_and_client_certificates,
             &ServerNames::default(),
             now,
             entropy,
         )
     }
 
-    /// On connections between nodes, this node presents `server_pair` when it listens, and `client_pair` when it
-    /// connects. A pair is a certificate chain with its private key.
+    /// On connections between nodes, this node presents `server_certificate` when it listens, and `client_certificate`
+    /// when it connects. Each includes its private key.
     fn build(
         (secret, fingerprint): (Option<ClusterSecret>, String),
         node_verifier: Arc<NodeVerifier>,
-        (server_pair, client_pair): (&ChainAndKey, Option<&ChainAndKey>),
+        (server_certificate, client_certificate): (&ChainAndKey, Option<&ChainAndKey>),
         names: &ServerNames,
         now: SystemTime,
         entropy: &Entropy,
@@ -128,27 +132,29 @@ impl Keys {
                 .with_protocol_versions(&[&version::TLS13])
                 .map_err(io::Error::other)?
                 .with_client_cert_verifier(node_verifier.clone())
-                .with_single_cert(chain(server_pair), key(server_pair))
+                .with_single_cert(chain(server_certificate), key(server_certificate))
                 .map_err(io::Error::other)?;
         let node_client = ClientConfig::builder_with_details(provider.clone(), time_provider)
             .with_protocol_versions(&[&version::TLS13])
             .map_err(io::Error::other)?
             .dangerous() // safe, because `NodeVerifier` calls the standard verifiers of rustls
             .with_custom_certificate_verifier(node_verifier.clone());
-        let node_client = match client_pair {
-            Some(pair) => node_client.with_client_auth_cert(chain(pair), key(pair)),
+        let node_client = match client_certificate {
+            Some(certificate) => {
+                node_client.with_client_auth_cert(chain(certificate), key(certificate))
+            }
             None => Ok(node_client.with_no_client_auth()),
         };
         let api_authorities = match &secret {
             Some(secret) => Authorities::new(secret, Realm::Api),
             None => Authorities::new(&throwaway_secret(entropy)?, Realm::Api),
         };
-        let api_pair = issue_api_certificate(&api_authorities, names, now, entropy.bytes())?;
+        let api_certificate = issue_api_certificate(&api_authorities, names, now, entropy.bytes())?;
         let mut api_server = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_client_cert_verifier(Arc::new(AnyClientVerifier(provider)))
-            .with_single_cert(chain(&api_pair), key(&api_pair))
+            .with_single_cert(chain(&api_certificate), key(&api_certificate))
             .map_err(io::Error::other)?;
         api_server.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self {
@@ -177,8 +183,8 @@ fn issue_member_certificate(
         groups: &[],
         names: &[NODE_SERVER_NAME.to_owned()],
         addresses: &[],
-        uses: CertificateUsage::Both,
-        valid: None,
+        usage: CertificateUsage::Both,
+        validity_period: None,
     };
     let issued = authorities.issue(&leaf, entropy.bytes());
     issued.map_err(io::Error::other)
@@ -186,7 +192,7 @@ fn issue_member_certificate(
 
 fn issue_api_certificate(
     authorities: &Authorities,
-    extra: &ServerNames,
+    extra_names: &ServerNames,
     now: SystemTime,
     entropy: [u8; 32],
 ) -> io::Result<ChainAndKey> {
@@ -201,15 +207,15 @@ fn issue_api_certificate(
     let names = default_names
         .map(str::to_owned)
         .into_iter()
-        .chain(extra.names.clone());
+        .chain(extra_names.names.clone());
     let [before, after] = API_VALIDITY;
     let leaf = LeafSpec {
         user: SERVER_NAME,
         groups: &[],
         names: &names.collect::<Vec<_>>(),
-        addresses: &extra.addresses,
-        uses: CertificateUsage::Server,
-        valid: Some((
+        addresses: &extra_names.addresses,
+        usage: CertificateUsage::Server,
+        validity_period: Some((
             now.checked_sub(before).unwrap_or(SystemTime::UNIX_EPOCH),
             now + after,
         )),
@@ -226,14 +232,15 @@ fn roots<'a>(authorities: impl Iterator<Item = &'a [u8]>) -> io::Result<Arc<Root
     Ok(Arc::new(roots))
 }
 
-fn chain(pair: &ChainAndKey) -> Vec<CertificateDer<'static>> {
-    pair.chain
+fn chain(certificate: &ChainAndKey) -> Vec<CertificateDer<'static>> {
+    certificate
+        .chain
         .iter()
         .cloned()
         .map(CertificateDer::from)
         .collect()
 }
 
-fn key(pair: &ChainAndKey) -> rustls::pki_types::PrivateKeyDer<'static> {
-    PrivatePkcs8KeyDer::from(pair.key.clone()).into()
+fn key(certificate: &ChainAndKey) -> rustls::pki_types::PrivateKeyDer<'static> {
+    PrivatePkcs8KeyDer::from(certificate.key.clone()).into()
 }

@@ -1,6 +1,6 @@
 //! [`Recheck`] verifies the certificate of an open connection again whenever this node gets new keys. That happens when
-//! the secret changes, and also once a day. Otherwise a stolen kubeconfig or secret would keep working as long as one
-//! connection stays open.
+//! the secret changes, and also once a day. Without this check, a stolen kubeconfig or secret would keep working as
+//! long as one connection stays open.
 //!
 //! After the secret has changed, honest nodes also lose their old connections, and reconnect. No API write is lost,
 //! because `actors/protocol/client.rs` has already moved its requests to new connections.
@@ -32,7 +32,8 @@ pub(super) enum PeerKind {
 /// The state that is needed to check one connection again.
 pub(super) struct Recheck {
     keys: Rc<RefCell<Keys>>,
-    /// Identifies the keys that last accepted the connection. New keys have a different `Rc`.
+    /// The `authorities` of the keys that last accepted the connection. Comparing this pointer shows whether the keys
+    /// have changed.
     accepted_by: Rc<Authorities>,
     clock: Rc<dyn Clock>,
     peer_kind: PeerKind,
@@ -68,12 +69,13 @@ impl Recheck {
                 PeerKind::User => {
                     let certificate = keys
                         .authorities
-                        .verify_client(end_entity, self.clock.wall().into());
+                        .verify_client(end_entity, self.clock.wall_time().into());
                     if let Some(problem) = certificate.problem {
                         return Err(io::Error::new(io::ErrorKind::ConnectionAborted, problem));
                     }
                 }
-                // Not `ConnectionAborted`, because that error kind would be read as "the peer's process has died".
+                // For a node, the error kind must not be `ConnectionAborted`: callers would conclude that the peer's
+                // process has died.
                 PeerKind::Node => keys
                     .node_verifier
                     .verify_chain(end_entity, intermediates)

@@ -15,12 +15,14 @@ use crate::env::clock::SystemClock;
 use crate::env::network::Remote;
 use crate::env::tcp::Tcp;
 
-/// A cluster secret with one line for each of these names, the newest first.
+/// Builds a cluster secret from names. A secret has two lines while it is being replaced, the newest first. Each name
+/// becomes one line, padded to a valid length.
 fn secret(lines: &[&str]) -> ClusterSecret {
     let pad = |line: &&str| format!("{line} 0123456789abcdefghijklmnopqrstuv");
     ClusterSecret::parse(&lines.iter().map(pad).collect::<Vec<_>>().join("\n")).unwrap()
 }
 
+/// A member (a node that has the cluster's secret) whose secret has these lines.
 fn member(lines: &[&str]) -> TlsNetwork {
     let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
     let names = ServerNames::default();
@@ -28,7 +30,7 @@ fn member(lines: &[&str]) -> TlsNetwork {
 }
 
 fn now() -> SystemTime {
-    SystemClock::new().wall().into()
+    SystemClock::new().wall_time().into()
 }
 
 /// Connects `from` to `listener`, and sends a few bytes each way. Returns the client as the listener sees it.
@@ -79,11 +81,11 @@ async fn a_secret_is_replaced_node_by_node_in_any_order() {
 
 #[tokio::test]
 async fn the_error_for_another_secret_names_both_fingerprints_and_the_remedy() {
-    let refused = connect_members(&["ours"], &["theirs"]).await.unwrap_err();
-    let refused = refused.to_string();
+    let error = connect_members(&["ours"], &["theirs"]).await.unwrap_err();
+    let error = error.to_string();
     let fingerprints = [secret(&["ours"]), secret(&["theirs"])].map(|secret| secret.fingerprint());
     for part in [&*fingerprints[0], &*fingerprints[1], "--secret"] {
-        assert!(refused.contains(part), "{refused}");
+        assert!(error.contains(part), "{error}");
     }
 }
 
@@ -96,13 +98,14 @@ async fn a_new_secret_is_used_without_a_restart() {
     exchange_bytes(&member(&["new"]), listener).await.unwrap();
 }
 
-/// A user of the cluster whose secret is `one`. The user trusts the API of the cluster whose secret is `trusted`.
+/// An API client. Its certificate, if it has one, comes from the secret "one". It trusts an API server that has the
+/// secret named `trusted`.
 fn user(trusted: &str, has_certificate: bool) -> TlsClient {
     user_trusting(trusted, has_certificate, (Realm::Api, SERVER_NAME))
 }
 
-/// Like [`user`], but the user expects a server with this `name`, whose certificate comes from the authority of
-/// `realm`.
+/// Like [`user`], but the client expects a server with this `name`. `realm` selects which of the secret's certificate
+/// authorities the client trusts.
 fn user_trusting(trusted: &str, has_certificate: bool, (realm, name): (Realm, &str)) -> TlsClient {
     let authorities = Authorities::new(&secret(&["one"]), Realm::Api);
     let groups = ["dev".to_owned()];
@@ -111,8 +114,8 @@ fn user_trusting(trusted: &str, has_certificate: bool, (realm, name): (Realm, &s
         groups: &groups,
         names: &[],
         addresses: &[],
-        uses: CertificateUsage::Client,
-        valid: None,
+        usage: CertificateUsage::Client,
+        validity_period: None,
     };
     let pair = authorities.issue(&leaf, [3; 32]).unwrap();
     let (chain, key) = (certificate_pem(&pair.chain[0]), key_pem(&pair.key));
@@ -129,7 +132,7 @@ async fn api_listener(secret_name: &str) -> Box<dyn Listener> {
 }
 
 #[tokio::test]
-async fn the_api_learns_a_certificates_user_and_validity() {
+async fn the_api_reads_the_user_from_a_client_certificate_and_checks_its_validity() {
     let remote = exchange_bytes(&user("one", true), api_listener("one").await)
         .await
         .unwrap();
@@ -151,18 +154,19 @@ async fn the_api_learns_a_certificates_user_and_validity() {
 async fn a_user_certificate_is_refused_on_a_connection_between_nodes() {
     let listener = member(&["one"]).listen("127.0.0.1:0").await.unwrap();
     let user = user_trusting("one", true, (Realm::Members, NODE_SERVER_NAME));
-    let refused = exchange_bytes(&user, listener)
+    let error = exchange_bytes(&user, listener)
         .await
         .unwrap_err()
         .to_string();
-    assert!(refused.contains("fatal alert"), "{refused}");
+    assert!(error.contains("fatal alert"), "{error}");
 }
 
-/// A worker of the cluster `one`. Its certificate was issued `seconds_ago` seconds ago.
+/// A worker (a node without the secret) of the cluster whose secret is "one". Its certificate was issued `seconds_ago`
+/// seconds ago.
 fn worker(seconds_ago: u64) -> TlsNetwork {
     let secret = secret(&["one"]);
-    let (tokens, key) = (JoinTokenIssuer::new(&secret), WorkerKey::new([4; 32]));
-    let text = tokens.sign(&TokenScope {
+    let (issuer, key) = (JoinTokenIssuer::new(&secret), WorkerKey::new([4; 32]));
+    let token_text = issuer.sign(&TokenScope {
         token: "spot".to_owned(),
         nodes: vec!["spot-*".to_owned()],
         labels: BTreeMap::new(),
@@ -172,27 +176,25 @@ fn worker(seconds_ago: u64) -> TlsNetwork {
         node: "spot-1".to_owned(),
         labels: BTreeMap::new(),
     };
-    let allowed = tokens.verify(&text).unwrap();
+    let scope = issuer.verify(&token_text).unwrap();
     let issued_at = now() - Duration::from_secs(seconds_ago);
-    let chain = tokens.certify(
-        (&allowed, &request),
-        (&key.public, None),
-        issued_at,
-        [5; 32],
-    );
-    let own = ChainAndKey {
+    let chain = issuer.certify((&scope, &request), (&key.public, None), issued_at, [5; 32]);
+    let own_certificate = ChainAndKey {
         chain: chain.unwrap(),
         key: key.private,
     };
-    worker_with_token(&text, Some(own))
+    worker_with_token(&token_text, Some(own_certificate))
 }
 
-fn worker_with_token(token: &str, own: Option<ChainAndKey>) -> TlsNetwork {
+fn worker_with_token(token: &str, own_certificate: Option<ChainAndKey>) -> TlsNetwork {
     let authorities = vec![JoinToken::parse(token).unwrap().authority];
     let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
     TlsNetwork::for_worker(
         Rc::new(Tcp),
-        &WorkerCredentials { own, authorities },
+        &WorkerCredentials {
+            own: own_certificate,
+            authorities,
+        },
         clock,
         entropy,
     )
@@ -209,16 +211,19 @@ async fn members_learn_the_peers_role_and_workers_accept_only_members() {
         role_seen_by_member(&member(&["one"])).await,
         PeerRole::Member
     );
-    let PeerRole::Worker(own) = role_seen_by_member(&worker(0)).await else {
+    let PeerRole::Worker(certificate) = role_seen_by_member(&worker(0)).await else {
         panic!("a worker with a valid certificate was not recognised");
     };
-    assert_eq!((&*own.node, &*own.token), ("spot-1", "spot"));
+    assert_eq!(
+        (&*certificate.node, &*certificate.token),
+        ("spot-1", "spot")
+    );
     assert_eq!(
         role_seen_by_member(&worker(2 * 86_400)).await,
         PeerRole::Unauthenticated,
-        "a worker with an expired certificate should count as a stranger"
+        "a worker with an expired certificate should count as unauthenticated"
     );
-    let token = JoinTokenIssuer::new(&secret(&["one"])).sign(&TokenScope::from(&*own));
+    let token = JoinTokenIssuer::new(&secret(&["one"])).sign(&TokenScope::from(&*certificate));
     assert_eq!(
         role_seen_by_member(&worker_with_token(&token, None)).await,
         PeerRole::Unauthenticated
@@ -233,9 +238,12 @@ async fn members_learn_the_peers_role_and_workers_accept_only_members() {
     let mut listener = worker(0).listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let leader = member(&["one"]);
-    let (dialled, accepted) = tokio::join!(leader.connect_to_any(&address), listener.accept());
-    assert!(matches!(dialled.unwrap().1, PeerRole::Worker(found) if found.node == own.node));
+    let (connected, accepted) = tokio::join!(leader.connect_to_any(&address), listener.accept());
+    assert!(
+        matches!(connected.unwrap().1, PeerRole::Worker(found) if found.node == certificate.node)
+    );
     assert_eq!(accepted.unwrap().1.peer_role, PeerRole::Member);
+    // A worker refuses everyone except the members of its own cluster.
     for other in [worker(0), worker_with_token(&token, None), member(&["two"])] {
         let listener = worker(0).listen("127.0.0.1:0").await.unwrap();
         exchange_bytes(&other, listener)
@@ -250,11 +258,11 @@ async fn members_learn_the_peers_role_and_workers_accept_only_members() {
         expires_at: None,
     });
     let listener = member(&["one"]).listen("127.0.0.1:0").await.unwrap();
-    let refused = exchange_bytes(&worker_with_token(&foreign_token, None), listener)
+    let error = exchange_bytes(&worker_with_token(&foreign_token, None), listener)
         .await
         .unwrap_err()
         .to_string();
-    assert!(refused.contains("kagero token"), "{refused}");
+    assert!(error.contains("kagero token"), "{error}");
 }
 
 #[test]
@@ -284,7 +292,7 @@ fn a_workers_certificate_is_not_valid_for_the_api() {
 }
 
 #[tokio::test]
-async fn plain_http_is_told_to_use_https_and_a_silent_client_blocks_nobody() {
+async fn a_plain_http_client_is_told_to_use_https_and_a_silent_client_blocks_nobody() {
     let mut listener = api_listener("one").await;
     let address = listener.local_addr().unwrap().to_string();
     let _silent = Tcp.connect(&address).await.unwrap();

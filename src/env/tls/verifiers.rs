@@ -17,8 +17,9 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, Sig
 use super::crypto::provider;
 use crate::env::network::PeerRole;
 
-/// The maximum number of intermediate certificates. A node sends one while the cluster secret is being replaced. The
-/// limit is needed because rustls tries the intermediates in every order, which takes seconds for 200 certificates.
+/// The maximum number of intermediate certificates. A node sends one intermediate while the cluster secret is being
+/// replaced. The limit is needed because rustls tries the intermediates in every order, which takes seconds for 200
+/// certificates.
 const INTERMEDIATES_MAX: usize = 2;
 /// The maximum total size of a peer's certificates. A typical certificate has 500 bytes. The certificates are parsed
 /// before the peer is authenticated, and stay in memory while the connection is open.
@@ -36,7 +37,8 @@ fn check_size(
     Ok(())
 }
 
-/// A fixed time at which all members' certificates are valid, independent of this machine's clock.
+/// A fixed time at which the certificates of all members (nodes that have the cluster secret) are valid, independent of
+/// this machine's clock.
 #[derive(Debug)]
 pub(super) struct FixedTime;
 
@@ -48,8 +50,8 @@ impl TimeProvider for FixedTime {
     }
 }
 
-/// Verifies the certificates of members. If this node is a member, it also verifies the certificates of workers. If a
-/// certificate comes from another cluster secret, the error says so.
+/// Verifies the certificates of members. If this node is a member, it also verifies the certificates of workers (nodes
+/// without the secret). If a certificate comes from another cluster secret, the error says so.
 #[derive(Debug)]
 pub(super) struct NodeVerifier {
     members: Arc<dyn ClientCertVerifier>,
@@ -96,10 +98,12 @@ impl NodeVerifier {
         let fixed_time = FixedTime
             .current_time()
             .expect("the fixed time is always known");
-        let as_member = self
+        let member_result = self
             .members
             .verify_client_cert(end_entity, intermediates, fixed_time);
-        let Err(error) = as_member else { return Ok(()) };
+        let Err(error) = member_result else {
+            return Ok(());
+        };
         if let Some(workers) = &self.workers
             && let Some(worker) = WorkerCertificate::parse(end_entity)
             && let Ok(start) = worker.valid_from.duration_since(SystemTime::UNIX_EPOCH)
@@ -228,8 +232,8 @@ impl ClientCertVerifier for AnyClientVerifier {
         false
     }
 
-    /// Sends no names of authorities. If names were sent, a client with another cluster's certificate would not present
-    /// that certificate, and the error could not explain why the client is refused.
+    /// Does not tell the client which authorities are accepted. Otherwise a client with another cluster's certificate
+    /// would not present that certificate, and the API could not explain why it refuses the client.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -292,8 +296,8 @@ mod tests {
             groups: &[],
             names: &[],
             addresses: &[],
-            uses: CertificateUsage::Both,
-            valid: None,
+            usage: CertificateUsage::Both,
+            validity_period: None,
         };
         let end_entity =
             CertificateDer::from(members.issue(&leaf, [1; 32]).unwrap().chain.remove(0));
@@ -316,17 +320,17 @@ mod tests {
 
         let large = [CertificateDer::from(vec![0; CHAIN_BYTES_MAX])];
         assert!(node_verifier.verify_chain(&end_entity, &large).is_err());
-        let (any_client, now) = (
+        let (any_client_verifier, now) = (
             AnyClientVerifier(provider()),
             FixedTime.current_time().unwrap(),
         );
         assert!(
-            any_client
+            any_client_verifier
                 .verify_client_cert(&end_entity, &intermediates, now)
                 .is_ok()
         );
         assert!(
-            any_client
+            any_client_verifier
                 .verify_client_cert(&end_entity, &large, now)
                 .is_err()
         );

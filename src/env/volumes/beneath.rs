@@ -27,7 +27,8 @@ pub(super) fn resolve(root: &Path, relative_path: &str, mode: u32) -> io::Result
     std::fs::read_link(format!("/proc/self/fd/{}", opened.as_raw_fd()))
 }
 
-/// Opens the file `relative_path` for reading, if it is below `root`. Never blocks, not even for a FIFO.
+/// Opens the file `relative_path` for reading, and fails if the path leads out of `root`. Never blocks, not even for a
+/// FIFO.
 pub(in crate::env) fn open_file(root: &Path, relative_path: &Path) -> io::Result<File> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags, Mode::empty())?;

@@ -46,7 +46,7 @@ pub(super) fn remove(dir: &Path, name: &str) -> io::Result<()> {
     }
 }
 
-/// Checks that `name` is a single path component. The name comes from an object that a client may have written.
+/// Checks that `name` is a single path component. The name cannot be trusted, because it comes from an API object.
 pub(super) fn validate_name(name: &str) -> io::Result<&str> {
     let is_plain = !matches!(name, "" | "." | "..") && !name.contains('/');
     is_plain
@@ -54,9 +54,9 @@ pub(super) fn validate_name(name: &str) -> io::Result<&str> {
         .ok_or_else(|| io::ErrorKind::InvalidFilename.into())
 }
 
-/// If the folder `path` is directly in `dir` and has a file system of its own (see `sized.rs`), mounts that file
-/// system. Does nothing for other paths.
-pub(super) fn mount_if_managed(dir: &Path, path: &Path) -> io::Result<()> {
+/// If the folder `path` is directly in `dir` and has a file system of its own that limits its size (see `sized.rs`),
+/// mounts that file system. Does nothing for other paths.
+pub(super) fn mount_if_sized(dir: &Path, path: &Path) -> io::Result<()> {
     match dir.canonicalize() {
         Ok(storage_dir) if path.parent() == Some(&storage_dir) => sized::mount(path),
         _ => Ok(()),
@@ -64,8 +64,8 @@ pub(super) fn mount_if_managed(dir: &Path, path: &Path) -> io::Result<()> {
 }
 
 /// Checks that a volume's folder exists, and assigns the folder to the pod's `fsGroup`. A missing folder is never
-/// created here, because an empty folder would hide the loss of data. If this process may not see the host's files
-/// (`sees_host` is false), a missing folder is left for the container engine to report.
+/// created here, because an empty folder would hide the loss of data. If `sees_host` is false, the host's files might
+/// be hidden from this process. A missing folder is then no error here, and the container engine reports it later.
 pub(super) fn prepare(path: &Path, group: Option<u32>, sees_host: bool) -> io::Result<()> {
     let metadata = match fs::metadata(path) {
         Err(_) if !sees_host => return Ok(()),
@@ -136,7 +136,8 @@ fn set_group_recursively(dir: &OwnedFd, group: Gid, depth: usize) -> Result<(), 
 }
 
 /// Lets the owner and the group read and write a file. The file is opened only as a path (`O_PATH`), because a pod may
-/// have replaced it with a device. Really opening a watchdog device would restart the machine.
+/// have replaced it with a device. A normal open of a device can do harm: for example, a watchdog device would restart
+/// the machine.
 fn grant_group_access(dir: &OwnedFd, name: &CStr) -> Result<(), Errno> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let Ok(file) = openat(dir, name, flags, Mode::empty()) else {

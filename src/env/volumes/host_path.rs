@@ -11,9 +11,9 @@ use crate::agent::HostPathType;
 /// Mode of a file that is created, as in Kubernetes.
 const FILE_MODE: u32 = 0o644;
 
-/// Makes sure that `path` exists and has the type `expected`. If `sees_host` is false, this process may not see the
-/// host's files. Then a missing path is left to the container engine, which creates a directory or returns an error.
-/// Only a `FileOrCreate` file is still created here.
+/// Makes sure that `path` exists and has the type `expected`. If `sees_host` is false, the host's files might be hidden
+/// from this process. A missing path is then no error here: the container engine later creates a directory or returns
+/// an error. The exception is `FileOrCreate`, whose file is always created here.
 pub(super) fn ensure(path: &Path, expected: HostPathType, sees_host: bool) -> io::Result<()> {
     use HostPathType as Type;
     let actual = match fs::metadata(path) {
@@ -45,11 +45,11 @@ pub(super) fn ensure(path: &Path, expected: HostPathType, sees_host: bool) -> io
 fn make_file(path: &Path) -> io::Result<()> {
     let mut options = fs::OpenOptions::new();
     let result = options.append(true).create(true).mode(FILE_MODE).open(path);
-    let add_path = |error: io::Error| {
+    let add_path_to_error = |error: io::Error| {
         let message = format!("cannot create the file {}: {error}", path.display());
         io::Error::new(error.kind(), message)
     };
-    result.map(drop).map_err(add_path)
+    result.map(drop).map_err(add_path_to_error)
 }
 
 /// The error for a path that does not have the expected type. The text is the same as the kubelet's.

@@ -15,7 +15,7 @@ use crate::agent::bounds::MESSAGE_BYTES_MAX;
 
 /// Mode of a message file. Any user in the container may write. Users of the node cannot list the parent directory.
 const FILE_MODE: u32 = 0o666;
-/// How many attempts (runs) of a container keep their message files: the newest attempt and the one before.
+/// Message files are kept for this many attempts (runs) of a container: the newest attempt and the one before.
 const ATTEMPTS_KEPT: u32 = 2;
 
 impl VolumeStore {
@@ -53,8 +53,8 @@ impl VolumeStore {
 
 /// The end of a file as text.
 pub(in crate::env) fn read_tail(path: &Path) -> io::Result<String> {
-    // The container may have replaced the file with a link to a file of the host, or with a FIFO, which would block the
-    // node.
+    // The container may have replaced the file. `NOFOLLOW` refuses a link to a file of the host, and `NONBLOCK` keeps a
+    // FIFO from blocking the node.
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let mut options = fs::OpenOptions::new();
     let options = options.read(true).custom_flags(flags.bits().cast_signed());

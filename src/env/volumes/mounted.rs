@@ -13,8 +13,8 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use super::EMPTY_DIR_MODE;
 use crate::agent::Login;
 
-/// Mounts an empty tmpfs with a size of `bytes`. If this process may not mount, `path` remains an ordinary directory
-/// without a size limit.
+/// Mounts an empty tmpfs with a size of `bytes`. If this process has no permission to mount, `path` remains an ordinary
+/// directory without a size limit.
 pub(super) fn mount_tmpfs(path: &Path, bytes: u64) -> io::Result<()> {
     if is_mounted(path)? {
         return Ok(());
@@ -52,7 +52,8 @@ pub(super) fn mount_smb(
         return Ok(());
     }
     let mut options = options.to_vec();
-    // The file is next to the volumes. Its name cannot collide with theirs, because a volume's name has no `~`.
+    // The login file is in the same directory as the volumes. The names cannot collide, because a volume's name never
+    // contains `~`.
     let login_file = path.with_extension("login~");
     if let Some(login) = login {
         write_login(&login_file, login)?;
@@ -134,8 +135,8 @@ pub(super) fn run_program(command: &mut Command, package: &str) -> io::Result<()
 
 /// Unmounts every volume in a pod's directory. Fails if a volume cannot be unmounted, because removing the directory
 /// could then delete the files on an NFS or SMB server.
-pub(super) fn unmount_all(volumes: &Path) -> io::Result<()> {
-    let entries = match fs::read_dir(volumes) {
+pub(super) fn unmount_all(volumes_dir: &Path) -> io::Result<()> {
+    let entries = match fs::read_dir(volumes_dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };

@@ -67,26 +67,27 @@ impl VolumeStore {
         };
         let folder = name.to_owned();
         let unpacking = run_blocking(move || {
-            let unfinished = format!("{folder}{UNFINISHED_SUFFIX}");
+            let unfinished_name = format!("{folder}{UNFINISHED_SUFFIX}");
             // Add 2 %: the content of a full file system may need slightly more space when it is written again.
             let size = size.map(|size| size + size / 50);
             // Remove what an interrupted attempt has left.
-            folder::remove(&dir, &unfinished)?;
-            let path = folder::make(&dir, &unfinished, parents_mode, size)?;
+            folder::remove(&dir, &unfinished_name)?;
+            let path = folder::make(&dir, &unfinished_name, parents_mode, size)?;
             let reader = ChannelReader {
                 receiver,
                 piece: Bytes::new(),
             };
-            let may_fill_disk = size.is_some(); // a folder with a size has a file system of its own
+            let may_fill_disk = size.is_some(); // a folder with a size limit has its own file system
             if let Err(error) = unpack_folder(reader, path.as_ref(), may_fill_disk) {
                 // The incomplete folder would waste space. If it cannot be removed now, the next attempt removes it.
-                let _ = folder::remove(&dir, &unfinished);
+                let _ = folder::remove(&dir, &unfinished_name);
                 return Err(error);
             }
-            let finished = dir.join(folder::validate_name(&folder)?);
-            // Rename the image file first and the folder last, because the folder's final name marks it as complete.
-            sized::rename(path.as_ref(), &finished)?;
-            fs::rename(path, finished)?;
+            let final_path = dir.join(folder::validate_name(&folder)?);
+            // A folder with a size limit stores its file system in an image file. Rename that file first and the folder
+            // last, because the folder's final name marks the move as complete.
+            sized::rename(path.as_ref(), &final_path)?;
+            fs::rename(path, final_path)?;
             // The copy on the sending node is removed soon, so the rename must be durable.
             fs::File::open(&dir)?.sync_all()?;
             folder::make(&dir, &folder, parents_mode, size)
@@ -107,7 +108,7 @@ impl VolumeStore {
         );
         run_blocking(move || {
             let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-            // A volume with a size also has an image file, which is not listed separately.
+            // Skip the image files of folders with a size limit.
             let folders = entries.filter(|entry| entry.path().is_dir());
             let names = folders.filter_map(|entry| entry.file_name().into_string().ok());
             names.filter(|name| name.starts_with(&prefix)).collect()
@@ -194,10 +195,10 @@ mod tests {
         assert!(pieces.len() > 1);
         let stream_of = |pieces: &[Bytes]| stream::iter(pieces.to_vec()).map(Ok);
 
-        let failing = stream::iter([Err(io::Error::other("the store is gone"))]);
-        let failing = stream_of(&pieces[..1]).chain(failing).boxed_local();
+        let failing_stream = stream::iter([Err(io::Error::other("the store is gone"))]);
+        let failing_stream = stream_of(&pieces[..1]).chain(failing_stream).boxed_local();
         let result = target_store
-            .unpack_folder("v_default_data_1", None, failing)
+            .unpack_folder("v_default_data_1", None, failing_stream)
             .await;
         assert!(
             result
@@ -205,14 +206,14 @@ mod tests {
                 .to_string()
                 .contains("the store is gone")
         );
-        let truncated = stream_of(&pieces[..1]).boxed_local();
+        let truncated_stream = stream_of(&pieces[..1]).boxed_local();
         assert!(
             target_store
-                .unpack_folder("v_default_data_1", None, truncated)
+                .unpack_folder("v_default_data_1", None, truncated_stream)
                 .await
                 .is_err()
         );
-        assert_eq!(target_store.folders_of("v").await, [""; 0]);
+        assert_eq!(target_store.folders_of("v").await, Vec::<String>::new());
 
         // Test without a size, and with an enforced size, which needs root.
         let mut sizes = vec![None];
@@ -220,8 +221,8 @@ mod tests {
             sizes.push(Some(16 << 20));
         }
         for size in sizes {
-            let whole = stream_of(&pieces).boxed_local();
-            let unpacking = target_store.unpack_folder("v_default_data_1", size, whole);
+            let complete_stream = stream_of(&pieces).boxed_local();
+            let unpacking = target_store.unpack_folder("v_default_data_1", size, complete_stream);
             let target = unpacking.await.unwrap();
             assert!(target.ends_with("/v_default_data_1"), "{target}");
             assert_eq!(fs::read(format!("{target}/table")).unwrap(), content);

@@ -12,10 +12,10 @@ use crate::agent::bounds::FILE_BYTES_MIN;
 use crate::agent::{File, Volume, VolumeContent};
 use crate::env::trees;
 
-/// A pod whose files take at most this many bytes may use the reserve.
+/// A pod whose files take at most this many bytes may use the reserved space.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
-/// The size of the reserve, enough for 110 pods with small files. If a quarter of the file system is less than this,
-/// only that quarter is reserved.
+/// The size of the reserved space, enough for 110 pods with small files. At most a quarter of the file system is
+/// reserved.
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
 
 /// The memory that the files use, in bytes. Each file is rounded up to whole pages.
@@ -24,8 +24,8 @@ fn memory_bytes(files: &[File]) -> u64 {
     files.iter().map(rounded_size).sum()
 }
 
-/// Whether the files in a pod's volumes are too large for the pod to use the reserve.
-pub(super) fn is_large(volumes: &[Volume]) -> bool {
+/// Whether the files in a pod's volumes are too large for the pod to use the reserved space.
+pub(super) fn has_large_files(volumes: &[Volume]) -> bool {
     let sizes = volumes.iter().map(|volume| match &volume.content {
         VolumeContent::Files(files) => memory_bytes(files),
         _ => 0,
@@ -37,14 +37,14 @@ pub(super) fn is_large(volumes: &[Volume]) -> bool {
 pub(super) fn check(run_dir: &Path, path: &Path, files: &[File]) -> io::Result<()> {
     let growth = memory_bytes(files).saturating_sub(trees::size(path));
     let file_system = statvfs(run_dir)?;
-    let reserve = (file_system.f_blocks * file_system.f_frsize / 4).min(RESERVE_BYTES_MAX);
-    let free = (file_system.f_bavail * file_system.f_frsize).saturating_sub(reserve);
+    let reserved_bytes = (file_system.f_blocks * file_system.f_frsize / 4).min(RESERVE_BYTES_MAX);
+    let usable_bytes = (file_system.f_bavail * file_system.f_frsize).saturating_sub(reserved_bytes);
     // A tmpfs without a limit reports no blocks.
-    if growth <= free || file_system.f_blocks == 0 {
+    if growth <= usable_bytes || file_system.f_blocks == 0 {
         return Ok(());
     }
     let message = format!(
-        "No space left on device: it needs {growth} more bytes, and {} has {free} left for pods with large files: mount less, or enlarge that file system",
+        "No space left on device: it needs {growth} more bytes, and {} has {usable_bytes} left for pods with large files: mount less, or enlarge that file system",
         run_dir.display()
     );
     Err(io::Error::new(io::ErrorKind::StorageFull, message))

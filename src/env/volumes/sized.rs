@@ -1,8 +1,8 @@
 //! Volumes that cannot grow beyond their size (`kagero.dev/size: enforced`). Each has a file system of its own, which
 //! is stored in an image file next to the volume's folder. The image file takes disk space only for what was written.
 //!
-//! The file system stays mounted until the volume is removed. After a restart of the machine, it is mounted when the next pod
-//! needs it.
+//! The file system stays mounted until the volume is removed. After a restart of the machine, the file system is
+//! mounted again when a pod needs it.
 
 use std::ffi::OsString;
 use std::fs::{self, File, Permissions};
@@ -27,7 +27,8 @@ fn with_suffix(folder: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Gives an empty folder a file system with this size, or mounts the one that it already has.
+/// Creates a file system of this size and mounts it on the empty `folder`. If the image file already exists, only
+/// mounts it.
 pub(super) fn make(folder: &Path, bytes: u64) -> io::Result<()> {
     let image = with_suffix(folder, IMAGE_SUFFIX);
     if image.exists() {
@@ -80,7 +81,8 @@ fn mount_image(image: &Path, folder: &Path) -> io::Result<()> {
     run_program(mount.arg(image).arg(folder), "mount")
 }
 
-/// If `folder` has its own file system, unmounts it and renames its image file, so that it belongs to `new_folder`.
+/// Transfers the file system of `folder`, if there is one, to `new_folder`: unmounts the file system and renames its
+/// image file.
 pub(super) fn rename(folder: &Path, new_folder: &Path) -> io::Result<()> {
     let image = with_suffix(folder, IMAGE_SUFFIX);
     if !image.exists() {
@@ -148,7 +150,7 @@ mod tests {
         unmount_all(&storage_dir).unwrap();
         assert!(!path.join("fits").exists());
         for _ in 0..2 {
-            folder::mount_if_managed(&storage_dir, &path).unwrap();
+            folder::mount_if_sized(&storage_dir, &path).unwrap();
         }
         assert!(path.join("fits").exists());
         unmount_all(&storage_dir).unwrap();

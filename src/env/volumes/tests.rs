@@ -13,7 +13,7 @@ fn file(path: &str, content: &'static str) -> File {
 }
 
 /// A pod's volume list with one volume, named `v`, that contains these files.
-fn volume(files: Vec<File>) -> Vec<Volume> {
+fn one_volume_with(files: Vec<File>) -> Vec<Volume> {
     let content = VolumeContent::Files(files);
     let name = "v".to_owned();
     vec![Volume {
@@ -28,10 +28,13 @@ fn files_are_replaced_and_removed() {
     let dir = tempfile::tempdir().unwrap();
     let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
     store
-        .write_blocking("u", &volume(vec![file("a", "1"), file("d/b", "2")]))
+        .write_blocking(
+            "u",
+            &one_volume_with(vec![file("a", "1"), file("d/b", "2")]),
+        )
         .unwrap();
     store
-        .write_blocking("u", &volume(vec![file("d/b", "3")]))
+        .write_blocking("u", &one_volume_with(vec![file("d/b", "3")]))
         .unwrap();
     let root = store.memory_dir("u").join("volumes/v");
     assert_eq!(fs::read_to_string(root.join("d/b")).unwrap(), "3");
@@ -44,28 +47,28 @@ fn files_are_replaced_and_removed() {
 }
 
 #[test]
-fn only_containers_may_enter_a_volume_and_not_other_users_of_the_node() {
+fn volumes_are_open_to_containers_but_their_parent_directories_are_closed() {
     let dir = tempfile::tempdir().unwrap();
     let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
     store
-        .write_blocking("u", &volume(vec![file("d/b", "")]))
+        .write_blocking("u", &one_volume_with(vec![file("d/b", "")]))
         .unwrap();
     let root = store.memory_dir("u").join("volumes/v");
     // The next write restores the mode, regardless of how the directory was created.
     fs::set_permissions(&root, fs::Permissions::from_mode(0o700)).unwrap();
     store
-        .write_blocking("u", &volume(vec![file("d/b", "")]))
+        .write_blocking("u", &one_volume_with(vec![file("d/b", "")]))
         .unwrap();
-    let empty = Volume {
+    let empty_dir = Volume {
         name: "e".to_owned(),
         group: None,
         content: VolumeContent::Empty { memory: false },
     };
-    store.write_blocking("u", &[empty]).unwrap();
+    store.write_blocking("u", &[empty_dir]).unwrap();
     assert_eq!((mode(&root), mode(&root.join("d"))), (0o755, 0o755));
-    let empty = store.disk_dir("u").join("volumes/e");
-    assert_eq!(mode(&empty), 0o777);
+    let empty_dir = store.disk_dir("u").join("volumes/e");
+    assert_eq!(mode(&empty_dir), 0o777);
     for closed_dir in ["run/pods", "run/pods/u", "data/pods", "data/pods/u"] {
         assert_eq!(mode(&dir.path().join(closed_dir)), 0o700, "{closed_dir}");
     }
@@ -83,7 +86,7 @@ fn a_file_path_outside_the_volume_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = VolumeStore::new(dir.path(), dir.path());
     for path in ["../x", "/etc/x", "a/../../x"] {
-        let result = store.write_blocking("u", &volume(vec![file(path, "")]));
+        let result = store.write_blocking("u", &one_volume_with(vec![file(path, "")]));
         assert_eq!(result, Err(VolumeError::Path(path.to_owned())));
     }
 }
@@ -94,7 +97,7 @@ fn the_fs_group_may_read_files_and_write_to_an_empty_dir() {
     let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
     // Use the test's own group, because a process needs no privileges to give files to its own group.
     let group = fs::metadata(dir.path()).unwrap().gid();
-    let mut volumes = volume(vec![file("d/key", "")]);
+    let mut volumes = one_volume_with(vec![file("d/key", "")]);
     if let VolumeContent::Files(files) = &mut volumes[0].content {
         files[0].mode = 0o400;
     }
@@ -138,14 +141,15 @@ fn large_files_leave_room_for_other_pods() {
         return; // mounting needs root
     }
     let store = VolumeStore::new(run, dir.path().join("data"));
-    let large_volumes = volume(vec![File {
+    let large_volumes = one_volume_with(vec![File {
         content: vec![0_u8; 1 << 20].into(),
         ..file("a", "")
     }]);
-    // The tmpfs has 4 MiB, of which 1 MiB is reserved. So the fourth pod fails, but the first can replace its file.
+    // The tmpfs has 4 MiB, of which 1 MiB is reserved for pods with small files. So the fourth pod fails, but the first
+    // pod can still replace its file.
     let written =
         ["a", "b", "c", "d", "a"].map(|uid| store.write_blocking(uid, &large_volumes).is_ok());
-    let small_write = store.write_blocking("e", &volume(vec![file("token", "t")]));
+    let small_write = store.write_blocking("e", &one_volume_with(vec![file("token", "t")]));
     mounted::unmount_all(dir.path()).unwrap();
     assert_eq!(written, [true, true, true, false, true]);
     small_write.unwrap();

@@ -1,7 +1,8 @@
 //! [`JobQueue`]: decides which computation a worker thread runs next.
 //!
-//! The kinds of jobs take turns, and within one kind the owners take turns. So a short job does not wait for many long
-//! ones, and a client's job does not wait for all jobs of another client.
+//! Each job has a kind ([`JobKind`]) and an owner (the address or user of a client). The kinds take turns, and within
+//! one kind the owners take turns. So a short job does not wait for many long ones, and a client's job does not wait
+//! for all jobs of another client.
 
 use std::any::TypeId;
 use std::collections::VecDeque;
@@ -15,20 +16,23 @@ const LONGEST_BYTES_MIN: usize = 2 << 20;
 /// Jobs that run the same code on inputs of a similar size.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct JobKind {
-    /// The type of the job's closure. Each caller has its own.
-    code: TypeId,
+    /// The type of the job's closure, which differs for each call site.
+    closure_type: TypeId,
     /// The logarithm of the input's size, to the base 8.
-    size: u32,
+    size_class: u32,
 }
 
 impl JobKind {
-    pub(super) fn new(code: TypeId, bytes: usize) -> Self {
-        let size = bytes.clamp(1, LONGEST_BYTES_MIN).ilog(8);
-        Self { code, size }
+    pub(super) fn new(closure_type: TypeId, bytes: usize) -> Self {
+        let size_class = bytes.clamp(1, LONGEST_BYTES_MIN).ilog(8);
+        Self {
+            closure_type,
+            size_class,
+        }
     }
 }
 
-/// Values by key, in the order of their next turn.
+/// A round-robin queue of keys with their values. The key at the front has the next turn.
 type Rotation<K, V> = VecDeque<(K, V)>;
 
 /// The waiting jobs, by kind and by owner. Invariant: no inner queue is empty.
@@ -37,7 +41,7 @@ pub(super) struct JobQueue(Rotation<JobKind, Rotation<String, VecDeque<Job>>>);
 
 impl JobQueue {
     pub(super) fn push(&mut self, kind: JobKind, owner: String, job: Job) {
-        entry(entry(&mut self.0, kind), owner).push_back(job);
+        get_or_insert(get_or_insert(&mut self.0, kind), owner).push_back(job);
     }
 
     pub(super) fn pop(&mut self) -> Option<Job> {
@@ -61,7 +65,7 @@ impl fmt::Debug for JobQueue {
 }
 
 /// The value of a key. A new key is added at the end.
-fn entry<K: PartialEq, V: Default>(rotation: &mut Rotation<K, V>, key: K) -> &mut V {
+fn get_or_insert<K: PartialEq, V: Default>(rotation: &mut Rotation<K, V>, key: K) -> &mut V {
     let found = rotation.iter().position(|(other, _)| *other == key);
     let index = found.unwrap_or_else(|| {
         rotation.push_back((key, V::default()));

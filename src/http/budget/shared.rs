@@ -1,4 +1,5 @@
-//! Counts a cached text, such as the OpenAPI document, only once while several clients read it.
+//! Makes a cached response text, such as the OpenAPI document, count only once towards the [`MemoryBudget`], even if
+//! several clients read it.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,7 +10,8 @@ use bytes::Bytes;
 use super::{MemoryBudget, SMALL_TEXT_BYTES};
 use crate::resource::Status;
 
-/// The counted texts that clients are reading. The list is short, because each text is large and within the limit.
+/// The texts that clients are reading and that count towards the [`MemoryBudget`]. The list is short, because it has
+/// only large texts, and their total size is limited.
 #[derive(Clone, Default)]
 pub(super) struct SharedTexts(Rc<RefCell<Vec<Weak<Bytes>>>>);
 
@@ -23,7 +25,8 @@ impl AsRef<[u8]> for SharedText {
 }
 
 impl MemoryBudget {
-    /// Like [`Self::hold_text`], but counts nothing if another client is reading the same memory.
+    /// Counts a text until the returned bytes are dropped. Unlike [`Self::hold_text`], counts nothing if another client
+    /// is already reading the same buffer.
     pub(in crate::http) fn hold_shared_text(&self, text: Bytes) -> Result<Bytes, Status> {
         if text.len() <= SMALL_TEXT_BYTES {
             return Ok(text);
@@ -31,12 +34,12 @@ impl MemoryBudget {
         let mut texts = self.shared_texts.0.borrow_mut();
         texts.retain(|other| other.strong_count() > 0);
         let is_same = |other: &Arc<Bytes>| other.as_ptr_range() == text.as_ptr_range();
-        if let Some(counted) = texts.iter().filter_map(Weak::upgrade).find(is_same) {
-            return Ok(Bytes::from_owner(SharedText(counted)));
+        if let Some(counted_text) = texts.iter().filter_map(Weak::upgrade).find(is_same) {
+            return Ok(Bytes::from_owner(SharedText(counted_text)));
         }
-        let counted = Arc::new(self.hold_text(text)?);
-        texts.push(Arc::downgrade(&counted));
-        Ok(Bytes::from_owner(SharedText(counted)))
+        let counted_text = Arc::new(self.hold_text(text)?);
+        texts.push(Arc::downgrade(&counted_text));
+        Ok(Bytes::from_owner(SharedText(counted_text)))
     }
 }
 

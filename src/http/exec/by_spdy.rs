@@ -94,9 +94,10 @@ pub(super) async fn serve_session(
 ) -> io::Result<()> {
     let (read, write) = tokio::io::split(stream);
     let (mut reader, mut writer) = (Reader::new(read), Writer::new(write));
-    let opening = StreamIds::accept(&mut reader, &mut writer, stream_count);
-    let streams = timeout(STREAM_CREATION_TIMEOUT, opening).await??;
-    let has_input = has_piped_stdin(&open_message.target);
+    let accept_streams = StreamIds::accept(&mut reader, &mut writer, stream_count);
+    let streams = timeout(STREAM_CREATION_TIMEOUT, accept_streams).await??;
+    // A command with piped input may finish reading that input after the client has disconnected.
+    let should_drain_input = has_piped_stdin(&open_message.target);
     let final_status: Value = match open_stream(stream_opener, open_message).await {
         Ok(Exec {
             stdin,
@@ -111,14 +112,14 @@ pub(super) async fn serve_session(
                 result = send_output(&mut writer, streams, &mut output, pending_pings) => match result {
                     Ok(result) => exit_status(&result),
                     Err(error) => {
-                        if has_input {
+                        if should_drain_input {
                             drain_input(output, forwarding).await;
                         }
                         return Err(error);
                     }
                 },
                 result = &mut forwarding => {
-                    if has_input {
+                    if should_drain_input {
                         drain_input(output, ready(())).await;
                     }
                     return result;
@@ -128,18 +129,18 @@ pub(super) async fn serve_session(
         Err(status) => status.to_json(),
     };
     if let Some(error_stream) = streams.error {
-        let text = final_status.to_string();
+        let (text, is_last) = (final_status.to_string(), false);
         writer
-            .send_data(error_stream, text.as_bytes(), false)
+            .send_data(error_stream, text.as_bytes(), is_last)
             .await?;
     }
     for stream in streams.iter() {
         let is_last = true;
         writer.send_data(stream, b"", is_last).await?;
     }
-    let closed = async { while let Ok(Some(_)) = reader.next().await {} };
+    let client_closed = async { while let Ok(Some(_)) = reader.next().await {} };
     // If the client does not close the connection in time, the server closes it.
-    let _ = timeout(CLOSE_TIMEOUT, closed).await;
+    let _ = timeout(CLOSE_TIMEOUT, client_closed).await;
     Ok(())
 }
 
@@ -164,7 +165,8 @@ async fn send_output(
             },
         };
         if let Some(stream) = stream {
-            writer.send_data(stream, &bytes, false).await?;
+            let is_last = false;
+            writer.send_data(stream, &bytes, is_last).await?;
         }
     }
 }

@@ -23,11 +23,11 @@ use crate::store::View;
 
 /// The timeout for fetching the lists of all servers.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a list is cached. Servers get new resources only when they are replaced.
+/// How long a list is cached. Lists rarely change: a server only gets new resource types when it is redeployed.
 const CACHE_TTL: Duration = Duration::from_secs(30);
 /// After a failure, the next attempt waits this many times as long as the failed attempt took.
 const BACKOFF_FACTOR: u32 = 60;
-/// The longest response in bytes: about 200 resources.
+/// The maximum length of a response, in bytes. This is enough for about 200 resources.
 const LIST_BYTES_MAX: usize = 64 << 10;
 /// The most servers whose lists are fetched. For any other server, clients only see the group and version.
 const SERVERS_MAX: usize = 64;
@@ -37,7 +37,7 @@ const CONCURRENT_FETCHES_MAX: usize = 16;
 /// permissions.
 const USER: &str = "system:kube-aggregator";
 
-/// The groups of the extension API servers with their resources, for the aggregated form of `/apis`.
+/// The API groups of the extension servers, each with its resources, for the aggregated form of `/apis`.
 pub(in crate::http) async fn aggregated_groups(
     context: &web::Data<Context>,
     view: &View,
@@ -46,23 +46,23 @@ pub(in crate::http) async fn aggregated_groups(
     if servers.is_empty() {
         return Vec::new();
     }
-    let mut lists = context.extension_discovery.0.lock().await;
-    let servers_to_fetch = &servers[..servers.len().min(SERVERS_MAX)];
+    let mut cached_lists = context.extension_discovery.0.lock().await;
+    let listed_servers = &servers[..servers.len().min(SERVERS_MAX)];
     let started_at = Instant::now();
-    lists.retain(|name, cached| {
+    cached_lists.retain(|name, cached| {
         let is_unchanged = |server: &Extension| {
             server.name == *name && server.mod_revision == cached.api_service_revision
         };
-        servers_to_fetch.iter().any(is_unchanged)
+        listed_servers.iter().any(is_unchanged)
     });
-    let is_due = |server: &&Extension| {
-        lists
+    let needs_refresh = |server: &&Extension| {
+        cached_lists
             .get(&server.name)
             .is_none_or(|cached| cached.expires_at <= started_at)
     };
-    let due_servers: Vec<&Extension> = servers_to_fetch.iter().filter(is_due).collect();
+    let servers_to_refresh: Vec<&Extension> = listed_servers.iter().filter(needs_refresh).collect();
     let mut results = BTreeMap::new();
-    let fetches = stream::iter(&due_servers).map(|server| async move {
+    let fetches = stream::iter(&servers_to_refresh).map(|server| async move {
         let resources = fetch_resources(context, view, server).await;
         (&server.name, resources, started_at.elapsed())
     });
@@ -71,15 +71,17 @@ pub(in crate::http) async fn aggregated_groups(
         results.insert(name, (resources, elapsed));
         std::future::ready(())
     });
-    // Servers that have not responded by then count as failed.
+    // Servers that do not respond within the timeout count as failed.
     let _ = timeout(FETCH_TIMEOUT, collect_results).await;
-    for server in due_servers {
+    for server in servers_to_refresh {
         let (resources, elapsed) = results
             .remove(&server.name)
             .unwrap_or((None, FETCH_TIMEOUT));
-        let is_current = resources.is_some();
-        let previous_resources = lists.remove(&server.name).map(|cached| cached.resources);
-        let ttl = if is_current {
+        let last_fetch_succeeded = resources.is_some();
+        let previous_resources = cached_lists
+            .remove(&server.name)
+            .map(|cached| cached.resources);
+        let ttl = if last_fetch_succeeded {
             CACHE_TTL
         } else {
             elapsed * BACKOFF_FACTOR
@@ -88,12 +90,12 @@ pub(in crate::http) async fn aggregated_groups(
             api_service_revision: server.mod_revision,
             expires_at: Instant::now() + ttl,
             resources: resources.or(previous_resources).unwrap_or_default(),
-            is_current,
+            last_fetch_succeeded,
         };
-        lists.insert(server.name.clone(), cached);
+        cached_lists.insert(server.name.clone(), cached);
     }
-    extensions::aggregated(servers, |server| match lists.get(&server.name) {
-        Some(cached) => (cached.resources.clone(), cached.is_current),
+    extensions::aggregated(servers, |server| match cached_lists.get(&server.name) {
+        Some(cached) => (cached.resources.clone(), cached.last_fetch_succeeded),
         None => (Vec::new(), false),
     })
 }
@@ -122,5 +124,5 @@ async fn fetch_resources(context: &Context, view: &View, server: &Extension) -> 
     // Validate the list by parsing it as an `APIResourceList`, because a client that cannot parse one group may reject
     // all groups.
     let list: APIResourceList = serde_json::from_slice(&body).ok()?;
-    Some(extensions::resources(server, &list.resources))
+    Some(extensions::aggregated_resources(server, &list.resources))
 }

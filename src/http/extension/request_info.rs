@@ -16,7 +16,7 @@ pub(super) struct RequestInfo {
     /// The path of a non-resource request.
     path: String,
     group: String,
-    /// "" for a non-resource request.
+    /// The plural name of the resource; "" for a non-resource request.
     resource: String,
     subresource: String,
     namespace: String,
@@ -27,7 +27,8 @@ impl RequestInfo {
     /// Parses a path. The path of a resource starts with `/apis/GROUP/VERSION`.
     pub(super) fn of(method: &Method, path: &str, query: &Query) -> Result<Self, Status> {
         let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
-        // The extension server might decode remaining escapes, and so see a different path.
+        // The extension server might normalise such parts or decode `%` escapes. It would then see a different path
+        // from the one that is authorized here.
         let is_ambiguous =
             |part: &&str| part.is_empty() || part.contains('%') || [".", ".."].contains(part);
         if parts.iter().any(is_ambiguous) {
@@ -49,6 +50,7 @@ impl RequestInfo {
             [verb @ ("watch" | "proxy"), parts @ ..] if !parts.is_empty() => (Some(*verb), parts),
             _ => (None, parts),
         };
+        // In the first arm, the namespace is itself the requested object.
         let (namespace, parts) = match parts {
             ["namespaces", name, "status" | "finalize", ..] | ["namespaces", name] => {
                 (*name, parts)
@@ -71,8 +73,8 @@ impl RequestInfo {
             _ => return Err(Status::method_not_allowed()),
         };
         let name = match verb {
-            // A client that may read only one object may also list and watch that object. But permission to create or
-            // delete one object must not extend to other objects.
+            // A `fieldSelector` can restrict a list or a watch to one name, so a permission for that name is enough.
+            // Other verbs must take the name from the path, or a permission for one object would extend to others.
             "list" | "watch" => required_name(query.text("fieldSelector"))
                 .unwrap_or_default()
                 .to_owned(),

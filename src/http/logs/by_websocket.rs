@@ -17,9 +17,9 @@ const BASE64_PROTOCOL: &str = "base64.binary.k8s.io";
 /// The subprotocols. A client that names no subprotocol gets plain bytes.
 pub(super) const PROTOCOLS: [&str; 2] = [BASE64_PROTOCOL, "binary.k8s.io"];
 
-/// Sends each piece of the log as a message, until the log ends or the client disconnects. If `is_aborted` shows that
-/// the log was aborted, the connection is dropped without a close frame, so that the client does not think the log is
-/// complete.
+/// Sends each piece of the log as a message, until the log ends or the client disconnects. If the log ends with an
+/// error or `is_aborted` returns true, the connection is dropped without a close frame, so that the client does not
+/// think the log is complete.
 pub(super) async fn send(
     stream: BoxStream,
     protocol: &str,
@@ -48,8 +48,8 @@ pub(super) async fn send(
         }
     }
     writer.close().await?;
-    let closed = async { while let Ok(Some(_)) = reader.next().await {} };
+    let client_closed = async { while let Ok(Some(_)) = reader.next().await {} };
     // If the client does not close the connection in time, the server closes it.
-    let _ = timeout(CLOSE_TIMEOUT, closed).await;
+    let _ = timeout(CLOSE_TIMEOUT, client_closed).await;
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Forwards the ports in a query over WebSocket channels, for the clients `kubernetes` (Python) and `kube` (Rust).
+//! Port forwarding over WebSocket channels, for the clients `kubernetes` (Python) and `kube` (Rust). These clients list
+//! the ports in the URL's query.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -39,6 +40,7 @@ pub(super) async fn serve(stream: BoxStream, pod: &TargetPod, ports: Vec<u16>) -
         };
         connections.spawn_local(pod.clone().forward_port(port, input, emit));
     }
+    // Only the connections keep a sender, so `outgoing_messages` ends when they have all ended.
     drop(to_client);
     let mut forward_input = std::pin::pin!(forward_input(read, to_pod_by_channel, pings));
     tokio::select! {
@@ -78,12 +80,12 @@ async fn forward_input(
             continue;
         }
         let channel = *channel.get_or_insert_with(|| bytes.get_u8());
-        if let Some(input) = to_pod_by_channel
+        if let Some(to_pod) = to_pod_by_channel
             .get(&channel)
             .filter(|_| !bytes.is_empty())
         {
             // Sending fails if the pod has closed the connection. The data is then dropped.
-            let _ = input.send(bytes).await;
+            let _ = to_pod.send(bytes).await;
         }
     }
     Ok(())
@@ -98,7 +100,7 @@ async fn send_output(
     let mut writer = Writer::new(write);
     for (index, port) in ports.iter().enumerate() {
         for channel in [2 * index as u8, 2 * index as u8 + 1] {
-            writer.send_on(channel, &port.to_le_bytes()).await?;
+            writer.send_on_channel(channel, &port.to_le_bytes()).await?;
         }
     }
     let mut heartbeat = interval(HEARTBEAT_INTERVAL);
@@ -109,7 +111,7 @@ async fn send_output(
             Some(ping) = pings.recv() => writer.pong(&ping).await?,
             _ = heartbeat.tick() => writer.pong(b"").await?,
             message = outgoing_messages.recv() => match message {
-                Some((channel, bytes)) => writer.send_on(channel, &bytes).await?,
+                Some((channel, bytes)) => writer.send_on_channel(channel, &bytes).await?,
                 // All connections have ended.
                 None => return writer.close().await,
             },

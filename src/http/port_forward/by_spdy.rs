@@ -1,4 +1,5 @@
-//! Forwards connections that come as pairs of SPDY streams: one for data, one for an error.
+//! Port forwarding over SPDY. For each connection, the client opens a pair of streams: one for data, and one for an
+//! error message.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +20,7 @@ const CONNECTIONS_MAX: usize = 256;
 /// A frame to send to the client.
 enum OutgoingFrame {
     /// Accepts the stream with this id.
-    Reply(u32),
+    Accept(u32),
     /// Refuses the stream with this id.
     Refuse(u32),
     /// Answers the ping with this id.
@@ -37,12 +38,16 @@ async fn write_frames(
     let mut writer = spdy::Writer::new(stream);
     while let Some(frame) = frames.recv().await {
         match frame {
-            OutgoingFrame::Reply(stream) => writer.reply(stream).await?,
+            OutgoingFrame::Accept(stream) => writer.reply(stream).await?,
             OutgoingFrame::Refuse(stream) => writer.refuse(stream).await?,
             OutgoingFrame::Pong(id) => writer.pong(id).await?,
-            OutgoingFrame::Data(stream, bytes) => writer.send_data(stream, &bytes, false).await?,
+            OutgoingFrame::Data(stream, bytes) => {
+                let is_last = false;
+                writer.send_data(stream, &bytes, is_last).await?;
+            }
             OutgoingFrame::LastData(stream, bytes) => {
-                writer.send_data(stream, &bytes, true).await?;
+                let is_last = true;
+                writer.send_data(stream, &bytes, is_last).await?;
             }
         }
     }
@@ -65,7 +70,7 @@ pub(super) async fn serve(stream: BoxStream, pod: &TargetPod) -> io::Result<()> 
         pod,
         to_client,
         incomplete_pairs: BTreeMap::new(),
-        inputs: BTreeMap::new(),
+        to_pod_by_stream: BTreeMap::new(),
         connections: JoinSet::new(),
     };
     tokio::select! {
@@ -79,11 +84,12 @@ pub(super) async fn serve(stream: BoxStream, pod: &TargetPod) -> io::Result<()> 
 struct Forwarder<'a> {
     pod: &'a TargetPod,
     to_client: mpsc::Sender<OutgoingFrame>,
-    /// Streams that still wait for the other stream of their pair, by the header `requestid`, which identifies the
-    /// connection. Such a stream can already hold data, so it counts as a forwarded connection.
+    /// The pairs of which only one stream is open so far. The key is the header `requestid`, which identifies the
+    /// connection. Such a pair can already buffer data, so its `Reservation` counts it towards the node's limit for
+    /// forwarded connections.
     incomplete_pairs: BTreeMap<String, (StreamPair, Reservation)>,
     /// The channel to the pod for each data stream, by stream id.
-    inputs: BTreeMap<u32, mpsc::Sender<Bytes>>,
+    to_pod_by_stream: BTreeMap<u32, mpsc::Sender<Bytes>>,
     /// The forwarding tasks. They are aborted when the client disconnects.
     connections: JoinSet<()>,
 }
@@ -104,19 +110,23 @@ impl Forwarder<'_> {
                     bytes,
                     is_last,
                 } => {
-                    if let Some(input) = self.inputs.get(&stream).filter(|_| !bytes.is_empty()) {
+                    if let Some(input) = self
+                        .to_pod_by_stream
+                        .get(&stream)
+                        .filter(|_| !bytes.is_empty())
+                    {
                         // Sending fails if the pod has closed the connection. The data is then dropped.
                         let _ = input.send(bytes).await;
                     }
                     if is_last {
-                        self.inputs.remove(&stream);
+                        self.to_pod_by_stream.remove(&stream);
                     }
                 }
-                Frame::Reset { stream } => drop(self.inputs.remove(&stream)),
+                Frame::Reset { stream } => drop(self.to_pod_by_stream.remove(&stream)),
                 Frame::Ping(id) => self.emit(OutgoingFrame::Pong(id)).await?,
                 Frame::GoAway => break,
             }
-            self.inputs.retain(|_, input| !input.is_closed());
+            self.to_pod_by_stream.retain(|_, input| !input.is_closed());
         }
         Ok(())
     }
@@ -126,7 +136,7 @@ impl Forwarder<'_> {
         result.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
-    /// Accepts a new stream, and connects to the pod if it completes a pair. Returns the reply frame.
+    /// Accepts a new stream, and connects to the pod if the stream completes a pair. Returns the reply frame.
     fn open(&mut self, stream: u32, headers: &BTreeMap<String, String>) -> OutgoingFrame {
         let header = |name: &str| headers.get(name).map(String::as_str);
         let port = header("port").and_then(|port| port.parse::<u16>().ok());
@@ -134,10 +144,10 @@ impl Forwarder<'_> {
         let Some(port) = port.filter(|_| is_below_limit) else {
             return OutgoingFrame::Refuse(stream);
         };
-        let is_error = header("streamtype") == Some("error");
+        let is_error_stream = header("streamtype") == Some("error");
         // Very old clients send no `requestid`. They open the data stream directly after the error stream, and a
         // client's stream ids grow in steps of 2.
-        let implied_id = if is_error {
+        let implied_id = if is_error_stream {
             stream
         } else {
             stream.wrapping_sub(2)
@@ -145,16 +155,16 @@ impl Forwarder<'_> {
         let id = header("requestid").map_or_else(|| implied_id.to_string(), str::to_owned);
         let (mut pair, reservation) = match self.incomplete_pairs.remove(&id) {
             Some(waiting) => waiting,
-            None => match self.pod.context.budget.hold_forwarded_port() {
+            None => match self.pod.context.budget.reserve_forwarded_connection() {
                 Ok(reservation) => (StreamPair::default(), reservation),
                 Err(_) => return OutgoingFrame::Refuse(stream),
             },
         };
-        if is_error {
+        if is_error_stream {
             pair.error = Some(stream);
         } else {
             let (sender, input) = mpsc::channel(QUEUED_PIECES_MAX);
-            self.inputs.insert(stream, sender);
+            self.to_pod_by_stream.insert(stream, sender);
             pair.data = Some((stream, input));
         }
         match pair {
@@ -164,7 +174,7 @@ impl Forwarder<'_> {
             } => self.connect(port, error_id, data_id, input),
             incomplete => drop(self.incomplete_pairs.insert(id, (incomplete, reservation))),
         }
-        OutgoingFrame::Reply(stream)
+        OutgoingFrame::Accept(stream)
     }
 
     fn connect(&mut self, port: u16, error_id: u32, data_id: u32, input: mpsc::Receiver<Bytes>) {

@@ -1,5 +1,5 @@
-//! Rewrites links in web pages that are read through the API's proxy. A link to `/a` would otherwise lead to the API's
-//! own `/a`.
+//! Rewrites links in web pages that are read through the API's proxy. A link to `/a` would otherwise lead to `/a` on
+//! the API server, and not in the pod.
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
@@ -7,8 +7,8 @@ use hyper::body::Incoming;
 
 /// Pages with more bytes than this are forwarded without rewriting their links.
 const PAGE_BYTES_MAX: usize = 1 << 20;
-/// A page is forwarded unchanged if the rewritten page would have more bytes than this. Pages can grow a lot, because a
-/// link of 8 bytes may get a prefix of 2 KB.
+/// A page is forwarded unchanged if the rewritten page would have more bytes than this. Pages can grow a lot, because
+/// even a short link gets the proxy's path as a prefix, which may have 2 KB.
 const REWRITTEN_BYTES_MAX: usize = 4 * PAGE_BYTES_MAX;
 /// The HTML attributes whose value is a link.
 const LINK_ATTRIBUTES: [&str; 5] = ["action", "data", "href", "poster", "src"];
@@ -27,7 +27,7 @@ pub(super) async fn read_page(body: &mut Incoming) -> hyper::Result<(Bytes, bool
     Ok((page.freeze(), false))
 }
 
-/// Rewrites one link so that it leads through the proxy.
+/// Rewrites one link so that it leads through the proxy. `prefix` is the proxy's path: `…/pods/NAME/proxy`.
 pub(super) fn rewrite_link(link: &str, prefix: &str) -> String {
     if link.starts_with('/') && !link.starts_with("//") && !link.starts_with(prefix) {
         format!("{prefix}{link}")
@@ -64,7 +64,7 @@ pub(super) fn rewrite_page(page: &[u8], prefix: &str) -> Bytes {
     rewritten.into()
 }
 
-/// Whether a text ends with the name of an attribute that has a link.
+/// Whether a text ends with one of the [`LINK_ATTRIBUTES`].
 fn ends_with_link_attribute(text: &[u8]) -> bool {
     let name = text.rsplit(|byte| !byte.is_ascii_alphabetic()).next();
     let name = name.unwrap_or_default();

@@ -1,4 +1,5 @@
-//! [`Server`]: the pod's port that `[https:|http:]NAME[:PORT]` stands for.
+//! [`Server`]: the pod and port to which a proxy request goes. The request's path names a pod or a Service, in the form
+//! `[https:|http:]NAME[:PORT]`.
 
 use serde_json::Value;
 
@@ -55,7 +56,7 @@ impl Server {
         let proxy_name = ProxyName::parse(text);
         let proxy_name =
             proxy_name.ok_or_else(|| Status::bad_request(format!("invalid request {text:?}")))?;
-        let kind = path.kind.row();
+        let kind = path.kind.info();
         let open_message = if kind.plural == "services" {
             match service_endpoint(view, namespace, proxy_name.name, proxy_name.port, seed)? {
                 Backend::Pod(open_message) => open_message,

@@ -1,4 +1,5 @@
-//! A streaming reader for the tar archives of layers. It reads one entry at a time and limits every length.
+//! A streaming reader for the tar archives of layers. It reads one entry at a time, and limits the size of everything
+//! that it keeps in memory.
 //!
 //! The `tar` crate is not used for reading, for two reasons. It loads long names of any size into memory. It also cuts an
 //! extended attribute at the first line feed, but the value of `security.capability` may contain a line feed.
@@ -31,11 +32,11 @@ const SPARSE_SIZE_FIELD: Range<usize> = 483..495;
 
 /// A tar archive. Its `Read` implementation returns the content of the current entry.
 pub(crate) struct Archive<R> {
-    from: R,
+    reader: R,
     /// The number of unread bytes in the current entry's content.
-    content_left: u64,
+    unread_content_bytes: u64,
     /// The number of zeros that follow the current entry's content.
-    padding: u64,
+    padding_bytes: u64,
 }
 
 /// One entry of an archive.
@@ -71,7 +72,7 @@ pub(crate) enum EntryKind {
     BlockDevice(u32, u32),
 }
 
-/// The values from the extension headers that precede an entry.
+/// The values from the extension headers that precede an entry. They replace the values in the entry's own header.
 #[derive(Default)]
 struct Overrides {
     path: Option<Vec<u8>>,
@@ -80,11 +81,11 @@ struct Overrides {
 }
 
 impl<R: Read> Archive<R> {
-    pub fn new(from: R) -> Self {
+    pub fn new(reader: R) -> Self {
         Self {
-            from,
-            content_left: 0,
-            padding: 0,
+            reader,
+            unread_content_bytes: 0,
+            padding_bytes: 0,
         }
     }
 
@@ -112,17 +113,17 @@ impl<R: Read> Archive<R> {
     /// Sets the length of the current entry's content. Zeros pad the content to a whole block.
     fn begin_content(&mut self, content_bytes: u64) -> io::Result<()> {
         let padded_bytes = content_bytes.checked_next_multiple_of(BLOCK_BYTES as u64);
-        self.padding = padded_bytes
+        self.padding_bytes = padded_bytes
             .ok_or_else(|| invalid_data("a size does not fit in 64 bits"))?
             - content_bytes;
-        self.content_left = content_bytes;
+        self.unread_content_bytes = content_bytes;
         Ok(())
     }
 
     fn skip_entry(&mut self) -> io::Result<()> {
-        let rest = self.content_left + self.padding;
-        (self.content_left, self.padding) = (0, 0);
-        let skipped = io::copy(&mut (&mut self.from).take(rest), &mut io::sink())?;
+        let rest = self.unread_content_bytes + self.padding_bytes;
+        (self.unread_content_bytes, self.padding_bytes) = (0, 0);
+        let skipped = io::copy(&mut (&mut self.reader).take(rest), &mut io::sink())?;
         if skipped < rest {
             return Err(truncated_error());
         }
@@ -135,7 +136,7 @@ impl<R: Read> Archive<R> {
         let mut block = [0; BLOCK_BYTES];
         let mut bytes_read = 0;
         while bytes_read < BLOCK_BYTES {
-            match self.from.read(&mut block[bytes_read..])? {
+            match self.reader.read(&mut block[bytes_read..])? {
                 0 if bytes_read == 0 => return Ok(None),
                 0 => return Err(truncated_error()),
                 length => bytes_read += length,
@@ -153,10 +154,10 @@ impl<R: Read> Archive<R> {
     }
 
     fn read_extension(&mut self) -> io::Result<Vec<u8>> {
-        if self.content_left > EXTENDED_BYTES_MAX {
+        if self.unread_content_bytes > EXTENDED_BYTES_MAX {
             return Err(invalid_data(format!(
                 "a name or attribute is too long: {} bytes",
-                self.content_left
+                self.unread_content_bytes
             )));
         }
         let mut content = Vec::new();
@@ -176,8 +177,8 @@ impl<R: Read> Archive<R> {
             bytes_to_path(link.unwrap_or_else(|| until_nul(&header.0[LINK_FIELD]).to_vec()))
         };
         let device = || -> io::Result<(u32, u32)> {
-            let major = header.number_32(MAJOR_FIELD)?;
-            Ok((major, header.number_32(MINOR_FIELD)?))
+            let major = header.number_u32(MAJOR_FIELD)?;
+            Ok((major, header.number_u32(MINOR_FIELD)?))
         };
         let kind = match header.type_flag() {
             b'1' => EntryKind::HardLink(link()),
@@ -186,10 +187,10 @@ impl<R: Read> Archive<R> {
             b'4' => device().map(|(major, minor)| EntryKind::BlockDevice(major, minor))?,
             b'5' => EntryKind::Directory,
             b'6' => EntryKind::Fifo,
-            b'\0' if path.ends_with(b"/") => EntryKind::Directory, // version 7 has no type flag for directories
+            b'\0' if path.ends_with(b"/") => EntryKind::Directory, // Unix version 7 has no type flag for directories
             // `S` is GNU's sparse file. The other three mean a regular file.
             b'\0' | b'0' | b'7' | b'S' => {
-                self.begin_content(extended.size.unwrap_or(self.content_left))?;
+                self.begin_content(extended.size.unwrap_or(self.unread_content_bytes))?;
                 self.file_kind(header, extended.sparse)?
             }
             other => {
@@ -200,12 +201,13 @@ impl<R: Read> Archive<R> {
             }
         };
         if !matches!(kind, EntryKind::File | EntryKind::Sparse { .. }) {
-            (self.content_left, self.padding) = (0, 0); // such entries may declare a size, but have no content
+            // Such entries may declare a size, but have no content.
+            (self.unread_content_bytes, self.padding_bytes) = (0, 0);
         }
         Ok(Entry {
             path: bytes_to_path(path),
             kind,
-            mode: header.number_32(MODE_FIELD)? & 0o7777,
+            mode: header.number_u32(MODE_FIELD)? & 0o7777,
             uid: extended.uid.map_or_else(|| header.number(UID_FIELD), Ok)?,
             gid: extended.gid.map_or_else(|| header.number(GID_FIELD), Ok)?,
             // A time before 1970 is treated as 1970.
@@ -219,7 +221,7 @@ impl<R: Read> Archive<R> {
     fn file_kind(&mut self, header: &Header, sparse: pax::Sparse) -> io::Result<EntryKind> {
         let (size, segments) = if header.type_flag() == b'S' {
             let size = header.number(SPARSE_SIZE_FIELD)?;
-            (size, sparse::read_gnu(header.0, &mut self.from)?)
+            (size, sparse::read_gnu(header.0, &mut self.reader)?)
         } else {
             match sparse {
                 pax::Sparse::No => return Ok(EntryKind::File),
@@ -227,24 +229,24 @@ impl<R: Read> Archive<R> {
                 pax::Sparse::InContent { size } => (size, sparse::read_from_content(self)?),
             }
         };
-        sparse::check(size, &segments, self.content_left)?;
+        sparse::check(size, &segments, self.unread_content_bytes)?;
         Ok(EntryKind::Sparse { size, segments })
     }
 }
 
 impl<R: Read> Read for Archive<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let length_max = usize::try_from(self.content_left)
+        let length_max = usize::try_from(self.unread_content_bytes)
             .unwrap_or(usize::MAX)
             .min(into.len());
         if length_max == 0 {
             return Ok(0);
         }
-        let bytes_read = self.from.read(&mut into[..length_max])?;
+        let bytes_read = self.reader.read(&mut into[..length_max])?;
         if bytes_read == 0 {
             return Err(truncated_error());
         }
-        self.content_left -= bytes_read as u64;
+        self.unread_content_bytes -= bytes_read as u64;
         Ok(bytes_read)
     }
 }
@@ -260,7 +262,8 @@ fn bytes_to_path(bytes: Vec<u8>) -> PathBuf {
     PathBuf::from(OsString::from_vec(bytes))
 }
 
-/// The 512-byte header of an entry. POSIX defines its fields in the manual of `pax`, "ustar Interchange Format".
+/// The 512-byte header of an entry. For the offsets of its fields, see "ustar Interchange Format" in the POSIX manual
+/// of `pax`.
 struct Header<'a>(&'a [u8; BLOCK_BYTES]);
 
 impl Header<'_> {
@@ -271,7 +274,7 @@ impl Header<'_> {
     fn path(&self) -> Vec<u8> {
         let name = until_nul(&self.0[..100]);
         let prefix = until_nul(&self.0[345..500]);
-        // GNU's own format uses the prefix field of ustar for other data.
+        // Only the ustar format has a path prefix. GNU's format stores other data in the same bytes.
         if prefix.is_empty() || &self.0[257..263] != b"ustar\0" {
             return name.to_vec();
         }
@@ -282,7 +285,7 @@ impl Header<'_> {
         number(&self.0[range])
     }
 
-    fn number_32(&self, range: Range<usize>) -> io::Result<u32> {
+    fn number_u32(&self, range: Range<usize>) -> io::Result<u32> {
         u32::try_from(self.number(range)?)
             .map_err(|_| invalid_data("a mode or device number does not fit in 32 bits"))
     }

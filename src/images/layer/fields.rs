@@ -2,6 +2,7 @@
 
 use std::io;
 
+/// A tar archive consists of blocks of this size.
 pub(super) const BLOCK_BYTES: usize = 512;
 
 pub(super) fn invalid_data(message: impl Into<String>) -> io::Error {
@@ -12,8 +13,8 @@ pub(super) fn until_nul(bytes: &[u8]) -> &[u8] {
     bytes.split(|byte| *byte == 0).next().unwrap_or(bytes)
 }
 
-/// Parses a numeric field: octal digits padded with spaces or zero bytes, or GNU's binary form for large values. An
-/// empty field is 0.
+/// Parses a numeric field. The field normally holds octal digits, padded with spaces or zero bytes. For large values,
+/// GNU tar uses a binary form. An empty field is 0.
 pub(super) fn number(field: &[u8]) -> io::Result<u64> {
     let not_a_number = || invalid_data("a header has an invalid number");
     // The highest bit marks the binary form, which is big-endian.
@@ -37,6 +38,7 @@ pub(super) fn number(field: &[u8]) -> io::Result<u64> {
     u64::from_str_radix(text, 8).map_err(|_| not_a_number())
 }
 
+/// Parses a decimal number, as used in extended (pax) headers.
 pub(super) fn decimal(text: &[u8]) -> io::Result<u64> {
     let number = std::str::from_utf8(text)
         .ok()

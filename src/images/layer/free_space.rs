@@ -8,8 +8,8 @@ use rustix::fs::{StatVfs, fstatvfs};
 
 use super::LayerError;
 
-/// The disk's size divided by this number must stay free, which is 1 %. The same holds for its inodes.
-const RESERVE_DIVISOR: u64 = 100;
+/// One hundredth of the disk's blocks and one hundredth of its inodes must stay free.
+const KEEP_FREE_DIVISOR: u64 = 100;
 /// How much may be written before the free space is read again.
 const UNCHECKED_BYTES_MAX: u64 = 16 << 20;
 /// The space that a file needs in addition to its content: an inode, and the unused part of its last block.
@@ -20,14 +20,15 @@ pub(crate) struct FreeSpace {
     /// A directory on the disk to check. `None` turns the checks off.
     directory: Option<File>,
     free_bytes: u64,
+    /// The bytes that were written since the last check.
     unchecked_bytes: u64,
 }
 
 impl FreeSpace {
     /// Reads the free space of the disk that holds `directory`.
     pub fn of(directory: &Path) -> Result<Self, LayerError> {
-        let opened = File::open(directory);
-        let directory = opened.map_err(|error| {
+        let open_result = File::open(directory);
+        let directory = open_result.map_err(|error| {
             LayerError::Disk(format!("cannot open {}: {error}", directory.display()))
         })?;
         let mut space = Self {
@@ -49,7 +50,7 @@ impl FreeSpace {
         }
     }
 
-    /// How many bytes could be written when the free space was last read.
+    /// The number of bytes that were available for writing at the last check.
     pub fn free_bytes(&self) -> u64 {
         self.free_bytes
     }
@@ -73,23 +74,23 @@ impl FreeSpace {
         })?;
         self.free_bytes = usable_bytes(&disk);
         // Some file systems create inodes on demand and report a total of 0.
-        let has_free_inodes = disk.f_files == 0 || disk.f_favail > disk.f_files / RESERVE_DIVISOR;
+        let has_free_inodes = disk.f_files == 0 || disk.f_favail > disk.f_files / KEEP_FREE_DIVISOR;
         match (self.free_bytes, has_free_inodes) {
             (0, _) => Err(LayerError::Full(format!(
-                "less than 1 in {RESERVE_DIVISOR} bytes of the disk is free"
+                "less than 1 in {KEEP_FREE_DIVISOR} bytes of the disk is free"
             ))),
             (_, false) => Err(LayerError::Full(format!(
-                "less than 1 in {RESERVE_DIVISOR} of the disk's inodes is free"
+                "less than 1 in {KEEP_FREE_DIVISOR} of the disk's inodes is free"
             ))),
             _ => Ok(()),
         }
     }
 }
 
-/// Returns the disk's free bytes, minus the reserve that must stay free.
+/// Returns the disk's free bytes, minus the 1 % that must stay free.
 fn usable_bytes(disk: &StatVfs) -> u64 {
     let blocks = disk
         .f_bavail
-        .saturating_sub(disk.f_blocks / RESERVE_DIVISOR);
+        .saturating_sub(disk.f_blocks / KEEP_FREE_DIVISOR);
     blocks * disk.f_frsize
 }

@@ -11,8 +11,8 @@ use rustix::io::Errno;
 
 use super::archive::Entry;
 
-/// Sets all metadata of a file or directory, except for its time. The owner is set first, because changing the owner
-/// clears the setuid bit and the capabilities.
+/// Sets all metadata of a file or directory, except for its modification time. The owner is set first, because changing
+/// the owner clears the setuid bit and the capabilities.
 pub(super) fn set_metadata(entry: &Entry, file: impl AsFd) -> rustix::io::Result<()> {
     let (uid, gid) = owner(entry)?;
     fchown(&file, Some(uid), Some(gid))?;
@@ -22,6 +22,7 @@ pub(super) fn set_metadata(entry: &Entry, file: impl AsFd) -> rustix::io::Result
     })
 }
 
+/// Sets a file's times. `modified` is the seconds since 1970 and the nanoseconds.
 pub(super) fn set_time(file: impl AsFd, modified: (i64, u32)) -> rustix::io::Result<()> {
     futimens(file, &to_timestamps(modified))
 }
@@ -29,13 +30,14 @@ pub(super) fn set_time(file: impl AsFd, modified: (i64, u32)) -> rustix::io::Res
 /// Converts an entry's user and group ids to the kernel's 32-bit ids. Refuses `u32::MAX`, which `chown` treats as "do
 /// not change".
 pub(super) fn owner(entry: &Entry) -> rustix::io::Result<(Uid, Gid)> {
-    let id = |id: u64| {
+    let to_u32 = |id: u64| {
         u32::try_from(id)
             .ok()
             .filter(|id| *id != u32::MAX)
             .ok_or(Errno::OVERFLOW)
     };
-    Ok((Uid::from_raw(id(entry.uid)?), Gid::from_raw(id(entry.gid)?)))
+    let (uid, gid) = (to_u32(entry.uid)?, to_u32(entry.gid)?);
+    Ok((Uid::from_raw(uid), Gid::from_raw(gid)))
 }
 
 /// Sets three kinds of extended attributes: capabilities, access control lists and `user.*`. Skips all others, such as
@@ -45,14 +47,15 @@ fn set_attributes(
     set_attribute: impl Fn(&OsStr, &[u8]) -> rustix::io::Result<()>,
 ) -> rustix::io::Result<()> {
     for (name, value) in &entry.attributes {
-        let bytes = name.as_bytes();
-        let is_user_attribute = bytes.starts_with(b"user.") && !bytes.starts_with(b"user.overlay.");
-        if is_user_attribute || bytes.starts_with(b"system.posix_acl_") {
+        let name_bytes = name.as_bytes();
+        let is_user_attribute =
+            name_bytes.starts_with(b"user.") && !name_bytes.starts_with(b"user.overlay.");
+        if is_user_attribute || name_bytes.starts_with(b"system.posix_acl_") {
             match set_attribute(name, value) {
                 Err(Errno::NOTSUP) => {} // these attributes are optional, and tmpfs lacks them before Linux 6.6
                 other => other?,
             }
-        } else if bytes == b"security.capability" {
+        } else if name_bytes == b"security.capability" {
             set_attribute(name, value)?;
         }
     }

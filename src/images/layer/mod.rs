@@ -1,7 +1,7 @@
 //! Unpacks a layer into a directory for overlayfs while the layer is still being downloaded. The stream is decompressed,
 //! hashed and written in one pass. No compressed copy is kept.
 //!
-//! All functions block: call them on a thread of their own.
+//! All functions block, so call them on a separate thread.
 
 mod archive;
 mod decode;
@@ -39,7 +39,7 @@ pub(crate) enum LayerError {
     /// The disk has too little free space.
     #[error("{0}")]
     Full(String),
-    /// The disk has failed for another reason.
+    /// Writing to the disk failed for another reason.
     #[error("{0}")]
     Disk(String),
 }
@@ -89,6 +89,7 @@ pub(crate) fn unpack(
             compressed_bytes: &compressed_bytes,
             ratio_exempt_bytes: RATIO_EXEMPT_BYTES,
         };
+        // Whiteouts are entries that delete files of lower layers.
         let has_whiteouts = true;
         let summary = unpack::unpack(&mut decompressed, to, space, has_whiteouts)?;
         // The archive may be followed by padding, which is part of the hash.
@@ -109,8 +110,9 @@ struct HashingReader<'a, R> {
     free_bytes_left: u64,
     /// The number of decompressed bytes read so far.
     bytes: u64,
+    /// The number of compressed bytes read so far. [`CountingReader`] updates it.
     compressed_bytes: &'a Cell<u64>,
-    /// See [`RATIO_EXEMPT_BYTES`].
+    /// The compression ratio is checked only beyond this size. It is [`RATIO_EXEMPT_BYTES`], except in tests.
     ratio_exempt_bytes: u64,
 }
 

@@ -1,5 +1,5 @@
-//! Parses the extended headers of pax archives. Each record is `LENGTH KEY=VALUE` and a line feed. The value may contain
-//! any byte.
+//! Parses the extended headers of tar archives in the pax format. Such a header is a list of records. Each record is
+//! `LENGTH KEY=VALUE` and a line feed. The value may contain any byte.
 
 use std::ffi::OsString;
 use std::io;
@@ -16,12 +16,14 @@ pub(super) struct ExtendedHeader {
     pub size: Option<u64>,
     pub uid: Option<u64>,
     pub gid: Option<u64>,
+    /// The modification time, as seconds since 1970 and nanoseconds.
     pub modified: Option<(i64, u32)>,
+    /// The extended attributes, as (name, value). Their keys in the header start with `SCHILY.xattr.`.
     pub attributes: Vec<(OsString, Vec<u8>)>,
     pub sparse: Sparse,
 }
 
-/// Where a sparse file's list of segments is.
+/// Says where the archive stores a sparse file's list of segments. A segment is a range of the file that holds data.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) enum Sparse {
     /// The file is not sparse.
@@ -42,7 +44,9 @@ pub(super) fn parse(mut records: &[u8]) -> io::Result<ExtendedHeader> {
             split_record(records).ok_or_else(|| invalid_data("an extended header is malformed"))?;
         records = rest;
         if value.is_empty() && !key.starts_with(b"SCHILY.xattr.") {
-            continue; // an empty value cancels a value of a global header, but global headers are ignored
+            // In pax, an empty value cancels a default that was set for the whole archive. This crate ignores such
+            // defaults.
+            continue;
         }
         match key {
             b"path" => extended.path = Some(value.to_vec()),
@@ -54,7 +58,7 @@ pub(super) fn parse(mut records: &[u8]) -> io::Result<ExtendedHeader> {
             b"mtime" => extended.modified = Some(parse_time(value)?),
             b"GNU.sparse.size" | b"GNU.sparse.realsize" => sparse_size = Some(decimal(value)?),
             b"GNU.sparse.map" => header_segments = Some(sparse::parse_segments(value)?),
-            b"GNU.sparse.major" => is_list_in_content = value == b"1",
+            b"GNU.sparse.major" => is_list_in_content = value == b"1", // format 1.0
             b"GNU.sparse.offset" => {
                 return Err(invalid_data(
                     "a sparse file in GNU's format 0.0; pack it with a newer tar",
@@ -111,25 +115,25 @@ fn parse_time(text: &[u8]) -> io::Result<(i64, u32)> {
 mod tests {
     use super::*;
 
-    fn header(records: &[(&str, &[u8])]) -> Vec<u8> {
-        let mut header = Vec::new();
+    fn encode_header(records: &[(&str, &[u8])]) -> Vec<u8> {
+        let mut bytes = Vec::new();
         for (key, value) in records {
             // A record's length includes a space, `=`, a line feed, and the digits of the length itself.
-            let without_digits = key.len() + value.len() + 3;
+            let length_without_digits = key.len() + value.len() + 3;
             let length = (1..10)
-                .map(|digits| without_digits + digits)
-                .find(|length| length.to_string().len() + without_digits == *length);
-            header.extend(format!("{} {key}=", length.unwrap()).into_bytes());
-            header.extend(*value);
-            header.push(b'\n');
+                .map(|digits| length_without_digits + digits)
+                .find(|length| length.to_string().len() + length_without_digits == *length);
+            bytes.extend(format!("{} {key}=", length.unwrap()).into_bytes());
+            bytes.extend(*value);
+            bytes.push(b'\n');
         }
-        header
+        bytes
     }
 
     #[test]
     fn values_may_contain_any_byte() {
         let capability = b"\x01\0\0\x02\x0a\0\0\0=\n1 x=\0\0\0";
-        let extended = parse(&header(&[
+        let extended = parse(&encode_header(&[
             ("SCHILY.xattr.security.capability", capability),
             ("path", "ä\nb".as_bytes()),
         ]));
@@ -144,7 +148,7 @@ mod tests {
     #[test]
     fn fractions_of_a_second_are_parsed() {
         let time = |text: &str| {
-            parse(&header(&[("mtime", text.as_bytes())]))
+            parse(&encode_header(&[("mtime", text.as_bytes())]))
                 .unwrap()
                 .modified
                 .unwrap()

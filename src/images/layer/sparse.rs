@@ -1,5 +1,6 @@
-//! Parses the list of data segments of a sparse file in a tar archive. Supports the three formats that GNU tar, bsdtar
-//! and Go's library still use (<https://www.gnu.org/software/tar/manual/html_section/Sparse-Formats.html>).
+//! A tar archive stores a sparse file as a list of segments, which are the ranges that hold data. This module parses
+//! that list. It supports the three formats that GNU tar, bsdtar and Go's library still use
+//! (<https://www.gnu.org/software/tar/manual/html_section/Sparse-Formats.html>).
 
 use std::io::{self, Read};
 
@@ -17,8 +18,8 @@ pub(crate) struct Segment {
     pub length: u64,
 }
 
-/// Checks that the segments are in order, lie within `size`, and add up to `content_bytes`, the length of the entry in
-/// the archive.
+/// Checks that the segments are in order, lie within the file's `size`, and add up to `content_bytes`. `content_bytes`
+/// is the length of the data in the archive.
 pub(super) fn check(size: u64, segments: &[Segment], content_bytes: u64) -> io::Result<()> {
     let (mut previous_end, mut total_length) = (0_u64, 0_u64);
     for Segment { offset, length } in segments {
@@ -38,12 +39,12 @@ pub(super) fn check(size: u64, segments: &[Segment], content_bytes: u64) -> io::
     Ok(())
 }
 
-/// Reads the segments in GNU's own format. The header holds up to 4 segments, and each following block up to 21. A
-/// segment has 24 bytes: 12 for its offset and 12 for its length. The byte after the segments says whether another
-/// block follows.
+/// Reads the segments in GNU's own format. The header lists up to 4 segments, from byte 386 on. Each following block
+/// lists up to 21. A segment takes 24 bytes: 12 for its offset and 12 for its length. The byte after the segments says
+/// whether another block follows.
 pub(super) fn read_gnu(
     header: &[u8; BLOCK_BYTES],
-    mut from: impl Read,
+    mut archive: impl Read,
 ) -> io::Result<Vec<Segment>> {
     let mut segments = Vec::new();
     let mut add_segments = |fields: &[u8]| {
@@ -63,7 +64,7 @@ pub(super) fn read_gnu(
     let mut has_more = header[482] != 0;
     while has_more {
         let mut block = [0; BLOCK_BYTES];
-        from.read_exact(&mut block)?;
+        archive.read_exact(&mut block)?;
         add_segments(&block[..504])?;
         has_more = block[504] != 0;
     }

@@ -1,4 +1,4 @@
-//! Tests that unpack archives onto the disk. Some archives come from real programs, and others are malicious.
+//! These tests unpack tar archives onto the disk. Some archives come from real programs, and others are malicious.
 //!
 //! The tests need root and overlayfs.
 
@@ -14,9 +14,10 @@ use super::*;
 use crate::testing::{Tar, TempMount, describe_tree, run};
 
 impl Tar {
-    fn unpack(&self, to: &Path) -> Result<LayerSummary, LayerError> {
-        fs::create_dir_all(to).unwrap();
-        let (digest, summary) = super::unpack(&self.0[..], to)?;
+    /// Unpacks this archive. The summary lists the implicit directories, which have no entry of their own in it.
+    fn unpack(&self, target_dir: &Path) -> Result<LayerSummary, LayerError> {
+        fs::create_dir_all(target_dir).unwrap();
+        let (digest, summary) = super::unpack(&self.0[..], target_dir)?;
         assert_eq!(digest, Digest::of(&self.0));
         Ok(summary)
     }
@@ -60,8 +61,8 @@ fn files_are_restored_from_every_format_of_gnu_tar() {
         &["--format=gnu", "--sparse"],
         &["--format=gnu"],
     ] {
-        let to = TempDir::new().unwrap();
-        let archive = to.path().join("archive");
+        let target_dir = TempDir::new().unwrap();
+        let archive = target_dir.path().join("archive");
         run(Command::new("tar")
             .arg("-cf")
             .arg(&archive)
@@ -69,13 +70,13 @@ fn files_are_restored_from_every_format_of_gnu_tar() {
             .arg("-C")
             .arg(source_dir.path())
             .arg("."));
-        let content = to.path().join("fs");
+        let content = target_dir.path().join("fs");
         fs::create_dir(&content).unwrap();
         let file = io::BufReader::new(File::open(&archive).unwrap());
         let (digest, summary) =
             super::unpack(file, &content).unwrap_or_else(|error| panic!("{format:?}: {error}"));
         assert_eq!(digest, Digest::of(&fs::read(&archive).unwrap()));
-        assert!(summary.undescribed.is_empty(), "{summary:?}");
+        assert!(summary.implicit_dirs.is_empty(), "{summary:?}");
         let after = describe_tree(&content);
         for (path, expected) in &before {
             let (mut expected, mut actual) = (expected.clone(), after[path].clone());
@@ -107,12 +108,12 @@ fn files_are_restored_from_every_format_of_gnu_tar() {
 
 #[test]
 fn no_entry_is_written_outside_the_layer() {
-    let to = TempDir::new().unwrap();
-    let outside = to.path().join("outside");
+    let target_dir = TempDir::new().unwrap();
+    let outside = target_dir.path().join("outside");
     fs::create_dir(&outside).unwrap();
     fs::write(outside.join("secret"), "secret").unwrap();
     let outside_name = outside.to_str().unwrap();
-    let layer = to.path().join("layer");
+    let layer = target_dir.path().join("layer");
     let archive = Tar::default()
         .symlink("absolute", outside_name)
         .symlink("relative", "../outside")
@@ -146,7 +147,7 @@ fn no_entry_is_written_outside_the_layer() {
         fs::read_to_string(outside.join("secret")).unwrap(),
         "secret"
     );
-    assert_eq!(fs::read_dir(to.path()).unwrap().count(), 2);
+    assert_eq!(fs::read_dir(target_dir.path()).unwrap().count(), 2);
     assert_eq!(
         fs::read_to_string(layer.join("c")).unwrap(),
         "c",
@@ -170,6 +171,29 @@ fn no_entry_is_written_outside_the_layer() {
         assert!(matches!(error, LayerError::Broken(_)), "{error:?}");
         assert!(!layer.join("stolen").exists());
     }
+}
+
+/// Builds an archive of eight random entries from `names`. `random` returns a number below its argument.
+fn random_archive(names: &[&str], random: &mut impl FnMut(usize) -> usize) -> Tar {
+    let mut archive = Tar::default();
+    for _ in 0..8 {
+        // Begin each path with one of the first three names, which are inside the layer. A path that leads out of
+        // the layer would be refused at once.
+        let path = format!("{}/{}", names[random(3)], names[random(names.len())]);
+        let path = if random(2) == 0 {
+            names[random(3)].to_owned()
+        } else {
+            path
+        };
+        let link = names[random(names.len())];
+        archive = match random(5) {
+            0 => archive.directory(&path),
+            1 | 2 => archive.symlink(&path, link),
+            3 => archive.hard_link(&path, link),
+            _ => archive.file(&path, "x"),
+        };
+    }
+    archive
 }
 
 /// The random archives use only a few names, so that links, files and directories replace each other. Some links point
@@ -196,6 +220,7 @@ fn random_archives_write_nothing_outside_the_layer() {
         outside_name,
     ];
     let (mut random_state, mut unpacked_count) = (7_u64, 0);
+    // A linear congruential generator, which returns a number below `limit`.
     let mut random = |limit: usize| {
         random_state = random_state
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -203,23 +228,7 @@ fn random_archives_write_nothing_outside_the_layer() {
         (random_state >> 33) as usize % limit
     };
     for index in 0..ARCHIVES {
-        let mut archive = Tar::default();
-        for _ in 0..8 {
-            // Paths that lead out of the layer are refused at once, so most paths start inside it.
-            let path = format!("{}/{}", names[random(3)], names[random(names.len())]);
-            let path = if random(2) == 0 {
-                names[random(3)].to_owned()
-            } else {
-                path
-            };
-            let link = names[random(names.len())];
-            archive = match random(5) {
-                0 => archive.directory(&path),
-                1 | 2 => archive.symlink(&path, link),
-                3 => archive.hard_link(&path, link),
-                _ => archive.file(&path, "x"),
-            };
-        }
+        let archive = random_archive(&names, &mut random);
         let layer = temp_dir.path().join("layer");
         match archive.unpack(&layer) {
             Ok(_) => unpacked_count += 1,
@@ -247,7 +256,7 @@ fn random_archives_write_nothing_outside_the_layer() {
 
 #[test]
 fn the_later_of_two_entries_wins_and_setuid_is_kept() {
-    let to = TempDir::new().unwrap();
+    let target_dir = TempDir::new().unwrap();
     let summary = Tar::default()
         .file("a", "old")
         .file("a", "newer")
@@ -257,16 +266,22 @@ fn the_later_of_two_entries_wins_and_setuid_is_kept() {
         .symlink("d", "a")
         .directory("d")
         .file("d/e", "e")
-        .unpack(to.path());
-    assert!(summary.unwrap().undescribed.contains(Path::new("")));
-    assert_eq!(fs::read_to_string(to.path().join("a")).unwrap(), "newer");
+        .unpack(target_dir.path());
+    assert!(summary.unwrap().implicit_dirs.contains(Path::new("")));
     assert_eq!(
-        fs::read_to_string(to.path().join("b")).unwrap(),
+        fs::read_to_string(target_dir.path().join("a")).unwrap(),
+        "newer"
+    );
+    assert_eq!(
+        fs::read_to_string(target_dir.path().join("b")).unwrap(),
         "a file now"
     );
-    assert_eq!(fs::read_to_string(to.path().join("d/e")).unwrap(), "e");
+    assert_eq!(
+        fs::read_to_string(target_dir.path().join("d/e")).unwrap(),
+        "e"
+    );
     // The expected modes, owner and time are those that `Tar` gives every entry.
-    let metadata = fs::metadata(to.path().join("a")).unwrap();
+    let metadata = fs::metadata(target_dir.path().join("a")).unwrap();
     assert_eq!(
         (
             metadata.permissions().mode() & 0o7777,
@@ -275,17 +290,19 @@ fn the_later_of_two_entries_wins_and_setuid_is_kept() {
         ),
         (0o4755, 7, 8)
     );
-    let metadata = fs::metadata(to.path().join("d")).unwrap();
+    let metadata = fs::metadata(target_dir.path().join("d")).unwrap();
     assert_eq!(
         (metadata.permissions().mode() & 0o7777, metadata.mtime()),
         (0o1777, 1_000_000_000)
     );
 }
 
+/// A whiteout is an entry `.wh.NAME`, which hides `NAME`. The entry `.wh..wh..opq` hides all lower files of its
+/// directory.
 #[test]
 fn whiteouts_hide_only_files_of_lower_layers() {
-    let to = TempDir::new().unwrap();
-    let (below, above) = (to.path().join("1"), to.path().join("2"));
+    let target_dir = TempDir::new().unwrap();
+    let (below, above) = (target_dir.path().join("1"), target_dir.path().join("2"));
     let lower_files = [
         "gone",
         "stays",
@@ -334,7 +351,7 @@ fn whiteouts_hide_only_files_of_lower_layers() {
         let error = Tar::default()
             .directory("a")
             .file(&format!("a/{whiteout}"), "")
-            .unpack(&to.path().join("3"));
+            .unpack(&target_dir.path().join("3"));
         assert!(
             matches!(error, Err(LayerError::Broken(_))),
             "{whiteout}: {error:?}"
@@ -345,42 +362,43 @@ fn whiteouts_hide_only_files_of_lower_layers() {
 #[test]
 fn a_layer_cannot_fill_the_disk() {
     let disk = TempMount::new("tmpfs", "size=16m,nr_inodes=2000");
-    let to = |name: &str| disk.0.path().join(name);
-    let mut start = Tar::default().file("a", "").0;
+    let on_disk = |name: &str| disk.0.path().join(name);
+    // This archive has a file of 1 TiB of zeros.
+    let mut archive_start = Tar::default().file("a", "").0;
     let mut header = tar::Header::new_gnu();
     header.set_path("bomb").unwrap();
     header.set_size(1 << 40);
     header.set_cksum();
-    start.extend(header.as_bytes());
-    let bomb = start.chain(io::repeat(0).take(1 << 40));
+    archive_start.extend(header.as_bytes());
+    let bomb = archive_start.chain(io::repeat(0).take(1 << 40));
     let compressed = io::BufReader::new(flate2::read::GzEncoder::new(
         bomb,
         flate2::Compression::fast(),
     ));
-    fs::create_dir(to("1")).unwrap();
-    let error = super::unpack(compressed, &to("1")).unwrap_err();
+    fs::create_dir(on_disk("1")).unwrap();
+    let error = super::unpack(compressed, &on_disk("1")).unwrap_err();
     assert!(matches!(error, LayerError::Full(_)), "{error:?}");
-    fs::remove_dir_all(to("1")).unwrap();
+    fs::remove_dir_all(on_disk("1")).unwrap();
 
     // These files need more inodes than the disk has.
     let files = (0..3000).fold(Tar::default(), |archive, index| {
         archive.file(&index.to_string(), "")
     });
-    let error = files.unpack(&to("2")).unwrap_err();
+    let error = files.unpack(&on_disk("2")).unwrap_err();
     assert!(matches!(error, LayerError::Full(_)), "{error:?}");
-    fs::remove_dir_all(to("2")).unwrap();
+    fs::remove_dir_all(on_disk("2")).unwrap();
 
     // The limit holds for the padding after the archive's end, too.
     let archive = Tar::default().file("a", "").0;
-    let padding = archive.chain(io::repeat(0).take(1 << 40));
-    fs::create_dir(to("3")).unwrap();
-    let error = super::unpack(io::BufReader::new(padding), &to("3")).unwrap_err();
+    let padded_archive = archive.chain(io::repeat(0).take(1 << 40));
+    fs::create_dir(on_disk("3")).unwrap();
+    let error = super::unpack(io::BufReader::new(padded_archive), &on_disk("3")).unwrap_err();
     assert!(matches!(error, LayerError::Full(_)), "{error:?}");
 }
 
 #[test]
 fn a_tree_that_would_be_too_deep_to_remove_is_refused() {
-    let to = TempDir::new().unwrap();
+    let target_dir = TempDir::new().unwrap();
     // Each link points to the deepest directory so far. The tree gets very deep, although no path in the archive is long.
     let nested_path = "d/".repeat(40);
     let mut archive = Tar::default()
@@ -392,66 +410,66 @@ fn a_tree_that_would_be_too_deep_to_remove_is_refused() {
             .directory(&deeper)
             .symlink(&(index + 1).to_string(), deeper.trim_end_matches('/'));
     }
-    let error = archive.unpack(&to.path().join("1")).unwrap_err();
+    let error = archive.unpack(&target_dir.path().join("1")).unwrap_err();
     assert!(matches!(error, LayerError::Broken(_)), "{error:?}");
-    fs::remove_dir_all(to.path().join("1")).unwrap();
+    fs::remove_dir_all(target_dir.path().join("1")).unwrap();
 }
 
 #[test]
 fn a_link_to_a_directory_in_a_lower_layer_is_followed() {
-    let to = TempDir::new().unwrap();
+    let target_dir = TempDir::new().unwrap();
     let summary = Tar::default()
         .symlink("lib", "usr/lib")
         .file("lib/a", "a")
-        .unpack(to.path())
+        .unpack(target_dir.path())
         .unwrap();
     assert_eq!(
-        fs::read_to_string(to.path().join("usr/lib/a")).unwrap(),
+        fs::read_to_string(target_dir.path().join("usr/lib/a")).unwrap(),
         "a"
     );
-    let undescribed: Vec<_> = summary
-        .undescribed
+    let implicit_dirs: Vec<_> = summary
+        .implicit_dirs
         .iter()
         .map(|path| path.to_str().unwrap())
         .collect();
-    assert_eq!(undescribed, ["", "usr", "usr/lib"]);
+    assert_eq!(implicit_dirs, ["", "usr", "usr/lib"]);
 }
 
 #[test]
 fn damaged_archive_is_refused() {
-    let to = TempDir::new().unwrap();
+    let target_dir = TempDir::new().unwrap();
     let intact = Tar::default().file("a", &"content".repeat(100)).0;
     let truncated = &intact[..700];
     let mut corrupted = intact.clone();
     corrupted[0] = b'b';
-    for (text, reason) in [
+    for (archive, reason) in [
         (truncated, "middle"),
         (&corrupted, "checksum"),
         (&[b'<'; 600][..], "checksum"),
     ] {
-        let error = super::unpack(text, to.path()).unwrap_err();
+        let error = super::unpack(archive, target_dir.path()).unwrap_err();
         assert!(
             matches!(&error, LayerError::Broken(message) if message.contains(reason)),
             "{error:?}"
         );
     }
-    let (_, summary) = super::unpack(&b""[..], to.path()).unwrap();
+    let (_, summary) = super::unpack(&b""[..], target_dir.path()).unwrap();
     assert_eq!(
         summary.bytes, 0,
         "an empty stream must unpack as an empty layer"
     );
     assert!(
-        fs::symlink_metadata(to.path())
+        fs::symlink_metadata(target_dir.path())
             .unwrap()
             .file_type()
             .is_dir()
-            && !to.path().is_symlink()
+            && !target_dir.path().is_symlink()
     );
 }
 
 #[test]
 fn a_decompression_bomb_is_refused() {
-    let read = |content: &[u8], ratio_exempt_bytes: u64| {
+    let decompress = |content: &[u8], ratio_exempt_bytes: u64| {
         let mut compressed = Vec::new();
         let mut encoder = flate2::read::GzEncoder::new(content, flate2::Compression::fast());
         encoder.read_to_end(&mut compressed).unwrap();
@@ -471,9 +489,9 @@ fn a_decompression_bomb_is_refused() {
         io::copy(&mut decompressed, &mut io::sink()).map_err(|error| error.kind())
     };
     let zeros = vec![0; 10 << 20];
-    assert_eq!(read(&zeros, 20 << 20), Ok(10 << 20));
-    assert_eq!(read(&zeros, 1 << 20), Err(io::ErrorKind::InvalidData));
+    assert_eq!(decompress(&zeros, 20 << 20), Ok(10 << 20));
+    assert_eq!(decompress(&zeros, 1 << 20), Err(io::ErrorKind::InvalidData));
     // Consecutive numbers compress poorly.
     let numbers: Vec<u8> = (0..1 << 20).flat_map(|n: u32| n.to_be_bytes()).collect();
-    assert_eq!(read(&numbers, 1 << 20), Ok(4 << 20));
+    assert_eq!(decompress(&numbers, 1 << 20), Ok(4 << 20));
 }

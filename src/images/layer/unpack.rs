@@ -25,11 +25,11 @@ use super::free_space::FreeSpace;
 use super::metadata::{owner, set_metadata, set_time, to_timestamps};
 use super::sparse::Segment;
 
-/// The attribute that makes a directory opaque. If its value is `y`, overlayfs hides the directory's lower layers.
+/// The attribute that makes a directory opaque. If it is `y`, overlayfs hides the directory's content in lower layers.
 pub(crate) const OPAQUE_ATTRIBUTE: &str = "trusted.overlay.opaque";
 /// The prefix of a whiteout: the entry `.wh.name` in an archive deletes `name` from the lower layers.
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
-/// An entry with this name makes its directory opaque. Other `.wh..wh.` names belong to aufs, and are ignored.
+/// An entry with this name makes its directory opaque. Other `.wh..wh.` names come from the old aufs and are ignored.
 const WHITEOUT_OPAQUE: &[u8] = b".wh..wh..opq";
 const AUFS_PREFIX: &[u8] = b".wh..wh.";
 const BUFFER_BYTES: usize = 128 << 10;
@@ -47,7 +47,7 @@ pub(crate) struct LayerSummary {
     pub bytes: u64,
     /// Directories that contain entries of the archive, but have no entry of their own. The empty path is the root. They
     /// are created with mode 0755 and owner root. `correction.rs` later restores their metadata from the lower layers.
-    pub undescribed: BTreeSet<PathBuf>,
+    pub implicit_dirs: BTreeSet<PathBuf>,
 }
 
 /// An open directory of the layer.
@@ -69,9 +69,9 @@ struct LayerWriter {
     buffer: Vec<u8>,
     /// The modification times of directories. They are set last, because adding a file would change them.
     directory_times: Vec<(PathBuf, (i64, u32))>,
-    /// The memory used by `directory_times` and by `summary.undescribed`; see [`PATH_LIST_BYTES_MAX`].
-    times_bytes: usize,
-    undescribed_bytes: usize,
+    /// The memory used by `directory_times` and by `summary.implicit_dirs`; see [`PATH_LIST_BYTES_MAX`].
+    directory_times_bytes: usize,
+    implicit_dirs_bytes: usize,
     summary: LayerSummary,
 }
 
@@ -99,17 +99,17 @@ pub(crate) fn unpack(
         has_whiteouts,
         buffer: vec![0; BUFFER_BYTES],
         directory_times: Vec::new(),
-        times_bytes: 0,
-        undescribed_bytes: 0,
+        directory_times_bytes: 0,
+        implicit_dirs_bytes: 0,
         summary: LayerSummary::default(),
     };
-    layer.summary.undescribed.insert(PathBuf::new());
+    layer.summary.implicit_dirs.insert(PathBuf::new());
     let mut archive = Archive::new(archive);
     while let Some(entry) = archive
         .next()
         .map_err(|error| LayerError::from_read_error(&error))?
     {
-        layer.space.consume(0)?; // even an entry without content needs an inode
+        layer.space.consume(0)?; // counts the entry's inode, even if it has no content
         layer.write_entry(&entry, &mut archive)?;
     }
     layer.set_times()?;
@@ -139,7 +139,7 @@ impl LayerWriter {
         match &entry.kind {
             EntryKind::File => {
                 let file = self.create_file(parent, name).map_err(to_error)?;
-                let size = self.copy(archive, &file, &path, u64::MAX)?;
+                let size = self.copy_content(archive, &file, &path, u64::MAX)?;
                 self.summary.bytes += size;
                 set_metadata(entry, &file)
                     .and_then(|()| set_time(&file, entry.modified))
@@ -171,14 +171,18 @@ impl LayerWriter {
         }
         let root = Rc::clone(&self.root);
         let result = set_metadata(entry, &root);
-        self.record_described(Path::new(""), entry.modified)
+        self.record_dir_entry(Path::new(""), entry.modified)
             .and(result)
             .map_err(|error| errno_error(&entry.path, error))
     }
 
-    /// Opens a directory, and creates it and its parents if they are missing. `links` counts the symbolic links
+    /// Opens a directory, and creates it and its parents if they are missing. `link_count` counts the symbolic links
     /// followed so far.
-    fn ensure_directory(&mut self, path: &Path, links: usize) -> rustix::io::Result<Rc<Directory>> {
+    fn ensure_directory(
+        &mut self,
+        path: &Path,
+        link_count: usize,
+    ) -> rustix::io::Result<Rc<Directory>> {
         if let Some((cached_path, directory)) = &self.last_directory
             && cached_path == path
         {
@@ -188,16 +192,16 @@ impl LayerWriter {
             Err(Errno::NOENT | Errno::NOTDIR) => {
                 let (parent_directory, name) =
                     path.parent().zip(path.file_name()).ok_or(Errno::NOENT)?;
-                let parent_directory = self.ensure_directory(parent_directory, links)?;
+                let parent_directory = self.ensure_directory(parent_directory, link_count)?;
                 if let Some(target) = link_target(&parent_directory.fd, name)? {
-                    if links == LINKS_MAX {
+                    if link_count == LINKS_MAX {
                         return Err(Errno::LOOP);
                     }
                     // The link points to a directory that this layer does not have yet, so create the link's target.
                     let target = normalize_in_root(&parent_directory.path.join(target));
-                    return self.ensure_directory(&target, links + 1);
+                    return self.ensure_directory(&target, link_count + 1);
                 }
-                self.make_undescribed_directory(&parent_directory, name)?;
+                self.make_implicit_directory(&parent_directory, name)?;
                 self.open(path)?
             }
             other => other?,
@@ -207,7 +211,7 @@ impl LayerWriter {
         Ok(directory)
     }
 
-    fn make_undescribed_directory(
+    fn make_implicit_directory(
         &mut self,
         parent_directory: &Directory,
         name: &OsStr,
@@ -225,11 +229,11 @@ impl LayerWriter {
         // `mkdirat` applies the umask, so set the mode again.
         chmodat(parent, name, Mode::from(0o755), AtFlags::empty())?;
         let path = parent_directory.path.join(name);
-        self.undescribed_bytes += path.as_os_str().len();
-        if self.undescribed_bytes > PATH_LIST_BYTES_MAX {
+        self.implicit_dirs_bytes += path.as_os_str().len();
+        if self.implicit_dirs_bytes > PATH_LIST_BYTES_MAX {
             return Err(Errno::TOOBIG);
         }
-        self.summary.undescribed.insert(path);
+        self.summary.implicit_dirs.insert(path);
         Ok(())
     }
 
@@ -280,7 +284,7 @@ impl LayerWriter {
     }
 
     /// Copies at most `length` bytes of an entry's content. Returns the number of bytes copied.
-    fn copy(
+    fn copy_content(
         &mut self,
         from: &mut impl Read,
         mut to: &File,
@@ -319,7 +323,7 @@ impl LayerWriter {
         let to_error = |error| write_error(path, &error);
         for Segment { offset, length } in segments {
             to.seek(SeekFrom::Start(*offset)).map_err(to_error)?;
-            self.summary.bytes += self.copy(from, to, path, *length)?;
+            self.summary.bytes += self.copy_content(from, to, path, *length)?;
         }
         to.set_len(size).map_err(to_error)
     }
@@ -386,20 +390,20 @@ impl LayerWriter {
             other => other?,
         }
         set_metadata(entry, &open_directory(parent, name)?)?;
-        self.record_described(&parent_directory.path.join(name), entry.modified)
+        self.record_dir_entry(&parent_directory.path.join(name), entry.modified)
     }
 
     /// Records that the archive has its own entry for this directory.
-    fn record_described(&mut self, path: &Path, modified: (i64, u32)) -> rustix::io::Result<()> {
-        if self.summary.undescribed.remove(path) {
-            self.undescribed_bytes = self
-                .undescribed_bytes
+    fn record_dir_entry(&mut self, path: &Path, modified: (i64, u32)) -> rustix::io::Result<()> {
+        if self.summary.implicit_dirs.remove(path) {
+            self.implicit_dirs_bytes = self
+                .implicit_dirs_bytes
                 .saturating_sub(path.as_os_str().len());
         }
-        self.times_bytes += path.as_os_str().len() + size_of::<(PathBuf, (i64, u32))>();
+        self.directory_times_bytes += path.as_os_str().len() + size_of::<(PathBuf, (i64, u32))>();
         self.directory_times.push((path.to_owned(), modified));
-        if self.times_bytes > PATH_LIST_BYTES_MAX {
-            // Set the times of all directories now, to bound the memory. Directories that get more files later will
+        if self.directory_times_bytes > PATH_LIST_BYTES_MAX {
+            // Set the times of all directories now, to limit the memory use. Directories that get more files later will
             // have a wrong time.
             return self.set_times_of_directories();
         }
@@ -412,7 +416,7 @@ impl LayerWriter {
     }
 
     fn set_times_of_directories(&mut self) -> rustix::io::Result<()> {
-        self.times_bytes = 0;
+        self.directory_times_bytes = 0;
         for (path, modified) in std::mem::take(&mut self.directory_times) {
             match self.open(&path) {
                 // A later entry has replaced the directory.
@@ -513,7 +517,7 @@ fn link_target(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<Option<Path
     }
 }
 
-/// Creates a whiteout. It hides files of the lower layers only, never those of this layer.
+/// Creates a whiteout, which in overlayfs is a character device with the number 0. It hides only files of lower layers.
 fn create_whiteout(parent: &OwnedFd, name: &OsStr, deleted: &OsStr) -> rustix::io::Result<()> {
     if name.as_bytes() == WHITEOUT_OPAQUE {
         return fsetxattr(parent, OPAQUE_ATTRIBUTE, b"y", XattrFlags::empty());

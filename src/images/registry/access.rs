@@ -20,13 +20,15 @@ const TOKEN_BYTES_MAX: usize = 256 << 10;
 
 /// The state of authentication to a registry: the current login, and the `Authorization` header obtained with it.
 pub(super) struct AuthState {
-    /// The logins that were not tried yet, in reverse order. `None` means anonymous access.
+    /// The logins (sets of credentials) that were not tried yet. The last element is tried next. `None` means anonymous
+    /// access.
     untried_logins: Vec<Option<Login>>,
     current_login: Option<Login>,
-    /// The header that is sent with every request. `generation` increases each time the header is renewed.
+    /// The header that is sent with every request.
     authorization: Option<HeaderValue>,
+    /// Increases each time `authorization` is renewed.
     generation: u64,
-    /// The registry's last challenge. It is kept because a 403 response does not repeat it.
+    /// The registry's last challenge. It is stored because a 403 response contains no challenge.
     challenge: Option<Challenge>,
     /// Whether the registry has accepted `authorization` before. If so, a refusal means that the token has expired.
     was_accepted: bool,
@@ -66,6 +68,7 @@ impl AuthState {
         (self.authorization.clone(), self.generation)
     }
 
+    /// Records that the registry accepted a request with the authorization of `sent_generation`.
     pub fn record_success(&mut self, sent_generation: u64) {
         self.was_accepted |= sent_generation == self.generation && self.authorization.is_some();
     }
@@ -86,7 +89,7 @@ impl AuthState {
         self.challenge = challenge_of(response).or(self.challenge.take());
         let challenge = self.challenge.clone();
         if self.authorization.is_some() && !self.was_accepted {
-            self.next_login(response)?;
+            self.switch_to_next_login(response)?;
         }
         self.was_accepted = false;
         loop {
@@ -117,10 +120,10 @@ impl AuthState {
                     self.generation += 1;
                     return Ok(());
                 }
-                Ok(None) => self.next_login(response)?,
+                Ok(None) => self.switch_to_next_login(response)?,
                 Err(error @ ImageError::Unauthorized(_)) => {
                     self.first_refusal.get_or_insert(error);
-                    self.next_login(response)?;
+                    self.switch_to_next_login(response)?;
                 }
                 Err(error) => return Err(error),
             }
@@ -128,7 +131,7 @@ impl AuthState {
     }
 
     /// Switches to the next login. Fails if there is none left.
-    fn next_login(&mut self, response: &Response) -> Result<(), ImageError> {
+    fn switch_to_next_login(&mut self, response: &Response) -> Result<(), ImageError> {
         let Some(next) = self.untried_logins.pop() else {
             let host = response.url().host_str().unwrap_or_default();
             let reason = format!(
@@ -166,7 +169,7 @@ fn read_challenge(challenge: &ChallengeRef) -> Option<Challenge> {
     if challenge.scheme.eq_ignore_ascii_case("basic") {
         return Some(Challenge::Basic);
     }
-    let value = |name: &str| {
+    let parameter = |name: &str| {
         let found = challenge
             .params
             .iter()
@@ -175,15 +178,16 @@ fn read_challenge(challenge: &ChallengeRef) -> Option<Challenge> {
     };
     let is_bearer = challenge.scheme.eq_ignore_ascii_case("bearer");
     is_bearer
-        .then(|| value("realm"))
+        .then(|| parameter("realm"))
         .flatten()
         .map(|realm| Challenge::Bearer {
             realm,
-            service: value("service"),
+            service: parameter("service"),
         })
 }
 
-/// Builds the `Authorization` header directly from a login. Returns `None` if that needs a token server.
+/// Builds the `Authorization` header directly from a login. Returns `None` for anonymous access and for an identity
+/// token, which both need a token server.
 fn authorization_from_login(login: Option<&Login>) -> Result<Option<HeaderValue>, ImageError> {
     match login {
         Some(Login::Password { user, password }) => sensitive_header(&format!(
@@ -218,7 +222,7 @@ struct TokenRequest<'a> {
 }
 
 #[derive(Deserialize)]
-struct Token {
+struct TokenResponse {
     #[serde(default)]
     token: String,
     #[serde(default)]
@@ -242,9 +246,9 @@ impl TokenRequest<'_> {
             ))
         };
         let mut url: Url = self.realm.parse().map_err(|_| malformed())?;
-        // An HTTPS registry must name an HTTPS token server, even if no password is sent. The server's answer is sent to
-        // the registry as a token. So a hostile registry could otherwise read from a server on the node's loopback, or
-        // from the cloud's metadata service.
+        // An HTTPS registry must name an HTTPS token server, even if no password is sent. A hostile registry could
+        // otherwise name a plain HTTP server on the node's loopback, or the cloud's metadata service. The node would
+        // then pass that server's answer to the registry as a token.
         if url.scheme() != "https" && self.registry_url.scheme() == "https" {
             let reason =
                 format!("the registry names the unencrypted token server {url}; that is refused");
@@ -272,7 +276,7 @@ impl TokenRequest<'_> {
                 .append_pair("scope", self.scope);
             let request = http.get(url);
             match authorization_from_login(login)? {
-                Some(password) => request.header(AUTHORIZATION, password),
+                Some(authorization) => request.header(AUTHORIZATION, authorization),
                 None => request,
             }
         };
@@ -280,17 +284,17 @@ impl TokenRequest<'_> {
         if !response.status().is_success() {
             return Err(response_error(response, "a token").await);
         }
-        let token = read_body(response, TOKEN_BYTES_MAX).await?;
-        let token: Token = serde_json::from_slice(&token).map_err(|error| {
+        let body = read_body(response, TOKEN_BYTES_MAX).await?;
+        let response: TokenResponse = serde_json::from_slice(&body).map_err(|error| {
             ImageError::Unavailable(format!(
                 "the token server {} did not return a token: {error}",
                 self.realm
             ))
         })?;
-        let value = if token.token.is_empty() {
-            token.access_token
+        let value = if response.token.is_empty() {
+            response.access_token
         } else {
-            token.token
+            response.token
         };
         sensitive_header(&format!("Bearer {value}"))
     }

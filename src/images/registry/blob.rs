@@ -1,5 +1,5 @@
-//! Streams a layer from a registry to the thread that unpacks it. If the connection breaks or stalls, the download
-//! resumes on a new connection.
+//! Streams a blob (a compressed layer) from a registry to the thread that unpacks it. If the connection breaks or
+//! stalls, the download resumes on a new connection.
 
 use std::io::{self, BufRead, Read};
 
@@ -13,7 +13,8 @@ use super::{RETRY_DELAY, Registry, transport_error};
 use crate::ImageError;
 use crate::digest::{Digest, Hasher};
 
-/// The maximum number of chunks buffered between download and unpacking. More would use memory without saving time.
+/// The maximum number of chunks buffered between download and unpacking. A larger buffer would use more memory without
+/// saving time.
 const BUFFERED_CHUNKS_MAX: usize = 4;
 /// A download counts as stalled if fewer than this many bytes arrive within `Timeouts::stall`.
 const PROGRESS_BYTES_MIN: usize = 16 << 10;
@@ -83,10 +84,10 @@ impl BufRead for BlobReader {
 }
 
 impl Read for BlobReader {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let chunk = self.fill_buf()?;
-        let length = chunk.len().min(into.len());
-        into[..length].copy_from_slice(&chunk[..length]);
+        let length = chunk.len().min(buffer.len());
+        buffer[..length].copy_from_slice(&chunk[..length]);
         self.consume(length);
         Ok(length)
     }
@@ -98,12 +99,13 @@ enum Interruption {
     Connection(ImageError),
     /// A permanent error: retrying would not help.
     Permanent(ImageError),
-    /// The reader has stopped, and reports its own error.
+    /// The [`BlobReader`] was dropped because unpacking stopped. The unpacking thread reports the error.
     ReaderStopped,
 }
 
 impl Registry {
-    /// Downloads a blob into its pipe. Also returns `Ok` if the reader stops early, because the reader reports its own error.
+    /// Downloads a blob into its pipe. Also returns `Ok` if the unpacking thread stops reading early, because that
+    /// thread reports the error itself.
     pub async fn download(
         &self,
         mut blob: Download,
@@ -156,7 +158,7 @@ impl Registry {
         })?;
         let mut bytes_to_skip = blob.bytes_to_skip(&response)?;
         deadline = Instant::now() + stall_timeout;
-        let mut recent_bytes = 0;
+        let mut bytes_since_deadline_reset = 0;
         while blob.received < blob.size {
             let chunk = timeout_at(deadline, response.chunk())
                 .await
@@ -170,10 +172,10 @@ impl Registry {
                 );
                 return Err(Interruption::Connection(ImageError::Unavailable(reason)));
             };
-            recent_bytes += chunk.len();
-            let skipped = bytes_to_skip.min(chunk.len() as u64);
-            bytes_to_skip -= skipped;
-            chunk.advance(skipped as usize);
+            bytes_since_deadline_reset += chunk.len();
+            let skipped_bytes = bytes_to_skip.min(chunk.len() as u64);
+            bytes_to_skip -= skipped_bytes;
+            chunk.advance(skipped_bytes as usize);
             let length = chunk.len() as u64;
             if blob.received + length > blob.size {
                 return Err(Interruption::Permanent(
@@ -190,8 +192,8 @@ impl Registry {
             deadline += wait_started_at.elapsed(); // time spent waiting for the disk does not count as a stall
             blob.received += length;
             on_received(length);
-            if recent_bytes >= PROGRESS_BYTES_MIN {
-                (recent_bytes, deadline) = (0, Instant::now() + stall_timeout);
+            if bytes_since_deadline_reset >= PROGRESS_BYTES_MIN {
+                (bytes_since_deadline_reset, deadline) = (0, Instant::now() + stall_timeout);
             }
         }
         Ok(())

@@ -1,8 +1,9 @@
 //! A client that pulls from a registry (<https://github.com/opencontainers/distribution-spec/blob/main/spec.md>).
 //!
-//! The `oci-client` crate (0.18) is not used. It loads manifests and tokens of any size into memory, panics on a token
-//! that is not a valid header value, and drops the reason why a login failed. It also supports neither identity tokens
-//! nor a timeout for slow responses. Its only use here would be to build URLs and headers.
+//! This module does not use the `oci-client` crate (0.18), because that crate loads manifests and tokens of any size
+//! into memory, panics on a token that is not a valid header value, and drops the reason why a login failed. It also
+//! supports neither identity tokens nor a timeout for slow responses. Without these parts, it would only build URLs and
+//! headers.
 
 mod access;
 mod blob;
@@ -22,7 +23,8 @@ use access::AuthState;
 pub(crate) use blob::pipe;
 pub(crate) use source::Source;
 
-/// The maximum size of a manifest, index or configuration. Registries have the same limit for manifests.
+/// The maximum size of a document: a manifest, an index or an image's configuration. Registries have the same limit for
+/// manifests.
 const DOCUMENT_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of bytes read from an error response.
 const ERROR_BODY_BYTES_MAX: usize = 16 << 10;
@@ -41,8 +43,8 @@ pub struct Timeouts {
     pub connect: Duration,
     /// The timeout for receiving a whole manifest, configuration or token.
     pub response: Duration,
-    /// The timeout for each 16 KiB of a layer. After this timeout the download resumes on a new connection, at most five
-    /// times in a row.
+    /// The time within which the next 16 KiB of a layer must arrive. After this timeout the download resumes on a new
+    /// connection, at most five times in a row.
     pub stall: Duration,
 }
 
@@ -61,7 +63,7 @@ pub(crate) struct Registry {
     http: reqwest::Client,
     source: Source,
     repository: String,
-    access: Mutex<AuthState>,
+    auth_state: Mutex<AuthState>,
     timeouts: Timeouts,
 }
 
@@ -76,7 +78,7 @@ impl Registry {
             http: source.client(timeouts.connect)?,
             repository: source.repository(repository),
             source,
-            access: Mutex::new(AuthState::new(logins)),
+            auth_state: Mutex::new(AuthState::new(logins)),
             timeouts,
         })
     }
@@ -129,8 +131,9 @@ impl Registry {
         ))
     }
 
-    /// Asks the registry for the current digest of a tag or digest, with a HEAD request. Returns `None` if the registry
-    /// reports no digest. Docker Hub does not count a HEAD request as a pull.
+    /// Asks the registry, with a HEAD request, which manifest digest `version` resolves to. `version` is a tag or a
+    /// digest. Returns `None` if the registry reports no digest. A HEAD request does not count against Docker Hub's
+    /// limit on pulls.
     pub async fn digest(&self, version: &str) -> Option<Digest> {
         let path = format!("manifests/{version}");
         let request = self.send(Method::HEAD, &path, Some(MANIFEST_MEDIA_TYPES), 0);
@@ -140,7 +143,8 @@ impl Registry {
         digest.to_str().ok()?.parse().ok()
     }
 
-    /// Sends a request with the authorization that the registry requires. A nonzero offset adds a `Range` header.
+    /// Sends a request with the authorization that the registry requires. If `offset` is not 0, a `Range` header asks
+    /// for the bytes from that offset on.
     async fn send(
         &self,
         method: Method,
@@ -150,7 +154,7 @@ impl Registry {
     ) -> Result<Response, ImageError> {
         let url = self.source.url(&self.repository, path);
         loop {
-            let (authorization, generation) = self.access.lock().await.authorization();
+            let (authorization, generation) = self.auth_state.lock().await.authorization();
             let mut request = self.http.request(method.clone(), url.clone());
             if let Some(accept) = accept {
                 request = request.header(ACCEPT, accept);
@@ -162,13 +166,14 @@ impl Registry {
                 request = request.header(RANGE, format!("bytes={offset}-"));
             }
             let response = request.send().await.map_err(transport_error)?;
-            let mut access = self.access.lock().await;
-            // Ignore a challenge from a host that the registry redirected to. That host must not obtain the password.
+            let mut auth_state = self.auth_state.lock().await;
+            // The registry may have redirected the request to another host. Do not authenticate to such a host, because
+            // it must not obtain the password.
             let is_from_registry =
                 reqwest::Url::parse(&url).is_ok_and(|url| url.origin() == response.url().origin());
             match response.status() {
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if is_from_registry => {
-                    access
+                    auth_state
                         .renew(
                             &self.http,
                             &response,
@@ -179,7 +184,7 @@ impl Registry {
                         .await?;
                 }
                 status if status.is_success() => {
-                    access.record_success(generation);
+                    auth_state.record_success(generation);
                     return Ok(response);
                 }
                 _ => {
@@ -195,20 +200,20 @@ impl Registry {
 /// Reads a whole body. Fails if it is larger than `bytes_max`.
 async fn read_body(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, ImageError> {
     let mut body = Vec::new();
-    while let Some(piece) = response.chunk().await.map_err(transport_error)? {
-        if body.len() + piece.len() > bytes_max {
+    while let Some(chunk) = response.chunk().await.map_err(transport_error)? {
+        if body.len() + chunk.len() > bytes_max {
             let path = response.url().path();
             let reason =
                 format!("{path} is larger than {bytes_max} bytes, the limit for such a document");
             return Err(ImageError::Corrupt(reason));
         }
-        body.extend_from_slice(&piece);
+        body.extend_from_slice(&chunk);
     }
     Ok(body)
 }
 
-/// Converts an error response into an error, with the registry's own message if there is one. `requested` names what
-/// was requested.
+/// Converts an error response into an error, with the registry's own message if there is one. `requested` describes the
+/// requested item, such as "a token".
 async fn response_error(response: Response, requested: &str) -> ImageError {
     #[derive(Deserialize)]
     struct ErrorBody {
@@ -237,11 +242,11 @@ async fn response_error(response: Response, requested: &str) -> ImageError {
             .next()
             .map_or(detail.details, |reason| reason.message)
     });
-    let printable = |c: &char| !c.is_control();
+    let is_printable = |c: &char| !c.is_control();
     let detail: String = detail
         .unwrap_or_default()
         .chars()
-        .filter(printable)
+        .filter(is_printable)
         .take(ERROR_MESSAGE_CHARS_MAX)
         .collect();
     let detail = if detail.is_empty() {

@@ -14,7 +14,8 @@ use crate::name::DOCKER_HUB;
 pub(crate) struct Source {
     /// The scheme, host and port: `https://host:port`.
     base_url: String,
-    /// The prefix of every repository name, such as `dockerhub-proxy/` on a mirror for several registries. May be empty.
+    /// The prefix that this server puts before every repository name. A mirror for several registries may use one like
+    /// `dockerhub-proxy/`. Usually empty.
     prefix: String,
     /// The name of the registry that this server mirrors. `None` if this server is the registry itself.
     mirrored_registry: Option<String>,
@@ -41,7 +42,7 @@ impl Source {
         }
     }
 
-    /// A mirror by its URL, e.g. `https://mirror.example` or `http://10.0.0.2:5000/dockerhub`.
+    /// The mirror of `registry` at `url`, e.g. `https://mirror.example` or `http://10.0.0.2:5000/dockerhub`.
     pub fn mirror(url: &str, registry: &str) -> Result<Self, ImageError> {
         let malformed = || {
             ImageError::Name(format!(
@@ -65,7 +66,7 @@ impl Source {
         })
     }
 
-    /// The name under which credentials for this server are looked up.
+    /// The name under which credentials for this server are looked up: a mirror's own host, or else `registry`.
     pub fn login_key<'a>(&'a self, registry: &'a str) -> &'a str {
         if self.mirrored_registry.is_some() {
             self.host()
@@ -102,12 +103,13 @@ impl Source {
         let builder = reqwest::Client::builder()
             .user_agent(concat!("kagero/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(connect_timeout)
-            // Hash layers exactly as stored, even if another crate has enabled reqwest's decompression.
+            // Turn off reqwest's automatic decompression, which another crate may have enabled. A layer must arrive
+            // exactly as stored, or its digest would not match.
             .no_gzip()
             .no_brotli()
             .no_zstd()
             .no_deflate();
-        // No proxy can reach this machine's own loopback.
+        // Bypass any HTTP proxy for a loopback address, because a proxy cannot reach this machine's loopback.
         let builder = if is_loopback(self.host()) {
             builder.no_proxy()
         } else {

@@ -1,4 +1,4 @@
-//! Debian's `docker-registry` on loopback, for the tests and the benchmark.
+//! Runs a real image registry (Debian's `docker-registry`) on loopback, for the tests and the benchmark.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -15,11 +15,12 @@ pub(crate) struct DockerRegistry {
 
 impl DockerRegistry {
     pub fn start() -> Self {
-        Self::start_with("")
+        Self::start_with_settings("")
     }
 
-    /// Starts a registry. `settings` are appended to its YAML configuration and begin with a comma: `, auth: {…}`.
-    pub fn start_with(settings: &str) -> Self {
+    /// Starts a registry. `settings` is appended to its one-line YAML configuration, so it must begin with a comma, as
+    /// in `, auth: {…}`.
+    pub fn start_with_settings(settings: &str) -> Self {
         let storage = TempDir::new().expect("cannot create a temporary directory");
         let root_directory = storage.path().display();
         let config = storage.path().join("config.yml");

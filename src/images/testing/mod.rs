@@ -1,4 +1,4 @@
-//! Helpers for the tests of several modules: archives, mounts and registries.
+//! Helpers for the tests of several modules: tar archives, mounts and image registries.
 
 mod docker_registry;
 pub(crate) mod registry;
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::digest::Digest;
 
-/// A builder for tar archives, which allows invalid and hostile entries.
+/// Builds the bytes of a tar archive. It also allows invalid and hostile entries.
 #[derive(Default)]
 pub(crate) struct Tar(pub Vec<u8>);
 
@@ -95,7 +95,8 @@ impl Drop for TempMount {
     }
 }
 
-/// The content and metadata that `tar` preserves, for each path below `root`.
+/// Describes each path below `root` in one line of text, so that tests can compare two trees. The line has the content
+/// and the metadata that `tar` preserves.
 pub(crate) fn describe_tree(root: &Path) -> BTreeMap<PathBuf, String> {
     let mut entries = BTreeMap::new();
     let mut pending_paths = vec![root.to_owned()];

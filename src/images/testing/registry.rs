@@ -20,7 +20,7 @@ pub(crate) struct PackedImage {
     pub manifest: Vec<u8>,
     /// The image's configuration and layers, by digest.
     pub blobs: BTreeMap<Digest, Vec<u8>>,
-    /// The digest of its configuration.
+    /// The image's id, which is the digest of its configuration.
     pub id: Digest,
 }
 
@@ -67,7 +67,8 @@ impl PackedImage {
         }
     }
 
-    /// A registry's response for a path below `/v2/REPOSITORY/`. Every tag resolves to the manifest.
+    /// The answer that a registry with this image gives for a path below `/v2/REPOSITORY/`. Every tag resolves to this
+    /// image's manifest.
     pub fn answer(&self, path: &str) -> Answer {
         let (parent, reference) = path.rsplit_once('/').unwrap();
         let reference = reference.split('?').next().unwrap();
@@ -106,7 +107,8 @@ pub(crate) struct Answer {
     status: u16,
     headers: Vec<(String, String)>,
     body: Vec<u8>,
-    /// If set, the server sends only this many bytes of the body, waits for this duration, and closes the connection.
+    /// If this is `Some((bytes, pause))`, the server sends only the first `bytes` of the body, waits for `pause`, and
+    /// closes the connection.
     interruption: Option<(usize, Duration)>,
 }
 
@@ -176,7 +178,7 @@ impl Answer {
     }
 }
 
-/// A server on loopback that lives as long as the test program.
+/// A fake registry: an HTTP server on loopback that lives as long as the test program.
 pub(crate) struct Server {
     /// `127.0.0.1:PORT`.
     pub address: String,
@@ -251,7 +253,7 @@ fn read_request(reader: &mut impl BufRead) -> Option<Request> {
 impl DockerRegistry {
     /// Stores an image, as `docker push` does.
     pub fn push(&self, repository: &str, tag: &str, image: &PackedImage) {
-        let base = format!("http://{}/v2/{repository}", self.address);
+        let repository_url = format!("http://{}/v2/{repository}", self.address);
         let upload_directory = TempDir::new().unwrap();
         let send = |content: &[u8], media_type: &str, arguments: &[&str]| {
             let file = upload_directory.path().join("content");
@@ -272,7 +274,12 @@ impl DockerRegistry {
             let answer = send(
                 b"",
                 "text/plain",
-                &["-i", "-X", "POST", &format!("{base}/blobs/uploads/")],
+                &[
+                    "-i",
+                    "-X",
+                    "POST",
+                    &format!("{repository_url}/blobs/uploads/"),
+                ],
             );
             let location = answer
                 .lines()
@@ -291,7 +298,7 @@ impl DockerRegistry {
         send(
             &image.manifest,
             media_type.as_str().unwrap(),
-            &["-X", "PUT", &format!("{base}/manifests/{tag}")],
+            &["-X", "PUT", &format!("{repository_url}/manifests/{tag}")],
         );
     }
 }

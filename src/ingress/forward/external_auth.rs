@@ -26,8 +26,8 @@ const ORIGINAL_METHOD: HeaderName = HeaderName::from_static("x-original-method")
 const AUTH_REDIRECT: HeaderName = HeaderName::from_static("x-auth-request-redirect");
 /// The query parameter that tells the sign-in page where to send the user after signing in.
 const RETURN_PARAMETER: &str = "rd";
-/// The variables, written after a `$`, that the authentication and sign-in URLs may contain. If one name is a prefix of
-/// another, the longer one must come first.
+/// The names of the nginx variables, such as `$host`, that the URLs of the authentication server and of the sign-in
+/// page may contain. If one name is a prefix of another, the longer one must come first.
 const VARIABLES: [&str; 7] = [
     "best_http_host",
     "escaped_request_uri",
@@ -48,7 +48,7 @@ struct OriginalRequest<'a> {
 /// Headers from the authentication server's response. Some go to the backend, and cookies go to the client.
 #[derive(Debug, Default)]
 pub(crate) struct AuthHeaders {
-    /// The configured header names, each with its value if the authentication server sent that header.
+    /// The headers to pass on to the backend. A value is `None` if the authentication server did not send that header.
     for_backend: Vec<(HeaderName, Option<HeaderValue>)>,
     cookies: Vec<HeaderValue>,
 }
@@ -77,8 +77,8 @@ impl ExternalAuth {
     /// Parses the settings. Returns `None` if an argument is malformed.
     ///
     /// `url` begins with `http://` or `https://`. `sign_in` is the URL of the sign-in page. `response_headers` is a
-    /// comma-separated list. The function `route_to_server` gets the URL's scheme and host, and builds the route to the
-    /// authentication server.
+    /// comma-separated list of the authentication server's headers that are passed on to the backend. The function
+    /// `route_to_server` gets the URL's scheme and host, and builds the route to the authentication server.
     pub fn new(
         url: &str,
         sign_in: Option<&str>,
@@ -174,8 +174,8 @@ impl OriginalRequest<'_> {
         let mut rest = template;
         while let Some(position) = rest.find('$') {
             text.push_str(&rest[..position]);
-            let name =
-                leading_variable(&rest[position..]).expect("new() has checked the variables");
+            let name = leading_variable(&rest[position..])
+                .expect("`ExternalAuth::new` has checked the variables");
             match name {
                 "host" => text.push_str(&normalize_host(self.host)),
                 "http_host" | "best_http_host" => text.push_str(self.host),
@@ -213,6 +213,8 @@ impl Forwarder {
         // `auth.server` is `None` if the host in the configured URL contains a variable, such as `$host`.
         let is_host_from_request = auth.server.is_none();
         let ingress_match = state.find_auth_server(&auth_host, &path, is_host_from_request);
+        // If the server is a Service, ignore Ingress rules. Otherwise any author of an Ingress could replace the
+        // server.
         let ingress_match = ingress_match.filter(|_| !auth.is_service);
         if let Some(rewritten_path) = ingress_match.as_ref().and_then(|found| found.path.as_ref()) {
             path.clone_from(rewritten_path);
@@ -252,7 +254,7 @@ impl Forwarder {
 }
 
 impl State {
-    /// Finds an Ingress rule that leads to the authentication server. Rules without a host are considered only if
+    /// Finds an Ingress rule that leads to the authentication server. Rules that match any host are considered only if
     /// `host` was taken from the client's request (`is_host_from_request`).
     fn find_auth_server(
         &self,
@@ -265,7 +267,7 @@ impl State {
         if is_host_from_request {
             self.table.find(&host, &path)
         } else {
-            self.table.find_with_host_rule(&host, &path)
+            self.table.find_in_rules_with_host(&host, &path)
         }
     }
 }
@@ -298,7 +300,8 @@ fn auth_request<B>(
     parts
 }
 
-/// Builds the response for a client that the authentication server has refused. `name` is the server's name.
+/// Builds the response for a client that the authentication server has refused. `name` is the authentication server's
+/// name for messages.
 fn refusal_response<B>(
     auth: &ExternalAuth,
     original: &OriginalRequest,
@@ -381,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_the_client_chooses_gets_no_direct_route() {
+    fn only_a_url_with_a_fixed_host_gets_its_own_route_to_the_server() {
         let fixed_host = auth("https://auth.example.com:9091/api?x=1", None).unwrap();
         assert_eq!(
             fixed_host.server.unwrap().name,

@@ -15,8 +15,8 @@ use std::net::IpAddr;
 
 /// A pod's `/etc/resolv.conf` for `dnsPolicy: ClusterFirst`, as the kubelet writes it.
 ///
-/// The host's own search domains are left out. They can produce empty answers, and musl stops searching at the first
-/// empty answer (k3s#6561).
+/// The host's own search domains are left out. They can produce empty answers, and the C library musl stops searching
+/// at the first empty answer (k3s#6561).
 pub fn resolv_conf(server: IpAddr, namespace: &str, zone: &str) -> String {
     let search = format!("{namespace}.svc.{zone} svc.{zone} {zone}");
     format!("nameserver {server}\nsearch {search}\noptions ndots:5\n")

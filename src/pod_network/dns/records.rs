@@ -84,16 +84,16 @@ pub struct DnsEndpoint {
 }
 
 impl DnsEndpoint {
-    /// The label that names this endpoint below its Service's name.
+    /// The first label of this endpoint's DNS name, e.g. `db-0` in `db-0.db.default.svc`.
     fn host(&self) -> String {
-        let by_address = || self.address.to_string().replace(['.', ':'], "-");
-        self.hostname.clone().unwrap_or_else(by_address)
+        let dashed_address = || self.address.to_string().replace(['.', ':'], "-");
+        self.hostname.clone().unwrap_or_else(dashed_address)
     }
 }
 
 /// All DNS records of a cluster.
 ///
-/// Invariant: `reverse` has exactly the addresses of `services`.
+/// Invariant: `reverse` contains exactly the addresses that occur in `services`.
 #[derive(Clone, Debug)]
 pub struct DnsRecords {
     zone: Name,
@@ -122,7 +122,7 @@ enum Lookup {
     Outside,
     /// There is no such name.
     NoSuchName,
-    /// Its records, of any type.
+    /// The name's records, of all types.
     Records(Vec<RData>),
 }
 
@@ -272,17 +272,17 @@ impl DnsRecords {
                 TXT::try_new([SCHEMA_VERSION.as_bytes()].into_iter()).ok()?,
             )]),
             ["svc" | "pod"] => Some(Vec::new()),
-            [address, _, "pod"] => {
+            [address, _namespace, "pod"] => {
                 let parse_with = |separator| address.replace('-', separator).parse().ok();
                 Some(vec![address_record(
                     parse_with(".").or_else(|| parse_with(":"))?,
                 )])
             }
             [namespace, "svc"] => {
-                // A namespace's name exists only if the namespace has a Service.
+                // The name `NAMESPACE.svc` exists only if the namespace has a Service.
                 let lower_bound = ServiceName::new(namespace, "");
-                let (next, _) = self.services.range(lower_bound..).next()?;
-                (next.namespace == *namespace).then(Vec::new)
+                let (first_service, _) = self.services.range(lower_bound..).next()?;
+                (first_service.namespace == *namespace).then(Vec::new)
             }
             [leading_labels @ .., service, namespace, "svc"] => {
                 let name = ServiceName::new(namespace, service);
@@ -326,7 +326,8 @@ impl DnsRecords {
         (!data.is_empty()).then_some(data)
     }
 
-    /// The `SRV` records of a port. A normal Service has one record. A headless Service has one record for each endpoint.
+    /// The `SRV` records of a port. A Service with a cluster IP has one record. A headless Service has one record for
+    /// each endpoint.
     fn srv_records(
         &self,
         name: &ServiceName,
@@ -383,10 +384,10 @@ impl DnsRecords {
             .ok()
     }
 
-    /// The zone's `SOA` record. Its last number says how long clients may cache the answer that a record does not exist.
+    /// The zone's `SOA` record. Its last field says how long clients may cache a negative answer.
     fn start_of_authority(&self) -> RData {
         const SERIAL: u32 = 1;
-        let [refresh, retry, expire] = [7200, 1800, 86400]; // only secondary servers would use these
+        let [refresh, retry, expire] = [7200, 1800, 86400]; // seconds; only secondary DNS servers use them
         let name = |host| self.full_name(host).unwrap_or_else(|| self.zone.clone());
         RData::SOA(SOA::new(
             name("ns.dns"),
@@ -405,7 +406,8 @@ pub(super) fn reply_to(query: &Message) -> Message {
     let mut reply = Message::response(query.metadata.id, query.metadata.op_code);
     reply.metadata = Metadata::response_from_request(&query.metadata);
     reply.metadata.recursion_available = true;
-    // Copy only the first question. A query with several questions is refused anyway, and they might not all fit.
+    // Copy only the first question. A query with several questions is refused anyway, and all its questions might not
+    // fit into the reply.
     reply.add_queries(query.queries.iter().take(1).cloned());
     if query.edns.is_some() {
         reply.set_edns(Edns::new());

@@ -1,5 +1,5 @@
-//! The DNS server's loop. It answers queries for cluster names directly. Each other query is forwarded by a task, and
-//! the number of tasks is limited.
+//! The DNS server's loop. It answers queries for cluster names directly. For any other query it starts a task that
+//! forwards the query upstream, to the host's name servers. The number of tasks is limited.
 
 #![expect(
     clippy::disallowed_types,
@@ -23,16 +23,18 @@ use super::upstream::{HEADER_BYTES, Transport, Upstream, read_message, write_mes
 
 /// The maximum size of a query. A name has at most 255 bytes, so real queries are shorter.
 const QUERY_BYTES_MAX: usize = 4096;
-/// Longer answers are truncated, and the client retries over TCP. This size avoids fragmentation (dnsflagday.net/2020).
+/// The maximum size of an answer by UDP. Longer answers are truncated, and the client retries over TCP. This size
+/// avoids fragmentation (dnsflagday.net/2020).
 const UDP_ANSWER_BYTES_MAX: usize = 1232;
-/// The maximum number of forwarded queries and TCP connections at once. Each is a task, and takes one or two file
-/// descriptors.
+/// The maximum number of forwarded queries and TCP connections at once. Each of them is a task that takes one or two
+/// file descriptors.
 const TASKS_MAX: usize = 256;
 /// The maximum number of tasks for one pod, so that other pods are still served.
 const TASKS_PER_CLIENT_MAX: usize = 64;
 /// Each pod may have this many tasks even when [`TASKS_MAX`] is reached. Otherwise four busy pods could block all others.
 const TASKS_PER_CLIENT_MIN: usize = 4;
-/// The absolute limit, including the tasks that [`TASKS_PER_CLIENT_MIN`] allows. It is enough for a node with 256 pods.
+/// The absolute maximum number of tasks, including the extra tasks that [`TASKS_PER_CLIENT_MIN`] allows. It is enough
+/// for a node with 256 pods.
 const TASKS_HARD_MAX: usize = TASKS_MAX + 256 * TASKS_PER_CLIENT_MIN;
 /// The idle timeout of a TCP connection.
 const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,7 +85,7 @@ struct Resolver {
 impl DnsServer {
     /// Listens by UDP and TCP, usually at port 53 of [`PodNetwork::gateway`](crate::PodNetwork::gateway).
     ///
-    /// `records` may be changed at any time. The lock is held for microseconds.
+    /// `records` may be changed at any time. The server holds the lock only for microseconds.
     pub async fn bind(
         address: SocketAddr,
         records: Arc<RwLock<DnsRecords>>,
@@ -141,6 +143,7 @@ struct PendingQuery {
 }
 
 impl Resolver {
+    /// Sends the answer, or starts a task that forwards the query. Sends SERVFAIL if a task limit is reached.
     async fn answer_by_udp(self: Arc<Self>, bytes: &[u8], client: SocketAddr, tasks: &mut Tasks) {
         let answer = match self.answer(bytes, Transport::Udp) {
             None => return,
@@ -263,8 +266,8 @@ fn server_failure(query: &Message, transport: Transport) -> Vec<u8> {
     encode_reply(reply, query, transport)
 }
 
-/// Encodes a message. Encoding can fail, because the message has data from pods and outside servers. The result is then
-/// a SERVFAIL reply.
+/// Encodes a message, or returns a SERVFAIL reply if that fails. Encoding can fail because the message contains
+/// untrusted data from pods and outside servers.
 fn encode(message: &Message) -> Vec<u8> {
     message.to_vec().unwrap_or_else(|_| {
         let error_reply =
@@ -346,11 +349,13 @@ mod tests {
     #[tokio::test]
     async fn a_pod_gets_a_few_tasks_even_if_other_pods_use_up_the_limit() {
         let mut tasks = Tasks::default();
+        // Tries to start 100 tasks for one pod, and returns how many were started.
         let mut start_tasks = |last_octet: u8| {
             let client = IpAddr::from([10, 42, 1, last_octet]);
             let started = (0..100).filter(|_| tasks.start(client, std::future::pending()));
             started.count()
         };
+        // The first four pods together reach `TASKS_MAX`. The fifth pod still gets `TASKS_PER_CLIENT_MIN`.
         assert_eq!([2, 3, 4, 5, 6].map(&mut start_tasks), [64, 64, 64, 64, 4]);
     }
 

@@ -26,8 +26,8 @@ const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The name servers that resolve names outside the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Upstream {
-    /// The servers in a file like `/etc/resolv.conf`. The file is read again for each query, which takes about 10 µs. So a
-    /// change of the host's name servers takes effect at once.
+    /// The servers in a file like `/etc/resolv.conf`. The file is read again for each query, so a change of the host's
+    /// name servers takes effect at once. Reading takes about 10 µs.
     ResolvConf(PathBuf),
     /// A fixed list, tried in order.
     Servers(Vec<SocketAddr>),
@@ -44,7 +44,7 @@ pub enum Transport {
 }
 
 impl Upstream {
-    /// The servers to ask, in order. `own_address` is this DNS server's address. It is left out, to avoid a forwarding loop.
+    /// The servers to ask, in order. This DNS server's `own_address` is left out, to avoid a forwarding loop.
     fn servers(&self, own_address: IpAddr) -> Vec<SocketAddr> {
         let mut servers = match self {
             Self::Servers(servers) => servers.clone(),
@@ -61,7 +61,8 @@ impl Upstream {
         servers
     }
 
-    /// Tries the servers in order. If none succeeds, returns a server's error response, or `None` if none responded.
+    /// Tries the servers in order. If all servers fail, returns the last error response. Returns `None` if no server
+    /// responded.
     pub async fn ask(
         &self,
         own_address: IpAddr,

@@ -32,7 +32,7 @@ impl Attributes {
         self.bytes(kind, &[value.as_bytes(), &[0]].concat())
     }
 
-    /// Adds a number in the machine's byte order, which messages about links, addresses and routes use.
+    /// Adds a number in the machine's byte order. Messages about links, addresses and routes use this order.
     pub fn number(self, kind: u16, value: u32) -> Self {
         self.bytes(kind, &value.to_ne_bytes())
     }
@@ -47,7 +47,7 @@ impl Attributes {
         self.nested_bytes(kind, &inner.0)
     }
 
-    /// Adds attributes that the kernel sent, as one value.
+    /// Like [`nested`](Self::nested), for attributes that are already encoded.
     pub fn nested_bytes(self, kind: u16, inner: &[u8]) -> Self {
         self.bytes(kind | NESTED, inner)
     }
@@ -63,30 +63,30 @@ impl Attributes {
 pub struct ReceivedAttributes<'a>(&'a [u8]);
 
 impl<'a> ReceivedAttributes<'a> {
-    /// The first value of a kind.
+    /// The value of the first attribute of this kind.
     pub fn get(self, kind: u16) -> Option<&'a [u8]> {
         self.iter()
             .find(|(found, _)| *found == kind)
             .map(|(_, value)| value)
     }
 
-    /// The attributes nested in the first value of a kind. The list is empty if there is no such value.
+    /// The attributes nested in the first attribute of this kind. The list is empty if there is no such attribute.
     pub fn inner(self, kind: u16) -> ReceivedAttributes<'a> {
         ReceivedAttributes(self.get(kind).unwrap_or_default())
     }
 
-    /// The first value of a kind as text.
+    /// Like [`get`](Self::get), but decodes the value as text.
     pub fn text(self, kind: u16) -> Option<&'a str> {
         let value = self.get(kind)?;
         std::str::from_utf8(value.strip_suffix(&[0]).unwrap_or(value)).ok()
     }
 
-    /// The first value of a kind as a number in the machine's byte order.
+    /// Like [`get`](Self::get), but decodes the value as a number in the machine's byte order.
     pub fn number(self, kind: u16) -> Option<u32> {
         Some(u32::from_ne_bytes(self.get(kind)?.try_into().ok()?))
     }
 
-    /// The first value of a kind as a number in the network's byte order.
+    /// Like [`get`](Self::get), but decodes the value as a number in network byte order.
     pub fn big_endian(self, kind: u16) -> Option<u32> {
         self.number(kind).map(u32::from_be)
     }

@@ -1,9 +1,9 @@
 //! The expressions of nftables rules. An expression is one instruction, as `nft --debug=netlink` prints it. Each
-//! function builds one or a few of them.
+//! function in this file builds one or a few expressions.
 //!
 //! Instructions work on 16 registers, numbered 0 to 15, of four bytes each. Consecutive fields of a key use consecutive
-//! registers. An IPv6 address takes four registers. A parameter `scratch` is a register that the expressions may
-//! overwrite.
+//! registers. An IPv6 address takes four registers. A parameter named `to` is the register that receives the result. A
+//! parameter named `scratch` is a register that the expressions may overwrite.
 //!
 //! In a call such as `.big_endian(1, …)`, the first number is the attribute's kind. Each expression has its own kinds, which
 //! linux/netfilter/nf_tables.h lists as `NFTA_PAYLOAD_…`, `NFTA_CMP_…` and so on.
@@ -120,7 +120,8 @@ pub fn port_key(address_family: Option<IpFamily>, to: Register) -> (Vec<Expressi
     (key, Register(protocol.0 + 2))
 }
 
-/// Compares an address's prefix with a range, using [`equal`] or [`differs`].
+/// Matches if the packet's `address` is inside `range` (with the `operator` [`equal`]) or outside it (with
+/// [`differs`]).
 pub fn compare_range(
     address: Part,
     operator: fn(Register, &[u8]) -> Expression,
@@ -221,7 +222,7 @@ pub fn random(modulus: u32, to: Register) -> Expression {
 
 /// Hashes the address in `from` to a number less than `modulus`. The result is the same on every node.
 pub fn hash(family: IpFamily, from: Register, modulus: u32, to: Register) -> Expression {
-    const SEED: u32 = 0x6b61; // arbitrary, but fixed: the kernel would choose a new seed at each load
+    const SEED: u32 = 0x6b61; // arbitrary; without a seed, the kernel picks a new one each time the rule is loaded
     let data = Attributes::new()
         .big_endian(1, from.number())
         .big_endian(2, to.number())
@@ -320,6 +321,7 @@ pub fn keep_source(family: IpFamily, scratch: Register) -> [Expression; 2] {
 pub fn clamp_mss(family: IpFamily, mtu: u32, scratch: Register) -> [Expression; 2] {
     const TCP_OPTION: u32 = 1;
     const MSS: u8 = 2;
+    // The IP header and the TCP header together.
     let header_bytes = match family {
         IpFamily::V4 => 40,
         IpFamily::V6 => 60,
@@ -328,7 +330,7 @@ pub fn clamp_mss(family: IpFamily, mtu: u32, scratch: Register) -> [Expression; 
     let load = Attributes::new()
         .big_endian(1, scratch.number())
         .nested(2, &size);
-    // The option's value has two bytes, after its kind and its length.
+    // Attribute 3 is the offset of the value within the TCP option, and attribute 4 is the value's length.
     let option = Attributes::new()
         .bytes(2, &[MSS])
         .big_endian(3, 2)
@@ -351,14 +353,14 @@ pub fn masquerade() -> Expression {
     Expression::new("masq", &Attributes::new().big_endian(1, FULLY_RANDOM))
 }
 
-/// Matches if the destination is a local address from which the packet can be forwarded to a pod. That excludes `::1`,
-/// because IPv6 has nothing like `route_localnet`.
+/// Matches if the destination is a local address from which the packet can be forwarded to a pod. `::1` does not match,
+/// because Linux can forward packets from loopback only in IPv4 (with the setting `route_localnet`).
 pub fn destination_is_local(family: IpFamily, scratch: Register) -> Vec<Expression> {
-    const TYPE: u32 = 3;
+    const ADDRESS_TYPE: u32 = 3;
     const OF_DESTINATION: u32 = 2;
     const LOCAL: u32 = 2;
     let mut rule = vec![
-        fib(TYPE, OF_DESTINATION, scratch),
+        fib(ADDRESS_TYPE, OF_DESTINATION, scratch),
         equal(scratch, &LOCAL.to_ne_bytes()),
     ];
     if family == IpFamily::V6 {
@@ -393,7 +395,7 @@ fn fib(result: u32, flags: u32, to: Register) -> Expression {
 }
 
 /// Matches if the state of the packet's connection is neither ESTABLISHED nor RELATED.
-pub fn is_new(scratch: Register) -> [Expression; 3] {
+pub fn is_new_connection(scratch: Register) -> [Expression; 3] {
     const STATE: u32 = 0;
     const ESTABLISHED_OR_RELATED: u32 = 2 | 4;
     let data = Attributes::new()

@@ -1,8 +1,8 @@
 //! A netlink client, which configures the kernel's networking without the programs `ip`, `nft` or `conntrack`.
 //!
-//! One small encoder serves routes, nftables and connection tracking. Existing crates did not fit: `rtnetlink` is
-//! asynchronous and adds fifteen crates, and `netlink-packet-netfilter` 0.4 lacks the nftables expressions `nat`,
-//! `masq`, `fib` and `numgen`. Subscribing to kernel events is not supported.
+//! The same small encoder is used for routes, nftables and connection tracking. Existing crates did not fit:
+//! `rtnetlink` is asynchronous and adds fifteen crates, and `netlink-packet-netfilter` 0.4 lacks the nftables
+//! expressions `nat`, `masq`, `fib` and `numgen`. Subscribing to kernel events is not supported.
 
 mod attributes;
 pub mod expression;

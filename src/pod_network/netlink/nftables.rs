@@ -18,7 +18,7 @@ const SUBSYSTEM: u16 = 10;
 const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
 
-/// Kinds of messages. The modules after this one list the attributes of chains, rules, sets and elements.
+/// Kinds of messages.
 mod kind {
     pub const NEW_TABLE: u16 = 0;
     pub const GET_TABLE: u16 = 1;
@@ -40,6 +40,7 @@ const TABLE: u16 = 1;
 /// The attribute that names a set, or the chain that a rule belongs to.
 const NAME: u16 = 2;
 
+/// Attributes of chains.
 mod chain {
     pub const NAME: u16 = 3;
     pub const HOOK: u16 = 4;
@@ -49,12 +50,14 @@ mod chain {
     pub const HOOK_PRIORITY: u16 = 2;
 }
 
+/// Attributes of rules.
 mod rule {
     pub const HANDLE: u16 = 3;
     pub const EXPRESSIONS: u16 = 4;
     pub const USERDATA: u16 = 7;
 }
 
+/// Attributes of sets.
 mod set {
     pub const FLAGS: u16 = 3;
     pub const KEY_TYPE: u16 = 4;
@@ -62,9 +65,11 @@ mod set {
     pub const DATA_TYPE: u16 = 6;
     pub const DATA_LENGTH: u16 = 7;
     pub const ID: u16 = 10;
+    /// The bit in [`FLAGS`] that makes a set a map.
     pub const MAP: u32 = 8;
 }
 
+/// Attributes of a set's elements.
 mod element {
     pub const ELEMENTS: u16 = 3;
     pub const KEY: u16 = 1;
@@ -116,8 +121,8 @@ pub enum Field {
     Protocol,
     /// A port.
     Port,
-    /// A number in the machine's byte order. It is declared as `mark`, because `nft` has no other fixed-length type for such
-    /// numbers.
+    /// A number in the machine's byte order. The field is declared with the type `mark`, because `nft` has no other
+    /// fixed-length type for such numbers.
     Mark,
 }
 
@@ -168,8 +173,8 @@ fn attributes_of(response: &[u8]) -> ReceivedAttributes<'_> {
     body_and_attributes(response, 4).1
 }
 
-/// Returns the combined type of `fields`, and their total length in bytes. Each field takes six bits of the combined type,
-/// which hold `nft`'s number for the field's data type.
+/// Returns the combined type of `fields`, and their total length in bytes. `nft` has a number for each data type. The
+/// combined type is the concatenation of these numbers, with six bits for each field.
 fn type_and_length(family: IpFamily, fields: &[Field]) -> (u32, u32) {
     fields.iter().fold((0, 0), |(combined, length), field| {
         let (field_type, bytes) = match (field, family) {
@@ -184,7 +189,8 @@ fn type_and_length(family: IpFamily, fields: &[Field]) -> (u32, u32) {
 }
 
 impl Transaction {
-    /// Starts an empty transaction. Each family has its own table of this name.
+    /// Starts an empty transaction for `table`. Tables of different families are separate, even if they have the same
+    /// name.
     pub fn new(family: IpFamily, table: &str) -> Self {
         Self {
             family,
@@ -320,16 +326,16 @@ impl Transaction {
             .table_attribute()
             .text(NAME, name)
             .big_endian(set::FLAGS, set_flags);
-        let (kind, length) = type_and_length(self.family, key);
+        let (key_type, length) = type_and_length(self.family, key);
         attributes = attributes
-            .big_endian(set::KEY_TYPE, kind)
+            .big_endian(set::KEY_TYPE, key_type)
             .big_endian(set::KEY_LENGTH, length);
         match values {
             ValueType::None => {}
             ValueType::Fields(fields) => {
-                let (kind, length) = type_and_length(self.family, fields);
+                let (data_type, length) = type_and_length(self.family, fields);
                 attributes = attributes
-                    .big_endian(set::DATA_TYPE, kind)
+                    .big_endian(set::DATA_TYPE, data_type)
                     .big_endian(set::DATA_LENGTH, length);
             }
             ValueType::Verdicts => {

@@ -1,4 +1,5 @@
-//! A synchronous netlink socket. The kernel has already queued its responses when a request's `send` returns.
+//! A synchronous netlink socket. The kernel handles a request during the call to `send`, so the responses can be read
+//! as soon as `send` returns.
 
 use std::os::fd::OwnedFd;
 
@@ -33,7 +34,7 @@ const ERROR: u16 = 2;
 const DONE: u16 = 3;
 /// The flag for a dump (a listing of all objects) that was interrupted by a change and may be incomplete.
 const INTERRUPTED: u16 = 0x10;
-/// The maximum number of attempts at a dump that keeps being interrupted. Each takes well under a millisecond.
+/// How often a dump is attempted if it keeps being interrupted. Each attempt takes well under a millisecond.
 const DUMP_ATTEMPTS_MAX: usize = 20;
 /// Large enough for any datagram: the kernel sends at most 32 KiB of a dump at once.
 const RECEIVE_BUFFER_BYTES: usize = 64 * 1024;
@@ -138,7 +139,8 @@ impl Socket {
             SocketFlags::CLOEXEC,
             protocol,
         )?;
-        // Without `CAP_NET_ADMIN`, keep the default buffer size. The first request then fails with a clearer error.
+        // Setting the size needs `CAP_NET_ADMIN`. Ignore `EPERM` here, because the first request will then fail with a
+        // clearer error.
         match sockopt::set_socket_send_buffer_size_force(&socket, SEND_BUFFER_BYTES) {
             Ok(()) | Err(Errno::PERM) => {}
             Err(other) => return Err(other),
@@ -152,7 +154,7 @@ impl Socket {
 
     /// Sends messages as one batch and waits until they are processed. Returns the first error.
     ///
-    /// At least one message must request an acknowledgement, which marks the end of the responses.
+    /// At least one message must request an acknowledgement. The last acknowledgement shows that no response was lost.
     pub fn perform(&mut self, messages: &[Message]) -> Result<(), NetlinkError> {
         let last_ack_index = messages
             .iter()
@@ -219,7 +221,8 @@ impl Socket {
             message.write(self.sequence, &mut bytes);
         }
         if bytes.len() > SEND_BUFFER_BYTES {
-            // Grow the buffer. Otherwise one user with very many Services could make every update of the table fail.
+            // Grow the buffer. Otherwise a user who creates very many Services could make their nftables transaction
+            // too large to send.
             sockopt::set_socket_send_buffer_size_force(&self.socket, bytes.len())?;
         }
         rustix::io::retry_on_intr(|| rustix::net::send(&self.socket, &bytes, SendFlags::empty()))?;
@@ -265,7 +268,8 @@ impl<'a> Iterator for Responses<'a> {
     fn next(&mut self) -> Option<Response<'a>> {
         let header = self.0.get(..HEADER_BYTES)?;
         let four_bytes = |at: usize| [header[at], header[at + 1], header[at + 2], header[at + 3]];
-        // An error response contains a copy of the request, which may be cut off by the buffer. Only its start is needed.
+        // An error response contains a copy of the request, so it may not fit into the receive buffer. That is
+        // harmless, because only the start of the response is needed.
         let length = (u32::from_ne_bytes(four_bytes(0)) as usize).clamp(HEADER_BYTES, self.0.len());
         let response = Response {
             kind: u16::from_ne_bytes([header[4], header[5]]),

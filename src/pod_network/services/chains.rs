@@ -1,4 +1,7 @@
 //! The fixed part of the nftables table for Services: the empty maps, and the chains that read these maps.
+//!
+//! A Service has numbered *slots*, and each slot holds an endpoint. A chain picks one slot for each connection. For a
+//! *sticky* Service (session affinity), a client always gets the same slot.
 
 use super::{ENDPOINTS, NODE_ENDPOINTS, NODE_PORTS, SERVICES, TABLE};
 use crate::address::Range;
@@ -29,7 +32,7 @@ pub enum AddressKind {
     NodePort,
 }
 
-/// The name of the chain that picks one of a Service's slots, e.g. `node-pick-3`. Each slot holds an endpoint.
+/// The name of the chain that picks one of a Service's slots, e.g. `node-pick-3` for a node port with 3 slots.
 pub fn chain_name(slots: usize, sticky: bool, kind: AddressKind) -> String {
     let prefix = match kind {
         AddressKind::ClusterIp => "",
@@ -42,7 +45,7 @@ pub fn chain_name(slots: usize, sticky: bool, kind: AddressKind) -> String {
 
 const R0: Register = Register(0);
 
-/// The whole table, without any Service.
+/// The whole table, without any Service. `range` is the range of the ClusterIPs.
 pub fn base_table(range: Range) -> Transaction {
     use Field::{Address, Mark, Port, Protocol};
     let endpoint = ValueType::Fields(&[Address, Port]);
@@ -52,7 +55,7 @@ pub fn base_table(range: Range) -> Transaction {
         .add_set(ENDPOINTS, &[Address, Protocol, Port, Mark], endpoint)
         .add_set(NODE_PORTS, &[Protocol, Port], ValueType::Verdicts)
         .add_set(NODE_ENDPOINTS, &[Protocol, Port, Mark], endpoint);
-    // Above `ONE_SLOT_EACH_MAX`, the number of slots is always a power of two.
+    // Each possible number of slots needs a chain. Above `ONE_SLOT_EACH_MAX`, only powers of two are possible.
     let large_slot_counts = || {
         std::iter::successors(Some(2 * ONE_SLOT_EACH_MAX), |slots| {
             Some(slots * 2).filter(|slots| *slots <= SLOTS_MAX)
@@ -126,10 +129,10 @@ pub fn is_from_outside() -> [Expression; 3] {
     ]
 }
 
-/// Adds the chains that the kernel calls. The chain `serve` looks up a connection's Service. The chain `refuse` refuses
-/// connections to ClusterIPs that have no endpoints.
-fn add_hooks(table: Transaction, range: Range) -> Transaction {
-    let family = range.family();
+/// Adds the chains that the kernel calls, and two helper chains: `serve` looks up a connection's Service, and `refuse`
+/// refuses connections to ClusterIPs that have no endpoints.
+fn add_hooks(table: Transaction, service_range: Range) -> Transaction {
+    let family = service_range.family();
     let hook = |kind, point, priority| {
         Some(Hook {
             kind,
@@ -157,22 +160,22 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
         &[masquerade()],
     ]
     .concat();
-    let to_range = compare_range(Part::Destination(family), equal, range, R0);
+    let is_to_service_range = compare_range(Part::Destination(family), equal, service_range, R0);
     let refuse_rule = [
-        &to_range[..],
+        &is_to_service_range[..],
         &[verdict(&Verdict::Goto("refuse".to_owned()))],
     ]
     .concat();
     let is_tcp = equal(R0, &[Protocol::Tcp.number()]);
-    let jump: [Expression; 1] = [verdict(&Verdict::Jump("serve".to_owned()))];
+    let jump_to_serve: [Expression; 1] = [verdict(&Verdict::Jump("serve".to_owned()))];
     table
         .add_chain("serve", None)
         .add_rule("serve", &service_rule)
         .add_rule("serve", &node_port_rule)
         .add_chain("prerouting", hook("nat", HookPoint::PreRouting, -100))
-        .add_rule("prerouting", &jump)
+        .add_rule("prerouting", &jump_to_serve)
         .add_chain("output", hook("nat", HookPoint::Output, -100))
-        .add_rule("output", &jump)
+        .add_rule("output", &jump_to_serve)
         .add_chain("postrouting", hook("nat", HookPoint::PostRouting, 100))
         .add_rule("postrouting", &masquerade_rule)
         .add_chain("refuse", None)

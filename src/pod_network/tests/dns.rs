@@ -1,4 +1,4 @@
-//! Tests of the DNS server, through the C library with a pod's `resolv.conf`, and with raw messages.
+//! Tests of the DNS server. Some tests resolve names with the C library inside a pod, and others send raw messages.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 #![allow(
@@ -24,7 +24,8 @@ use crate::{
 
 const ZONE: &str = "cluster.local";
 
-/// A node with one pod. The node's DNS server forwards queries for external names to the `outside` machine.
+/// A node with one pod. The node's DNS server forwards queries for external names to the `outside` machine. Each
+/// `Machine` is a network namespace.
 struct Node {
     machine: Machine,
     outside: Machine,
@@ -98,7 +99,7 @@ fn start_dns_server(
     let (ready_sender, ready_receiver) = std::sync::mpsc::channel();
     let namespace = Namespace::open(&node.path()).unwrap();
     std::thread::spawn(move || {
-        let served = namespace.run_inside(|| {
+        let run_result = namespace.run_inside(|| {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()
@@ -109,7 +110,7 @@ fn start_dns_server(
                 server.run().await;
             });
         });
-        served.unwrap();
+        run_result.unwrap();
     });
     ready_receiver.recv().unwrap();
 }
@@ -175,7 +176,7 @@ fn cluster_ip(address: [u8; 4]) -> DnsService {
 
 #[test]
 fn a_pod_resolves_services_and_external_names_with_the_c_library() {
-    // No server listens at the first address.
+    // The first upstream server does not listen, so the node must try the second.
     let node = Node::new(&["198.51.100.2:5300", "198.51.100.2:53"]);
     serve_upstream(&node.outside, "198.51.100.2:53", [192, 0, 2, 80].into());
     node.set_service("web", cluster_ip([10, 43, 0, 20]));
@@ -245,7 +246,7 @@ fn queries_fail_at_once_if_no_upstream_server_listens() {
 /// Helm charts configure `kube-dns` at 10.43.0.10 as nginx's resolver. On each node, that address must lead to the
 /// node's own DNS server.
 #[test]
-fn the_service_kube_dns_leads_to_the_nodes_own_server() {
+fn the_kube_dns_service_reaches_the_dns_server_of_the_same_node() {
     let node = Node::new(&[]);
     node.set_service("web", cluster_ip([10, 43, 0, 20]));
     let gateway = node.network.gateway();
@@ -301,7 +302,7 @@ fn changes_of_the_hosts_resolver_are_followed() {
     assert_eq!(
         response_code(),
         ResponseCode::ServFail,
-        "the query should fail, because no server listens at the local port 53"
+        "an empty file stands for a name server on localhost, and no such server listens"
     );
     std::fs::write(&path, "nameserver 198.51.100.2\n").unwrap();
     assert_eq!(response_code(), ResponseCode::NoError);

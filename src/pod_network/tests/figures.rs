@@ -16,11 +16,12 @@ use super::lab::Machine;
 use super::overlay::Node;
 use crate::{Backends, Binding, HostPort, Protocol, Services};
 
-const PODS: usize = 100;
-const SERVICES: u32 = 10_000;
-const CHANGES: usize = 1_000;
-const CONNECTIONS: usize = 2_000;
+const POD_COUNT: usize = 100;
+const SERVICE_COUNT: u32 = 10_000;
+const CHANGE_COUNT: usize = 1_000;
+const CONNECTION_COUNT: usize = 2_000;
 
+/// Runs `work` once, and prints its duration divided by `count`, the number of operations in `work`.
 fn print_mean_time(label: &str, count: usize, work: impl FnOnce()) {
     let started_at = Instant::now();
     work();
@@ -34,9 +35,9 @@ fn median_latency(client: &Machine, server: &str) -> Duration {
         client.ask(server).unwrap();
         started_at.elapsed()
     };
-    let mut times: Vec<_> = (0..CONNECTIONS).map(|_| connect()).collect();
+    let mut times: Vec<_> = (0..CONNECTION_COUNT).map(|_| connect()).collect();
     times.sort();
-    times[CONNECTIONS / 2]
+    times[CONNECTION_COUNT / 2]
 }
 
 /// Measures how many gigabytes per second a server can send to a client.
@@ -78,7 +79,7 @@ fn figures_of_throughput() {
     let (local_pod, remote_pod) = (Machine::new(), &remote_node.pod);
     local_node
         .network
-        .attach(&local_pod.path(), "near", None)
+        .attach(&local_pod.path(), "local", None)
         .unwrap();
     let service = BTreeMap::from([(
         service_binding(7),
@@ -134,14 +135,14 @@ fn backends(last_octets: &[u8]) -> Backends {
 }
 
 fn measure_services(services: &mut Services, client: &Machine) {
-    let all: BTreeMap<_, _> = (0..SERVICES)
+    let all_services: BTreeMap<_, _> = (0..SERVICE_COUNT)
         .map(|number| (service_binding(number), backends(&[2, 3])))
         .collect();
     print_mean_time("load 10,000 Services of two endpoints", 1, || {
-        services.replace(&all).unwrap();
+        services.replace(&all_services).unwrap();
     });
-    print_mean_time("change an endpoint of one of them", CHANGES, || {
-        for change in 0..CHANGES {
+    print_mean_time("change an endpoint of one of them", CHANGE_COUNT, || {
+        for change in 0..CHANGE_COUNT {
             let new_backends = backends(&[2, 3 + (change % 2) as u8]);
             services
                 .update(&BTreeMap::from([(service_binding(7), new_backends)]))
@@ -167,15 +168,15 @@ fn measure_services(services: &mut Services, client: &Machine) {
 fn figures() {
     let (node, _outside) = Machine::node_and_outside();
     let network = node.open_network("10.42.1.0/24", "a");
-    let pods: Vec<_> = (0..PODS).map(|_| Machine::new()).collect();
+    let pods: Vec<_> = (0..POD_COUNT).map(|_| Machine::new()).collect();
     let name = |pod: usize| format!("pod-{pod}");
-    print_mean_time("attach a pod", PODS, || {
+    print_mean_time("attach a pod", POD_COUNT, || {
         for (pod, machine) in pods.iter().enumerate() {
             network.attach(&machine.path(), &name(pod), None).unwrap();
         }
     });
-    print_mean_time("publish a host port", PODS, || {
-        for pod in 0..PODS {
+    print_mean_time("publish a host port", POD_COUNT, || {
+        for pod in 0..POD_COUNT {
             let host = Binding {
                 address: None,
                 protocol: Protocol::Tcp,
@@ -192,7 +193,7 @@ fn figures() {
     print_mean_time("detach a pod", 1, || network.detach(&name(0)).unwrap());
     print_mean_time("detach all others, a thread each", 1, || {
         std::thread::scope(|scope| {
-            for pod in 1..PODS {
+            for pod in 1..POD_COUNT {
                 let network = &network;
                 scope.spawn(move || network.detach(&name(pod)).unwrap());
             }

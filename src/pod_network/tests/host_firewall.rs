@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use super::lab::Machine;
 use crate::{Backends, Binding, HostFirewall, Protocol, Services};
 
-/// One pair of commands for ufw and one for firewalld. The first command adds a short version of that firewall's rules,
-/// and the second command removes the rules.
+/// One pair of commands for ufw and one for firewalld. The first command adds rules that imitate that firewall, and the
+/// second command removes the rules.
 const FIREWALLS: [[&str; 2]; 2] = [
     ["iptables-nft -P INPUT DROP", "iptables-nft -P INPUT ACCEPT"],
     [
@@ -20,12 +20,14 @@ const FIREWALLS: [[&str; 2]; 2] = [
 const OUTSIDE_ADDRESS: [u8; 4] = [198, 51, 100, 2];
 
 fn open_detector(node: &Machine) -> HostFirewall {
-    let pods = "10.42.0.0/16".parse().unwrap();
-    node.run(|| HostFirewall::open(pods, [7443, 7444])).unwrap()
+    let pod_ranges = "10.42.0.0/16".parse().unwrap();
+    let tunnel_ports = [7443, 7444];
+    node.run(|| HostFirewall::open(pod_ranges, tunnel_ports))
+        .unwrap()
 }
 
-/// Sends two packets, because one missing packet is not reported. There is no need to wait, because the kernel handles
-/// a packet on a veth before `send` returns.
+/// Sends two packets, because the detector ignores a single dropped packet. The caller need not wait for delivery,
+/// because the kernel handles a packet on a veth before `send` returns.
 fn send_twice(from: &Machine, to: &str) {
     for _ in 0..2 {
         from.udp_to(to).send(b"?").unwrap();
@@ -38,11 +40,11 @@ fn dropped_dns_queries_are_reported_until_they_pass_again() {
         let (node, _outside) = Machine::node_and_outside();
         let (network, pod) = (node.open_network("10.42.1.0/24", "a"), Machine::new());
         network.attach(&pod.path(), "pod", None).unwrap();
-        let mut firewall = open_detector(&node);
+        let mut detector = open_detector(&node);
         let mut problem = || {
-            firewall.problem(&BTreeSet::new()).unwrap();
+            detector.problem(&BTreeSet::new()).unwrap();
             send_twice(&pod, "10.42.1.1:53");
-            firewall.problem(&BTreeSet::new()).unwrap()
+            detector.problem(&BTreeSet::new()).unwrap()
         };
         assert_eq!(problem(), None);
         node.sh(enable_command);
@@ -59,23 +61,23 @@ fn dropped_dns_queries_are_reported_until_they_pass_again() {
 #[test]
 fn a_blocked_tunnel_port_is_reported_only_if_a_node_sends_to_it() {
     let (node, outside) = Machine::node_and_outside();
-    let mut firewall = open_detector(&node);
+    let mut detector = open_detector(&node);
     let [enable_ufw, _] = FIREWALLS[0];
     node.sh(enable_ufw);
     let nodes = BTreeSet::from([IpAddr::from(OUTSIDE_ADDRESS)]);
     send_twice(&outside, "198.51.100.1:7444");
     assert_eq!(
-        firewall.problem(&nodes).unwrap(),
+        detector.problem(&nodes).unwrap(),
         None,
         "nothing should be reported, because the sender was not a known node yet"
     );
     send_twice(&outside, "198.51.100.1:7444");
-    let message = firewall.problem(&nodes).unwrap().unwrap();
+    let message = detector.problem(&nodes).unwrap().unwrap();
     assert!(message.contains("`ufw allow 7444/udp`"), "{message}");
 }
 
 #[test]
-fn dropped_connections_to_plain_routes_are_reported_with_a_fix() {
+fn dropped_node_port_packets_for_a_remote_pod_are_reported_with_a_fix() {
     let (node, outside) = Machine::node_and_outside();
     let network = node.open_network("10.42.1.0/24", "a");
     let range = "10.43.0.0/16".parse().unwrap();
@@ -94,10 +96,10 @@ fn dropped_connections_to_plain_routes_are_reported_with_a_fix() {
     services
         .replace(&BTreeMap::from([(port, remote_backends)]))
         .unwrap();
-    let mut firewall = open_detector(&node);
+    let mut detector = open_detector(&node);
     let mut problem = || {
         send_twice(&outside, "198.51.100.1:30000");
-        firewall.problem(&BTreeSet::new()).unwrap()
+        detector.problem(&BTreeSet::new()).unwrap()
     };
     node.sh("iptables-nft -P FORWARD DROP");
     let message = problem().unwrap();

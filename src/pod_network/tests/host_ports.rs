@@ -1,4 +1,7 @@
 //! Tests of host ports: which clients can reach them, and conflicts with other users of a port.
+//!
+//! Each `Machine` is a network namespace. Its test servers answer `NAME saw CLIENT_ADDRESS`, and `ask` returns that
+//! answer.
 
 #![allow(
     clippy::unwrap_used,
@@ -12,6 +15,7 @@ use std::net::{IpAddr, TcpListener};
 use super::lab::{Machine, ask_udp};
 use crate::{Binding, HostPort, Protocol, PublishError};
 
+/// A TCP port at all addresses of the host, which is forwarded to `pod_port`.
 fn tcp(port: u16, pod_port: u16) -> HostPort {
     HostPort {
         host: Binding {
@@ -88,7 +92,7 @@ fn a_host_port_is_reached_from_everywhere() {
 }
 
 #[test]
-fn a_port_may_belong_to_one_address_of_the_host() {
+fn a_host_port_can_be_limited_to_one_address_of_the_host() {
     let (node, outside) = Machine::node_and_outside();
     node.sh("ip addr add 198.51.100.7/24 dev eth0");
     let network = node.open_network("10.42.1.0/24", "a");
@@ -165,8 +169,8 @@ fn pods_can_share_a_host_port_if_address_or_protocol_differ() {
         network.publish(name, &[port]).unwrap();
         pod
     });
-    let by_udp = ask_udp(&outside.udp_to("198.51.100.1:80")).unwrap();
-    assert!(by_udp.starts_with("udp saw"), "{by_udp}");
+    let udp_answer = ask_udp(&outside.udp_to("198.51.100.1:80")).unwrap();
+    assert!(udp_answer.starts_with("udp saw"), "{udp_answer}");
     for (client, address, name) in [
         (&node, "127.0.0.1:80", "loopback"),
         (&node, "198.51.100.1:80", "tcp"),
@@ -267,8 +271,8 @@ fn a_pod_cannot_reach_the_clouds_metadata_service_except_for_dns() {
     outside.serve("0.0.0.0:80", "identity");
     outside.serve("0.0.0.0:32526", "settings");
     outside.serve("0.0.0.0:53", "dns");
-    let identity_answer = "identity saw 198.51.100.1";
-    assert_eq!(node.ask("169.254.169.254:80").unwrap(), identity_answer);
+    let metadata_answer = "identity saw 198.51.100.1";
+    assert_eq!(node.ask("169.254.169.254:80").unwrap(), metadata_answer);
     assert!(pod.times_out("169.254.169.254:80"));
     assert!(pod.times_out("169.254.169.254:32526"));
     let dns_answer = pod.ask("169.254.169.254:53").unwrap();
@@ -276,7 +280,7 @@ fn a_pod_cannot_reach_the_clouds_metadata_service_except_for_dns() {
     node.sh("nft flush chain ip kagero-a forward");
     let unfiltered_answer = pod.ask("169.254.169.254:80").unwrap();
     assert_eq!(
-        unfiltered_answer, identity_answer,
+        unfiltered_answer, metadata_answer,
         "no rule should block the pod now"
     );
 }
@@ -303,7 +307,7 @@ fn udp_clients_of_a_dead_pod_do_not_reach_a_new_pod_with_the_same_address() {
 
 /// Between `fork` and `exec`, a child process holds copies of all sockets. These copies must not keep a port reserved.
 #[test]
-fn ports_are_free_at_once_while_programs_are_started() {
+fn a_released_port_is_free_at_once_even_while_child_processes_start() {
     let (node, _outside) = Machine::node_and_outside();
     let network = node.open_network("10.42.1.0/24", "a");
     network.attach(&Machine::new().path(), "pod", None).unwrap();

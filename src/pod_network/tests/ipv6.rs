@@ -1,4 +1,7 @@
 //! Tests of IPv6-only and dual-stack pods.
+//!
+//! Each `Machine` is a network namespace. Its test servers answer `NAME saw CLIENT_ADDRESS`, and `ask` returns that
+//! answer. The names of Kagero's network devices begin with `kg`.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -33,7 +36,7 @@ fn dual_stack_machines() -> (Machine, Machine) {
     (node, outside)
 }
 
-/// A new pod that answers at port 80, by TCP and UDP and in both families.
+/// A new pod that answers at port 80, by TCP and UDP, over IPv4 and IPv6.
 fn attach_pod(network: &PodNetwork, name: &'static str) -> Machine {
     let pod = Machine::new();
     network.attach(&pod.path(), name, None).unwrap();
@@ -144,7 +147,7 @@ fn a_pod_without_an_ipv6_address_cannot_give_itself_one() {
     node.udp_from("[::]:0", "[2001:db8::2]:53")
         .send(b"?")
         .unwrap();
-    listener.recv(&mut [0]).unwrap(); // now the node knows its neighbour, and no packet has to wait
+    listener.recv(&mut [0]).unwrap(); // neighbour discovery is now done, so it cannot reorder packets
     pod.udp_from("[::]:0", "[2001:db8::2]:53")
         .send(b"?")
         .unwrap();
@@ -186,7 +189,7 @@ fn router_advertisements_still_work_after_forwarding_is_enabled() {
 }
 
 #[test]
-fn ipv6_is_refused_if_the_machine_cannot_carry_it() {
+fn opening_an_ipv6_network_fails_if_the_machine_is_unsuitable() {
     let (node, _outside) = dual_stack_machines();
     let open_error = || {
         let opened = node.run(|| PodNetwork::open(DUAL_STACK.parse().unwrap(), "a", IpFamily::V6));
@@ -273,15 +276,15 @@ fn services_follow_their_endpoints() {
             .unwrap();
     };
     let (client, web) = (&pods[0], "[fd43::20]:80");
-    let distinct_answers = || {
+    let distinct_answer_count = || {
         let received = (0..40).map(|_| client.ask(web).unwrap());
         received.collect::<BTreeSet<_>>().len()
     };
     let (sticky, not_sticky) = (true, false);
     set_endpoints(&[2, 3, 4], not_sticky);
-    assert_eq!(distinct_answers(), 3);
+    assert_eq!(distinct_answer_count(), 3);
     set_endpoints(&[2, 3, 4], sticky);
-    assert_eq!(distinct_answers(), 1);
+    assert_eq!(distinct_answer_count(), 1);
     set_endpoints(&[3], not_sticky);
     assert_eq!(node.ask(web).unwrap(), "3 saw fd42:0:0:1::1");
     assert_eq!(
@@ -289,14 +292,14 @@ fn services_follow_their_endpoints() {
         "3 saw 2001:db8::2"
     );
     assert!(is_refused(&node, "[::1]:30080"));
-    let flow = client.udp_from("[::]:0", web);
-    assert_eq!(ask_udp(&flow).unwrap(), "3 saw fd42:0:0:1::2");
+    let udp_socket = client.udp_from("[::]:0", web);
+    assert_eq!(ask_udp(&udp_socket).unwrap(), "3 saw fd42:0:0:1::2");
     set_endpoints(&[4], not_sticky);
-    assert_eq!(ask_udp(&flow).unwrap(), "4 saw fd42:0:0:1::2");
+    assert_eq!(ask_udp(&udp_socket).unwrap(), "4 saw fd42:0:0:1::2");
     set_endpoints(&[], not_sticky);
     assert!(is_refused(client, web) && is_refused(&node, web));
     assert_eq!(
-        ask_udp(&flow).unwrap_err().kind(),
+        ask_udp(&udp_socket).unwrap_err().kind(),
         ErrorKind::ConnectionRefused
     );
 }
@@ -308,24 +311,27 @@ fn a_policy_is_enforced_in_both_families() {
     let [_server, allowed_client, blocked_client] =
         ["2", "3", "4"].map(|name| attach_pod(&network, name));
     let addresses = |last| network.addresses([10, 42, 1, last].into());
+    // Lets only `peers` connect to pod 2.
     let allow = |peers| {
-        let unrestricted = (3..=4)
+        let client_policies = (3..=4)
             .flat_map(addresses)
             .map(|pod| (pod, PodPolicy::default()));
-        let allowed = AllowRule {
+        let rule = AllowRule {
             peers,
             ports: BTreeSet::new(),
         };
-        let limited = PodPolicy {
-            ingress: Some([allowed].into()),
+        let server_policy = PodPolicy {
+            ingress: Some([rule].into()),
             egress: None,
         };
-        let limited = addresses(2).into_iter().map(|pod| (pod, limited.clone()));
-        let all: BTreeMap<_, _> = unrestricted.chain(limited).collect();
+        let server_policies = addresses(2)
+            .into_iter()
+            .map(|pod| (pod, server_policy.clone()));
+        let policies: BTreeMap<_, _> = client_policies.chain(server_policies).collect();
         for family in network.ranges().families() {
             node.run(|| Policies::open(family))
                 .unwrap()
-                .replace(all.clone())
+                .replace(policies.clone())
                 .unwrap();
         }
     };
@@ -342,7 +348,8 @@ fn a_policy_is_enforced_in_both_families() {
     assert!(allowed_client.times_out(ipv4) && blocked_client.times_out(ipv6));
 }
 
-/// Sets up machine number 1 or 2: its network, an overlay to the other machine, and a dual-stack pod.
+/// Sets up machine number 1 or 2: its network, an overlay (tunnel) to the other machine, and a dual-stack pod.
+/// `underlay` is the IP family of the tunnel's outer packets.
 fn join_overlay(
     machine: &Machine,
     node_number: u8,
@@ -388,11 +395,11 @@ fn the_overlay_carries_ipv4_and_ipv6_over_ipv4_or_ipv6() {
     for (underlay, mtu) in [(IpFamily::V4, 1464), (IpFamily::V6, 1444)] {
         let (one, two) = dual_stack_machines();
         let (network, mut overlay, client) = join_overlay(&one, 1, underlay);
-        let (other, _, server) = join_overlay(&two, 2, underlay);
+        let (server_network, _, server) = join_overlay(&two, 2, underlay);
         assert_eq!(network.mtu(), mtu);
         let text = "x".repeat(1_000_000).leak();
         server.serve("[::]:81", text);
-        for address in other.addresses(ip("10.42.2.2")) {
+        for address in server_network.addresses(ip("10.42.2.2")) {
             let answer = client.ask(&SocketAddr::new(address, 81).to_string());
             assert!(
                 answer.unwrap().len() > text.len(),
@@ -418,14 +425,15 @@ fn the_overlay_carries_ipv4_and_ipv6_over_ipv4_or_ipv6() {
         one.sh("ip addr del fd42:0:0:1::1/128 dev lo");
         assert!(network.repair().unwrap());
         overlay.repair().unwrap();
-        // Opening the Services again restores their route, which has the deleted address as its source.
+        // The route to the Services had the deleted address as its source. Opening the Services again restores the
+        // route.
         open_services(&one);
         assert_eq!(routes(), before);
     }
 }
 
-/// The overlay's device listens in both families and at all addresses of the machine, so rules must drop packets from
-/// and to unknown addresses.
+/// The overlay's device listens at all IPv4 and IPv6 addresses of the machine. So firewall rules must drop a tunnel
+/// packet if its source or its destination is not a node's known address.
 #[test]
 fn the_overlay_accepts_packets_only_between_the_known_addresses_of_nodes() {
     for (underlay, sender, destination) in [
@@ -439,7 +447,7 @@ fn the_overlay_accepts_packets_only_between_the_known_addresses_of_nodes() {
         let (_, _, server) = join_overlay(&two, 2, underlay);
         let listener = server.listen_udp("0.0.0.0:99");
         two.serve("[::]:7443", "node");
-        one.ask(destination).unwrap(); // now the machine knows its neighbour, and no packet has to wait
+        one.ask(destination).unwrap(); // completes neighbour discovery, which could otherwise reorder packets
         one.udp_from(sender, destination)
             .send(&super::overlay::forged_packet())
             .unwrap();

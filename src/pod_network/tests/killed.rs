@@ -16,6 +16,7 @@ use crate::{Binding, HostPort, PodNetwork, Protocol};
 const VICTIM_TEST: &str = "tests::killed::victim";
 /// The environment variable that passes the paths of the pods' namespaces to the `victim` process.
 const PODS_VARIABLE: &str = "KAGERO_TEST_PODS";
+/// How many times the test starts and kills a process.
 const ROUNDS: u64 = 15;
 
 /// Attaches pods, publishes their ports and detaches them, in a loop, until this process is killed.
@@ -57,7 +58,7 @@ fn a_new_process_finds_everything_that_a_killed_process_left() {
     let pods: Vec<_> = (0..3).map(|_| Machine::new()).collect();
     let paths: Vec<_> = pods.iter().map(Machine::path).collect();
     pods[0].serve("0.0.0.0:80", "pod");
-    let mut pods_found = 0;
+    let mut recovered_pod_count = 0;
     for round in 0..ROUNDS {
         let start = || {
             let mut command = Command::new(std::env::current_exe().unwrap());
@@ -73,15 +74,16 @@ fn a_new_process_finds_everything_that_a_killed_process_left() {
         victim.wait().unwrap();
 
         let network = node.open_network("10.42.1.0/24", "a");
-        let pods_left = network.pods();
-        pods_found += pods_left.len();
+        let recovered_pods = network.pods();
+        recovered_pod_count += recovered_pods.len();
+        // The names of pod devices begin with `kgp`.
         let device_count = node.sh("ip -o link").matches("kgp").count();
         assert_eq!(
             device_count,
-            pods_left.len(),
-            "round {round}: {pods_left:?}"
+            recovered_pods.len(),
+            "round {round}: {recovered_pods:?}"
         );
-        // Any interrupted operation has been completed or undone.
+        // Attaching and publishing must work, even if the kill interrupted one of these operations.
         let address = network.attach(&paths[0], "0", None).unwrap();
         assert_eq!(
             node.ask(&format!("{address}:80")).unwrap(),
@@ -104,6 +106,7 @@ fn a_new_process_finds_everything_that_a_killed_process_left() {
         for pod in network.pods().keys() {
             network.detach(pod).unwrap();
         }
+        // The map `ports` lists host ports, and the set `itself` lists pod addresses.
         let leftovers = node.sh(
             "ip -o link; ip route show type unicast; nft list map ip kagero-a ports; nft list set ip kagero-a itself",
         );
@@ -112,5 +115,8 @@ fn a_new_process_finds_everything_that_a_killed_process_left() {
             "round {round}: {leftovers}"
         );
     }
-    assert!(pods_found > 0, "no process was killed while it had a pod");
+    assert!(
+        recovered_pod_count > 0,
+        "no process was killed while it had a pod"
+    );
 }

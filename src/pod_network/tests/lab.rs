@@ -22,7 +22,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait before concluding that no answer will come.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// A network namespace that plays a node, a pod or an outside machine.
+/// A network namespace that simulates a node, a pod or an outside machine.
 #[derive(Debug)]
 pub struct Machine(Namespace);
 
@@ -116,13 +116,13 @@ impl Machine {
             for stream in listener.incoming() {
                 let mut stream = stream.unwrap();
                 let peer = stream.peer_addr().unwrap().ip();
-                // The client may have gone.
+                // Ignore errors, because the client may have closed the connection.
                 drop(write!(stream, "{name} saw {peer}"));
             }
         });
     }
 
-    /// Like [`Self::serve`], by UDP.
+    /// Like [`Self::serve`], but over UDP.
     pub fn serve_udp(&self, address: &str, name: &'static str) {
         let socket = self.run(|| UdpSocket::bind(address)).unwrap();
         std::thread::spawn(move || {
@@ -145,7 +145,7 @@ impl Machine {
             .is_err_and(|error| error.kind() == io::ErrorKind::TimedOut)
     }
 
-    /// Like [`Self::ask`], with this time limit.
+    /// Like [`Self::ask`], but waits at most `timeout` for each step.
     pub fn ask_within(&self, server: &str, timeout: Duration) -> io::Result<String> {
         let server: SocketAddr = server.parse().unwrap();
         let mut stream = self.run(|| TcpStream::connect_timeout(&server, timeout))?;
@@ -167,7 +167,7 @@ impl Machine {
         self.udp_from("0.0.0.0:0", server)
     }
 
-    /// Like [`Self::udp_to`], with this address as the sender.
+    /// Like [`Self::udp_to`], but the socket is bound to `source`.
     pub fn udp_from(&self, source: &str, server: &str) -> UdpSocket {
         let socket = self.listen_udp(source);
         self.run(|| socket.connect(server)).unwrap();

@@ -1,5 +1,5 @@
-//! Tests of the three kinds of routes between two machines: overlay, plain (no tunnel) and WireGuard. The WireGuard
-//! tests need a kernel that supports WireGuard.
+//! Tests of the three kinds of routes between two machines: overlay (a VXLAN tunnel, device `kg0`), direct (no tunnel)
+//! and WireGuard (device `kg1`). The WireGuard tests need a kernel that supports WireGuard.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -9,10 +9,10 @@ use super::lab::Machine;
 use crate::{NodeRoutes, PodNetwork, Ranges, RouteOptions, Transport, WireGuardKey};
 
 /// The ranges of all pods.
-const CLUSTER: &str = "10.42.0.0/16,fd42::/48";
+const CLUSTER_POD_RANGES: &str = "10.42.0.0/16,fd42::/48";
 
-/// A machine with a pod that answers at port 80. Machine number N has the addresses 198.51.100.N and 2001:db8::N. Its
-/// pod has the addresses 10.42.N.2 and fd42:0:0:N::2.
+/// A machine with a pod that answers `pod saw CLIENT_ADDRESS` at port 80. Machine number N has the addresses
+/// 198.51.100.N and 2001:db8::N. Its pod has the addresses 10.42.N.2 and fd42:0:0:N::2.
 struct Node {
     machine: Machine,
     network: PodNetwork,
@@ -29,7 +29,7 @@ fn open_routes(machine: &Machine, network: &PodNetwork, key: Option<WireGuardKey
     let options = RouteOptions {
         overlay_port: 7443,
         wireguard_port: 7444,
-        always_encrypted: key.as_ref().map(|_| CLUSTER.parse().unwrap()),
+        always_encrypted: key.as_ref().map(|_| CLUSTER_POD_RANGES.parse().unwrap()),
         key,
         own_ipv6: None,
     };
@@ -40,6 +40,14 @@ fn open_routes(machine: &Machine, network: &PodNetwork, key: Option<WireGuardKey
 }
 
 impl Node {
+    fn pair_without_keys() -> [Self; 2] {
+        Self::pair(false)
+    }
+
+    fn pair_with_keys() -> [Self; 2] {
+        Self::pair(true)
+    }
+
     /// Returns machines 1 and 2. They get WireGuard keys if `with_keys` is true.
     fn pair(with_keys: bool) -> [Self; 2] {
         let (one, two) = Machine::node_and_outside();
@@ -97,8 +105,8 @@ impl Node {
 }
 
 #[test]
-fn plain_routes_keep_the_pods_addresses_and_can_replace_the_overlay() {
-    let [mut one, mut two] = Node::pair(false);
+fn direct_routes_keep_the_pods_addresses_and_can_replace_the_overlay() {
+    let [mut one, mut two] = Node::pair_without_keys();
     for transport in [
         Transport::Overlay,
         Transport::Direct,
@@ -137,8 +145,8 @@ fn plain_routes_keep_the_pods_addresses_and_can_replace_the_overlay() {
 
 #[test]
 fn packets_that_cannot_be_encrypted_are_dropped_in_both_directions() {
-    let [mut one, mut two] = Node::pair(false);
-    // The first machine's default route leads to the second one, which answers in plain text.
+    let [mut one, mut two] = Node::pair_without_keys();
+    // Machine 1's default route leads to machine 2, which sends without encryption. So a leaked packet would arrive.
     two.set_only_peer(1, None, Transport::Direct);
     one.set_only_peer(2, None, Transport::Direct);
     let socket_of_two = two.pod.listen_udp("0.0.0.0:99");
@@ -152,7 +160,7 @@ fn packets_that_cannot_be_encrypted_are_dropped_in_both_directions() {
     let socket_of_one = one.pod.listen_udp("0.0.0.0:99");
     socket_of_one.send_to(b"secret", "10.42.2.2:99").unwrap();
     socket_of_two.send_to(b"forged", "10.42.1.2:99").unwrap();
-    // Packets keep their order, so the first packet to arrive shows that the two earlier ones were dropped.
+    // Each pod sends a second packet below. If that packet is the first to arrive, the packet above was dropped.
     assert!(one.pod.times_out("10.42.2.2:80"));
     one.set_only_peer(2, None, Transport::Direct);
     socket_of_one.send_to(b"second", "10.42.2.2:99").unwrap();
@@ -164,6 +172,7 @@ fn packets_that_cannot_be_encrypted_are_dropped_in_both_directions() {
     }
 }
 
+/// These tests need WireGuard, so they run on Debian's kernel (see `tests/debian-kernel`).
 mod debian_kernel {
     use super::*;
 
@@ -173,7 +182,8 @@ mod debian_kernel {
         one.set_only_peer(2, Some(addresses[1]), transport(two));
     }
 
-    /// Makes the machine accept only unfragmented WireGuard packets and neighbour discovery from its network.
+    /// Makes the machine drop all packets that arrive at `eth0`, except unfragmented WireGuard packets and ICMPv6 (for
+    /// neighbour discovery).
     fn allow_only_wireguard(node: &Node) {
         node.machine.sh("nft add table inet wire; nft add chain inet wire c '{ type filter hook prerouting priority -450; }'");
         node.machine
@@ -188,7 +198,7 @@ mod debian_kernel {
     #[test]
     #[ignore = "needs tests/debian-kernel"]
     fn wireguard_carries_ipv4_and_ipv6_over_ipv4_or_ipv6() {
-        let [mut one, mut two] = Node::pair(true);
+        let [mut one, mut two] = Node::pair_with_keys();
         allow_only_wireguard(&one);
         allow_only_wireguard(&two);
         // Drop the ICMP errors for packets that are too big. Then only the limit on TCP's segment size makes packets fit.
@@ -223,7 +233,7 @@ mod debian_kernel {
     #[ignore = "needs tests/debian-kernel"]
     fn wireguard_survives_restarts_and_blocks_former_peers() {
         let addresses = ["198.51.100.1", "198.51.100.2"];
-        let [mut one, mut two] = Node::pair(true);
+        let [mut one, mut two] = Node::pair_with_keys();
         assert_eq!(
             one.machine.sh("ss -Hul"),
             "",
@@ -280,7 +290,7 @@ mod debian_kernel {
 
 #[test]
 fn a_peer_at_the_broadcast_address_is_reported_without_failing_set_peers() {
-    let [mut one, _two] = Node::pair(false);
+    let [mut one, _two] = Node::pair_without_keys();
     let range: crate::Range = "10.42.3.0/24".parse().unwrap();
     let broadcast: IpAddr = "198.51.100.255".parse().unwrap();
     let peers = std::collections::BTreeMap::from([(range, (broadcast, Transport::Direct))]);

@@ -1,5 +1,5 @@
-//! Tests of pods on two machines, on a network that drops packets whose source is not a machine's address, as clouds
-//! do.
+//! Tests of the overlay: the VXLAN tunnel (device `kg0`) between the pods of two machines. Like a cloud, the test
+//! network drops packets whose source is not a machine's address. Test servers answer `NAME saw CLIENT_ADDRESS`.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use super::lab::Machine;
 use crate::{Backends, Binding, KernelError, Overlay, PodNetwork, Protocol, Range, Services};
 
-const PORT: u16 = 7443;
+const OVERLAY_PORT: u16 = 7443;
 
 /// One of the two machines of a test. It has one pod, and an overlay to the other machine.
 pub struct Node {
@@ -30,7 +30,9 @@ impl Node {
         let network = machine.open_network(range, "node");
         let pod = Machine::new();
         network.attach(&pod.path(), "pod", None).unwrap();
-        let mut overlay = machine.run(|| open_overlay(&network, PORT)).unwrap();
+        let mut overlay = machine
+            .run(|| open_overlay(&network, OVERLAY_PORT))
+            .unwrap();
         overlay.set_peers(peers).unwrap();
         Self {
             machine,
@@ -68,7 +70,7 @@ fn pods_of_two_machines_reach_each_other() {
     drop(one.overlay);
     one.overlay = one
         .machine
-        .run(|| open_overlay(&one.network, PORT))
+        .run(|| open_overlay(&one.network, OVERLAY_PORT))
         .unwrap();
     assert_eq!(
         one.pod.ask("10.42.2.2:80").unwrap(),
@@ -100,7 +102,7 @@ fn pods_of_other_machines_cannot_reach_a_nodes_dns_server() {
     assert!(one.pod.times_out("10.42.2.1:53"));
 }
 
-/// An overlay packet that wraps a packet from pod 10.42.1.9 to 10.42.2.2 (VXLAN-GPE, IPv4, UDP to port 99).
+/// An overlay packet that contains a UDP packet to 10.42.2.2, port 99, with the forged source address 10.42.1.9.
 pub fn forged_packet() -> Vec<u8> {
     let mut packet = vec![0x0c, 0, 0, 1, 0, 0, 0, 0]; // the VXLAN-GPE header
     let mut ip_header = vec![0x45, 0, 0, 32, 0, 1, 0, 0, 64, 17, 0, 0];
@@ -235,12 +237,12 @@ fn the_port_can_change_across_a_restart() {
             )]))
             .unwrap();
     };
-    reopen(PORT + 1);
+    reopen(OVERLAY_PORT + 1);
     assert!(
         one.pod.times_out("10.42.2.2:80"),
         "the connection should time out, because the other machine uses another port"
     );
-    reopen(PORT);
+    reopen(OVERLAY_PORT);
     assert_eq!(one.pod.ask("10.42.2.2:80").unwrap(), "server saw 10.42.1.2");
 }
 
@@ -263,5 +265,5 @@ fn repair_restores_the_gateways_address_and_its_routes() {
     assert_eq!(routes(&one), before);
     let received = one.machine.ask("10.42.2.2:80").unwrap();
     assert_eq!(received, "server saw 10.42.1.1");
-    assert!(!one.network.repair().unwrap());
+    assert!(!one.network.repair().unwrap(), "nothing is left to repair");
 }

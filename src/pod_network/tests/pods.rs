@@ -1,4 +1,7 @@
 //! Tests of a pod's connectivity, and of the state that remains after a crash.
+//!
+//! Each `Machine` is a network namespace. Its test servers answer `NAME saw CLIENT_ADDRESS`, and `ask` returns that
+//! answer. A pod's device on the host is named `kgp` plus the pod's address in hexadecimal.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -104,7 +107,7 @@ fn a_pods_mtu_leaves_room_for_the_overlays_headers() {
 }
 
 #[test]
-fn fixed_and_free_addresses_are_allocated() {
+fn a_pod_gets_the_address_that_it_asks_for_or_else_a_free_address() {
     let (node, _outside) = Machine::node_and_outside();
     let network = node.open_network("10.42.1.0/29", "a");
     let pods: Vec<_> = (0..5).map(|_| Machine::new()).collect();
@@ -122,17 +125,18 @@ fn fixed_and_free_addresses_are_allocated() {
         conflict_error.to_string(),
         "address 10.42.1.4 is not free in 10.42.1.0/29"
     );
-    for reserved in [0, 1, 7, 8] {
+    // The network address, the gateway, the broadcast address, and an address outside the range.
+    for last_octet in [0, 1, 7, 8] {
         let attach_error = network
             .attach(
                 &pods[1].path(),
                 "1",
-                Some(IpAddr::from([10, 42, 1, reserved])),
+                Some(IpAddr::from([10, 42, 1, last_octet])),
             )
             .unwrap_err();
         assert!(
             matches!(attach_error, AttachError::NotFree { .. }),
-            "{reserved}: {attach_error}"
+            "{last_octet}: {attach_error}"
         );
     }
     let allocated: Vec<_> = (1..5)
@@ -168,7 +172,7 @@ fn a_pod_keeps_its_address_and_connections_over_a_restart() {
         .unwrap();
     network.attach(&dead_pod.path(), "dead", None).unwrap();
     pod.serve_udp("0.0.0.0:53", "pod");
-    let flow = node.udp_to("10.42.1.9:53");
+    let udp_socket = node.udp_to("10.42.1.9:53");
     drop(network); // like a killed process, `drop` cleans nothing up
 
     let network = node.open_network("10.42.1.0/24", "a");
@@ -177,7 +181,10 @@ fn a_pod_keeps_its_address_and_connections_over_a_restart() {
         ("dead".to_owned(), IpAddr::from([10, 42, 1, 2])),
     ]);
     assert_eq!(network.pods(), expected);
-    assert_eq!(super::lab::ask_udp(&flow).unwrap(), "pod saw 10.42.1.1");
+    assert_eq!(
+        super::lab::ask_udp(&udp_socket).unwrap(),
+        "pod saw 10.42.1.1"
+    );
     network.detach("dead").unwrap();
     assert_eq!(
         dead_pod.sh("ip -o link"),
@@ -226,7 +233,7 @@ fn a_recreated_pod_keeps_its_address() {
 #[test]
 fn an_unfinished_device_of_a_killed_process_is_removed() {
     let (node, _outside) = Machine::node_and_outside();
-    node.sh("ip link add kgp0a2a0102 type veth peer name other"); // no alias, as a killed process leaves it
+    node.sh("ip link add kgp0a2a0102 type veth peer name other"); // unfinished: it has no alias yet
     node.sh("ip link add kgp0a2a0202 type veth peer name another"); // outside our range, so it must stay
     let network = node.open_network("10.42.1.0/24", "a");
     assert_eq!(network.pods(), BTreeMap::new());
@@ -276,12 +283,12 @@ fn a_pod_that_has_an_eth0_already_is_refused_and_left_alone() {
     );
     assert_eq!(pod.sh("ip -o link"), links);
     assert_eq!(network.pods(), BTreeMap::new());
-    let table = node.sh("nft list set ip kagero-a itself");
-    assert!(!table.contains("10.42.1.2"), "{table}");
+    let pod_addresses = node.sh("nft list set ip kagero-a itself");
+    assert!(!pod_addresses.contains("10.42.1.2"), "{pod_addresses}");
 }
 
 #[test]
-fn neighbours_of_the_machine_do_not_reach_the_pods_dns_server() {
+fn other_machines_do_not_reach_the_nodes_dns_server() {
     let (node, outside) = Machine::node_and_outside();
     let network = node.open_network("10.42.1.0/24", "a");
     node.serve(&format!("{}:53", network.gateway()), "dns");
@@ -304,7 +311,7 @@ fn a_pod_may_have_a_user_namespace() {
 }
 
 #[test]
-fn a_thread_inside_the_pod_may_attach_it() {
+fn a_pod_can_be_attached_by_a_thread_inside_its_namespace() {
     let (node, _outside) = Machine::node_and_outside();
     let network = node.open_network("10.42.1.0/24", "a");
     let pod = Machine::new();

@@ -10,8 +10,8 @@ use std::time::Duration;
 use super::lab::Machine;
 use crate::{AllowRule, IpFamily, Peers, PodNetwork, PodPolicy, Policies, PortRange, Protocol};
 
-/// A node with three pods, and an outside machine. The pods answer at ports 80 and 81. They are named after the last
-/// octet of their addresses: pod 2 is 10.42.1.2, and the others are pods 3 and 4.
+/// A node with three pods, and an outside machine. The pods answer at ports 80 and 81. Each pod is named after the last
+/// octet of its address: `pods[0]` is pod 2 (10.42.1.2), `pods[1]` is pod 3, and `pods[2]` is pod 4.
 struct Node {
     machine: Machine,
     outside: Machine,
@@ -48,19 +48,19 @@ impl Node {
 
     /// Limits the incoming connections of pod 2. `None` allows no connections. The other pods have no limits.
     fn limit_ingress(&mut self, ingress: Option<AllowRule>) {
-        let limited = PodPolicy {
+        let limiting_policy = PodPolicy {
             ingress: Some(ingress.into_iter().collect()),
             egress: None,
         };
-        self.set_policies([(2, limited)]);
+        self.set_policies([(2, limiting_policy)]);
     }
 
-    /// Gives these pods these policies, and leaves the other pods unrestricted.
-    fn set_policies<const N: usize>(&mut self, limited: [(u8, PodPolicy); N]) {
+    /// Sets the policy of each listed pod, which is given by its number. The other pods are unrestricted.
+    fn set_policies<const N: usize>(&mut self, pod_policies: [(u8, PodPolicy); N]) {
         let unrestricted = (2..=4).map(|last| (pod_address(last), PodPolicy::default()));
-        let mut all: BTreeMap<_, _> = unrestricted.collect();
-        all.extend(limited.map(|(last, policy)| (pod_address(last), policy)));
-        self.policies.replace(all).unwrap();
+        let mut policies_by_pod: BTreeMap<_, _> = unrestricted.collect();
+        policies_by_pod.extend(pod_policies.map(|(last, policy)| (pod_address(last), policy)));
+        self.policies.replace(policies_by_pod).unwrap();
     }
 
     /// The clients that can connect to this port of pod 2. Tries pod 3, pod 4, the outside machine and the node.
@@ -131,14 +131,14 @@ fn ingress_is_limited_to_the_allowed_peers_and_ports() {
         ports: tcp_ports(80, 80),
     }));
     assert_eq!(node.clients_reaching(80), ["3", "outside", "node"]);
-    // Use as many exceptions as the API accepts. Regression test: a single rule with all these exceptions was refused
-    // by the kernel, or was too long for netlink.
-    let others =
+    // Use as many exceptions as the API accepts. Regression test: all exceptions used to be in a single rule, which was
+    // too large for the kernel or for netlink.
+    let unrelated_ranges =
         (0..1_022).map(|number| format!("10.{}.{}.0/25", 100 + number / 250, number % 250));
-    let all = others.chain(["10.42.1.3/32", "255.0.0.0/8"].map(str::to_owned));
+    let exceptions = unrelated_ranges.chain(["10.42.1.3/32", "255.0.0.0/8"].map(str::to_owned));
     let block = Peers::Block {
         range: "0.0.0.0/0".parse().unwrap(),
-        except: all.map(|part| part.parse().unwrap()).collect(),
+        except: exceptions.map(|range| range.parse().unwrap()).collect(),
     };
     node.limit_ingress(Some(AllowRule {
         peers: block,
@@ -154,11 +154,11 @@ fn egress_is_limited_to_the_allowed_peers_and_the_pod_itself() {
         peers: Peers::Pods(Arc::new([pod_address(3)].into())),
         ports: tcp_ports(80, 80),
     };
-    let limited = PodPolicy {
+    let limiting_policy = PodPolicy {
         ingress: None,
         egress: Some([allowed].into()),
     };
-    node.set_policies([(2, limited)]);
+    node.set_policies([(2, limiting_policy)]);
     let client = &node.pods[0];
     assert!(can_reach(client, "10.42.1.3:80"));
     assert!(client.times_out("10.42.1.3:81"));
@@ -171,7 +171,7 @@ fn egress_is_limited_to_the_allowed_peers_and_the_pod_itself() {
 }
 
 #[test]
-fn an_unlisted_pod_is_blocked_until_the_policies_are_cleared() {
+fn a_pod_missing_from_the_policy_list_is_blocked_until_the_list_is_cleared() {
     let mut node = Node::new();
     let only_pod_3 = BTreeMap::from([(pod_address(3), PodPolicy::default())]);
     node.policies.replace(only_pod_3).unwrap();
@@ -187,7 +187,7 @@ fn an_unlisted_pod_is_blocked_until_the_policies_are_cleared() {
     assert_eq!(
         node.clients_reaching(80),
         ["node"],
-        "an empty list still blocks unlisted pods"
+        "unlike `clear`, an empty list blocks all pods"
     );
 
     node.policies.clear().unwrap();

@@ -8,9 +8,15 @@ use std::io::ErrorKind;
 use super::lab::{Machine, ask_udp};
 use crate::{Backends, Binding, PodNetwork, Protocol, Services};
 
+/// The ClusterIP and port of the Service under test.
 const WEB: &str = "10.43.0.20:80";
+/// Session affinity is on.
+const STICKY: bool = true;
+/// Session affinity is off.
+const NOT_STICKY: bool = false;
 
-/// A node whose pods 10.42.1.2, .3 and .4 answer at port 8080 by TCP and UDP.
+/// A node with the pods 10.42.1.2, .3 and .4, which are named "2", "3" and "4". Each pod answers `NAME saw
+/// CLIENT_ADDRESS` at port 8080, by TCP and UDP.
 struct Node {
     machine: Machine,
     outside: Machine,
@@ -84,7 +90,7 @@ fn names<const N: usize>(names: [&str; N]) -> BTreeSet<String> {
 #[test]
 fn connections_are_balanced_among_the_endpoints() {
     let mut node = Node::new();
-    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2, 3, 4], false);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2, 3, 4], NOT_STICKY);
     assert_eq!(
         answering_servers(&node.pods[0], WEB),
         names(["2", "3", "4"]),
@@ -106,7 +112,7 @@ fn connections_are_balanced_among_the_endpoints() {
         "the host connects from its gateway address"
     );
 
-    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[3], false);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[3], NOT_STICKY);
     assert_eq!(answering_servers(&node.pods[0], WEB), names(["3"]));
     assert_eq!(
         node.pods[0].ask(WEB).unwrap(),
@@ -118,10 +124,11 @@ fn connections_are_balanced_among_the_endpoints() {
 #[test]
 fn a_service_without_endpoints_refuses_at_once() {
     let mut node = Node::new();
-    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], false);
-    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[], false);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], NOT_STICKY);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[], NOT_STICKY);
     for client in [&node.pods[0], &node.machine] {
-        // Make so many attempts that refusals by ICMP would exceed the kernel's rate limit.
+        // The kernel limits the rate of ICMP errors. Make many attempts, to show that the refusals do not depend on
+        // ICMP.
         for address in [WEB, "10.43.0.20:81", "10.43.9.9:80"].repeat(10) {
             assert_eq!(
                 client.ask(address).unwrap_err().kind(),
@@ -142,7 +149,7 @@ fn a_node_port_is_reached_from_outside_and_by_localhost() {
             port: 30080,
         },
         &[2, 3],
-        false,
+        NOT_STICKY,
     );
     assert_eq!(
         answering_servers(&node.outside, "198.51.100.1:30080"),
@@ -174,7 +181,7 @@ fn session_affinity_keeps_a_client_on_one_endpoint() {
         protocol: Protocol::Tcp,
         port: 30080,
     };
-    node.set_endpoints(node_port, &[2, 3, 4], true);
+    node.set_endpoints(node_port, &[2, 3, 4], STICKY);
     assert_eq!(
         answering_servers(&node.pods[0], "198.51.100.1:30080").len(),
         1
@@ -183,18 +190,18 @@ fn session_affinity_keeps_a_client_on_one_endpoint() {
         answering_servers(&node.outside, "198.51.100.1:30080").len(),
         1
     );
-    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2, 3, 4], true);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2, 3, 4], STICKY);
     let before = answering_servers(&node.pods[0], WEB);
     assert_eq!(before.len(), 1);
-    let removed = [2, 3, 4]
+    let unused_endpoint = [2, 3, 4]
         .into_iter()
         .find(|last| !before.contains(&last.to_string()))
         .unwrap();
     let remaining: Vec<_> = [2, 3, 4]
         .into_iter()
-        .filter(|last| *last != removed)
+        .filter(|last| *last != unused_endpoint)
         .collect();
-    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &remaining, true);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &remaining, STICKY);
     assert_eq!(
         answering_servers(&node.pods[0], WEB),
         before,
@@ -206,28 +213,28 @@ fn session_affinity_keeps_a_client_on_one_endpoint() {
 fn udp_flows_move_away_from_a_removed_endpoint() {
     let mut node = Node::new();
     let dns = binding_at("10.43.0.10:53", Protocol::Udp);
-    node.set_endpoints(dns, &[2], false);
+    node.set_endpoints(dns, &[2], NOT_STICKY);
     let client = node.pods[2].udp_to("10.43.0.10:53");
     assert_eq!(ask_udp(&client).unwrap(), "2 saw 10.42.1.4");
-    node.set_endpoints(dns, &[3], false);
+    node.set_endpoints(dns, &[3], NOT_STICKY);
     assert_eq!(
         ask_udp(&client).unwrap(),
         "3 saw 10.42.1.4",
         "the same socket reaches the new endpoint"
     );
-    node.set_endpoints(dns, &[], false);
+    node.set_endpoints(dns, &[], NOT_STICKY);
     assert_eq!(
         ask_udp(&client).unwrap_err().kind(),
         ErrorKind::ConnectionRefused
     );
-    node.set_endpoints(dns, &[2], false);
+    node.set_endpoints(dns, &[2], NOT_STICKY);
     assert_eq!(ask_udp(&client).unwrap(), "2 saw 10.42.1.4");
 }
 
 #[test]
 fn services_survive_a_restart_and_a_flush() {
     let mut node = Node::new();
-    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], false);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], NOT_STICKY);
     node.services = open_services(&node.machine, &node.network);
     assert_eq!(
         answering_servers(&node.pods[1], WEB),
@@ -236,7 +243,7 @@ fn services_survive_a_restart_and_a_flush() {
     );
     let wanted = BTreeMap::from([(
         binding_at("10.43.0.21:80", Protocol::Tcp),
-        backends(&[3], false),
+        backends(&[3], NOT_STICKY),
     )]);
     node.services.replace(&wanted).unwrap();
     assert_eq!(
@@ -257,7 +264,7 @@ fn services_survive_a_restart_and_a_flush() {
         names(["3"])
     );
     node.machine.sh("nft delete table ip kagero_services");
-    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], false);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], NOT_STICKY);
     assert_eq!(
         answering_servers(&node.pods[1], "10.43.0.21:80"),
         names(["3"]),
@@ -269,7 +276,11 @@ fn services_survive_a_restart_and_a_flush() {
 #[test]
 fn a_service_is_reached_at_an_external_ip() {
     let mut node = Node::new();
-    node.set_endpoints(binding_at("198.51.100.1:80", Protocol::Tcp), &[2, 3], false);
+    node.set_endpoints(
+        binding_at("198.51.100.1:80", Protocol::Tcp),
+        &[2, 3],
+        NOT_STICKY,
+    );
     assert_eq!(
         answering_servers(&node.outside, "198.51.100.1:80"),
         names(["2", "3"])
@@ -283,7 +294,7 @@ fn a_service_is_reached_at_an_external_ip() {
 #[test]
 fn removing_the_last_node_removes_the_rules_and_routes_of_services() {
     let mut node = Node::new();
-    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], false);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], NOT_STICKY);
     drop(node.services);
     node.network.remove().unwrap();
     let leftovers = node.machine.sh("nft list tables; ip route");
@@ -293,6 +304,7 @@ fn removing_the_last_node_removes_the_rules_and_routes_of_services() {
     );
 }
 
+/// This test needs SCTP, so it runs on Debian's kernel (see `tests/debian-kernel`).
 mod debian_kernel {
     use std::io::{Read, Write};
     use std::net::SocketAddr;
@@ -305,7 +317,7 @@ mod debian_kernel {
     #[ignore = "needs tests/debian-kernel"]
     fn a_service_forwards_sctp() {
         let mut node = Node::new();
-        node.set_endpoints(binding_at(WEB, Protocol::Sctp), &[2], false);
+        node.set_endpoints(binding_at(WEB, Protocol::Sctp), &[2], NOT_STICKY);
         let socket = |pod: &Machine| {
             let sctp = Some(ipproto::SCTP);
             pod.run(|| net::socket(AddressFamily::INET, SocketType::STREAM, sctp))
@@ -323,20 +335,20 @@ mod debian_kernel {
     }
 }
 
-/// Regression test. With 60 sticky Services of 100 ports each, the table was too large for the netlink socket. The node
-/// then served no Service at all.
+/// Regression test. With 60 sticky Services of 100 ports each, the nftables table was too large for the netlink socket.
+/// The node then served no Service at all.
 #[test]
 fn a_table_of_more_than_sixteen_megabytes_is_written() {
     let mut node = Node::new();
-    let sticky_service = |port: u16| {
+    let sticky_service_port = |port: u16| {
         let binding = Binding {
             address: Some([10, 43, 0, 20].into()),
             protocol: Protocol::Tcp,
             port,
         };
-        (binding, backends(&[3], true))
+        (binding, backends(&[3], STICKY))
     };
-    let all: BTreeMap<Binding, Backends> = (1..=6_000).map(sticky_service).collect();
+    let all: BTreeMap<Binding, Backends> = (1..=6_000).map(sticky_service_port).collect();
     node.services.replace(&all).unwrap();
     assert!(node.pods[0].ask(WEB).unwrap().starts_with('3'));
 }

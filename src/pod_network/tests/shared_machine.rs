@@ -1,11 +1,14 @@
-//! Tests of sharing the machine's network with Docker, firewalls, administrators and other Kagero nodes.
+//! Tests that a node can share the machine's network with Docker, firewalls, administrators and other Kagero nodes.
+//!
+//! Each `Machine` is a network namespace. Its test servers answer `NAME saw CLIENT_ADDRESS`, and `ask` returns that
+//! answer. The names of Kagero's network devices begin with `kg`.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
 use super::lab::Machine;
 use crate::{OpenError, PodNetwork, Services};
 
-/// A node's table as `nft` prints it, which is what administrators will see.
+/// The nftables table of node `a` as `nft` prints it, which is what administrators will see.
 const TABLE: &str = r#"table ip kagero-a {
 	map ports {
 		type inet_proto . inet_service : ipv4_addr . inet_service
@@ -224,9 +227,9 @@ fn a_vpn_that_takes_the_default_route_does_not_overlap_pods() {
 fn addresses_of_another_nodes_pods_are_not_allocated() {
     let (machine, _outside) = Machine::node_and_outside();
     let former_node = machine.open_network("10.42.1.0/24", "gone");
-    let survivor = Machine::new();
+    let former_pod = Machine::new();
     former_node
-        .attach(&survivor.path(), "survivor", None)
+        .attach(&former_pod.path(), "survivor", None)
         .unwrap();
     drop(former_node);
     let network = machine.open_network("10.42.1.0/24", "a");
@@ -247,6 +250,7 @@ fn check_range_accepts_routes_of_earlier_processes_and_refuses_other_routes() {
     let check = || machine.run(|| crate::check_range("10.42.0.0/16".parse().unwrap()));
     let (network, pod) = (machine.open_network("10.42.1.0/24", "a"), Machine::new());
     network.attach(&pod.path(), "pod", None).unwrap();
+    // A route to another node's pods, as an earlier Kagero process would leave it.
     machine.sh("ip route add 10.42.2.0/24 via 198.51.100.2 src 10.42.1.1");
     check().unwrap();
     machine.sh("ip route add 10.42.200.0/24 via 198.51.100.2");

@@ -1,4 +1,7 @@
-//! Tests the membership plan, one situation per test.
+//! Tests of the plan that chooses the next membership change.
+//!
+//! A *standby* is a learner that may become a voter. A *notice* (termination notice) warns that a machine will stop
+//! soon. A peer is *gone* if its connection broke.
 
 use super::*;
 use crate::raft::{Configuration, PeerProgress};
@@ -59,7 +62,8 @@ impl Scenario {
         }
     }
 
-    /// Returns the peer's candidate. Adds a healthy candidate if the peer has none yet.
+    /// Returns the plan's information about the peer. An unknown peer is first added as a healthy candidate for
+    /// membership.
     fn candidate(&mut self, peer: u64) -> &mut MemberCandidate {
         self.candidates
             .entry(PeerId(peer))
@@ -131,7 +135,7 @@ fn a_voter_is_replaced_when_proven_dead_or_silent_for_ten_seconds() {
 }
 
 #[test]
-fn two_dead_of_five_are_swapped_in_one_change() {
+fn two_dead_voters_of_five_are_replaced_in_one_change() {
     let scenario = Scenario::new(5, &[1, 2, 3, 4, 5], &[6, 7]).with_dead(&[4, 5]);
     assert_eq!(scenario.plan(), Some(set_voters(&[1, 2, 3, 6, 7])));
 }
@@ -192,9 +196,9 @@ fn the_leader_stays_when_fewer_voters_are_wanted() {
 #[test]
 fn a_promoted_learner_must_be_caught_up_eligible_and_without_a_notice() {
     let scenario = || Scenario::new(3, &[1, 2, 3], &[4]).with_dead(&[3]);
-    let mut behind = scenario();
-    behind.progress(4).caught_up = false;
-    assert_eq!(behind.plan(), None);
+    let mut lagging_learner = scenario();
+    lagging_learner.progress(4).caught_up = false;
+    assert_eq!(lagging_learner.plan(), None);
     let mut non_voting = scenario();
     non_voting.candidate(4).may_vote = false;
     assert_eq!(non_voting.plan(), None);
@@ -224,9 +228,9 @@ fn the_voters_that_stay_are_a_quorum_of_the_new_set() {
         Some(set_voters(&[1, 2, 4])),
         "voters are replaced one after the other"
     );
-    let mut later = Scenario::new(3, &[1, 2, 4], &[5]);
-    later.candidate(2).has_notice = true;
-    assert_eq!(later.plan(), Some(set_voters(&[1, 4, 5])));
+    let mut next_step = Scenario::new(3, &[1, 2, 4], &[5]);
+    next_step.candidate(2).has_notice = true;
+    assert_eq!(next_step.plan(), Some(set_voters(&[1, 4, 5])));
     let mut two_with_notices = Scenario::new(3, &[1, 2, 3], &[4, 5]);
     for peer in [2, 3] {
         two_with_notices.candidate(peer).has_notice = true;
@@ -343,10 +347,10 @@ fn no_step_loses_the_quorum_even_after_unnoticed_deaths() {
         for number in 0..combinations {
             let mut scenario = Scenario::new(current.len(), current, learners);
             // Each digit of `number`, in base `MEMBER_STATES.len()`, selects the state of one peer.
-            let mut rest = number as usize;
+            let mut remaining_digits = number as usize;
             for peer in others() {
-                let (millis, has_notice) = MEMBER_STATES[rest % MEMBER_STATES.len()];
-                rest /= MEMBER_STATES.len();
+                let (millis, has_notice) = MEMBER_STATES[remaining_digits % MEMBER_STATES.len()];
+                remaining_digits /= MEMBER_STATES.len();
                 scenario.candidate(*peer).has_notice = has_notice;
                 let progress = scenario.progress(*peer);
                 progress.silent = Duration::from_millis(millis);
@@ -376,9 +380,9 @@ fn voters_are_spread_over_zones_and_then_stay() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
     scenario.candidate(2).zone = "z1".into();
     assert_eq!(scenario.plan(), Some(set_voters(&[1, 3, 4])));
-    let mut spread = Scenario::new(3, &[1, 3, 4], &[2]);
-    spread.candidate(2).zone = "z1".into();
-    assert_eq!(spread.plan(), None);
+    let mut after_change = Scenario::new(3, &[1, 3, 4], &[2]);
+    after_change.candidate(2).zone = "z1".into();
+    assert_eq!(after_change.plan(), None);
 }
 
 #[test]
@@ -389,11 +393,11 @@ fn no_zone_has_three_of_five_voters() {
         scenario.candidate(peer).zone = zones[peer as usize].into();
     }
     assert_eq!(scenario.plan(), Some(set_voters(&[1, 2, 4, 5, 6])));
-    let mut spread = Scenario::new(5, &[1, 2, 4, 5, 6], &[3, 7]);
+    let mut after_change = Scenario::new(5, &[1, 2, 4, 5, 6], &[3, 7]);
     for peer in 1..=7 {
-        spread.candidate(peer).zone = zones[peer as usize].into();
+        after_change.candidate(peer).zone = zones[peer as usize].into();
     }
-    assert_eq!(spread.plan(), None);
+    assert_eq!(after_change.plan(), None);
 }
 
 #[test]
@@ -440,7 +444,11 @@ fn a_surplus_standby_is_removed() {
     scenario.progress(3).silent = Duration::from_millis(75);
     assert_eq!(scenario.plan(), Some(removal));
     scenario.candidate(6).has_notice = true;
-    assert_eq!(scenario.plan(), None, "one standby leaves anyway");
+    assert_eq!(
+        scenario.plan(),
+        None,
+        "standby 6 will terminate, so there is no surplus"
+    );
     scenario.candidate(6).has_notice = false;
     scenario.progress(6).caught_up = false;
     assert_eq!(scenario.plan(), None, "one standby is not ready");
@@ -458,7 +466,7 @@ fn a_surplus_standby_is_removed() {
 /// A voter and a standby died together a moment ago. The standby would have replaced another voter, which has a
 /// termination notice. The connections of the two dead peers broke, but their last messages still count as recent.
 #[test]
-fn no_living_voter_is_replaced_while_a_process_was_seen_gone() {
+fn no_living_voter_is_replaced_while_a_peer_of_the_new_set_is_gone() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
     scenario.candidate(2).has_notice = true;
     assert_eq!(scenario.plan(), Some(set_voters(&[1, 3, 4])));
@@ -491,11 +499,11 @@ fn candidates_become_learners_until_there_are_enough_standbys() {
     assert_eq!(
         scenario.plan(),
         Some(add_learner(7)),
-        "a new zone comes first"
+        "a candidate in a zone without members is preferred"
     );
-    let mut full = Scenario::new(3, &[1, 2, 3], &[4, 5]);
-    full.candidate(7);
-    assert_eq!(full.plan(), None);
+    let mut with_enough_standbys = Scenario::new(3, &[1, 2, 3], &[4, 5]);
+    with_enough_standbys.candidate(7);
+    assert_eq!(with_enough_standbys.plan(), None);
 }
 
 #[test]
@@ -509,7 +517,7 @@ fn a_dead_member_does_not_count_as_a_standby() {
 }
 
 #[test]
-fn a_node_that_is_silent_terminating_dead_or_non_voting_is_not_added() {
+fn a_candidate_that_is_unhealthy_or_may_not_vote_is_not_added() {
     let disqualifications: [fn(&mut MemberCandidate); 4] = [
         |c| c.silent = Duration::from_secs(6),
         |c| c.has_notice = true,

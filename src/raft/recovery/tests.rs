@@ -1,4 +1,7 @@
-//! Tests which reports from nodes allow a recovery, and every reason for refusing a recovery.
+//! Tests of `plan_recovery`, which plans the recovery of a cluster that has lost its majority.
+//!
+//! Each node that answers sends a report. The peer with the most complete log *wins*: it starts the next *epoch*
+//! (generation) of the cluster. A peer that has *promised* a later epoch is *frozen*: it has left its current epoch.
 
 use bytes::Bytes;
 
@@ -18,7 +21,7 @@ fn process(number: u64) -> ProcessInfo {
     }
 }
 
-/// Voters 1 to 3 and the given learners.
+/// A configuration with the voters 1 to 3 and the given learners.
 fn configuration(learners: &[u64]) -> Configuration {
     let voters = (1..=3).map(id).collect::<BTreeSet<_>>();
     let learners = learners.iter().copied().map(id).collect::<BTreeSet<_>>();
@@ -31,7 +34,7 @@ fn configuration(learners: &[u64]) -> Configuration {
     }
 }
 
-/// The survivors' answers and the operator's arguments.
+/// The inputs of `plan_recovery`.
 struct Case {
     reports: BTreeMap<String, RecoveryReport>,
     processes: BTreeMap<PeerId, ProcessInfo>,
@@ -86,7 +89,7 @@ impl Case {
         self.reports.insert(process.address, report);
     }
 
-    fn with_dead(mut self, names: &[&str]) -> Self {
+    fn with_declared_dead(mut self, names: &[&str]) -> Self {
         self.declared_dead = names.iter().map(|&name| name.to_owned()).collect();
         self
     }
@@ -104,7 +107,7 @@ impl Case {
             .expect("the peer has Raft state")
     }
 
-    /// Makes the plan with peer 1 as the coordinator.
+    /// Makes the plan with peer 1 as the coordinator (the peer that runs the recovery).
     fn plan(&self) -> Result<RecoveryPlan, RecoveryRefused> {
         self.plan_with_coordinator(id(1))
     }
@@ -125,7 +128,7 @@ impl Case {
     }
 }
 
-fn evidence(plan: &RecoveryPlan, number: u64) -> Option<Evidence> {
+fn death_evidence(plan: &RecoveryPlan, number: u64) -> Option<Evidence> {
     match plan.members[&id(number)].state {
         MemberState::Dead(evidence) => Some(evidence),
         MemberState::Survives(_) => None,
@@ -134,22 +137,24 @@ fn evidence(plan: &RecoveryPlan, number: u64) -> Option<Evidence> {
 
 #[test]
 fn a_lone_survivor_wins_when_the_operator_declares_the_others_dead() {
-    let plan = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n2", "n3"]).plan();
+    let plan = Case::new(&[], &[(1, 4, 8)])
+        .with_declared_dead(&["n2", "n3"])
+        .plan();
     let plan = plan.unwrap();
     assert_eq!((plan.winner, plan.epoch, plan.term), (id(1), 1, 9));
     assert_eq!((plan.position.term, plan.position.index), (4, 8));
-    assert_eq!(evidence(&plan, 1), None);
-    assert_eq!(evidence(&plan, 2), Some(Evidence::Operator));
-    assert_eq!(evidence(&plan, 3), Some(Evidence::Operator));
+    assert_eq!(death_evidence(&plan, 1), None);
+    assert_eq!(death_evidence(&plan, 2), Some(Evidence::Operator));
+    assert_eq!(death_evidence(&plan, 3), Some(Evidence::Operator));
 }
 
 #[test]
 fn a_newer_process_with_the_same_name_machine_and_address_proves_the_older_dead() {
-    let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n3"]);
+    let mut case = Case::new(&[], &[(1, 4, 8)]).with_declared_dead(&["n3"]);
     case.add_report(22, process(2), None);
     let plan = case.plan().unwrap();
     let superseded = Evidence::Superseded { by: id(22) };
-    assert_eq!(evidence(&plan, 2), Some(superseded));
+    assert_eq!(death_evidence(&plan, 2), Some(superseded));
     assert!(
         !plan.members.contains_key(&id(22)),
         "the new process should not be a member"
@@ -157,7 +162,7 @@ fn a_newer_process_with_the_same_name_machine_and_address_proves_the_older_dead(
 }
 
 #[test]
-fn neither_the_name_nor_the_machine_nor_the_address_alone_proves_anything() {
+fn a_newer_process_that_differs_in_name_machine_or_address_proves_no_death() {
     let [mut same_name, mut same_machine, mut same_address] = [process(2), process(2), process(2)];
     (same_name.machine, same_name.address) = ("other".into(), "other:7443".into());
     (same_machine.name, same_machine.address) = ("other".into(), "other:7443".into());
@@ -167,7 +172,7 @@ fn neither_the_name_nor_the_machine_nor_the_address_alone_proves_anything() {
         ..process(2)
     };
     for other_process in [same_name, same_machine, same_address, same_name_and_machine] {
-        let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n3"]);
+        let mut case = Case::new(&[], &[(1, 4, 8)]).with_declared_dead(&["n3"]);
         case.add_report(22, other_process.clone(), None);
         let error = case.error_text();
         assert!(error.contains("n2 (voter)"), "{other_process:?}: {error}");
@@ -178,7 +183,7 @@ fn neither_the_name_nor_the_machine_nor_the_address_alone_proves_anything() {
 fn the_log_with_the_greatest_term_and_index_wins_even_on_a_learner() {
     let winner = |peer_4: (Term, Index), peer_5: (Term, Index)| {
         let answers = [(1, 4, 8), (4, peer_4.0, peer_4.1), (5, peer_5.0, peer_5.1)];
-        let case = Case::new(&[4, 5], &answers).with_dead(&["n2", "n3"]);
+        let case = Case::new(&[4, 5], &answers).with_declared_dead(&["n2", "n3"]);
         case.plan().unwrap().winner
     };
     assert_eq!(winner((3, 99), (4, 7)), id(1), "the later term should win");
@@ -190,7 +195,7 @@ fn the_log_with_the_greatest_term_and_index_wins_even_on_a_learner() {
 #[test]
 fn the_log_of_a_later_epoch_wins_even_if_it_is_shorter() {
     let answers = [(1, 9, 99), (4, 2, 3)];
-    let mut case = Case::new(&[4], &answers).with_dead(&["n2", "n3"]);
+    let mut case = Case::new(&[4], &answers).with_declared_dead(&["n2", "n3"]);
     case.summary(4).position.epoch = 1;
     case.summary(4).cluster.epoch = 1;
     let plan = case.plan().unwrap();
@@ -200,7 +205,7 @@ fn the_log_of_a_later_epoch_wins_even_if_it_is_shorter() {
 
 #[test]
 fn the_new_epoch_is_higher_than_any_promised_epoch() {
-    let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 8)]).with_dead(&["n2", "n3"]);
+    let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 8)]).with_declared_dead(&["n2", "n3"]);
     (case.summary(4).promised, case.summary(4).frozen) = (3, true);
     let plan = case.plan().unwrap();
     assert_eq!((plan.from.epoch, plan.epoch), (0, 4));
@@ -214,12 +219,12 @@ fn the_cloud_proves_a_death_unless_the_member_answers() {
     assert!(error.starts_with("n3 (voter) does not"), "{error}");
     case.gone_in_cloud.insert(id(3));
     let plan = case.plan().unwrap();
-    assert_eq!(evidence(&plan, 2), Some(Evidence::Cloud));
-    assert_eq!(evidence(&plan, 3), Some(Evidence::Cloud));
+    assert_eq!(death_evidence(&plan, 2), Some(Evidence::Cloud));
+    assert_eq!(death_evidence(&plan, 3), Some(Evidence::Cloud));
     let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 9)]);
     case.gone_in_cloud = [2, 3, 4].map(id).into();
     let plan = case.plan().unwrap();
-    assert_eq!((plan.winner, evidence(&plan, 4)), (id(4), None));
+    assert_eq!((plan.winner, death_evidence(&plan, 4)), (id(4), None));
 }
 
 #[test]
@@ -230,7 +235,9 @@ fn silence_does_not_prove_a_death() {
         "{error}"
     );
     assert!(error.contains("--dead n2,n3"), "{error}");
-    let error = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n2"]).error_text();
+    let error = Case::new(&[], &[(1, 4, 8)])
+        .with_declared_dead(&["n2"])
+        .error_text();
     assert!(
         error.starts_with("n3 (voter) does not answer and is not proven dead"),
         "{error}"
@@ -241,16 +248,16 @@ fn silence_does_not_prove_a_death() {
 /// reach each other's standbys could both start an epoch.
 #[test]
 fn a_silent_standby_must_be_proven_dead_too() {
-    let case = Case::new(&[4], &[(1, 4, 8)]).with_dead(&["n2", "n3"]);
+    let case = Case::new(&[4], &[(1, 4, 8)]).with_declared_dead(&["n2", "n3"]);
     let members = vec![("n4".to_owned(), "standby")];
     assert_eq!(case.plan(), Err(RecoveryRefused::Silent { members }));
-    assert!(case.with_dead(&["n2", "n3", "n4"]).plan().is_ok());
+    assert!(case.with_declared_dead(&["n2", "n3", "n4"]).plan().is_ok());
 }
 
 #[test]
 fn answering_node_cannot_be_declared_dead() {
     let answers = [(1, 4, 8), (4, 4, 8)];
-    let case = Case::new(&[4], &answers).with_dead(&["n2", "n3", "n4"]);
+    let case = Case::new(&[4], &answers).with_declared_dead(&["n2", "n3", "n4"]);
     let name = "n4".to_owned();
     assert_eq!(
         case.plan(),
@@ -260,31 +267,31 @@ fn answering_node_cannot_be_declared_dead() {
 
 #[test]
 fn an_unknown_name_is_an_error() {
-    let case = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n2", "n3", "n33"]);
+    let case = Case::new(&[], &[(1, 4, 8)]).with_declared_dead(&["n2", "n3", "n33"]);
     let name = "n33".to_owned();
     assert_eq!(case.plan(), Err(RecoveryRefused::UnknownName { name }));
 }
 
 /// A member's name is unknown if another version of Kagero wrote its contact data. The operator can still declare the
-/// member dead, by giving its peer id (its incarnation).
+/// member dead, by giving its peer id.
 #[test]
-fn a_member_without_a_known_name_is_named_by_its_incarnation() {
-    let incarnation = id(3).to_string();
+fn a_member_without_a_known_name_is_named_by_its_peer_id() {
+    let peer_id = id(3).to_string();
     let case = |declared_dead: &[&str]| {
-        let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(declared_dead);
+        let mut case = Case::new(&[], &[(1, 4, 8)]).with_declared_dead(declared_dead);
         case.processes.remove(&id(3));
         case
     };
     let error = case(&["n2"]).error_text();
-    assert!(error.contains(&format!("--dead {incarnation}")), "{error}");
-    let plan = case(&["n2", &incarnation]).plan().unwrap();
-    assert_eq!(evidence(&plan, 3), Some(Evidence::Operator));
-    assert_eq!(plan.members[&id(3)].process.name, incarnation);
+    assert!(error.contains(&format!("--dead {peer_id}")), "{error}");
+    let plan = case(&["n2", &peer_id]).plan().unwrap();
+    assert_eq!(death_evidence(&plan, 3), Some(Evidence::Operator));
+    assert_eq!(plan.members[&id(3)].process.name, peer_id);
 }
 
 #[test]
-fn a_living_majority_needs_no_recovery() {
-    let case = Case::new(&[], &[(1, 4, 8), (2, 4, 8)]).with_dead(&["n3"]);
+fn recovery_is_refused_if_a_majority_is_alive() {
+    let case = Case::new(&[], &[(1, 4, 8), (2, 4, 8)]).with_declared_dead(&["n3"]);
     let expected = RecoveryRefused::MajorityLives {
         answering: 2,
         voters: 3,
@@ -294,7 +301,7 @@ fn a_living_majority_needs_no_recovery() {
 
 #[test]
 fn recovery_is_allowed_if_a_living_majority_has_promised_a_later_epoch() {
-    let mut case = Case::new(&[], &[(1, 4, 8), (2, 4, 9)]).with_dead(&["n3"]);
+    let mut case = Case::new(&[], &[(1, 4, 8), (2, 4, 9)]).with_declared_dead(&["n3"]);
     for number in [1, 2] {
         let summary = case.summary(number);
         (summary.promised, summary.frozen) = (1, true);
@@ -305,7 +312,7 @@ fn recovery_is_allowed_if_a_living_majority_has_promised_a_later_epoch() {
 
 #[test]
 fn in_a_joint_configuration_losing_either_majority_allows_recovery() {
-    let mut case = Case::new(&[], &[(1, 4, 8), (2, 4, 8)]).with_dead(&["n3", "n4", "n5"]);
+    let mut case = Case::new(&[], &[(1, 4, 8), (2, 4, 8)]).with_declared_dead(&["n3", "n4", "n5"]);
     let joint = Configuration {
         voters: [1, 4, 5].map(id).into(),
         outgoing: [1, 2, 3].map(id).into(),
@@ -323,8 +330,8 @@ fn in_a_joint_configuration_losing_either_majority_allows_recovery() {
 
 /// The cluster continued with other members. A node that was removed meanwhile must not start a second cluster.
 #[test]
-fn a_leader_reported_by_any_node_ends_the_attempt() {
-    let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n3"]);
+fn recovery_is_refused_if_any_node_hears_a_leader() {
+    let mut case = Case::new(&[], &[(1, 4, 8)]).with_declared_dead(&["n3"]);
     let mut summary = case.summary(1).clone();
     summary.hears_leader = true;
     case.add_report(22, process(2), Some(summary));
@@ -337,7 +344,7 @@ fn a_leader_reported_by_any_node_ends_the_attempt() {
 
 #[test]
 fn another_clusters_leader_does_not_matter() {
-    let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n3"]);
+    let mut case = Case::new(&[], &[(1, 4, 8)]).with_declared_dead(&["n3"]);
     let mut summary = case.summary(1).clone();
     (summary.hears_leader, summary.cluster.id) = (true, CLUSTER + 1);
     case.add_report(22, process(2), Some(summary));
@@ -346,7 +353,7 @@ fn another_clusters_leader_does_not_matter() {
 
 #[test]
 fn a_second_concurrent_recovery_is_refused() {
-    let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 8)]).with_dead(&["n2", "n3"]);
+    let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 8)]).with_declared_dead(&["n2", "n3"]);
     case.report(4).is_coordinating = true;
     let name = "n4".to_owned();
     assert_eq!(
@@ -357,7 +364,7 @@ fn a_second_concurrent_recovery_is_refused() {
 
 #[test]
 fn node_without_state_cannot_recover() {
-    let mut stateless_case = Case::new(&[], &[(1, 0, 0)]).with_dead(&["n2", "n3"]);
+    let mut stateless_case = Case::new(&[], &[(1, 0, 0)]).with_declared_dead(&["n2", "n3"]);
     assert_eq!(stateless_case.plan(), Err(RecoveryRefused::NoState));
     stateless_case.report(1).summary = None;
     assert_eq!(stateless_case.plan(), Err(RecoveryRefused::NoReplica));
@@ -367,7 +374,7 @@ fn node_without_state_cannot_recover() {
 
 #[test]
 fn a_removed_member_cannot_recover() {
-    let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 9)]).with_dead(&["n2", "n3"]);
+    let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 9)]).with_declared_dead(&["n2", "n3"]);
     let mut without_peer_1 = case.summary(4).configuration.clone();
     without_peer_1.voters.remove(&id(1));
     without_peer_1.contacts.remove(&id(1));
@@ -376,13 +383,13 @@ fn a_removed_member_cannot_recover() {
     assert_eq!(case.plan(), Err(RecoveryRefused::NotMember { name }));
 }
 
-/// Peer 9 was the leader, committed a configuration without itself, and stepped down. The other peers that had peer 9's
-/// last entries died.
+/// Peer 9 was the leader, committed a configuration without itself, and stepped down. All other peers that had its last
+/// entries have died.
 #[test]
 fn a_removed_leader_wins_if_no_member_has_its_last_entries() {
     let case = |removed_peer: (Term, Index), member: (Term, Index)| {
         let answers = [(1, member.0, member.1), (9, removed_peer.0, removed_peer.1)];
-        let mut case = Case::new(&[], &answers).with_dead(&["n2", "n3"]);
+        let mut case = Case::new(&[], &answers).with_declared_dead(&["n2", "n3"]);
         case.processes.insert(id(9), process(9));
         case.plan().unwrap()
     };
@@ -392,10 +399,11 @@ fn a_removed_leader_wins_if_no_member_has_its_last_entries() {
     assert_eq!(survivors, [id(1), id(9)], "both peers should be survivors");
     let winner = &plan.members[&id(9)];
     assert_eq!((winner.is_voter, &winner.contact[..]), (false, &b"n9"[..]));
-    let mut without_members = Case::new(&[], &[(9, 4, 9)]).with_dead(&["n1", "n2", "n3"]);
-    without_members.processes.insert(id(9), process(9));
+    let mut no_member_answers =
+        Case::new(&[], &[(9, 4, 9)]).with_declared_dead(&["n1", "n2", "n3"]);
+    no_member_answers.processes.insert(id(9), process(9));
     assert_eq!(
-        without_members.plan_with_coordinator(id(9)),
+        no_member_answers.plan_with_coordinator(id(9)),
         Err(RecoveryRefused::NotMember { name: "n9".into() })
     );
     for (removed_peer, member) in [((4, 8), (4, 8)), ((3, 9), (4, 8))] {
@@ -405,17 +413,18 @@ fn a_removed_leader_wins_if_no_member_has_its_last_entries() {
     }
 }
 
+/// A token is a text that identifies a plan. The operator confirms the plan with it.
 #[test]
 fn different_plans_have_different_tokens() {
     let plan = |declared_dead: &[&str], index| {
         Case::new(&[], &[(1, 4, index)])
-            .with_dead(declared_dead)
+            .with_declared_dead(declared_dead)
             .plan()
     };
     let token = plan(&["n2", "n3"], 8).unwrap().token();
     assert_eq!(plan(&["n2", "n3"], 8).unwrap().token(), token);
     assert_ne!(plan(&["n2", "n3"], 9).unwrap().token(), token);
-    let mut with_promise = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n2", "n3"]);
+    let mut with_promise = Case::new(&[], &[(1, 4, 8)]).with_declared_dead(&["n2", "n3"]);
     with_promise.summary(1).promised = 1;
     assert_ne!(with_promise.plan().unwrap().token(), token);
 }

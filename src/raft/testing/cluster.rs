@@ -50,10 +50,10 @@ impl StateMachine {
 #[derive(Debug)]
 pub struct Node {
     pub raft: Raft,
-    pub machine: StateMachine,
+    pub state_machine: StateMachine,
 }
 
-/// Something that a peer's step produced, other than a message.
+/// An output of a peer, other than a message.
 #[derive(Debug)]
 pub enum Event {
     /// The role, the term or the known leader changed. Holds the text that scripts show.
@@ -112,11 +112,17 @@ impl Cluster {
     pub fn start(&mut self, peer: PeerId, start: Start) {
         let entropy = StdRng::seed_from_u64(self.seed.wrapping_add(peer.0));
         let raft = Raft::new(self.config.clone(), peer, CLUSTER, start, self.now, entropy);
-        let machine = StateMachine {
+        let state_machine = StateMachine {
             applied: raft.log.commit(),
             commands: Vec::new(),
         };
-        let previous = self.nodes.insert(peer, Node { raft, machine });
+        let previous = self.nodes.insert(
+            peer,
+            Node {
+                raft,
+                state_machine,
+            },
+        );
         assert!(previous.is_none(), "a peer id should never be reused");
     }
 
@@ -125,7 +131,7 @@ impl Cluster {
         self.nodes.remove(&peer);
     }
 
-    /// Steps one peer and does everything that the core's caller must do afterwards.
+    /// Passes one input to a peer, and handles the peer's output.
     pub fn step(&mut self, peer: PeerId, input: Input) {
         let Some(node) = self.nodes.get_mut(&peer) else {
             return;
@@ -177,16 +183,16 @@ impl Cluster {
             }));
         }
         if let Some(snapshot) = &ready.restore {
-            node.machine = StateMachine::decode(snapshot.index, &snapshot.data);
+            node.state_machine = StateMachine::decode(snapshot.index, &snapshot.data);
             events.push(Event::Restored(snapshot.index));
         }
         for entry in &ready.committed {
             assert_eq!(
                 entry.index,
-                node.machine.applied + 1,
+                node.state_machine.applied + 1,
                 "entries should be applied in order"
             );
-            node.machine.apply(entry);
+            node.state_machine.apply(entry);
         }
         if !ready.committed.is_empty() {
             events.push(Event::Applied(ready.committed));
@@ -197,7 +203,7 @@ impl Cluster {
         events.extend(read_answers.map(|(tag, answer)| Event::Read(tag, answer)));
         let snapshot = ready
             .snapshot_wanted
-            .then(|| (node.machine.applied, node.machine.encode()));
+            .then(|| (node.state_machine.applied, node.state_machine.encode()));
         if snapshot.is_some() {
             events.push(Event::SnapshotWanted);
         }
@@ -208,7 +214,7 @@ impl Cluster {
     }
 }
 
-/// Contact data for a peer.
+/// A placeholder for a peer's address. The Raft core stores it but does not read it.
 pub fn contact(peer: PeerId) -> Bytes {
     Bytes::from(format!("c{}", peer.0))
 }

@@ -1,5 +1,5 @@
-//! Tests of the whole Raft core on a small in-memory cluster: scripted tests, and tests of the membership plan with the
-//! timeouts used in production.
+//! Tests of the whole Raft core on a small in-memory cluster. `scripts` runs test scripts. `recovery` measures how fast
+//! dead members are replaced, with the timeouts used in production.
 //!
 //! Random faults are tested in the simulation (`sim/src/core`).
 

@@ -1,8 +1,7 @@
-//! Tests how fast the Raft core and the membership plan together repair a cluster, with the timeouts used in
-//! production.
+//! Tests how fast a cluster replaces dead members, with the timeouts used in production.
 //!
 //! The network has no faults here. Peers die and other peers join. The membership plan (`plan_membership`) decides
-//! which members to add, promote or remove. The test applies these changes, as the leader's actor does in production.
+//! which members to add, promote or remove. The test applies these changes, as the leader does in production.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -40,7 +39,8 @@ impl World {
         self.cluster.start(PeerId(peer), Start::Join);
     }
 
-    /// Kills a peer's process. Every other peer sees the connection break, even before the last messages arrive.
+    /// Kills a peer's process. Every other peer notices the broken connection at once, even before the killed peer's
+    /// last messages arrive.
     fn kill(&mut self, peer: PeerId) {
         self.vanish(peer);
         for other in self.cluster.nodes.keys().copied().collect::<Vec<_>>() {
@@ -48,7 +48,7 @@ impl World {
         }
     }
 
-    /// The machine dies silently: no connection is seen to break.
+    /// Stops a peer silently: the other peers notice no broken connection.
     fn vanish(&mut self, peer: PeerId) {
         self.cluster.crash(peer);
     }
@@ -182,10 +182,10 @@ fn a_cluster_grows_from_one_to_three_voters_and_replaces_every_dead_voter() {
             .expect("the cluster has three voters");
         world.kill(victim);
         world.join(new_peer);
-        // Every second victim is proven dead. The others are only silent.
+        // For half of the victims, the leader gets proof of their death. The other victims are only silent.
         let time_limit = if new_peer % 2 == 0 {
             world.proven_dead.insert(victim);
-            // If the victim was the leader, the new leader needs a second to see that a standby has caught up.
+            // If the victim was the leader, the new leader needs 1 s to see that a learner has caught up.
             Duration::from_millis(1_500)
         } else {
             // A silent voter counts as dead only after ten seconds.
@@ -195,5 +195,5 @@ fn a_cluster_grows_from_one_to_three_voters_and_replaces_every_dead_voter() {
         assert!(elapsed < time_limit, "took {elapsed:?}");
     }
     let leader = world.cluster.leader().expect("there is a leader");
-    assert_eq!(world.cluster.nodes[&leader].machine.commands.len(), 6);
+    assert_eq!(world.cluster.nodes[&leader].state_machine.commands.len(), 6);
 }

@@ -6,7 +6,7 @@
 //! - `start-cluster 1 2 3 [SETTING=N]…`: starts a new cluster with these voters. The settings are fields of [`Config`].
 //! - `join 4`, `crash 3`: starts or stops a peer
 //! - `report-unreachable 1 3`: tells peer 1 that peer 3's process is gone
-//! - `campaign 2`: ends peer 2's election timeout
+//! - `campaign 2`: makes peer 2's election timeout expire now
 //! - `propose 1 a b`, `read 1`, `transfer-leadership 1 2`: sends this request to peer 1
 //! - `change-membership 1 add_learner=4 | remove_learner=4 | voters="1 2 4"`: asks peer 1 for this change
 //! - `deliver [from=1] [to=2] [rounds=N]`: delivers the messages in flight, then the messages sent in response, until
@@ -17,7 +17,7 @@
 //! - `tick MS`: time passes in steps of 5 ms and peers act, but nothing is delivered
 //! - `tick-and-deliver MS`: like `tick`, but every message is delivered at once; only events are shown
 //! - `print-status [1]`, `print-log 1`, `print-state-machine 1`, `print-counters 1`
-//! - `forge-message 2 epoch=1`: sends a message from another epoch to peer 2
+//! - `forge-message 2 epoch=1`: sends peer 2 a message from another epoch (generation) of the cluster
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -36,7 +36,7 @@ type ScriptResult<T> = Result<T, Box<dyn Error>>;
 
 struct Script {
     cluster: Cluster,
-    last_tag: Tag,
+    last_request_tag: Tag,
 }
 
 impl Runner for Script {
@@ -49,7 +49,7 @@ impl Runner for Script {
             "start-cluster" => self.start_cluster(&mut args)?,
             "deliver" => self.deliver(&mut args, &mut out)?,
             "lose-messages" => {
-                let lost = self.take_by_arguments(&mut args)?;
+                let lost = self.take_messages_matching_args(&mut args)?;
                 writeln!(out, "lost {}", lost.len())?;
             }
             "duplicate-messages" => self
@@ -69,12 +69,12 @@ impl Runner for Script {
             "print-status" => self.print_status(&mut args, &mut out)?,
             "print-log" => {
                 let log = &self.node(peer_argument(&mut args)?)?.raft.log;
-                let kept = (log.base() + 1..=log.last()).filter_map(|index| log.get(index));
+                let log_entries = (log.base() + 1..=log.last()).filter_map(|index| log.get(index));
                 writeln!(
                     out,
                     "after {} {}",
                     log.base(),
-                    crate::raft::show::entries(kept)
+                    crate::raft::show::entries(log_entries)
                 )?;
             }
             "print-counters" => {
@@ -82,10 +82,10 @@ impl Runner for Script {
                 writeln!(out, "{counters:#?}")?;
             }
             "print-state-machine" => {
-                let machine = &self.node(peer_argument(&mut args)?)?.machine;
-                let commands = machine.commands.join(&b' ');
+                let state_machine = &self.node(peer_argument(&mut args)?)?.state_machine;
+                let commands = state_machine.commands.join(&b' ');
                 let commands = String::from_utf8_lossy(&commands).into_owned();
-                writeln!(out, "{}: {commands}", machine.applied)?;
+                writeln!(out, "{}: {commands}", state_machine.applied)?;
             }
             _ => self.run_peer_command(command, &mut args)?,
         }
@@ -99,7 +99,7 @@ impl Script {
     fn new() -> Self {
         Self {
             cluster: Cluster::new(Config::default(), 1),
-            last_tag: 0,
+            last_request_tag: 0,
         }
     }
 
@@ -154,10 +154,12 @@ impl Script {
             "propose" => {
                 let payloads = std::iter::from_fn(|| args.next_pos());
                 let payloads = payloads.map(|payload| Bytes::from(payload.to_owned()));
-                Input::Propose(self.new_tag(), payloads.collect())
+                Input::Propose(self.next_request_tag(), payloads.collect())
             }
-            "read" => Input::Read(self.new_tag()),
-            "change-membership" => Input::Reconfigure(self.new_tag(), change_argument(args)?),
+            "read" => Input::Read(self.next_request_tag()),
+            "change-membership" => {
+                Input::Reconfigure(self.next_request_tag(), change_argument(args)?)
+            }
             "forge-message" => Input::Message(forged_envelope(to, args)?),
             name => return Err(format!("no command {name}").into()),
         };
@@ -169,7 +171,7 @@ impl Script {
         let rounds = keyed_argument(args, "rounds")?.unwrap_or(usize::MAX);
         let filter = MessageFilter::parse(args)?;
         for _ in 0..rounds {
-            let envelopes = self.take_matching(&filter);
+            let envelopes = self.take_matching_messages(&filter);
             if envelopes.is_empty() {
                 break;
             }
@@ -213,16 +215,16 @@ impl Script {
         Ok(())
     }
 
-    fn take_by_arguments(
+    fn take_messages_matching_args(
         &mut self,
         args: &mut ArgumentConsumer<'_>,
     ) -> ScriptResult<VecDeque<Envelope>> {
         let filter = MessageFilter::parse(args)?;
-        Ok(self.take_matching(&filter))
+        Ok(self.take_matching_messages(&filter))
     }
 
     /// Removes the matching messages from those in flight, and returns them.
-    fn take_matching(&mut self, filter: &MessageFilter) -> VecDeque<Envelope> {
+    fn take_matching_messages(&mut self, filter: &MessageFilter) -> VecDeque<Envelope> {
         let in_flight = std::mem::take(&mut self.cluster.in_flight);
         let (taken, remaining) = in_flight
             .into_iter()
@@ -235,9 +237,9 @@ impl Script {
         Ok(self.cluster.nodes.get(&peer).ok_or("no such peer")?)
     }
 
-    fn new_tag(&mut self) -> Tag {
-        self.last_tag += 1;
-        self.last_tag
+    fn next_request_tag(&mut self) -> Tag {
+        self.last_request_tag += 1;
+        self.last_request_tag
     }
 }
 

@@ -24,7 +24,7 @@ fn format_rejection(error: &Rejected) -> String {
     match error {
         Rejected::NotLeader { leader: Some(peer) } => format!("n{} leads", peer.0),
         Rejected::NotLeader { leader: None } => "no leader".into(),
-        // The reason has peer ids as 16 hex digits. Shorten `0000000000000004` to `n4`.
+        // In `reason`, each peer id has 16 hex digits. Shorten `0000000000000004` to `n4`.
         Rejected::InvalidChange(reason) => reason.replace("000000000000000", "n"),
         other => other.to_string(),
     }

@@ -18,7 +18,7 @@ use crate::resource::schema::quantity::Quantity;
 const DEFAULTS_ANNOTATION: &str = "kubernetes.io/limit-ranger";
 const CONTAINER: &str = "Container";
 const POD: &str = "Pod";
-const CLAIM: &str = "PersistentVolumeClaim";
+const VOLUME_CLAIM: &str = "PersistentVolumeClaim";
 
 /// Requests or limits by resource name: the parsed amount and its original text.
 type Amounts = BTreeMap<String, (Quantity, String)>;
@@ -90,13 +90,13 @@ pub(crate) fn pod_violations(range: &LimitRange, pod: &PodSpec) -> Vec<String> {
     violations
 }
 
-/// Returns a message for each way in which a claim violates the range.
+/// Returns a message for each way in which a PersistentVolumeClaim violates the range.
 pub(crate) fn claim_violations(range: &LimitRange, claim: &PersistentVolumeClaim) -> Vec<String> {
     let spec = claim.spec.as_ref();
     let resources = spec.and_then(|spec| spec.resources.as_ref());
-    let requests = amounts(resources.and_then(|resources| resources.requests.as_ref()));
+    let requests = parse_amounts(resources.and_then(|resources| resources.requests.as_ref()));
     // A claim has no limits, so the maximum applies to its request.
-    let items = items_of(range, CLAIM);
+    let items = items_of(range, VOLUME_CLAIM);
     items
         .flat_map(|item| item_violations(item, &requests, &requests))
         .map(|violation| violation.replace("No limit", "No request"))
@@ -104,6 +104,7 @@ pub(crate) fn claim_violations(range: &LimitRange, claim: &PersistentVolumeClaim
         .collect()
 }
 
+/// The range's rules (`spec.limits`) for containers, pods or volume claims, as selected by `kind`.
 fn items_of<'a>(range: &'a LimitRange, kind: &str) -> impl Iterator<Item = &'a LimitRangeItem> {
     let items = range.spec.iter().flat_map(|spec| &spec.limits);
     items.filter(move |item| item.type_ == kind)
@@ -112,13 +113,13 @@ fn items_of<'a>(range: &'a LimitRange, kind: &str) -> impl Iterator<Item = &'a L
 fn requests_and_limits(container: &Container) -> (Amounts, Amounts) {
     let resources = container.resources.as_ref();
     (
-        amounts(resources.and_then(|resources| resources.requests.as_ref())),
-        amounts(resources.and_then(|resources| resources.limits.as_ref())),
+        parse_amounts(resources.and_then(|resources| resources.requests.as_ref())),
+        parse_amounts(resources.and_then(|resources| resources.limits.as_ref())),
     )
 }
 
 /// Parses the amounts of a resource list. Validation has already rejected amounts that cannot be parsed.
-fn amounts(list: Option<&BTreeMap<String, QuantityText>>) -> Amounts {
+fn parse_amounts(list: Option<&BTreeMap<String, QuantityText>>) -> Amounts {
     let list = list.into_iter().flatten();
     let parse = |(name, text): (&String, &QuantityText)| {
         let amount = Quantity::parse(&text.0).ok()?;
@@ -131,7 +132,7 @@ fn amounts(list: Option<&BTreeMap<String, QuantityText>>) -> Amounts {
 /// `minConstraint`, `maxConstraint` and `limitRequestRatioConstraint`.
 fn item_violations(item: &LimitRangeItem, requests: &Amounts, limits: &Amounts) -> Vec<String> {
     let (mut violations, limit_type) = (Vec::new(), &item.type_);
-    for (name, (min, text)) in amounts(item.min.as_ref()) {
+    for (name, (min, text)) in parse_amounts(item.min.as_ref()) {
         let rule = format!("minimum {name} usage per {limit_type} is {text}");
         match (requests.get(&name), limits.get(&name)) {
             (None, _) => violations.push(format!("{rule}.  No request is specified")),
@@ -144,7 +145,7 @@ fn item_violations(item: &LimitRangeItem, requests: &Amounts, limits: &Amounts) 
             _ => {}
         }
     }
-    for (name, (max, text)) in amounts(item.max.as_ref()) {
+    for (name, (max, text)) in parse_amounts(item.max.as_ref()) {
         let rule = format!("maximum {name} usage per {limit_type} is {text}");
         match (requests.get(&name), limits.get(&name)) {
             (_, None) => violations.push(format!("{rule}.  No limit is specified")),
@@ -157,7 +158,7 @@ fn item_violations(item: &LimitRangeItem, requests: &Amounts, limits: &Amounts) 
             _ => {}
         }
     }
-    for (name, (max, text)) in amounts(item.max_limit_request_ratio.as_ref()) {
+    for (name, (max, text)) in parse_amounts(item.max_limit_request_ratio.as_ref()) {
         let rule = format!("{name} max limit to request ratio per {limit_type} is {text}");
         let non_zero = |amounts: &Amounts| {
             let amount = amounts.get(&name).map(|(amount, _)| *amount);
@@ -223,7 +224,7 @@ mod tests {
     }
 
     /// Test cases: a rule, the rule's amount, the container's request, the container's limit, and the expected message.
-    /// An empty string means none.
+    /// An empty string means no request, no limit or no message.
     const CASES: [(&str, &str, &str, &str, &str); 12] = [
         (
             "min",
@@ -312,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_limit_the_sum_of_a_pod_and_the_request_of_a_claim() {
+    fn a_range_applies_to_pod_totals_and_to_volume_claim_requests() {
         let pod_range = range(json!({"type": "Pod", "max": {"memory": "1Gi"}}));
         let container = json!({"name": "c", "resources": {"limits": {"memory": "600Mi"}}});
         let pod = pod(&json!([container, container]))["spec"].clone();

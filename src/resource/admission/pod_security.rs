@@ -87,8 +87,8 @@ impl fmt::Display for VersionedLevel {
     }
 }
 
-/// The namespace label that sets the level that a pod must meet to be accepted. Only pods are refused; workloads such
-/// as Deployments are not.
+/// The namespace label that sets the enforced level. A pod that violates this level is refused. This level applies only
+/// to pods, not to workloads such as Deployments.
 pub(crate) const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
 /// The namespace label that sets the level for warnings. A pod that violates this level causes a warning.
 const WARN: &str = "pod-security.kubernetes.io/warn";
@@ -103,8 +103,8 @@ pub(crate) struct Policy {
 }
 
 impl Policy {
-    /// Reads the labels of a namespace. An invalid `enforce` label counts as the strictest level. Each invalid label
-    /// is added to `causes`.
+    /// Reads the labels of a namespace. An invalid `enforce` label counts as the strictest level. For each invalid
+    /// label, a validation error is added to `causes`.
     ///
     /// `default` is the level of a namespace without labels. The exception is `kube-system`, whose default is
     /// `Privileged`. Network plug-ins and other parts of the cluster run in `kube-system`, and a user who may create
@@ -115,25 +115,31 @@ impl Policy {
             Some("kube-system") => Level::Privileged,
             _ => default,
         };
-        let at_latest = |level: Level| VersionedLevel {
+        let at_latest_version = |level: Level| VersionedLevel {
             level,
             version: Version::default(),
         };
         let enforce = read_level(
             labels,
             ENFORCE,
-            at_latest(default),
+            at_latest_version(default),
             Level::Restricted,
             causes,
         );
         // The audit level has no effect yet. The label is read only to report an invalid value.
-        read_level(labels, AUDIT, at_latest(default), Level::Privileged, causes);
+        read_level(
+            labels,
+            AUDIT,
+            at_latest_version(default),
+            Level::Privileged,
+            causes,
+        );
         // `warn` defaults to `enforce`. A client that writes a workload, such as a Deployment, is then warned at once
         // that its pods will be refused.
         let default_warn = if labels[WARN].is_null() {
             enforce
         } else {
-            at_latest(default)
+            at_latest_version(default)
         };
         let warn = read_level(labels, WARN, default_warn, Level::Privileged, causes);
         Self { enforce, warn }
@@ -207,7 +213,7 @@ impl fmt::Display for Violations {
     }
 }
 
-/// `Baseline` if that level allows the pod, else `Privileged`.
+/// The level that a pod needs: `Baseline` if that level allows the pod, else `Privileged`.
 pub(crate) fn required_level(spec: &Value, annotations: &Value) -> Level {
     let versioned_level = VersionedLevel {
         level: Level::Baseline,

@@ -3,7 +3,8 @@
 //!
 //! A kind is identified by its store prefix, `<plural>[.<group>]`, for example `pods` or `jobs.batch`.
 //!
-//! `plan/admission.rs` adds the usage of a write; `control/quotas.rs` subtracts the usage of objects that are gone.
+//! `plan/admission.rs` adds to a quota's usage when an object is written. The quota controller (`control/quotas.rs`)
+//! subtracts the usage of objects that are gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -26,7 +27,7 @@ use crate::resource::schema::quantity::Quantity;
 pub(crate) type Amounts = BTreeMap<String, Quantity>;
 
 /// Kinds that a quota can name by their plural alone: `secrets` means the same as `count/secrets`.
-pub(crate) const COUNTED_BY_PLURAL: [&str; 4] = [
+pub(crate) const OBJECT_COUNT_RESOURCES: [&str; 4] = [
     "configmaps",
     "replicationcontrollers",
     "resourcequotas",
@@ -50,9 +51,9 @@ const REQUIRED_RESOURCE_COUNT: usize = 6;
 /// The names under which a quota counts a Service.
 pub(crate) const SERVICE_RESOURCES: [&str; 3] =
     ["services", "services.loadbalancers", "services.nodeports"];
-/// The resource names under which a quota counts claims of all storage classes. The name for a single class is
-/// `<class>.storageclass.storage.k8s.io/<name>`.
-pub(crate) const CLAIM_RESOURCES: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
+/// The resource names under which a quota counts PersistentVolumeClaims of all storage classes. The name for a single
+/// class is `<class>.storageclass.storage.k8s.io/<name>`.
+pub(crate) const PVC_RESOURCES: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
 const STORAGE_CLASS_SUFFIX: &str = ".storageclass.storage.k8s.io/";
 
 /// An object whose usage is counted against quotas.
@@ -87,17 +88,17 @@ pub(crate) fn format_amount(name: &str, amount: Quantity) -> String {
     }
 }
 
-/// Returns the usage of an object at the time `now`. `prefix` is the store prefix of the object's kind.
+/// Returns the usage of an object at the time `now`. `kind_prefix` is the store prefix of the object's kind.
 ///
-/// The second result is the time until the usage changes without a write, which happens when the grace period of a
-/// deleted pod ends.
+/// For a pod that is being deleted, also returns the time until its grace period ends. The pod's usage drops at that
+/// time, even if the pod is not written again.
 pub(crate) fn usage(
-    prefix: &str,
+    kind_prefix: &str,
     object: Object<'_>,
     now: Timestamp,
 ) -> (Amounts, Option<Duration>) {
     let one = Quantity::from_units(1);
-    let mut used = Amounts::from([(format!("count/{prefix}"), one)]);
+    let mut used = Amounts::from([(format!("count/{kind_prefix}"), one)]);
     let mut time_until_change = None;
     match object {
         Object::Pod(pod) => match remaining_quota_time(pod, now) {
@@ -109,8 +110,8 @@ pub(crate) fn usage(
         },
         Object::Service(service) => used.extend(service_usage(service)),
         Object::Claim(claim) => used.extend(claim_usage(claim)),
-        Object::Other if COUNTED_BY_PLURAL.contains(&prefix) => {
-            used.insert(prefix.to_owned(), one);
+        Object::Other if OBJECT_COUNT_RESOURCES.contains(&kind_prefix) => {
+            used.insert(kind_prefix.to_owned(), one);
         }
         Object::Other => {}
     }
@@ -158,11 +159,14 @@ fn service_usage(service: &Service) -> Amounts {
         Some("LoadBalancer" | "NodePort") => ports.len(),
         _ => 0,
     };
-    let [services, balancers, ports] = SERVICE_RESOURCES.map(str::to_owned);
+    let [services_key, balancers_key, node_ports_key] = SERVICE_RESOURCES.map(str::to_owned);
     Amounts::from([
-        (services, Quantity::from_units(1)),
-        (balancers, Quantity::from_units(u64::from(is_load_balancer))),
-        (ports, Quantity::from_units(node_ports as u64)),
+        (services_key, Quantity::from_units(1)),
+        (
+            balancers_key,
+            Quantity::from_units(u64::from(is_load_balancer)),
+        ),
+        (node_ports_key, Quantity::from_units(node_ports as u64)),
     ])
 }
 
@@ -173,7 +177,7 @@ fn claim_usage(claim: &PersistentVolumeClaim) -> Amounts {
     let class = spec.and_then(|spec| spec.storage_class_name.as_deref());
     let class = class.filter(|class| !class.is_empty());
     let mut used = Amounts::new();
-    for (name, amount) in CLAIM_RESOURCES
+    for (name, amount) in PVC_RESOURCES
         .into_iter()
         .zip([Some(Quantity::from_units(1)), storage])
     {
@@ -184,51 +188,53 @@ fn claim_usage(claim: &PersistentVolumeClaim) -> Amounts {
     used
 }
 
-/// Whether objects with the store prefix `prefix` can add to the usage of the quota resource `name`.
-pub(crate) fn counts_for(prefix: &str, name: &str) -> bool {
-    if name.strip_prefix("count/") == Some(prefix) {
+/// Whether objects with the store prefix `kind_prefix` can add to the usage of the quota resource `name`.
+pub(crate) fn kind_counts_toward(kind_prefix: &str, name: &str) -> bool {
+    if name.strip_prefix("count/") == Some(kind_prefix) {
         return true;
     }
     if name.starts_with("count/") {
         return false;
     }
-    let is_claim_resource = CLAIM_RESOURCES.contains(&name) || name.contains(STORAGE_CLASS_SUFFIX);
-    match prefix {
+    let is_claim_resource = PVC_RESOURCES.contains(&name) || name.contains(STORAGE_CLASS_SUFFIX);
+    match kind_prefix {
         "persistentvolumeclaims" => is_claim_resource,
         "services" => SERVICE_RESOURCES.contains(&name),
         "pods" => {
-            let pod_name_prefixes = ["requests.", "limits.", "hugepages-"];
+            let pod_resource_prefixes = ["requests.", "limits.", "hugepages-"];
             POD_RESOURCES.contains(&name)
                 || !is_claim_resource
-                    && pod_name_prefixes
+                    && pod_resource_prefixes
                         .iter()
                         .any(|name_prefix| name.starts_with(name_prefix))
         }
-        _ => name == prefix && COUNTED_BY_PLURAL.contains(&prefix),
+        _ => name == kind_prefix && OBJECT_COUNT_RESOURCES.contains(&kind_prefix),
     }
 }
 
 /// The store prefixes of the kinds that the quota controller can count. Quotas support only these kinds, because the
 /// controller must subtract the usage of deleted objects.
 static COUNTABLE_PREFIXES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
-    // The controller needs a table of the kind in the cache. Events are not cached, and untyped kinds share a table.
-    let is_cached =
-        |kind: &&Kind| kind.kind != "Event" && cache::untyped_kinds(kind.kind).next().is_none();
+    // The controller can count a kind only if the cache has a separate table for that kind. Events are not cached at
+    // all.
+    let has_own_table = |kind: &&Kind| {
+        kind.kind != "Event" && cache::kinds_without_own_table(kind.kind).next().is_none()
+    };
     let countable_kinds = kinds()
         .iter()
         .filter(|kind| kind.namespaced)
-        .filter(is_cached);
+        .filter(has_own_table);
     countable_kinds.map(Kind::qualified_plural).collect()
 });
 
 /// Whether the quota controller can compute the usage of the quota resource `name`. This function should be fast: each
 /// write calls it for every resource name in the quotas of the namespace.
-pub(crate) fn is_counted(name: &str) -> bool {
+pub(crate) fn is_countable(name: &str) -> bool {
     match name.strip_prefix("count/") {
-        Some(prefix) => COUNTABLE_PREFIXES.contains(prefix),
+        Some(kind_prefix) => COUNTABLE_PREFIXES.contains(kind_prefix),
         None => COUNTABLE_PREFIXES
             .iter()
-            .any(|prefix| counts_for(prefix, name)),
+            .any(|kind_prefix| kind_counts_toward(kind_prefix, name)),
     }
 }
 
@@ -245,14 +251,14 @@ pub(crate) fn is_in_scope(quota: &ResourceQuota, object: Object<'_>) -> bool {
     });
     let selector = spec.scope_selector.as_ref();
     let expressions = selector.and_then(|selector| selector.match_expressions.as_ref());
-    scope_requirements.all(|scope| has_scope(&scope, object))
+    scope_requirements.all(|scope| matches_scope(&scope, object))
         && expressions
             .into_iter()
             .flatten()
-            .all(|scope| has_scope(scope, object))
+            .all(|scope| matches_scope(scope, object))
 }
 
-fn has_scope(scope: &ScopedResourceSelectorRequirement, object: Object<'_>) -> bool {
+fn matches_scope(scope: &ScopedResourceSelectorRequirement, object: Object<'_>) -> bool {
     let pod = match object {
         Object::Pod(pod) => pod,
         Object::Claim(claim) if scope.scope_name == "VolumeAttributesClass" => {
@@ -338,7 +344,7 @@ pub(crate) fn hard_limits(quota: &ResourceQuota) -> Amounts {
     let hard = hard
         .into_iter()
         .flatten()
-        .filter(|(name, _)| is_counted(name));
+        .filter(|(name, _)| is_countable(name));
     let parsed =
         hard.filter_map(|(name, text)| Some((name.clone(), Quantity::parse(&text.0).ok()?)));
     parsed.collect()
@@ -423,8 +429,8 @@ pub(crate) enum OwnedObject {
 
 impl OwnedObject {
     /// Decodes an object of the kind with this store prefix.
-    pub(crate) fn new(prefix: &str, json: &[u8]) -> Result<Self, serde_json::Error> {
-        Ok(match prefix {
+    pub(crate) fn new(kind_prefix: &str, json: &[u8]) -> Result<Self, serde_json::Error> {
+        Ok(match kind_prefix {
             "pods" => Self::Pod(serde_json::from_slice(json)?),
             "services" => Self::Service(serde_json::from_slice(json)?),
             "persistentvolumeclaims" => Self::Claim(serde_json::from_slice(json)?),

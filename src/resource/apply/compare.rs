@@ -1,4 +1,7 @@
 //! Finds the fields that a write has removed, and the fields that it has added or changed.
+//!
+//! A *step* selects one child of a value, in Kubernetes' `FieldsV1` notation: `f:spec` selects a member of an object,
+//! and `k:{"name":"web"}` selects a list item by its key.
 
 use std::collections::BTreeMap;
 
@@ -113,8 +116,8 @@ fn compare_items(old: &[&Value], new: &[&Value], value_type: ValueType<'_>) -> C
     comparison
 }
 
-/// Whether the field has no parts that can be owned separately. This is the case if both the old and the new value are
-/// absent, scalar, atomic or empty.
+/// Whether the field has no parts that can be owned separately. This is the case if the old and the new value are each
+/// absent, scalar, empty or atomic (always owned as a whole).
 fn is_leaf(before: Option<&Value>, after: Option<&Value>, value_type: ValueType<'_>) -> bool {
     let has_parts = |value: &Value| match value {
         Value::Object(members) => !value_type.is_atomic() && !members.is_empty(),
@@ -134,7 +137,7 @@ fn member_names<'a>(
     old.into_iter().flat_map(Map::keys).chain(new)
 }
 
-/// Groups the items of a list by their keys. A key is written as a step (see [`FieldSet`]).
+/// Groups the items of a list by their keys. Each key is written as a step.
 fn items_by_key<'a>(
     list: Option<&'a Value>,
     value_type: ValueType<'_>,

@@ -1,4 +1,7 @@
-//! [`Managers`]: the owners of an object's fields, and how writes change them.
+//! [`Managers`]: tracks the owners of an object's fields for server-side apply.
+//!
+//! A *configuration* is the partial object that a manager applies. *Zero values* are the empty fields that Kubernetes'
+//! Go types always have, such as `{}` for a nested struct. They are added before objects are compared.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
@@ -18,8 +21,8 @@ const ANCIENT_CHANGES_MANAGER: &str = "ancient-changes";
 /// The maximum number of `managedFields` entries that are read. A limit is needed because any client that may write the
 /// object can also write these entries.
 const ENTRIES_MAX: usize = 100;
-/// The maximum number of conflicts that one apply reports. Each conflict has its own copy of the owner's name and of
-/// the field's path. Nothing is lost by this limit, because an error message has no room for so many conflicts.
+/// The maximum number of conflicts that one apply reports. The limit saves memory, because each conflict has its own
+/// copy of the owner's name and of the field's path. An error message has no room for more conflicts anyway.
 const CONFLICTS_LISTED_MAX: usize = 1_000;
 
 /// The manager that makes a write, and the time of the write.
@@ -128,7 +131,7 @@ impl Managers {
         Self(entries).normalized()
     }
 
-    /// The entries as `managedFields`.
+    /// Converts the entries to the JSON of `managedFields`.
     pub fn to_json(&self) -> Value {
         let entry = |entry: &Entry| {
             let mut json = json!({
@@ -172,8 +175,8 @@ impl Managers {
                 still_owned.add(&entry.fields);
             }
         }
-        // Zero values are added only to the copies that are compared. If zero values were stored, the template of a
-        // Deployment would seem to have changed.
+        // Zero values are added only to the copies that are compared. If zero values were stored, a Deployment would
+        // see a changed pod template and replace its pods.
         let mut merged = merge(object, config, value_type);
         if !previously_applied.is_empty() {
             merged = prune(&merged, &previously_applied, &still_owned, value_type);
@@ -354,7 +357,7 @@ fn compare_with_zero_values(
     )
 }
 
-/// Copies an object and adds the fields that its type always has. A null `object` means that it does not exist yet.
+/// Copies an object and adds the zero values. `object` is null if the object does not exist yet.
 fn with_zero_values(object: &Value, value_type: ValueType<'_>) -> Value {
     let mut object = if object.is_null() {
         Map::new().into()
@@ -365,7 +368,7 @@ fn with_zero_values(object: &Value, value_type: ValueType<'_>) -> Value {
     object
 }
 
-/// Removes the fields that no manager owns: the type, the name, and the fields that only the server writes.
+/// Removes the fields that no manager owns: `apiVersion`, `kind`, the name, and the fields that only the server writes.
 fn without_server_fields(mut fields: FieldSet) -> FieldSet {
     const SERVER_FIELDS: [&str; 10] = [
         "f:creationTimestamp",

@@ -1,6 +1,10 @@
-//! Merges an applied configuration into an object, and removes the fields that its manager no longer lists.
+//! Server-side apply: merges a configuration into an object, and removes the fields that the configuration's manager no
+//! longer lists.
 //!
-//! The results are the same as those of Kubernetes' library structured-merge-diff. `tests/oracle` compares the two.
+//! The results are the same as those of Kubernetes' library structured-merge-diff. `tests/oracle` checks this.
+//!
+//! A *step* selects one child of a value, in Kubernetes' `FieldsV1` notation: `f:spec` selects a member of an object,
+//! and `k:{"name":"web"}` selects a list item by its key. An *atomic* value is replaced as a whole, not merged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,9 +46,9 @@ pub fn merge(object: &Value, config: &Value, value_type: ValueType<'_>) -> Value
     }
 }
 
-/// Merges the configuration's list `items` into the object's list `before`. Items are identified by their steps (see
-/// [`FieldSet`]). The items of the configuration stay in their order. An item that only `before` has keeps its position
-/// relative to the items that both lists have.
+/// Merges the configuration's list `items` into the object's list `before`. Items are identified by their steps. The
+/// items of the configuration stay in their order. An item that only `before` has keeps its position relative to the
+/// items that both lists have.
 fn merge_lists(before: &[Value], items: &[Value], value_type: ValueType<'_>) -> Vec<Value> {
     let steps =
         |list: &[Value]| -> Vec<_> { list.iter().map(|item| value_type.item_step(item)).collect() };
@@ -195,18 +199,18 @@ fn without_fields(value: &Value, set: &FieldSet, value_type: ValueType<'_>) -> V
     };
     match value {
         Value::Object(members) if !value_type.is_atomic() => {
-            let mut rest = Map::new();
+            let mut remaining = Map::new();
             for (name, value) in members {
                 if let Some(value) =
                     prune_child(value, &format!("f:{name}"), value_type.member(name))
                 {
-                    rest.insert(name.clone(), value);
+                    remaining.insert(name.clone(), value);
                 }
             }
-            if rest.is_empty() {
+            if remaining.is_empty() {
                 Value::Null
             } else {
-                rest.into()
+                remaining.into()
             }
         }
         Value::Array(items) if !matches!(value_type.list(), ListType::Atomic) => {
@@ -217,11 +221,11 @@ fn without_fields(value: &Value, set: &FieldSet, value_type: ValueType<'_>) -> V
                     value_type.item(),
                 )
             };
-            let rest: Vec<Value> = items.iter().filter_map(prune_item).collect();
-            if rest.is_empty() {
+            let remaining: Vec<Value> = items.iter().filter_map(prune_item).collect();
+            if remaining.is_empty() {
                 Value::Null
             } else {
-                rest.into()
+                remaining.into()
             }
         }
         other => other.clone(),

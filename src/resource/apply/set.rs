@@ -41,8 +41,8 @@ impl FieldSet {
         }
     }
 
-    /// Converts the set to `fieldsV1`. Steps longer than the limit for JSON keys are left out. With such a step, the
-    /// server would refuse the object when a client writes it back.
+    /// Converts the set to `fieldsV1`. Steps longer than [`KEY_BYTES_MAX`] are left out. Each step becomes a JSON key,
+    /// and the server would refuse an object with such a long key when a client writes it back.
     pub fn to_json(&self) -> Value {
         let children = self
             .children
@@ -102,8 +102,8 @@ impl FieldSet {
         intersection
     }
 
-    /// Returns a copy that also has the parents of each field, if the type declares those parents. For example, a set
-    /// with `spec.replicas` also gets `spec`.
+    /// Returns a copy that also includes the parents of each field. Only parents that the schema declares are added,
+    /// not map keys or list items. For example, a set with `spec.replicas` also gets `spec`.
     pub(super) fn with_declared_parents(&self, value_type: ValueType<'_>) -> Self {
         let mut set = Self {
             includes_self: self.includes_self,
@@ -118,8 +118,8 @@ impl FieldSet {
         set
     }
 
-    /// Handles maps and lists that have become atomic because a CustomResourceDefinition changed. A manager that owned
-    /// a part of such a value now owns the whole value.
+    /// Handles maps and lists that have become atomic (owned only as a whole) because a CustomResourceDefinition
+    /// changed. A manager that owned a part of such a value now owns the whole value.
     pub(super) fn adapt_to_schema(&mut self, value_type: ValueType<'_>) {
         let has_items = || self.children.keys().any(|step| !step.starts_with("f:"));
         if value_type.is_atomic() || matches!(value_type.list(), ListType::Atomic) && has_items() {

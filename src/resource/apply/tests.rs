@@ -1,4 +1,4 @@
-//! Tests field ownership on Deployments, with the cases from Kubernetes' documentation.
+//! Tests of server-side apply on Deployments, with the cases from Kubernetes' documentation.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -51,9 +51,15 @@ fn apply_all(steps: &[(&str, Value)]) -> (Value, Managers) {
 #[test]
 fn apply_adds_nothing_that_its_configuration_does_not_have() {
     let before = with_containers(json!([{"name": "a", "image": "i"}]));
-    let label = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web", "labels": {"a": "b"}}});
+    let label_config = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web", "labels": {"a": "b"}}});
     let mut managers = Managers::default();
-    let after = managers.apply(&before, &label, deployment_type(), writer("m"), NO_FORCE);
+    let after = managers.apply(
+        &before,
+        &label_config,
+        deployment_type(),
+        writer("m"),
+        NO_FORCE,
+    );
     // Any change of the template would make the Deployment replace all its pods.
     assert_eq!(after.unwrap()["spec"], before["spec"]);
 }
@@ -92,7 +98,7 @@ fn omitted_field_is_removed_unless_others_own_it() {
 }
 
 #[test]
-fn fields_of_other_managers_conflict_until_forced() {
+fn changing_a_field_of_another_manager_conflicts_unless_forced() {
     let replicas = |count: i32| deployment(json!({ "replicas": count }));
     let (object, mut managers) = apply_all(&[("one", replicas(1)), ("two", replicas(1))]);
     let mut managers_copy = managers.clone();
@@ -181,7 +187,7 @@ fn a_merged_list_has_the_order_of_the_configuration_and_keeps_items_of_other_man
 }
 
 #[test]
-fn the_oldest_updaters_are_merged_above_the_limit() {
+fn the_oldest_update_entries_are_merged_if_there_are_too_many() {
     let (mut object, mut managers) = apply_all(&[("one", deployment(json!({"replicas": 0})))]);
     for number in 0..30 {
         let mut next = object.clone();
@@ -195,14 +201,14 @@ fn the_oldest_updaters_are_merged_above_the_limit() {
         object = next;
     }
     let entries = managers.to_json();
-    // One manager that applied, and the maximum of ten updaters.
+    // There is one `Apply` entry, and the maximum of ten `Update` entries.
     assert_eq!(entries.as_array().unwrap().len(), 11);
     assert!(entries.to_string().contains("ancient-changes"));
 }
 
 /// A regression test: `tests/oracle` found that Kagero differed from Kubernetes for an empty string and an empty list.
 #[test]
-fn a_manager_owns_only_the_fields_that_it_wrote() {
+fn a_manager_owns_the_empty_strings_and_lists_that_it_applies() {
     let config =
         with_containers(json!([{"name": "a", "env": [{"name": "e", "value": ""}], "command": []}]));
     let (_, managers) = apply_all(&[("m", config)]);
@@ -245,16 +251,16 @@ fn an_update_owns_the_maps_that_it_adds() {
 
 #[test]
 fn a_status_written_before_the_first_apply_has_an_owner() {
-    let created = deployment(json!({"replicas": 1}));
-    let mut object = created.clone();
+    let initial_object = deployment(json!({"replicas": 1}));
+    let mut object = initial_object.clone();
     object["status"] = json!({"replicas": 1});
     let config = json!({"apiVersion": "apps/v1", "kind": "Deployment", "status": {"replicas": 2}});
-    let apply = |created: &Value| {
-        let empty_set = FieldSet::default();
+    let apply_with_initial = |initial_object: &Value| {
+        let no_fields = FieldSet::default();
         let mut managers = Managers::before_first_apply(
             &object,
-            Some(created),
-            &empty_set,
+            Some(initial_object),
+            &no_fields,
             deployment_type(),
             "apps/v1",
         );
@@ -265,9 +271,15 @@ fn a_status_written_before_the_first_apply_has_an_owner() {
         managers.apply(&object, &config, deployment_type(), writer, NO_FORCE)
     };
     let owner = r#""before-first-apply" with subresource "status" using apps/v1"#;
-    assert_eq!(apply(&created).unwrap_err()[0].owner, owner);
+    assert_eq!(
+        apply_with_initial(&initial_object).unwrap_err()[0].owner,
+        owner
+    );
     // A status that still has its initial value has no owner, so there is no conflict.
-    assert_eq!(apply(&object).unwrap()["status"], config["status"]);
+    assert_eq!(
+        apply_with_initial(&object).unwrap()["status"],
+        config["status"]
+    );
 }
 
 #[test]
@@ -357,9 +369,9 @@ proptest! {
             let all_fields = fields_of(&applied, deployment_type()).with_declared_parents(deployment_type());
             let merged = merge(&object, &config, deployment_type());
             prop_assert_eq!(&without_empty(&merged), &object);
-            let empty_set = FieldSet::default();
+            let no_fields = FieldSet::default();
             for entry in managers.to_json().as_array().unwrap() {
-                prop_assert_eq!(FieldSet::read(&entry["fieldsV1"]).without(&all_fields), empty_set.clone());
+                prop_assert_eq!(FieldSet::read(&entry["fieldsV1"]).without(&all_fields), no_fields.clone());
             }
             let managers_before = managers.clone();
             let reapplied = managers.apply(&object, &config, deployment_type(), writer(manager), NO_FORCE).unwrap();

@@ -4,7 +4,7 @@
 use serde_json::{Map, Value, json};
 
 use crate::resource::custom::structure::{self, Schema};
-use crate::resource::kinds::row::Row;
+use crate::resource::kinds::info::KindInfo;
 use crate::resource::schema::json::without_zero_fraction;
 use crate::resource::schema::{self, Leaf, Ownership, Presence, Shape, Type};
 
@@ -40,8 +40,8 @@ pub(super) enum KeyNames<'a> {
 }
 
 impl<'a> ValueType<'a> {
-    /// The type of a kind's objects.
-    pub fn of(kind: &Row<'a>) -> Self {
+    /// The type of a whole object of this kind, such as a Deployment.
+    pub fn of(kind: &KindInfo<'a>) -> Self {
         match kind.rules.custom {
             Some(resource) => Self::Custom(resource.schema()),
             None => schema::root(&kind.api_version(), kind.kind).map_or(Self::Any, Self::Object),
@@ -103,8 +103,8 @@ impl<'a> ValueType<'a> {
         }
     }
 
-    /// Adds the fields that Kubernetes' Go types always have: `{}` for an object that is not a pointer, and null for a
-    /// required list or map. These fields are then present both before and after a write, so they do not count as
+    /// Adds the fields that Kubernetes' Go types always have: `{}` for a struct field that is not a pointer, and null
+    /// for a required list or map. These fields are then present both before and after a write, so they do not count as
     /// changed, and no manager becomes their owner.
     pub(super) fn add_zero_values(self, value: &mut Value) {
         match value {

@@ -1,5 +1,6 @@
-//! Caches custom objects and their definitions for controllers. The objects of all custom kinds share one table, which
-//! stores only metadata. That table also holds the built-in kinds that have no table of their own ([`untyped_kinds`]).
+//! Caches CustomResourceDefinitions and their objects for controllers. The cache has one table (a map of objects) for
+//! most built-in kinds. In contrast, the objects of all custom kinds share one table, which stores only metadata. That
+//! table also holds the built-in kinds that have no table of their own ([`kinds_without_own_table`]).
 
 use std::sync::Arc;
 
@@ -95,7 +96,7 @@ impl CustomDefinition {
         self.spec.scope == "Namespaced"
     }
 
-    /// The key in [`CustomObject`]'s table for an object of the defined kind. `namespace` is ignored if the kind is
+    /// The key in the shared table for an object of the defined kind. `namespace` is ignored if the kind is
     /// cluster-scoped.
     pub fn key(&self, namespace: &str, name: &str) -> ObjectKey {
         let namespace = if self.is_namespaced() { namespace } else { "" };
@@ -104,8 +105,8 @@ impl CustomDefinition {
     }
 }
 
-/// An object of a custom resource. In the table, the name in its key is `<definition name>/<object name>`, for example
-/// `certificates.cert-manager.io/web`.
+/// An object of a custom resource. In the shared table, the name part of its key is `<definition name>/<object name>`,
+/// for example `certificates.cert-manager.io/web`.
 #[derive(Clone, Debug, Deserialize)]
 pub struct CustomObject {
     /// Its metadata.
@@ -123,7 +124,7 @@ impl Resource for CustomObject {
 }
 
 impl CustomObject {
-    /// Splits a key of the table into the name of the definition and the name of the object.
+    /// Splits a key of the shared table into the name of the definition and the name of the object.
     pub fn split_key(key: &ObjectKey) -> (&str, &str) {
         key.name.split_once('/').unwrap_or_default()
     }
@@ -139,32 +140,36 @@ impl CustomObject {
         (ResourceName::new(group, version, plural), name)
     }
 
-    /// The table key for an object of a built-in kind. `namespace` is ignored if the kind is cluster-scoped.
+    /// The key in the shared table for an object of a built-in kind. `namespace` is ignored if the kind is
+    /// cluster-scoped.
     pub fn key_for_built_in(kind: &Kind, namespace: &str, name: &str) -> ObjectKey {
         let namespace = if kind.namespaced { namespace } else { "" };
         ObjectKey::new(namespace, format!("{}/{name}", kind.qualified_plural()))
     }
 }
 
-/// The store key prefixes of the kinds that are not cached. These kinds may have very many objects, which neither own
-/// other objects nor have an owner.
+/// The store key prefixes of the kinds that are not cached. These kinds may have very many objects, and those objects
+/// have no owners and no dependents.
 const NOT_CACHED: [&str; 2] = ["events", "ipaddresses.networking.k8s.io"];
 
-/// The key of an object in [`CustomObject`]'s table; `None` if its kind does not belong in that table.
-/// `prefix` is the first part of the object's store key: `<plural>.<group>`, or `<plural>` for the core group.
-pub(super) fn table_key(prefix: &str, key: &ObjectKey) -> Option<ObjectKey> {
-    let names_a_kind = || prefix.contains('.') || find("", "v1", prefix).is_some();
-    let belongs_in_table = !NOT_CACHED.contains(&prefix) && !has_table(prefix) && names_a_kind();
-    belongs_in_table.then(|| ObjectKey::new(&key.namespace, format!("{prefix}/{}", key.name)))
+/// The key of an object in the shared table; `None` if its kind does not belong in that table.
+/// `kind_prefix` is the first part of the object's store key: `<plural>.<group>`, or `<plural>` for the core group.
+pub(super) fn table_key(kind_prefix: &str, key: &ObjectKey) -> Option<ObjectKey> {
+    let is_prefix_of_a_kind = || kind_prefix.contains('.') || find("", "v1", kind_prefix).is_some();
+    let belongs_in_table =
+        !NOT_CACHED.contains(&kind_prefix) && !has_table(kind_prefix) && is_prefix_of_a_kind();
+    belongs_in_table.then(|| ObjectKey::new(&key.namespace, format!("{kind_prefix}/{}", key.name)))
 }
 
-/// The built-in kinds with this name whose objects are in [`CustomObject`]'s table.
-pub fn untyped_kinds(name: &str) -> impl Iterator<Item = &'static Kind> {
+/// The built-in kinds that have this name and whose objects are in the shared table.
+pub fn kinds_without_own_table(name: &str) -> impl Iterator<Item = &'static Kind> {
     let same_name = kinds().iter().filter(move |kind| kind.kind == name);
     same_name.filter(|kind| {
-        let prefix = kind.qualified_plural();
+        let kind_prefix = kind.qualified_plural();
         let is_storage_version = kind.translation().is_none();
-        is_storage_version && !NOT_CACHED.contains(&prefix.as_str()) && !has_table(&prefix)
+        is_storage_version
+            && !NOT_CACHED.contains(&kind_prefix.as_str())
+            && !has_table(&kind_prefix)
     })
 }
 
@@ -176,11 +181,11 @@ impl Cache {
             definition.spec.names.kind == kind && definition.spec.group == group
         };
         // The group of a custom resource always contains a dot, so groups such as `apps` need no search.
-        let mut all = self
+        let mut definitions = self
             .list::<CustomDefinition>()
             .map(|(_, definition)| definition);
         if group.contains('.') {
-            all.find(is_match)
+            definitions.find(is_match)
         } else {
             None
         }
@@ -188,9 +193,9 @@ impl Cache {
 
     /// The definitions of all custom kinds named `kind`. There may be several, in different API groups.
     pub fn definitions_of(&self, kind: &str) -> impl Iterator<Item = &Arc<CustomDefinition>> {
-        let all = self
+        let definitions = self
             .list::<CustomDefinition>()
             .map(|(_, definition)| definition);
-        all.filter(move |definition| definition.spec.names.kind == kind)
+        definitions.filter(move |definition| definition.spec.names.kind == kind)
     }
 }

@@ -1,4 +1,4 @@
-//! [`Entry`]: one object in a table of the cache. A pod is decoded only while controllers use it.
+//! [`Entry`]: one object in the controllers' cache. A pod stays decoded only while controllers use it.
 //!
 //! A decoded pod takes about 10 KB. The pod's JSON takes 2 KB, and is shared with the store. So the cache keeps only
 //! the JSON and a [`PodSummary`] of each pod permanently. When a pod is not in use, `release.rs` *releases* it: the
@@ -17,14 +17,16 @@ use crate::store::{Record, Revision};
 
 type Labels = BTreeMap<String, String>;
 
-/// A pod is *dense* if its lists take this many times the bytes of its JSON, plus [`DENSE_EXTRA_BYTES`]. The default
-/// state quota leaves about this much memory for decoded pods.
+/// A pod is *dense* if it grows unusually much when it is decoded: its [`decoded_list_bytes`] exceed `DENSE_FACTOR *
+/// JSON size + DENSE_EXTRA_BYTES`. With the default limit on the size of the cluster's state, there is about enough
+/// memory for this factor.
 const DENSE_FACTOR: usize = 8;
-/// What the lists of any pod may take, in bytes: a few containers and volumes.
+/// An allowance for a few containers and volumes, so that a small pod does not count as dense.
 const DENSE_EXTRA_BYTES: usize = 8 << 10;
 
-/// The bytes of a decoded pod's lists with large items. An item may take 12 bytes as JSON, and 2 KB when decoded.
-fn list_bytes(pod: &Pod) -> usize {
+/// The memory that a decoded pod's containers, volumes and environment variables take. One item of these lists may take
+/// 12 bytes as JSON, but 2 KB when decoded.
+fn decoded_list_bytes(pod: &Pod) -> usize {
     fn bytes<T>(list: Option<&[T]>) -> usize {
         list.map_or(0, size_of_val)
     }
@@ -56,7 +58,7 @@ fn list_bytes(pod: &Pod) -> usize {
     reason = "the flags do not depend on each other"
 )]
 pub struct PodSummary {
-    /// Pods of one workload usually have equal labels and are neighbours in the table. Such pods share one `Arc`.
+    /// Pods of one workload usually have equal labels and are neighbours in key order. Such pods share one `Arc`.
     labels: Option<Arc<Labels>>,
     node: Option<Box<str>>,
     phase: Box<str>,
@@ -67,8 +69,8 @@ pub struct PodSummary {
     has_claims: bool,
     /// Whether the scheduler has found no node for the pod and will try again.
     is_unschedulable: bool,
-    /// The result of [`list_bytes`].
-    list_bytes: usize,
+    /// The result of [`decoded_list_bytes`].
+    decoded_list_bytes: usize,
 }
 
 impl PodSummary {
@@ -88,7 +90,7 @@ impl PodSummary {
         Self {
             labels,
             is_unschedulable: node.is_none() && has_scheduling_failed,
-            list_bytes: list_bytes(pod),
+            decoded_list_bytes: decoded_list_bytes(pod),
             node,
             phase: phase(pod).into(),
             controller: controller_of(&pod.metadata)
@@ -124,7 +126,7 @@ impl PodSummary {
         self.is_unique
     }
 
-    /// Whether it uses a PersistentVolumeClaim.
+    /// Whether the pod uses a PersistentVolumeClaim.
     pub fn has_claims(&self) -> bool {
         self.has_claims
     }
@@ -218,12 +220,13 @@ impl<T: Cached> Entry<T> {
     /// Unschedulable pods stay decoded because the scheduler reads them all at once, on the thread that runs Raft.
     /// Decoding them would block that thread for too long.
     ///
-    /// Dense pods stay decoded so that the leader sees their memory, and refuses more of them in time
-    /// (`state_quota/pressure.rs`). Otherwise one new Service could make it decode gigabytes.
+    /// Dense pods stay decoded so that they count in the leader's memory use. The leader can then refuse new pods
+    /// before its memory runs out (`state_quota/pressure.rs`). If dense pods were released, one new Service that
+    /// selects them could make the leader decode gigabytes at once.
     pub(super) fn to_released(&self, unchanged_since: Revision) -> Option<Self> {
         let lazy = self.as_lazy().filter(|_| self.is_decoded())?;
-        let is_dense =
-            lazy.summary.list_bytes > DENSE_FACTOR * lazy.record.value.len() + DENSE_EXTRA_BYTES;
+        let is_dense = lazy.summary.decoded_list_bytes
+            > DENSE_FACTOR * lazy.record.value.len() + DENSE_EXTRA_BYTES;
         let must_stay_decoded =
             is_dense || lazy.summary.is_unschedulable || lazy.record.mod_revision > unchanged_since;
         (!must_stay_decoded).then(|| {

@@ -1,6 +1,6 @@
 //! [`Filling`]: fills a cache in pieces while the store keeps changing.
 //!
-//! All actors of a node share one thread, so reading hundreds of megabytes at once would block them. Instead, the store
+//! All tasks of a node share one thread, so reading hundreds of megabytes at once would block them. Instead, the store
 //! is read in key order, one small piece at a time, and each piece comes from the newest state.
 //!
 //! If a key changes after it was read, the change is applied to the cache at once. If a key changes before it was read,
@@ -14,7 +14,7 @@ use crate::store::{Event, Record, View};
 /// Maximum number of objects in one piece. Reading a piece and reacting to its changes then takes a few milliseconds.
 const PIECE_OBJECTS_MAX: usize = 100;
 /// A piece ends when its objects have this many bytes in total. Decoding them takes about a millisecond. The last
-/// object is always read whole, so a piece may exceed this limit by up to 1.5 MB.
+/// object is always read whole, so a piece may exceed this limit by the size of one object (up to 1.5 MB).
 const PIECE_BYTES: usize = 256 << 10;
 
 /// A cache that is being filled.

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_value_finds_only_its_own_keys_and_clones_do_not_change() {
+    fn a_lookup_returns_only_the_keys_with_that_value_and_a_clone_ignores_later_changes() {
         let key = |name: &str| Arc::new(ObjectKey::new("default", name));
         let names = |index: &Index, value| {
             let keys = index.keys_after(value, None);
@@ -75,7 +75,7 @@ mod tests {
         assert_eq!(names(&index, "n10"), ["c"]);
         assert_eq!(names(&index, "n"), [""; 0]);
         assert_eq!(names(&earlier_clone, "n1"), ["a", "b"]);
-        let rest = earlier_clone.keys_after("n1", Some(&key("a")));
-        assert_eq!(rest.map(|key| &key.name).collect::<Vec<_>>(), ["b"]);
+        let keys_after_a = earlier_clone.keys_after("n1", Some(&key("a")));
+        assert_eq!(keys_after_a.map(|key| &key.name).collect::<Vec<_>>(), ["b"]);
     }
 }

@@ -11,8 +11,8 @@ use crate::resource::validate::ingress::CLASS_ANNOTATION;
 pub const CLASS: &str = "kagero";
 /// The `spec.controller` of the class [`CLASS`]. It names the Ingress controller that is built into the nodes.
 pub const CONTROLLER: &str = "kagero.dev/ingress";
-/// Annotation of a Node that serves Ingresses. The value is the ID of the incarnation (the node's process) that serves
-/// them. After the node restarts with a new incarnation, the old value has no effect.
+/// Annotation of a Node that serves Ingresses. The value is the node's incarnation: an ID that changes at each restart
+/// of the node's process. The annotation counts only while it equals the annotation [`INCARNATION`].
 pub const SERVES_INGRESS: &str = "kagero.dev/serves-ingress";
 
 /// The class that an Ingress names, if any.

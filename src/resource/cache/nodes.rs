@@ -20,11 +20,11 @@ pub const CONTACT: &str = "kagero.dev/contact";
 /// that another incarnation has replaced it, so a client that could write these annotations could stop all nodes.
 pub const REGISTRAR: &str = "system:kagero:node-link";
 /// Annotation: the termination notice of the node's machine, a [`TerminationNotice`] as JSON. Absent if there is none.
-pub const EVICTION: &str = "kagero.dev/eviction";
+pub const TERMINATION_NOTICE: &str = "kagero.dev/eviction";
 
-/// The maximum length of an [`EVICTION`] value, in bytes; longer values are ignored. A real notice has about 130 bytes.
-/// The limit is small because the value is parsed again for each pod of the node.
-const EVICTION_BYTES_MAX: usize = 512;
+/// The maximum length of a [`TERMINATION_NOTICE`] value, in bytes; longer values are ignored. A real notice has about
+/// 130 bytes. The limit is small because the value is parsed again for each pod of the node.
+const TERMINATION_NOTICE_BYTES_MAX: usize = 512;
 /// The times that a notice may contain, in seconds since 1970. The range ends in the year 3000.
 const PLAUSIBLE_SECONDS: std::ops::Range<i64> = 0..32_503_680_000;
 
@@ -41,19 +41,19 @@ pub struct TerminationNotice {
 }
 
 impl TerminationNotice {
-    /// Encodes the notice as the value of the annotation [`EVICTION`].
+    /// Encodes the notice as the value of the annotation [`TERMINATION_NOTICE`].
     pub fn encode(&self) -> String {
         serde_json::to_string(self).expect("strings and timestamps always serialize")
     }
 }
 
 /// The termination notice of the node's current incarnation. A notice is ignored if it is unreadable or has implausible
-/// times. This check is needed because any client that may write Nodes can forge a notice, and the leader does
-/// arithmetic with the times.
+/// times. Any client that may write Nodes can forge a notice, and extreme times could overflow the leader's
+/// calculations.
 pub fn termination_notice_of(node: &Node) -> Option<TerminationNotice> {
     let annotations = node.metadata.annotations.as_ref()?;
-    let text = annotations.get(EVICTION)?;
-    let text = Some(text).filter(|text| text.len() <= EVICTION_BYTES_MAX)?;
+    let text = annotations.get(TERMINATION_NOTICE)?;
+    let text = Some(text).filter(|text| text.len() <= TERMINATION_NOTICE_BYTES_MAX)?;
     let notice: TerminationNotice = serde_json::from_str(text).ok()?;
     let is_plausible = |time: Timestamp| PLAUSIBLE_SECONDS.contains(&time.as_second());
     let is_current = annotations.get(INCARNATION) == Some(&notice.incarnation);
@@ -100,7 +100,7 @@ pub fn outside_addresses(node: &Node) -> impl Iterator<Item = &str> {
     )
 }
 
-/// The part of [`CONTACT`] that says where a node serves the API, and how it joined.
+/// The fields of the annotation [`CONTACT`] that say where a node serves the API, and how the node joined the cluster.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Contact {
@@ -125,8 +125,8 @@ pub fn join_token(node: &Node) -> Option<String> {
     contact(node)?.token
 }
 
-/// The address of the node's API; `None` if the API is reachable only on loopback. If the address is the gateway of the
-/// node's pod network, only pods may be able to reach it.
+/// The address of the node's API; `None` if the API is reachable only on loopback. The address may be the gateway of
+/// the node's pod network. Clients other than pods may be unable to reach such an address.
 pub fn api_address(node: &Node) -> Option<SocketAddr> {
     let contact = contact(node)?;
     let (host, port) = contact.api.rsplit_once(':')?;
@@ -134,7 +134,7 @@ pub fn api_address(node: &Node) -> Option<SocketAddr> {
     let host = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
     if contact.api_at_gateway {
         let range = Range::parse(node.spec.as_ref()?.pod_cidr.as_deref()?)?;
-        let gateway = range.at(1);
+        let gateway = range.at(1); // the first address after the network address
         return Some(SocketAddr::new(gateway, port));
     }
     if host.is_some_and(|host| host.is_loopback()) {
@@ -174,7 +174,7 @@ mod tests {
             deadline: "2026-01-01T00:00:30.5Z".parse().unwrap(),
         };
         let notice_on_node = |incarnation: &str, text: &str| {
-            let annotations = json!({INCARNATION: incarnation, EVICTION: text});
+            let annotations = json!({INCARNATION: incarnation, TERMINATION_NOTICE: text});
             let node = json!({"metadata": {"annotations": annotations}});
             termination_notice_of(&serde_json::from_value(node).unwrap())
         };

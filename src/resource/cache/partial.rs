@@ -65,13 +65,14 @@ pub trait Decode: Sized {
 
 impl<T: DeserializeOwned + Clone> Decode for T {
     fn decode(json: &Bytes) -> Result<Self, serde_json::Error> {
-        // `T` would drop `podCertificate` volume sources, so `insert_placeholders` replaces them by placeholders that `T` keeps.
+        // The types of `k8s_openapi` have no field for `podCertificate` volume sources, and would drop them. So these
+        // sources are first replaced by placeholders that the types can hold.
         let decoded: Self = match carrier::insert_placeholders(json) {
-            Some(packed) => serde_json::from_value(packed)?,
+            Some(json_with_placeholders) => serde_json::from_value(json_with_placeholders)?,
             None => serde_json::from_slice(json)?,
         };
-        // Cloning saves about 3 KB for each pod. Decoding allocates room for at least four items in each `Vec`, and one
-        // `Container` takes more than 1 KB. The vectors of a clone have no spare capacity.
+        // Return a clone, because the vectors of a clone have no spare capacity. This saves about 3 KB for each pod:
+        // decoding allocates room for at least four items in each `Vec`, and one `Container` takes more than 1 KB.
         Ok(decoded.clone())
     }
 }

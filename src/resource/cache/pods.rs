@@ -1,4 +1,4 @@
-//! Reads a typed Pod: whether it is active, ready or finished, and which resources it requests.
+//! Answers questions about a [`Pod`]: whether it is active, ready or finished, and which resources it requests.
 //!
 //! The scheduler, the controllers and the dispatcher (which sends pods to their nodes) use these helpers.
 
@@ -74,13 +74,15 @@ pub fn phase(pod: &Pod) -> &str {
         .unwrap_or_default()
 }
 
-/// The condition of this type.
+/// The pod's condition of this type, such as `Ready`.
 pub fn condition<'a>(
     pod: &'a Pod,
-    kind: &str,
+    condition_type: &str,
 ) -> Option<&'a k8s_openapi::api::core::v1::PodCondition> {
     let conditions = status(pod)?.conditions.as_deref()?;
-    conditions.iter().find(|condition| condition.type_ == kind)
+    conditions
+        .iter()
+        .find(|condition| condition.type_ == condition_type)
 }
 
 /// Whether the conditions in the pod's status satisfy all its readiness gates. Uses a set for the look-up, because a
@@ -159,7 +161,7 @@ pub fn requests(pod: &Pod) -> Result<Requests, QuantityError> {
     let Some(spec) = &pod.spec else {
         return Ok(Requests::default());
     };
-    let sums = sums(spec, AmountKind::Requests, |name| {
+    let sums = sum_by_resource(spec, AmountKind::Requests, |name| {
         ["cpu", "memory"].contains(&name)
     })?;
     let sum = |name: &str| sums.get(name).copied().unwrap_or_default();
@@ -172,14 +174,14 @@ pub fn requests(pod: &Pod) -> Result<Requests, QuantityError> {
 /// The resource name for the space that a pod's containers may use on the node's disk.
 pub const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 
-/// The pod's requests other than CPU and memory, by name and without zero amounts: disk space, huge pages and devices.
+/// The pod's requests for disk space, huge pages and devices, by resource name. Zero amounts are left out.
 /// A node has huge pages and devices (`nvidia.com/gpu`) only if its status lists them.
 pub fn other_requests(pod: &Pod) -> Result<BTreeMap<String, u64>, QuantityError> {
     let Some(spec) = &pod.spec else {
         return Ok(BTreeMap::new());
     };
     let is_other = |name: &str| name == EPHEMERAL_STORAGE || is_extended(name);
-    let sums = sums(spec, AmountKind::Requests, is_other)?.into_iter();
+    let sums = sum_by_resource(spec, AmountKind::Requests, is_other)?.into_iter();
     let sums = sums.filter(|(_, sum)| *sum > 0);
     Ok(sums.map(|(name, sum)| (name.to_owned(), sum)).collect())
 }
@@ -194,7 +196,7 @@ pub enum AmountKind {
 }
 
 /// Whether this resource can be set at pod level (`spec.resources`).
-pub fn is_pod_level(name: &str) -> bool {
+pub fn is_pod_level_resource(name: &str) -> bool {
     ["cpu", "memory"].contains(&name) || name.starts_with("hugepages-")
 }
 
@@ -203,7 +205,9 @@ pub fn pod_level_resources(spec: &PodSpec) -> Option<&ResourceRequirements> {
     let resources = spec.resources.as_ref()?;
     let amounts = [&resources.requests, &resources.limits];
     let mut names = amounts.into_iter().flatten().flat_map(BTreeMap::keys);
-    names.any(|name| is_pod_level(name)).then_some(resources)
+    names
+        .any(|name| is_pod_level_resource(name))
+        .then_some(resources)
 }
 
 /// The sum of each resource, by the same rule as [`requests`]. CPU is counted in thousandths, and all other resources
@@ -212,7 +216,7 @@ pub fn totals(
     spec: &PodSpec,
     amount_kind: AmountKind,
 ) -> Result<BTreeMap<&str, u64>, QuantityError> {
-    sums(spec, amount_kind, |_| true)
+    sum_by_resource(spec, amount_kind, |_| true)
 }
 
 /// Whether a resource name stands for huge pages, or has a domain other than `kubernetes.io`, like `nvidia.com/gpu`.
@@ -225,9 +229,9 @@ pub fn is_extended(name: &str) -> bool {
             .is_some_and(|(domain, _)| is_third_party(domain))
 }
 
-/// The sum of one resource's requests or limits, computed container by container.
+/// The partial sums of one resource's requests or limits. They are updated for each container in turn.
 #[derive(Default)]
-struct Sum {
+struct PartialSums {
     /// The total of the sidecars that have been counted so far.
     sidecars: u64,
     /// The highest total at any time while init containers run.
@@ -237,14 +241,14 @@ struct Sum {
 }
 
 /// The pod's total request or limit for each resource that `is_wanted` selects, by resource name.
-fn sums<'a>(
+fn sum_by_resource<'a>(
     spec: &'a PodSpec,
     amount_kind: AmountKind,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<BTreeMap<&'a str, u64>, QuantityError> {
     let container_amounts =
         |container: &'a Container| amounts_of(container.resources.as_ref(), amount_kind);
-    let mut sums = BTreeMap::<&str, Sum>::new();
+    let mut sums = BTreeMap::<&str, PartialSums>::new();
     for container in spec.init_containers.iter().flatten() {
         let is_sidecar = container.restart_policy.as_deref() == Some("Always");
         for (name, text) in container_amounts(container).filter(|(name, _)| is_wanted(name)) {
@@ -262,13 +266,14 @@ fn sums<'a>(
             sum.main_containers = sum.main_containers.saturating_add(amount);
         }
     }
-    let effective_sum = |(name, sum): (_, Sum)| {
+    let effective_sum = |(name, sum): (_, PartialSums)| {
         let total_after_init = sum.sidecars.saturating_add(sum.main_containers);
         (name, total_after_init.max(sum.init_peak))
     };
     let mut sums: BTreeMap<&str, u64> = sums.into_iter().map(effective_sum).collect();
     let pod_level = amounts_of(spec.resources.as_ref(), amount_kind);
-    for (name, text) in pod_level.filter(|(name, _)| is_pod_level(name) && is_wanted(name)) {
+    for (name, text) in pod_level.filter(|(name, _)| is_pod_level_resource(name) && is_wanted(name))
+    {
         sums.insert(name, parse_amount(name, text)?);
     }
     let overhead = spec.overhead.iter().flatten();
@@ -334,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_init_container_counts_if_it_exceeds_the_sum() {
+    fn the_largest_init_request_is_used_if_it_exceeds_the_sum_of_the_main_containers() {
         let spec = json!({
             "containers": [container("100m", "10")],
             "initContainers": [container("300m", "5"), container("200m", "7")],

@@ -1,5 +1,5 @@
-//! Finds the ConfigMaps, Secrets and claims that a pod uses. The leader sends these objects to the pod's node. An object
-//! is sent only once, even if several pods on the node use it.
+//! Finds the ConfigMaps, Secrets and PersistentVolumeClaims that a pod uses. The leader sends these objects to the
+//! pod's node. An object is sent only once, even if several pods on the node use it.
 //!
 //! [`objects_read_by`] returns only the keys of the objects, because an object may not exist yet. A pod waits until the
 //! objects that it needs exist.
@@ -23,9 +23,8 @@ pub enum ReadTarget {
     Secret(ObjectKey),
     /// A PersistentVolumeClaim. The leader sends the PersistentVolume that is bound to the claim.
     Claim(ObjectKey),
-    /// All data that the pod's node produces itself, not only the pod's tokens. The other data are the pod's
-    /// certificates, and what the pod needs from ClusterTrustBundles and its RuntimeClass (see `node_reads`). The key
-    /// is the key of the pod.
+    /// The data that the node itself produces for the pod with this key: ServiceAccount tokens, certificates, and what
+    /// the pod needs from ClusterTrustBundles and from its RuntimeClass (see `node_reads`).
     #[serde(rename = "Tokens")]
     NodeGenerated(ObjectKey),
 }
@@ -70,16 +69,20 @@ pub fn objects_read_by(pod: &Pod) -> BTreeSet<ReadTarget> {
     }
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let key = |name: String| ObjectKey::new(namespace, name);
-    let maps = names.config_maps.into_iter();
-    let maps = maps.map(|name| ReadTarget::ConfigMap(key(name)));
+    let config_maps = names.config_maps.into_iter();
+    let config_maps = config_maps.map(|name| ReadTarget::ConfigMap(key(name)));
     let secrets = names.secrets.into_iter();
     let secrets = secrets.map(|name| ReadTarget::Secret(key(name)));
-    let claims = claims_of(pod).map(|used| ReadTarget::Claim(key(used.claim)));
+    let claims = claims_of(pod).map(|reference| ReadTarget::Claim(key(reference.claim)));
     let name = pod.metadata.name.clone().unwrap_or_default();
-    let tokens = names
+    let node_generated = names
         .needs_data_from_node
         .then(|| ReadTarget::NodeGenerated(key(name)));
-    maps.chain(secrets).chain(claims).chain(tokens).collect()
+    config_maps
+        .chain(secrets)
+        .chain(claims)
+        .chain(node_generated)
+        .collect()
 }
 
 impl UsedNames {
@@ -155,10 +158,12 @@ mod tests {
         }))
         .unwrap();
         let key = |name: &&str| ObjectKey::new("n", *name);
-        let maps = ["m1", "m2", "m3"];
+        let config_maps = ["m1", "m2", "m3"];
         let secrets = ["s1", "s2", "s3", "s4"];
-        let maps = maps.iter().map(|name| ReadTarget::ConfigMap(key(name)));
-        let expected = maps.chain(secrets.iter().map(|name| ReadTarget::Secret(key(name))));
+        let config_maps = config_maps
+            .iter()
+            .map(|name| ReadTarget::ConfigMap(key(name)));
+        let expected = config_maps.chain(secrets.iter().map(|name| ReadTarget::Secret(key(name))));
         let claims = ["c", "p-z"];
         let expected = expected.chain(claims.iter().map(|name| ReadTarget::Claim(key(name))));
         assert_eq!(objects_read_by(&pod), expected.collect());

@@ -39,7 +39,8 @@ pub struct SweepResult {
 }
 
 impl PodRelease {
-    /// The pause between two sweeps. Autoscalers read their pods every 15 s, so those pods stay decoded.
+    /// The pause between two sweeps. It is longer than the 15 s between an autoscaler's reads of its pods, so those
+    /// pods stay decoded.
     pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
     /// Records the changes that the cache has just applied. Releases the pods that are no longer among the most
@@ -49,19 +50,24 @@ impl PodRelease {
         for (key, revision) in self.recent_changes.drain(..excess) {
             release(cache, &key, revision);
         }
-        let pods = changes.iter().filter(|change| change.prefix == Pod::PREFIX);
-        let pods = pods.map(|change| (change.key.clone(), cache.revision));
-        self.recent_changes.extend(pods);
+        let pod_changes = changes
+            .iter()
+            .filter(|change| change.kind_prefix == Pod::KIND_PREFIX);
+        let changed_pods = pod_changes.map(|change| (change.key.clone(), cache.revision));
+        self.recent_changes.extend(changed_pods);
     }
 
     /// Visits the next batch of pods, and releases those that were not read since the previous sweep.
     pub fn sweep(&mut self, cache: &mut Cache) -> SweepResult {
         let pods = cache.pods.clone();
-        let last = self.last_visited.take();
+        let last_visited = self.last_visited.take();
         let needs_sweep = pods.objects.len() > RECENT_CHANGES_MAX;
-        let unvisited = pods.entries_after(last.as_ref()).filter(|_| needs_sweep);
+        let unvisited = pods
+            .entries_after(last_visited.as_ref())
+            .filter(|_| needs_sweep);
         let mut released_count = 0;
         for (index, (key, entry)) in unvisited.take(PODS_PER_CALL_MAX).enumerate() {
+            // With `Revision::MAX`, it does not matter when the pod last changed.
             if !entry.take_was_read() && release(cache, key, Revision::MAX) {
                 released_count += 1;
             }

@@ -33,7 +33,7 @@ pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 pub const STORAGE_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 /// Annotation of a volume: the provisioner that created it.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
-/// The finalizer that keeps a volume until its node has decided whether to delete or keep the volume's folder.
+/// The finalizer that delays the deletion of a volume until its node has decided whether to delete the volume's folder.
 pub const FOLDER_FINALIZER: &str = "kagero.dev/folder";
 /// The finalizer that keeps a claim while a pod uses it.
 pub const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
@@ -44,14 +44,14 @@ pub const IS_DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class"
 /// The name of [`IS_DEFAULT_CLASS`] before Kubernetes 1.6. Published manifests still use it.
 pub const IS_DEFAULT_CLASS_BETA: &str = "storageclass.beta.kubernetes.io/is-default-class";
 /// Parameter of a StorageClass of [`LOCAL_PATH`]: what happens to a claim whose node does not come back.
-pub const NODE_LOST: &str = "kagero.dev/node-lost";
-/// Value of [`NODE_LOST`]: the claim and its pods wait for the node. This is the default.
+pub const NODE_LOST_POLICY: &str = "kagero.dev/node-lost";
+/// Value of [`NODE_LOST_POLICY`]: the claim and its pods wait for the node. This is the default.
 pub const WAIT: &str = "wait";
-/// Value of [`NODE_LOST`]: the claim gets a new, empty volume on another node.
+/// Value of [`NODE_LOST_POLICY`]: the claim gets a new, empty volume on another node.
 pub const RECREATE_EMPTY: &str = "recreate-empty";
 /// Annotation of a claim, or parameter of a StorageClass of [`LOCAL_PATH`]. If the value is `true` and the volume's
 /// machine is about to be terminated, the volume moves to another machine together with its pods.
-pub const FOLLOW: &str = "kagero.dev/follow";
+pub const FOLLOW_PODS: &str = "kagero.dev/follow";
 /// Annotation of a volume: the volume's node must save the volume to the object store, and pods may no longer use the
 /// volume. The value is the id of this move (see [`parse_move_id`]).
 pub const LEAVING: &str = "kagero.dev/leaving";
@@ -71,14 +71,14 @@ pub const FORMER_NODE: &str = "kagero.dev/former-node";
 pub const SIZE_POLICY: &str = "kagero.dev/size";
 /// Value of [`SIZE_POLICY`]: the requested size is a hard limit of the volume. By default, the size is used only to
 /// match claims with volumes.
-pub const ENFORCED: &str = "enforced";
+pub const SIZE_ENFORCED: &str = "enforced";
 
 /// The CSI driver name of volumes on NFS servers. Nodes can mount these volumes even if the driver is not installed.
 pub const NFS_DRIVER: &str = "nfs.csi.k8s.io";
 /// The CSI driver name of volumes on SMB servers. Nodes can mount these volumes even if the driver is not installed.
 pub const SMB_DRIVER: &str = "smb.csi.k8s.io";
-/// A prefix for volume attributes. The leader sends each entry of a volume's login Secret to the node as an attribute
-/// with this prefix.
+/// The name prefix of the volume attributes that carry credentials. The leader sends each entry of the volume's
+/// [`login_secret`] to the node as such an attribute.
 pub const LOGIN_ATTRIBUTE_PREFIX: &str = "/login/";
 
 /// The Secret with which nodes log in to a volume's SMB server.
@@ -90,11 +90,14 @@ pub fn login_secret(volume: &PersistentVolume) -> Option<ObjectKey> {
 }
 
 /// The pods that use a claim and are bound to a node. Pods that name the claim but have no node yet are left out.
-pub fn users<'a>(cache: &'a Cache, claim: &'a ObjectKey) -> impl Iterator<Item = &'a Arc<Pod>> {
+pub fn pods_using_claim<'a>(
+    cache: &'a Cache,
+    claim: &'a ObjectKey,
+) -> impl Iterator<Item = &'a Arc<Pod>> {
     let pods = cache.pods_matching(&claim.namespace, super::PodSummary::has_claims);
     let pods = pods.map(|(_, pod)| pod);
     pods.filter(|pod| {
-        node_name(pod).is_some() && claims_of(pod).any(|used| used.claim == claim.name)
+        node_name(pod).is_some() && claims_of(pod).any(|reference| reference.claim == claim.name)
     })
 }
 
@@ -120,7 +123,8 @@ pub fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     (!name.is_empty()).then_some(name)
 }
 
-/// The name of the claim's class. "" means explicitly no class; `None` means that the field is not set.
+/// The name of the claim's StorageClass. "" means that the claim explicitly asks for no class; `None` means that the
+/// field is not set.
 pub fn class_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.storage_class_name.as_deref()
 }
@@ -152,7 +156,7 @@ pub fn default_class<'a>(classes: impl Iterator<Item = &'a StorageClass>) -> Opt
 }
 
 /// Whether a class delays binding a claim to a volume until a pod uses the claim.
-pub fn waits_for_pod(class: &StorageClass) -> bool {
+pub fn waits_for_first_consumer(class: &StorageClass) -> bool {
     class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
 }
 
@@ -186,7 +190,7 @@ pub fn parse_move_id(meta: &ObjectMeta, name: &str) -> Option<u64> {
     annotation(meta, name)?.parse().ok()
 }
 
-/// Whether the claim's volume moves with its pods to other nodes ([`FOLLOW`]). The claim's annotation overrides the
+/// Whether the claim's volume moves with its pods to other nodes ([`FOLLOW_PODS`]). The claim's annotation overrides the
 /// parameter of the class. Only a folder that was created for this claim can move. The class must also use
 /// [`LOCAL_PATH`], so that the folder can be created again on another node.
 pub fn follows_pods(
@@ -196,13 +200,14 @@ pub fn follows_pods(
 ) -> bool {
     let uid = claim.metadata.uid.as_deref().unwrap_or_default();
     let name = volume.metadata.name.as_deref().unwrap_or_default();
+    // The provisioner names a volume `pvc-<UID of the claim>`.
     let is_made_for_claim = folder_node(volume).is_some() && name.strip_prefix("pvc-") == Some(uid);
     if !is_made_for_claim || class.is_none_or(|class| class.provisioner != LOCAL_PATH) {
         return false;
     }
     let parameters = class.and_then(|class| class.parameters.as_ref());
-    let class_parameter = || parameters?.get(FOLLOW).map(String::as_str);
-    annotation(&claim.metadata, FOLLOW).or_else(class_parameter) == Some("true")
+    let class_parameter = || parameters?.get(FOLLOW_PODS).map(String::as_str);
+    annotation(&claim.metadata, FOLLOW_PODS).or_else(class_parameter) == Some("true")
 }
 
 /// The node whose disk holds the volume's folder; `None` if the provisioner [`LOCAL_PATH`] did not create the volume.
@@ -254,14 +259,14 @@ fn matches_requirement(requirement: &NodeSelectorRequirement, actual: Option<&st
     let values = requirement.values.as_deref().unwrap_or_default();
     let is_listed = || actual.is_some_and(|a| values.iter().any(|v| v == a));
     let number = |text: &str| text.parse::<i64>().ok();
-    let numbers = || Some((number(actual?)?, number(values.first()?)?));
+    let actual_and_bound = || Some((number(actual?)?, number(values.first()?)?));
     match requirement.operator.as_str() {
         "In" => is_listed(),
         "NotIn" => !is_listed(),
         "Exists" => actual.is_some(),
         "DoesNotExist" => actual.is_none(),
-        "Gt" => numbers().is_some_and(|(actual, bound)| actual > bound),
-        "Lt" => numbers().is_some_and(|(actual, bound)| actual < bound),
+        "Gt" => actual_and_bound().is_some_and(|(actual, bound)| actual > bound),
+        "Lt" => actual_and_bound().is_some_and(|(actual, bound)| actual < bound),
         _ => false,
     }
 }
@@ -292,12 +297,12 @@ pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Opt
     let (Some(volume_spec), Some(claim_spec)) = (&volume.spec, &claim.spec) else {
         return Some("spec");
     };
-    let class_or_default = |name: &Option<String>| name.clone().unwrap_or_default();
+    let class_name_or_empty = |name: &Option<String>| name.clone().unwrap_or_default();
     let volume_mode = |mode: &Option<String>| mode.clone().unwrap_or_else(|| "Filesystem".into());
     let offered_modes = volume_spec.access_modes.as_deref().unwrap_or_default();
     let mut requested_modes = claim_spec.access_modes.iter().flatten();
-    if class_or_default(&volume_spec.storage_class_name)
-        != class_or_default(&claim_spec.storage_class_name)
+    if class_name_or_empty(&volume_spec.storage_class_name)
+        != class_name_or_empty(&claim_spec.storage_class_name)
     {
         Some("storageClassName does not match")
     } else if capacity(volume_spec) < requested_bytes(claim) {
@@ -326,7 +331,7 @@ pub fn requested_bytes(claim: &PersistentVolumeClaim) -> u64 {
     bytes(resources.and_then(|resources| resources.requests.as_ref()))
 }
 
-/// The amount of `storage` in bytes, 0 if there is none.
+/// The size in bytes that `amounts` lists under the key `storage`; 0 if that key is missing.
 pub fn bytes(amounts: Option<&BTreeMap<String, QuantityText>>) -> u64 {
     let text = amounts.and_then(|amounts| amounts.get("storage"));
     let quantity = text.and_then(|text| Quantity::parse(&text.0).ok());

@@ -48,7 +48,7 @@ impl<T: Cached> Table<T> {
         entries.map(|(key, entry)| (&**key, entry))
     }
 
-    /// The entries of one namespace, by name.
+    /// The entries of one namespace, ordered by name.
     pub(super) fn in_namespace<'a>(
         &'a self,
         namespace: &'a str,
@@ -58,8 +58,8 @@ impl<T: Cached> Table<T> {
         entries.take_while(move |(key, _)| key.namespace == namespace)
     }
 
-    /// The summaries of the pods next to `key` in key order. If a pod has exactly this key, it is returned instead of
-    /// its neighbours.
+    /// The [`PodSummary`] of the pod before `key` and of the pod after `key`. If a pod has exactly this key, only the
+    /// summary of that pod is returned. Returns nothing in a table of another kind than Pod.
     pub(super) fn summaries_near(&self, key: &ObjectKey) -> impl Iterator<Item = &PodSummary> {
         let neighbours = [self.objects.get_prev(key), self.objects.get_next(key)];
         let neighbours = neighbours.into_iter().flatten();
@@ -67,8 +67,8 @@ impl<T: Cached> Table<T> {
     }
 
     /// Sets or removes an object and updates the indexes. Returns the shared `Arc` of the key, and the previous object.
-    /// An index is modified only if necessary, because a modification copies memory that is shared with clones of the
-    /// table.
+    /// An index is modified only if necessary, because each modification must first copy a part that the index shares
+    /// with clones of the table.
     pub(super) fn replace(
         &mut self,
         key: ObjectKey,

@@ -15,7 +15,7 @@ pub const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 pub const EVICTING: &str = "kagero.dev/evicting";
 /// The node is short of memory.
 pub const MEMORY_PRESSURE: &str = "node.kubernetes.io/memory-pressure";
-/// Pairs of a node's condition type and the key of the taint that the node gets while the condition is true.
+/// Pairs of (condition type, taint key). A node has the taint while its condition of that type is true.
 pub const PRESSURE_TAINTS: [(&str, &str); 3] = [
     ("MemoryPressure", MEMORY_PRESSURE),
     ("DiskPressure", "node.kubernetes.io/disk-pressure"),
@@ -56,9 +56,9 @@ pub fn tolerates(pod: &Pod, taint: &Taint) -> bool {
         .status
         .as_ref()
         .and_then(|status| status.qos_class.as_deref());
-    let has_resources = qos.is_some_and(|qos| qos != "BestEffort");
-    let is_always_tolerated = taint.key == MEMORY_PRESSURE && has_resources;
-    is_always_tolerated || tolerations(pod, taint).next().is_some()
+    let is_above_best_effort = qos.is_some_and(|qos| qos != "BestEffort");
+    let is_implicitly_tolerated = taint.key == MEMORY_PRESSURE && is_above_best_effort;
+    is_implicitly_tolerated || tolerations(pod, taint).next().is_some()
 }
 
 fn matches_taint(toleration: &Toleration, taint: &Taint) -> bool {

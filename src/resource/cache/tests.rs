@@ -1,4 +1,5 @@
-//! Tests that an updated cache always equals a cache newly filled from the store, and that clones never change.
+//! Tests the cache of decoded objects. A cache that is updated event by event must equal a cache that is newly filled
+//! from the store, and a clone must not change when the original is updated.
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -88,7 +89,7 @@ fn query_all(cache: &Cache) -> Vec<String> {
 }
 
 #[test]
-fn the_cache_equals_a_fresh_fill_and_clones_never_change() {
+fn an_updated_cache_equals_a_newly_filled_one_and_clones_never_change() {
     let mut random = StdRng::seed_from_u64(1);
     let mut store = Store::new();
     let mut cache = Cache::default();
@@ -178,7 +179,7 @@ fn a_change_reports_whether_the_object_is_being_deleted() {
 }
 
 #[test]
-fn unreadable_objects_are_left_out_and_returned() {
+fn unreadable_objects_are_reported_and_not_cached() {
     let mut store = Store::new();
     write(&mut store, "pods/default/a", Some(json!({ "metadata": 1 })));
     let (mut cache, unreadable) = Cache::fill(&store.view());
@@ -192,7 +193,7 @@ fn unreadable_objects_are_left_out_and_returned() {
 }
 
 #[test]
-fn a_cache_filled_while_the_store_changes_equals_a_fresh_fill() {
+fn a_cache_filled_in_batches_includes_the_writes_between_the_batches() {
     let mut random = StdRng::seed_from_u64(2);
     let mut store = Store::new();
     let mut write_random_pod = |store: &mut Store| {
@@ -206,10 +207,10 @@ fn a_cache_filled_while_the_store_changes_equals_a_fresh_fill() {
     for _ in 0..2_000 {
         write_random_pod(&mut store);
     }
-    let (mut filling, mut pieces) = (Filling::default(), 0);
+    let (mut filling, mut batch_count) = (Filling::default(), 0);
     let cache = loop {
         filling.read_piece(&store.view());
-        pieces += 1;
+        batch_count += 1;
         for _ in 0..50 {
             let events = write_random_pod(&mut store);
             filling.apply_events(&store.view(), &events);
@@ -219,14 +220,14 @@ fn a_cache_filled_while_the_store_changes_equals_a_fresh_fill() {
         }
     };
     assert!(
-        pieces > 5,
-        "filling should take more than 5 pieces, but took {pieces}"
+        batch_count > 5,
+        "filling should take more than 5 batches, but took {batch_count}"
     );
     assert_eq!(query_all(&cache), query_all(&Cache::fill(&store.view()).0));
 }
 
 #[test]
-fn filling_reads_each_large_value_in_a_separate_piece() {
+fn each_large_value_is_read_in_a_separate_batch() {
     let mut store = Store::new();
     for name in ["a", "b", "c"] {
         let data = json!({ "k": "x".repeat(1_000_000) });
@@ -250,39 +251,42 @@ fn filling_reads_each_large_value_in_a_separate_piece() {
 
 /// Creates the pods `p0000`, `p0001` and so on, each in its own transaction. The label `even` says whether the pod's
 /// number is even.
-fn create_pods(count: usize, store: &mut Store, cache: &mut Cache, release: &mut PodRelease) {
+///
+/// Reports each change to `releaser`, which *releases* pods that are not in use: it drops their decoded form and keeps
+/// only their JSON.
+fn create_pods(count: usize, store: &mut Store, cache: &mut Cache, releaser: &mut PodRelease) {
     for number in 0..count {
         let labels = json!({ "even": (number % 2 == 0).to_string() });
         let spec = json!({ "nodeName": "n1", "containers": [] });
         let pod = json!({ "metadata": { "labels": labels }, "spec": spec });
         let (changes, _) = cache.apply(&write(store, &format!("pods/ns0/p{number:04}"), Some(pod)));
-        release.on_changes(cache, &changes);
+        releaser.on_changes(cache, &changes);
     }
 }
 
 /// Runs one complete sweep, which releases the pods that were not read since the previous sweep.
-fn sweep_all(cache: &mut Cache, release: &mut PodRelease) {
-    while !release.sweep(cache).is_finished {}
+fn sweep_all(cache: &mut Cache, releaser: &mut PodRelease) {
+    while !releaser.sweep(cache).is_finished {}
 }
 
 #[test]
 fn only_pods_in_use_stay_decoded_and_query_results_do_not_change() {
-    let (mut store, mut cache, mut release) =
+    let (mut store, mut cache, mut releaser) =
         (Store::new(), Cache::default(), PodRelease::default());
-    create_pods(2_000, &mut store, &mut cache, &mut release);
+    create_pods(2_000, &mut store, &mut cache, &mut releaser);
     // `PodRelease` keeps 500 recently changed pods decoded, plus the pod of the latest change.
     assert_eq!(
         cache.decoded_pod_count(),
         501,
         "the most recently changed pods should stay decoded"
     );
-    sweep_all(&mut cache, &mut release);
+    sweep_all(&mut cache, &mut releaser);
     assert_eq!(
         cache.decoded_pod_count(),
         501,
         "recently used pods should stay decoded after one sweep"
     );
-    sweep_all(&mut cache, &mut release);
+    sweep_all(&mut cache, &mut releaser);
     assert_eq!(cache.decoded_pod_count(), 0);
 
     assert_eq!(cache.pod_summaries_after(None).count(), 2_000);
@@ -301,7 +305,7 @@ fn only_pods_in_use_stay_decoded_and_query_results_do_not_change() {
     let is_even = |pod: &PodSummary| pod.labels().unwrap()["even"] == "true";
     for _ in 0..3 {
         assert_eq!(cache.pods_matching("ns0", is_even).count(), 1_000);
-        sweep_all(&mut cache, &mut release);
+        sweep_all(&mut cache, &mut releaser);
         assert_eq!(
             cache.decoded_pod_count(),
             1_000,
@@ -315,9 +319,9 @@ fn only_pods_in_use_stay_decoded_and_query_results_do_not_change() {
 
 #[test]
 fn deleting_a_released_pod_removes_it_from_the_indexes() {
-    let (mut store, mut cache, mut release) =
+    let (mut store, mut cache, mut releaser) =
         (Store::new(), Cache::default(), PodRelease::default());
-    create_pods(600, &mut store, &mut cache, &mut release);
+    create_pods(600, &mut store, &mut cache, &mut releaser);
     let (changes, _) = cache.apply(&write(&mut store, "pods/ns0/p0000", None));
     assert_eq!(changes[0].labels_before.as_ref().unwrap()["even"], "true");
     assert_eq!(query_all(&cache), query_all(&Cache::fill(&store.view()).0));
@@ -325,28 +329,28 @@ fn deleting_a_released_pod_removes_it_from_the_indexes() {
 
 #[test]
 fn unschedulable_pods_stay_decoded() {
-    let (mut store, mut cache, mut release) =
+    let (mut store, mut cache, mut releaser) =
         (Store::new(), Cache::default(), PodRelease::default());
     let status = json!({ "conditions": [{ "type": "PodScheduled", "status": "False" }] });
     let pod = json!({ "metadata": {}, "status": status });
     let (changes, _) = cache.apply(&write(&mut store, "pods/ns0/waiting", Some(pod)));
-    release.on_changes(&mut cache, &changes);
-    create_pods(600, &mut store, &mut cache, &mut release);
-    sweep_all(&mut cache, &mut release);
-    sweep_all(&mut cache, &mut release);
+    releaser.on_changes(&mut cache, &changes);
+    create_pods(600, &mut store, &mut cache, &mut releaser);
+    sweep_all(&mut cache, &mut releaser);
+    sweep_all(&mut cache, &mut releaser);
     assert_eq!(cache.decoded_pod_count(), 1);
 }
 
 #[test]
 fn pods_that_are_far_larger_than_their_json_stay_decoded() {
-    let (mut store, mut cache, mut release) =
+    let (mut store, mut cache, mut releaser) =
         (Store::new(), Cache::default(), PodRelease::default());
     let container = json!({ "name": "c", "env": vec![json!({ "name": "a" }); 1_000] });
     let pod = json!({ "metadata": {}, "spec": { "containers": [container] } });
     let (changes, _) = cache.apply(&write(&mut store, "pods/ns0/dense", Some(pod)));
-    release.on_changes(&mut cache, &changes);
-    create_pods(600, &mut store, &mut cache, &mut release);
-    sweep_all(&mut cache, &mut release);
-    sweep_all(&mut cache, &mut release);
+    releaser.on_changes(&mut cache, &changes);
+    create_pods(600, &mut store, &mut cache, &mut releaser);
+    sweep_all(&mut cache, &mut releaser);
+    sweep_all(&mut cache, &mut releaser);
     assert_eq!(cache.decoded_pod_count(), 1);
 }

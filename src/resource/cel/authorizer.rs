@@ -50,7 +50,8 @@ pub fn authorizer<'a>(rbac: &'a Authorizer<'a>, request: &'a Value) -> Val<'a> {
 }
 
 impl Principal<'_> {
-    /// The reason why the access is allowed; `None` if it is denied.
+    /// Checks whether this user or ServiceAccount has the access. Returns the reason if it is allowed, and `None` if it
+    /// is denied.
     fn check(&self, access: &Access<'_>) -> Option<String> {
         let service_account = self.service_account_user.as_deref();
         let user = service_account.unwrap_or(self.rbac.sender());
@@ -92,7 +93,7 @@ impl<'a> AuthzValue<'a> {
         Some(result.map(|value| Val::AuthzValue(Rc::new(value))))
     }
 
-    /// Calls a method that takes only strings and returns the next value of the chain, such as `group` or `check`.
+    /// Calls a method that takes only strings and returns another [`AuthzValue`], such as `group` or `check`.
     fn call_with_texts(&self, name: &str, texts: &[Text<'a>]) -> Option<Result<Self, String>> {
         let empty_error = || Some(Err(format!("{name} must not be empty")));
         Some(Ok(match (self, name, texts) {
@@ -157,11 +158,12 @@ fn service_account<'a>(
     namespace: &str,
     name: &str,
 ) -> Result<AuthzValue<'a>, String> {
-    // The functions in `names` return `Some` error for an invalid name.
-    if names::dns_subdomain(name).is_some() {
+    let name_error = names::dns_subdomain_error(name);
+    if name_error.is_some() {
         return Err("Invalid service account name".to_owned());
     }
-    if names::dns_label(namespace).is_some() {
+    let namespace_error = names::dns_label_error(namespace);
+    if namespace_error.is_some() {
         return Err("Invalid service account namespace".to_owned());
     }
     let account = Principal {
@@ -187,7 +189,8 @@ mod tests {
         let request = json!({"requestResource": {"group": "apps", "resource": "deployments"}, "namespace": "x", "name": "a"});
         let program = Program::parse_standalone(text).unwrap();
         let variables = BTreeMap::from([("authorizer", authorizer(&rbac, &request))]);
-        let value = program.run(variables, &mut 200_000)?;
+        let mut step_budget = 10 * CHECK_STEPS;
+        let value = program.run(variables, &mut step_budget)?;
         Ok(format!("{value:?}"))
     }
 

@@ -29,7 +29,7 @@ pub struct Resource<'a> {
 /// The value of `authorizer`, or the result of one of the methods in a chain such as `authorizer.path('/').check('get')`.
 #[derive(Clone, Debug)]
 pub enum AuthzValue<'a> {
-    /// `authorizer`. The second field is the admission request; it is set only if the principal sent that request.
+    /// `authorizer`. The second field is the admission request. It is `None` in the result of `serviceAccount(…)`.
     Authorizer(Principal<'a>, Option<&'a Value>),
     /// `authorizer.path('/healthz')`.
     Path(Principal<'a>, Text<'a>),
@@ -53,8 +53,8 @@ impl<'a> AuthzValue<'a> {
         }
     }
 
-    /// The field with this name. The only field is `authorizer.requestResource`: the resource that the request is
-    /// about.
+    /// Reads the CEL field `name` of this value. Only `authorizer.requestResource` exists: the resource that the
+    /// admission request is about.
     pub(super) fn field(&self, name: &str) -> Option<Self> {
         let Self::Authorizer(principal, Some(request)) = self else {
             return None;

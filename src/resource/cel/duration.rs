@@ -4,7 +4,8 @@ use jiff::SignedDuration;
 
 /// Parses a duration such as `1h30m`, `-1.5s` or `300ms`; `None` if the text is invalid.
 pub(in crate::resource) fn parse_duration(text: &str) -> Option<SignedDuration> {
-    // Each unit with its length in nanoseconds. Go accepts both the micro sign and the Greek letter mu.
+    // Each unit with its length in nanoseconds. `µs` is listed twice: with the micro sign, and with the Greek letter
+    // mu.
     const UNITS: [(&str, f64); 8] = [
         ("ns", 1.0),
         ("us", 1e3),

@@ -1,4 +1,5 @@
-//! Evaluates parsed expressions.
+//! Evaluates parsed CEL expressions. All work is paid for from a budget of *steps*, and evaluation fails when the
+//! budget is used up.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -80,9 +81,9 @@ impl<'a, 's> Scope<'a, 's> {
             Expression::And(a, b) => self.eval_logical(a, b, false),
             Expression::Or(a, b) => self.eval_logical(a, b, true),
             Expression::Conditional(operands) => {
-                let [condition, yes, no] = &**operands;
-                let chosen = if self.eval_bool(condition)? { yes } else { no };
-                self.eval(chosen)
+                let [condition, if_true, if_false] = &**operands;
+                let is_true = self.eval_bool(condition)?;
+                self.eval(if is_true { if_true } else { if_false })
             }
             Expression::Binary(operator, a, b) => {
                 let (a, b) = (self.eval(a)?, self.eval(b)?);
@@ -135,7 +136,8 @@ impl<'a, 's> Scope<'a, 's> {
         functions::call(name, &arguments, &mut self.steps)
     }
 
-    /// Spends steps for a look-up in a map that the expression built, because such a map is searched linearly.
+    /// Spends the steps for a look-up in `target`. Only a map that the expression has built costs steps, because only
+    /// such a map is searched linearly.
     fn spend_on_lookup(&mut self, target: &Val<'a>) -> Result<(), String> {
         match target {
             Val::Map(entries) => self.steps.spend(entries.len() / COMPARISONS_PER_STEP),
@@ -177,26 +179,26 @@ impl<'a, 's> Scope<'a, 's> {
         }
     }
 
-    /// Evaluates `&&` or `||`. `short_circuit` is the value that decides the result: false for `&&`, true for `||`. If
-    /// one operand has that value, an error in the other operand is ignored.
+    /// Evaluates `&&` or `||`. `deciding_value` is false for `&&` and true for `||`: an operand with this value decides
+    /// the result, and an error in the other operand is ignored.
     fn eval_logical(
         &mut self,
         a: &'a Expression,
         b: &'a Expression,
-        short_circuit: bool,
+        deciding_value: bool,
     ) -> EvalResult<'a> {
         let first = self.eval_bool(a);
-        if first == Ok(short_circuit) {
-            return Ok(Val::Bool(short_circuit));
+        if first == Ok(deciding_value) {
+            return Ok(Val::Bool(deciding_value));
         }
         let second = self.eval_bool(b)?;
-        if second == short_circuit {
-            return Ok(Val::Bool(short_circuit));
+        if second == deciding_value {
+            return Ok(Val::Bool(deciding_value));
         }
         first.map(Val::Bool)
     }
 
-    /// Runs `body` while the variable `name` has this value. Afterwards, restores the variable that `name` has hidden.
+    /// Runs `body` while the variable `name` has this value. Afterwards, restores the previous value, if any.
     fn with_variable(
         &mut self,
         name: &'a str,
@@ -215,7 +217,7 @@ impl<'a, 's> Scope<'a, 's> {
     fn apply_operator(&mut self, operator: Operator, a: &Val<'a>, b: &Val<'a>) -> EvalResult<'a> {
         use Operator::{Equal, Greater, GreaterOrEqual, In, Less, LessOrEqual, NotEqual};
         let (a_weight, b_weight) = (self.steps.weight(a), self.steps.weight(b));
-        // A comparison stops at the end of the smaller operand.
+        // A weight is roughly the size of a value. A comparison stops at the end of the smaller operand.
         self.steps.spend(a_weight.min(b_weight))?;
         let compare = |predicate: fn(Ordering) -> bool| {
             let order = a
@@ -265,23 +267,24 @@ impl<'a, 's> Scope<'a, 's> {
             })?;
             return Ok(Val::Optional(Some(Rc::new(mapped))));
         }
-        let pairs: Vec<(Val<'a>, Val<'a>)> = match (collection.items(), collection.entries()) {
-            (Some(items), _) => items
-                .into_iter()
-                .enumerate()
-                .map(|(at, item)| (Val::Int(at as i64), item))
-                .collect(),
-            (None, Some(entries)) if loop_macro.key.is_some() => entries,
-            // With only one loop variable, a loop over a map iterates over the keys.
-            (None, Some(entries)) => entries
-                .into_iter()
-                .map(|(key, _)| (Val::Null, key))
-                .collect(),
-            _ => return Err(no_overload("a macro", &[&collection])),
-        };
-        self.steps.spend_on_items(pairs.len())?;
+        let keys_and_items: Vec<(Val<'a>, Val<'a>)> =
+            match (collection.items(), collection.entries()) {
+                (Some(items), _) => items
+                    .into_iter()
+                    .enumerate()
+                    .map(|(at, item)| (Val::Int(at as i64), item))
+                    .collect(),
+                (None, Some(entries)) if loop_macro.key.is_some() => entries,
+                // With only one loop variable, a loop over a map iterates over the keys.
+                (None, Some(entries)) => entries
+                    .into_iter()
+                    .map(|(key, _)| (Val::Null, key))
+                    .collect(),
+                _ => return Err(no_overload("a macro", &[&collection])),
+            };
+        self.steps.spend_on_items(keys_and_items.len())?;
         let (mut results, mut match_count, mut last_error) = (Vec::new(), 0, None);
-        for (key, item) in pairs {
+        for (key, item) in keys_and_items {
             let outcome = self.eval_body(loop_macro, key, &item);
             match (loop_macro.kind, outcome) {
                 (LoopKind::Map, mapped) => results.extend(mapped?),
@@ -309,7 +312,8 @@ impl<'a, 's> Scope<'a, 's> {
         })
     }
 
-    /// Evaluates the loop body for one item; `None` if the condition of `map` filters the item out.
+    /// Evaluates the loop body for one item; `None` if the macro is `map(item, condition, body)` and the condition is
+    /// false.
     fn eval_body(
         &mut self,
         loop_macro: &'a Loop,
@@ -426,10 +430,10 @@ fn arithmetic<'a>(operator: Operator, a: &Val<'a>, b: &Val<'a>) -> EvalResult<'a
         }
         _ => {
             if operator == Add
-                && let (Some(mut all), Some(more)) = (a.items(), b.items())
+                && let (Some(mut items), Some(b_items)) = (a.items(), b.items())
             {
-                all.extend(more);
-                return Ok(Val::list(all));
+                items.extend(b_items);
+                return Ok(Val::list(items));
             }
             let (a, b) = a.double().zip(b.double()).ok_or_else(type_error)?;
             Ok(Val::Double(match operator {

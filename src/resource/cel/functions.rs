@@ -22,8 +22,8 @@ use net::{call_on_url, cidr_contains, masked, parse_cidr};
 
 /// The maximum length in bytes of a text that is searched with a regular expression compiled at run time.
 const SEARCHED_BYTES_MAX: usize = 16 * 1024;
-/// The cost in steps of compiling a regular expression at run time, which takes up to a millisecond.
-const PATTERN_STEPS: usize = 10_000;
+/// The cost in evaluation steps of compiling a regular expression at run time, which takes up to a millisecond.
+const COMPILE_PATTERN_STEPS: usize = 10_000;
 
 type EvalResult<'a> = Result<Val<'a>, String>;
 
@@ -161,7 +161,7 @@ fn spend_in_advance(
             steps.spend_on_text(items.saturating_mul(separator.len()))
         }
         ("format", [Val::Text(text), values]) => {
-            // Each unit of `Val::weight` produces at most 32 characters of output.
+            // The weight estimates the size of the values. Each unit of weight produces at most 32 characters.
             steps.spend_on_text(steps.weight(values).saturating_mul(32) + text.len())
         }
         ("sets.contains" | "sets.intersects" | "sets.equivalent", [a, b]) => {
@@ -223,7 +223,7 @@ fn call_on_any<'a>(name: &str, arguments: &[Val<'a>]) -> Option<EvalResult<'a>> 
         "double" => first
             .double()
             .map_or_else(type_error, |number| Ok(Val::Double(number))),
-        // Strings were parsed before this function was called. Any other argument is returned unchanged.
+        // `parse_from_text` has already handled a string argument. Any other argument is returned unchanged.
         "duration" | "timestamp" | "quantity" | "ip" | "cidr" | "url" if arguments.len() == 1 => {
             Ok(first.clone())
         }
@@ -231,11 +231,11 @@ fn call_on_any<'a>(name: &str, arguments: &[Val<'a>]) -> Option<EvalResult<'a>> 
     })
 }
 
-fn min_or_max<'a>(all: &[Val<'a>], greatest: bool) -> Option<Val<'a>> {
+fn min_or_max<'a>(all: &[Val<'a>], wants_max: bool) -> Option<Val<'a>> {
     let mut best = all.first()?.clone();
     for value in &all[1..] {
         let order = value.order(&best)?;
-        let is_better = if greatest {
+        let is_better = if wants_max {
             order.is_gt()
         } else {
             order.is_lt()
@@ -258,12 +258,13 @@ fn text_of(value: &Val<'_>) -> Option<String> {
         Val::Time(time) => time.to_string(),
         Val::Duration(duration) => format!("{}s", duration.as_secs_f64()),
         Val::Ip(address) => address.to_string(),
-        Val::Cidr(address, bits) => format!("{address}/{bits}"),
+        Val::Cidr(address, prefix_len) => format!("{address}/{prefix_len}"),
         Val::Url(url) => url.to_string(),
         _ => return None,
     })
 }
 
+/// Functions whose first argument is the string `text`. `rest` holds the remaining arguments.
 fn call_on_text<'a>(
     name: &str,
     text: &str,
@@ -291,7 +292,7 @@ fn call_on_text<'a>(
         ("indexOf", Some(other)) => char_index(text.find(other)),
         ("lastIndexOf", Some(other)) => char_index(text.rfind(other)),
         ("matches" | "find" | "findAll", Some(pattern)) => {
-            return Some(search(name, text, pattern, int_arg(1), steps));
+            return Some(search_with_regex(name, text, pattern, int_arg(1), steps));
         }
         ("format", _) => return Some(format::format(text, &rest.first()?.items()?).map(Val::text)),
         ("split", Some(separator)) => {
@@ -375,7 +376,7 @@ fn parse_from_text<'a>(name: &str, text: &str) -> Option<EvalResult<'a>> {
             return Some(or_parse_error(
                 name,
                 text,
-                parse_cidr(text).map(|(address, bits)| Val::Cidr(address, bits)),
+                parse_cidr(text).map(|(address, prefix_len)| Val::Cidr(address, prefix_len)),
             ));
         }
         "isCIDR" => Val::Bool(parse_cidr(text).is_some()),
@@ -395,7 +396,7 @@ fn parse_url<'a>(text: &str) -> Option<Val<'a>> {
 
 /// Compiles a regular expression at run time and searches a text with it. This function is not used for `matches` with
 /// a literal pattern, because the parser compiles such a pattern.
-fn search<'a>(
+fn search_with_regex<'a>(
     name: &str,
     text: &str,
     pattern: &str,
@@ -405,7 +406,7 @@ fn search<'a>(
     if text.len() > SEARCHED_BYTES_MAX || pattern.len() > SEARCHED_BYTES_MAX {
         return Err("the text is too long to be searched".to_owned());
     }
-    steps.spend(PATTERN_STEPS)?;
+    steps.spend(COMPILE_PATTERN_STEPS)?;
     let pattern = Patterns::default().compile(pattern)?;
     steps.spend_on_regex(pattern.max_steps(text))?;
     Ok(match name {
@@ -423,19 +424,20 @@ fn search<'a>(
 fn call_on_list<'a>(name: &str, target: &Val<'a>, rest: &[Val<'a>]) -> Option<EvalResult<'a>> {
     let items = target.items()?;
     let other = || rest.first()?.items();
-    let in_items = |value: &Val<'a>, items: &[Val<'a>]| items.iter().any(|item| item.equals(value));
+    let is_in = |value: &Val<'a>, items: &[Val<'a>]| items.iter().any(|item| item.equals(value));
     let is_subset =
-        |some: &[Val<'a>], all: &[Val<'a>]| some.iter().all(|value| in_items(value, all));
+        |subset: &[Val<'a>], set: &[Val<'a>]| subset.iter().all(|value| is_in(value, set));
     Some(Ok(match name {
         "sets.contains" => Val::Bool(is_subset(&other()?, &items)),
-        "sets.intersects" => Val::Bool(other()?.iter().any(|value| in_items(value, &items))),
+        "sets.intersects" => Val::Bool(other()?.iter().any(|value| is_in(value, &items))),
         "sets.equivalent" => {
             let other = other()?;
             Val::Bool(is_subset(&other, &items) && is_subset(&items, &other))
         }
         "isSorted" => {
-            let sorted = |pair: &[Val<'a>]| pair[0].order(&pair[1]).is_some_and(Ordering::is_le);
-            Val::Bool(items.windows(2).all(sorted))
+            let is_in_order =
+                |pair: &[Val<'a>]| pair[0].order(&pair[1]).is_some_and(Ordering::is_le);
+            Val::Bool(items.windows(2).all(is_in_order))
         }
         "sum" => {
             if let Some(integers) = items
@@ -506,24 +508,24 @@ fn call_on_other<'a>(name: &str, target: &Val<'a>, rest: &[Val<'a>]) -> Option<E
         (Val::Ip(address), "family") => Val::Int(if address.is_ipv4() { 4 } else { 6 }),
         (Val::Ip(address), "isLoopback") => Val::Bool(address.is_loopback()),
         (Val::Ip(address), "isUnspecified") => Val::Bool(address.is_unspecified()),
-        (Val::Cidr(_, bits), "prefixLength") => Val::Int((*bits).into()),
+        (Val::Cidr(_, prefix_len), "prefixLength") => Val::Int((*prefix_len).into()),
         (Val::Cidr(address, _), "ip") => Val::Ip(*address),
-        (Val::Cidr(address, bits), "masked") => Val::Cidr(masked(*address, *bits), *bits),
-        (Val::Cidr(address, bits), "containsIP") => {
+        (Val::Cidr(address, len), "masked") => Val::Cidr(masked(*address, *len), *len),
+        (Val::Cidr(address, prefix_len), "containsIP") => {
             let other = match rest.first()? {
                 Val::Ip(other) => *other,
                 Val::Text(text) => text.parse().ok()?,
                 _ => return None,
             };
-            Val::Bool(cidr_contains(*address, *bits, other))
+            Val::Bool(cidr_contains(*address, *prefix_len, other))
         }
-        (Val::Cidr(address, bits), "containsCIDR") => {
-            let (other, other_bits) = match rest.first()? {
-                Val::Cidr(other, bits) => (*other, *bits),
+        (Val::Cidr(address, prefix_len), "containsCIDR") => {
+            let (other, other_len) = match rest.first()? {
+                Val::Cidr(other, prefix_len) => (*other, *prefix_len),
                 Val::Text(text) => parse_cidr(text)?,
                 _ => return None,
             };
-            Val::Bool(other_bits >= *bits && cidr_contains(*address, *bits, other))
+            Val::Bool(other_len >= *prefix_len && cidr_contains(*address, *prefix_len, other))
         }
         (Val::Url(url), _) => return call_on_url(name, url).map(Ok),
         (Val::Time(time), _) => {

@@ -1,4 +1,5 @@
-//! Parses expressions.
+//! Parses CEL expressions by recursive descent. Most methods of `Parser` are named after the rule of CEL's grammar that
+//! they parse.
 
 use std::iter::Peekable;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ const OPERATORS_MAX: usize = 250;
 const CONSTRUCTORS_MAX: usize = 500;
 
 /// The estimated memory that a parsed expression needs for each token, in bytes.
-const TOKEN_BYTES: usize = 64;
+const MEMORY_BYTES_PER_TOKEN: usize = 64;
 
 /// An expression.
 #[derive(Debug)]
@@ -129,15 +130,15 @@ const LOOPS: [(&str, LoopKind); 7] = [
 
 pub(super) fn parse(text: &str, patterns: &mut Patterns) -> Result<Expression, CompileError> {
     let tokens = tokens(text)?;
-    // `patterns` also counts the memory of CEL expressions.
+    // `patterns` holds one memory budget for both regular expressions and CEL expressions.
     patterns
-        .reserve(tokens.len() * TOKEN_BYTES)
+        .reserve(tokens.len() * MEMORY_BYTES_PER_TOKEN)
         .map_err(syntax_error)?;
     let mut parser = Parser {
         tokens: tokens.into_iter().peekable(),
         depth: 0,
-        operators: 0,
-        constructors: 0,
+        operator_depth: 0,
+        constructor_count: 0,
         patterns,
     };
     let expression = parser.conditional()?;
@@ -151,9 +152,9 @@ struct Parser<'p> {
     tokens: Peekable<IntoIter<Token>>,
     depth: usize,
     /// The number of operators that enclose the current position.
-    operators: usize,
+    operator_depth: usize,
     /// The number of lists, maps and method calls parsed so far.
-    constructors: usize,
+    constructor_count: usize,
     patterns: &'p mut Patterns,
 }
 
@@ -177,8 +178,8 @@ impl Parser<'_> {
 
     /// Counts an operator, and fails if there are too many.
     fn count_operator(&mut self) -> Result<(), CompileError> {
-        self.operators += 1;
-        if self.operators > OPERATORS_MAX {
+        self.operator_depth += 1;
+        if self.operator_depth > OPERATORS_MAX {
             return Err(syntax_error(format!(
                 "may have at most {OPERATORS_MAX} nested operators"
             )));
@@ -188,8 +189,8 @@ impl Parser<'_> {
 
     /// Counts a list, a map or a method call (which may construct a value), and fails if there are too many.
     fn count_constructor(&mut self) -> Result<(), CompileError> {
-        self.constructors += 1;
-        if self.constructors > CONSTRUCTORS_MAX {
+        self.constructor_count += 1;
+        if self.constructor_count > CONSTRUCTORS_MAX {
             let why =
                 format!("may make at most {CONSTRUCTORS_MAX} lists, maps and optional values");
             return Err(syntax_error(why));
@@ -199,7 +200,7 @@ impl Parser<'_> {
 
     /// Parses `a ? b : c`, or any expression with a higher precedence.
     fn conditional(&mut self) -> ParseResult {
-        let outer_operators = self.operators;
+        let outer_operator_depth = self.operator_depth;
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err(syntax_error(format!(
@@ -208,13 +209,13 @@ impl Parser<'_> {
         }
         let mut expression = self.disjunction()?;
         if self.consume("?") {
-            let yes = self.disjunction()?;
+            let if_true = self.disjunction()?;
             self.expect(":")?;
-            let no = self.conditional()?;
-            expression = Expression::Conditional(Box::new([expression, yes, no]));
+            let if_false = self.conditional()?;
+            expression = Expression::Conditional(Box::new([expression, if_true, if_false]));
         }
         self.depth -= 1;
-        self.operators = outer_operators;
+        self.operator_depth = outer_operator_depth;
         Ok(expression)
     }
 
@@ -296,7 +297,7 @@ impl Parser<'_> {
             minus_count += 1;
         }
         let mut inner = self.member()?;
-        // Pairs of `!` cancel out. One pair is kept, so that an operand that is not a bool is still an error.
+        // Pairs of `!` cancel out. For an even count, `!!` is kept, so that a non-bool operand is still an error.
         if not_count % 2 == 1 {
             inner = Expression::Not(Box::new(inner));
         } else if not_count > 0 {
@@ -448,7 +449,7 @@ impl Parser<'_> {
                 _ => Err(syntax_error("has() needs a field")),
             };
         }
-        call_if_known(name, arguments)
+        build_call(name, arguments)
     }
 
     /// Parses a method call, `target.name(…)`.
@@ -469,7 +470,7 @@ impl Parser<'_> {
                 return Ok(Expression::Bind { name, value, body });
             }
             if functions::exists(&full_name) {
-                return call_if_known(full_name, arguments);
+                return build_call(full_name, arguments);
             }
         }
         let found = LOOPS.iter().find(|(macro_name, _)| *macro_name == name);
@@ -485,7 +486,7 @@ impl Parser<'_> {
             return Ok(Expression::Matches(Box::new(target), pattern));
         }
         arguments.insert(0, target);
-        call_if_known(name, arguments)
+        build_call(name, arguments)
     }
 }
 
@@ -499,7 +500,8 @@ fn is_type_name(expression: &Expression) -> bool {
     }
 }
 
-fn call_if_known(name: String, arguments: Vec<Expression>) -> ParseResult {
+/// Builds the expression for a call. Fails if there is no function with this name.
+fn build_call(name: String, arguments: Vec<Expression>) -> ParseResult {
     if functions::exists(&name) {
         return Ok(Expression::Call { name, arguments });
     }
@@ -515,13 +517,13 @@ fn loop_macro(
     let body = arguments.pop();
     let mut arguments = arguments.into_iter();
     let first = arguments.next();
-    let (Some(Expression::Variable(item)), Some(body)) = (first, body) else {
+    let (Some(Expression::Variable(first_name)), Some(body)) = (first, body) else {
         return Err(syntax_error("a macro needs the name of a variable first"));
     };
     let (item, key, condition) = match arguments.next() {
-        None => (item, None, None),
-        Some(Expression::Variable(value)) if kind != LoopKind::Map => (value, Some(item), None),
-        Some(condition) => (item, None, Some(condition)),
+        None => (first_name, None, None),
+        Some(Expression::Variable(item)) if kind != LoopKind::Map => (item, Some(first_name), None),
+        Some(condition) => (first_name, None, Some(condition)),
     };
     Ok(Expression::Loop(Box::new(Loop {
         kind,
@@ -533,7 +535,7 @@ fn loop_macro(
     })))
 }
 
-/// Decodes a field name that is escaped as Kubernetes requires in expressions: `foo__dash__bar`, `__in__`.
+/// Decodes Kubernetes' escapes in a field name: `foo__dash__bar` becomes `foo-bar`, and `__in__` becomes `in`.
 fn unescaped(name: &str) -> String {
     const RESERVED: [&str; 22] = [
         "true",

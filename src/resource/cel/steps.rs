@@ -3,9 +3,9 @@
 /// The cost in steps of each item of a list that an expression builds. This cost limits the memory of all values that
 /// one expression builds to about 50 MB.
 const STEPS_PER_ITEM: usize = 8;
-/// Building a string costs one step for this many bytes.
+/// When a string is built, this many bytes cost one step.
 const BYTES_PER_STEP: usize = 4;
-/// Searching a map that an expression has built costs one step for this many comparisons of keys.
+/// When a map is searched linearly, this many comparisons of keys cost one step.
 pub(super) const COMPARISONS_PER_STEP: usize = 8;
 /// This many steps of the regular expression engine cost one evaluation step.
 const REGEX_STEPS_PER_STEP: usize = 16;

@@ -94,7 +94,8 @@ fn object_literals_are_built() {
     let program = Program::parse_standalone(text).unwrap();
     let object = json!({"a": 1});
     let variables = BTreeMap::from([("self", from_json(&object))]);
-    let value = program.run(variables, &mut 1_000).unwrap().to_json();
+    let mut steps = 1_000;
+    let value = program.run(variables, &mut steps).unwrap().to_json();
     assert_eq!(
         value,
         Ok(json!({"spec": {"replicas": 2, "labels": {"b": [1, null]}}}))
@@ -143,7 +144,7 @@ fn building_huge_values_exceeds_the_step_limit() {
     // The parser limits the number of lists in one expression.
     let many_lists = "[1],".repeat(2_000);
     assert!(Program::parse(&format!("[{many_lists}]"), &mut Patterns::default()).is_err());
-    // Negating the most negative duration overflows.
+    // Doubling -1 s 63 times gives the most negative duration. Negating that duration overflows.
     let negated_minimum = format!(
         "[duration('-1s')]{}.map(x, -x)",
         ".map(x, x + x)".repeat(63)
@@ -155,11 +156,11 @@ fn building_huge_values_exceeds_the_step_limit() {
 }
 
 #[test]
-fn all_expressions_of_a_definition_share_one_memory_limit() {
+fn expressions_parsed_with_the_same_patterns_share_one_memory_limit() {
     let mut patterns = Patterns::default();
-    let mut parse = |text: &str| Program::parse(text, &mut patterns).is_ok();
-    assert!(parse("self == 1"));
+    let mut is_accepted = |text: &str| Program::parse(text, &mut patterns).is_ok();
+    assert!(is_accepted("self == 1"));
     let long_text = vec!["1"; 10_000].join(",");
-    assert!((0..100).any(|_| !parse(&format!("[{long_text}]"))));
-    assert!((0..1_000).any(|n| !parse(&format!("self.matches('{n}.{{900}}')"))));
+    assert!((0..100).any(|_| !is_accepted(&format!("[{long_text}]"))));
+    assert!((0..1_000).any(|n| !is_accepted(&format!("self.matches('{n}.{{900}}')"))));
 }

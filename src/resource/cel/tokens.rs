@@ -109,7 +109,8 @@ fn parse_number(text: &str) -> Result<(Token, &str), CompileError> {
     let token = if digits.contains(['.', 'e', 'E']) {
         Token::Double(digits.parse().map_err(|_| invalid())?)
     } else if digits == "9223372036854775808" {
-        // This number is `i64::MAX + 1`. It is meant to follow a minus, and the parser's negation keeps `i64::MIN`.
+        // This number is `i64::MAX + 1`, which fits only after a minus sign. The parser applies that sign with
+        // `wrapping_neg`, which leaves `i64::MIN` unchanged.
         Token::Int(i64::MIN)
     } else {
         Token::Int(digits.parse().map_err(|_| invalid())?)
@@ -118,7 +119,11 @@ fn parse_number(text: &str) -> Result<(Token, &str), CompileError> {
 }
 
 /// Parses a quoted string, and returns it with the rest of the input. A triple-quoted string may contain line breaks.
-fn parse_quoted(text: &str, is_raw: bool, is_bytes: bool) -> Result<(Vec<u8>, &str), CompileError> {
+fn parse_quoted(
+    text: &str,
+    is_raw: bool,
+    is_bytes_literal: bool,
+) -> Result<(Vec<u8>, &str), CompileError> {
     let is_triple = text.starts_with("\"\"\"") || text.starts_with("'''");
     let quote = &text[..if is_triple { 3 } else { 1 }];
     let (mut out, mut rest) = (Vec::new(), &text[quote.len()..]);
@@ -131,7 +136,7 @@ fn parse_quoted(text: &str, is_raw: bool, is_bytes: bool) -> Result<(Vec<u8>, &s
             .next()
             .ok_or_else(|| syntax_error("a string has no closing quote"))?;
         if c == '\\' && !is_raw {
-            rest = parse_escape(chars.as_str(), is_bytes, &mut out)?;
+            rest = parse_escape(chars.as_str(), is_bytes_literal, &mut out)?;
             continue;
         }
         let mut buffer = [0; 4];
@@ -143,7 +148,7 @@ fn parse_quoted(text: &str, is_raw: bool, is_bytes: bool) -> Result<(Vec<u8>, &s
 /// Decodes the escape sequence after a backslash into `out`. Returns the rest of the input.
 fn parse_escape<'a>(
     text: &'a str,
-    is_bytes: bool,
+    is_bytes_literal: bool,
     out: &mut Vec<u8>,
 ) -> Result<&'a str, CompileError> {
     let invalid = || syntax_error("a backslash before something that cannot be escaped");
@@ -165,21 +170,21 @@ fn parse_escape<'a>(
         return Ok(&text[1..]);
     }
     // The escape is a number. Find the offset of its first digit, the number of digits, and their base.
-    let (start, digits, base) = match kind {
+    let (start, digit_count, base) = match kind {
         'x' | 'X' => (1, 2, 16),
         'u' => (1, 4, 16),
         'U' => (1, 8, 16),
         '0'..='3' => (0, 3, 8),
         _ => return Err(invalid()),
     };
-    let code = text.get(start..start + digits).ok_or_else(invalid)?;
+    let code = text.get(start..start + digit_count).ok_or_else(invalid)?;
     let code = u32::from_str_radix(code, base).map_err(|_| invalid())?;
     // In a bytes literal, a `\x` or octal escape stands for one byte. Every other escape stands for a character.
-    if is_bytes && digits < 4 {
+    if is_bytes_literal && digit_count < 4 {
         out.push(u8::try_from(code).map_err(|_| invalid())?);
     } else {
         let c = char::from_u32(code).ok_or_else(invalid)?;
         out.extend_from_slice(c.encode_utf8(&mut buffer).as_bytes());
     }
-    Ok(&text[start + digits..])
+    Ok(&text[start + digit_count..])
 }

@@ -95,7 +95,7 @@ impl<'a> Val<'a> {
         Self::List(Rc::new(items))
     }
 
-    /// The name of its type.
+    /// The name of the value's CEL type.
     pub(super) fn type_name(&self) -> &'static str {
         match self {
             Self::Null => "null_type",
@@ -187,14 +187,14 @@ impl<'a> Val<'a> {
         let own_weight = match self {
             Self::Text(text) => text.len() / BYTES_PER_WEIGHT + 1,
             Self::Bytes(bytes) => bytes.len() / BYTES_PER_WEIGHT + 1,
-            // Each key is compared with all others.
+            // To compare two maps, each key of one map is compared with all keys of the other.
             Self::Map(entries) => entries.len() * entries.len() / COMPARISONS_PER_STEP + 1,
             _ => 1,
         };
         *remaining = remaining.saturating_sub(own_weight);
         match self {
-            Self::Array(items) => subtract_weights(*items, remaining),
-            Self::Object(members) => subtract_weights(members.values(), remaining),
+            Self::Array(items) => subtract_json_weights(*items, remaining),
+            Self::Object(members) => subtract_json_weights(members.values(), remaining),
             Self::List(items) => {
                 for item in items.iter() {
                     if *remaining == 0 {
@@ -295,7 +295,7 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// A number as a double.
+    /// Converts any number to a double; `None` if the value is not a number.
     pub(super) fn double(&self) -> Option<f64> {
         match self {
             Self::Int(number) => Some(*number as f64),
@@ -342,7 +342,7 @@ impl<'a> Val<'a> {
     }
 }
 
-fn subtract_weights<'a>(values: impl IntoIterator<Item = &'a Value>, remaining: &mut usize) {
+fn subtract_json_weights<'a>(values: impl IntoIterator<Item = &'a Value>, remaining: &mut usize) {
     for value in values {
         if *remaining == 0 {
             return;
@@ -352,8 +352,8 @@ fn subtract_weights<'a>(values: impl IntoIterator<Item = &'a Value>, remaining: 
 }
 
 impl Steps<'_> {
-    /// The weight of a value, but at most the remaining steps plus one. The extra one makes [`Steps::spend`] fail for a
-    /// value that is too heavy.
+    /// The weight of a value, capped at one more than the remaining evaluation steps. So if the true weight exceeds the
+    /// remaining steps, the result does too, and [`Steps::spend`] fails.
     pub(super) fn weight(&self, value: &Val<'_>) -> usize {
         value.weight(self.remaining().saturating_add(1))
     }

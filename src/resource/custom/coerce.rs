@@ -11,8 +11,8 @@ use crate::resource::schema::json::without_zero_fraction;
 use crate::resource::schema::normalize::normalize_metadata;
 use crate::resource::schema::strict::ProblemKind;
 
-/// The maximum number of unknown fields that are reported, as for built-in kinds. Further unknown fields are removed
-/// without a message.
+/// The maximum number of unknown fields that are reported. Built-in kinds have the same limit. Further unknown fields
+/// are removed without a message.
 const MESSAGES_MAX: usize = 100;
 /// The fields that every Kubernetes object has.
 const COMMON_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
@@ -20,7 +20,12 @@ const COMMON_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 /// Removes the fields that the schema does not have. Returns a message for each removed field.
 pub(super) fn prune_root(object: &mut Value, schema: &Schema) -> Vec<String> {
     let mut pruner = Pruner::default();
-    pruner.prune_members(object, Some(schema), schema.preserves_unknown, Level::Root);
+    pruner.prune_members(
+        object,
+        Some(schema),
+        schema.preserves_unknown_fields,
+        Level::Root,
+    );
     pruner.messages
 }
 
@@ -40,25 +45,28 @@ struct Pruner {
 }
 
 impl Pruner {
-    /// Removes unknown fields from a value. Without a schema, all fields of an object are unknown. If an array
-    /// preserves unknown fields, its items do too, as in Kubernetes. `array_keeps_unknown` says that of the parent.
+    /// Removes unknown fields from a value. Without a schema, all fields of an object are unknown.
+    /// `is_in_preserving_array` is true for an item of an array that preserves unknown fields. As in Kubernetes, such
+    /// an item keeps its unknown fields too.
     fn prune_value(
         &mut self,
         value: &mut Value,
         schema: Option<&Schema>,
-        array_keeps_unknown: bool,
+        is_in_preserving_array: bool,
     ) {
-        let keeps_unknown =
-            array_keeps_unknown || schema.is_some_and(|schema| schema.preserves_unknown);
+        let keeps_unknown_fields =
+            is_in_preserving_array || schema.is_some_and(|schema| schema.preserves_unknown_fields);
         match value {
-            Value::Object(_) => self.prune_members(value, schema, keeps_unknown, Level::Nested),
+            Value::Object(_) => {
+                self.prune_members(value, schema, keeps_unknown_fields, Level::Nested);
+            }
             Value::Array(items) => {
                 let schema = schema.and_then(|schema| schema.items.as_deref());
                 for (at, item) in items.iter_mut().enumerate() {
                     if item.is_object() || item.is_array() {
                         let parent_len = self.path.len();
                         write!(self.path, "[{at}]").expect("a string can always be written to");
-                        self.prune_value(item, schema, keeps_unknown);
+                        self.prune_value(item, schema, keeps_unknown_fields);
                         self.path.truncate(parent_len);
                     }
                 }
@@ -72,14 +80,14 @@ impl Pruner {
         &mut self,
         object: &mut Value,
         schema: Option<&Schema>,
-        keeps_unknown: bool,
+        keeps_unknown_fields: bool,
         level: Level,
     ) {
         let Value::Object(members) = object else {
             return;
         };
         let is_root = level == Level::Root;
-        let is_embedded = !is_root && schema.is_some_and(|schema| schema.embedded);
+        let is_embedded = !is_root && schema.is_some_and(|schema| schema.is_embedded_resource);
         members.retain(|name, value| {
             if (is_root || is_embedded) && COMMON_FIELDS.contains(&name.as_str()) {
                 return true;
@@ -90,11 +98,11 @@ impl Pruner {
             write!(self.path, "{dot}{name}").expect("a string can always be written to");
             if member_schema.is_some() {
                 self.prune_value(value, member_schema, false);
-            } else if !keeps_unknown && self.messages.len() < MESSAGES_MAX {
+            } else if !keeps_unknown_fields && self.messages.len() < MESSAGES_MAX {
                 self.messages.push(format!("unknown field {:?}", self.path));
             }
             self.path.truncate(parent_len);
-            member_schema.is_some() || keeps_unknown
+            member_schema.is_some() || keeps_unknown_fields
         });
         if is_embedded {
             self.prune_metadata(members);
@@ -127,7 +135,7 @@ pub(super) fn drop_nulls(value: &mut Value, schema: &Schema) {
                 return true;
             };
             drop_nulls(value, schema);
-            let allows_any_value = schema.preserves_unknown && schema.ty.is_none();
+            let allows_any_value = schema.preserves_unknown_fields && schema.ty.is_none();
             !value.is_null() || schema.nullable || allows_any_value
         }),
         Value::Array(items) => {
@@ -232,12 +240,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_items_of_an_array_that_preserves_unknown_fields_keep_them() {
-        let known = json!({"type": "object", "properties": {"known": {"type": "object"}}});
+    fn array_items_keep_unknown_fields_if_the_array_preserves_unknown_fields() {
+        let item_schema = json!({"type": "object", "properties": {"known": {"type": "object"}}});
         let schema = json!({"type": "object", "properties": {
             "any": {"x-kubernetes-preserve-unknown-fields": true},
-            "open": {"type": "array", "x-kubernetes-preserve-unknown-fields": true, "items": known},
-            "closed": {"type": "array", "items": known},
+            "open": {"type": "array", "x-kubernetes-preserve-unknown-fields": true, "items": item_schema},
+            "closed": {"type": "array", "items": item_schema},
         }});
         let schema = SchemaParser::default().parse_root(&schema, "");
         let items = json!([{"a": 1, "known": {"b": 2}}]);

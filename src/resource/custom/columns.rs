@@ -1,5 +1,5 @@
-//! The table that `kubectl get` shows for a custom resource. The columns come from the definition's
-//! `additionalPrinterColumns`.
+//! The table that `kubectl get` shows for a custom resource. The columns come from the `additionalPrinterColumns` of
+//! its CustomResourceDefinition.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -8,8 +8,8 @@ use super::Resource;
 use super::json_path::JsonPath;
 use crate::resource::request::time::since;
 
-/// The maximum total length of the texts in a row, in bytes. Longer texts are cut. Without this limit, each column
-/// (there may be 64) could show a whole object.
+/// The maximum total length of the texts in a row, in bytes. Longer texts are cut. Without this limit, each of up to 64
+/// columns could show the whole object.
 const ROW_BYTES_MAX: usize = 16 << 10;
 
 /// A column of a table.

@@ -1,10 +1,11 @@
-//! Conversion webhooks: an operator's server converts custom objects between the versions of their definition.
+//! Conversion webhooks: an operator's server converts custom objects between the versions of their
+//! CustomResourceDefinition.
 //!
 //! A stored object keeps its version until it is written again. Reading it in another version has three steps:
 //!
 //! 1. Send the conversion [request] to the webhook.
-//! 2. Store the answer with [`Resource::cache_conversions`].
-//! 3. Call [`Resource::convert_for_client`], which uses the stored answer.
+//! 2. Cache the answer with [`Resource::cache_conversions`].
+//! 3. Call [`Resource::convert_for_client`], which uses the cached answer.
 //!
 //! [request]: Resource::conversion_request
 
@@ -70,13 +71,13 @@ fn content_hash(object: &Value) -> u64 {
 
 impl Resource {
     /// Whether the definition has a conversion webhook.
-    pub fn has_converter(&self) -> bool {
+    pub fn has_conversion_webhook(&self) -> bool {
         self.definition.conversion_webhook.is_some()
     }
 
     /// Whether an object must be converted before clients of this version can see it.
     pub fn needs_conversion(&self, object: &Value) -> bool {
-        self.has_converter()
+        self.has_conversion_webhook()
             && object["apiVersion"] != self.api_version(self.version_index)
             && !self
                 .conversions
@@ -110,7 +111,7 @@ impl Resource {
         (id, uid): (u64, &str),
     ) -> Option<Question> {
         let conversion_webhook = self.definition.conversion_webhook.as_ref()?;
-        let own_version = self.api_version(self.version_index);
+        let resource_api_version = self.api_version(self.version_index);
         Some(Question {
             id,
             server: conversion_webhook.server.clone(),
@@ -119,7 +120,7 @@ impl Resource {
                 "kind": "ConversionReview",
                 "request": {
                     "uid": uid,
-                    "desiredAPIVersion": api_version.unwrap_or(&own_version),
+                    "desiredAPIVersion": api_version.unwrap_or(&resource_api_version),
                     "objects": objects,
                 },
             }),
@@ -127,7 +128,7 @@ impl Resource {
         })
     }
 
-    /// Stores the converted objects from the webhook's answer.
+    /// Caches the converted objects from the webhook's answer.
     ///
     /// # Errors
     /// The answer is a failure, or does not match the request.
@@ -137,8 +138,8 @@ impl Resource {
         uid: &str,
         answer: &Answer,
     ) -> Result<(), String> {
-        let own_version = self.api_version(self.version_index);
-        let converted = self.read_answer(objects, &own_version, uid, answer)?;
+        let resource_api_version = self.api_version(self.version_index);
+        let converted = self.read_answer(objects, &resource_api_version, uid, answer)?;
         self.conversions.with_lock(|conversions| {
             for (original, conversion) in objects.iter().zip(converted) {
                 conversions.insert(content_hash(original), conversion.to_string().into());
@@ -194,7 +195,8 @@ impl Resource {
         let pairs = objects.iter().zip(converted);
         let objects_with_metadata = pairs.map(|(original, conversion)| {
             let mut object = conversion.clone();
-            // Check only the metadata that the webhook may change. With the rest, a stored object may exceed the limits.
+            // Check the size limits, but include only the metadata that the webhook may change. With all its metadata,
+            // even a valid stored object may exceed the limits.
             object["metadata"] = json!({});
             for field in ["labels", "annotations"] {
                 copy_field(&mut object["metadata"], &conversion["metadata"], field);
@@ -264,10 +266,10 @@ mod tests {
         let object = |version: &str| json!({"apiVersion": version, "kind": "A", "metadata": {"name": "x", "uid": "u"}});
         let stored = object("a.com/v1");
         assert!(resource.needs_conversion(&stored));
-        let question = resource
+        let request = resource
             .conversion_request(std::slice::from_ref(&stored), None, (1, "q"))
             .unwrap();
-        assert_eq!(question.body["request"]["desiredAPIVersion"], "a.com/v2");
+        assert_eq!(request.body["request"]["desiredAPIVersion"], "a.com/v2");
         let mut converted = object("a.com/v2");
         converted["metadata"]["finalizers"] = json!(["made-up"]);
         converted["metadata"]["labels"] = json!({"a": "b"});
@@ -289,19 +291,19 @@ mod tests {
             .cache_conversions(&objects, "q", &answer(&converted))
             .unwrap();
         assert!(!resource.needs_conversion(&stored));
-        let mut served = stored;
-        served["metadata"]["resourceVersion"] = json!("7");
-        resource.convert_for_client(&mut served);
+        let mut client_object = stored;
+        client_object["metadata"]["resourceVersion"] = json!("7");
+        resource.convert_for_client(&mut client_object);
         let metadata =
             json!({"name": "x", "uid": "u", "labels": {"a": "b"}, "resourceVersion": "7"});
         assert_eq!(
-            (&served["apiVersion"], &served["metadata"]),
+            (&client_object["apiVersion"], &client_object["metadata"]),
             (&json!("a.com/v2"), &metadata)
         );
     }
 
     #[test]
-    fn a_converted_object_has_the_limits_of_a_body() {
+    fn a_converted_object_that_exceeds_the_size_limits_is_refused() {
         let stored = json!({"apiVersion": "a.com/v1", "kind": "A", "metadata": {"name": "x"}});
         let mut converted = stored.clone();
         converted["apiVersion"] = json!("a.com/v2");

@@ -9,13 +9,13 @@ use crate::resource::schema::json::min_encoded_bytes;
 /// allocates room for eleven members.
 const OBJECT_BYTES: usize = 640;
 
-/// The memory that a schema takes, in bytes, without its texts, regular expressions and CEL rules. The result can be a
-/// hundred times the size of the schema's JSON.
+/// The memory that a schema takes, in bytes, without its strings, regular expressions and CEL rules. The result can be
+/// a hundred times the size of the schema's JSON.
 pub(super) fn memory_bytes(schema: &Schema) -> usize {
     let properties = schema.properties.iter().map(|(_, property)| property);
     let children = properties
         .chain(schema.items.as_deref())
-        .chain(schema.additional.as_deref());
+        .chain(schema.additional_properties.as_deref());
     size_of::<Schema>()
         + children.map(memory_bytes).sum::<usize>()
         + schema.default.as_deref().map_or(0, value_bytes)
@@ -44,21 +44,21 @@ fn value_bytes(value: &Value) -> usize {
     size_of::<Value>() + content_bytes
 }
 
-/// Sets `defaults_bytes` in a schema and in all schemas below it. Returns the worst-case growth: the maximum number of
-/// bytes that defaults can add for each byte of a stored object.
+/// Sets `defaults_bytes` (the size of the defaults that an empty object gets) in a schema and in all schemas below it.
+/// Returns the worst-case growth: the maximum number of bytes that defaults can add for each byte of a stored object.
 pub(super) fn measure_defaults(schema: &mut Schema) -> usize {
     let properties = schema.properties.iter_mut().map(|(_, property)| property);
     let children = properties
         .chain(schema.items.as_deref_mut())
-        .chain(schema.additional.as_deref_mut());
+        .chain(schema.additional_properties.as_deref_mut());
     let child_growth = children.map(measure_defaults).max().unwrap_or(0);
-    let defaults = schema.properties.iter().filter_map(|(name, property)| {
+    let default_sizes = schema.properties.iter().filter_map(|(name, property)| {
         let default = property.default.as_deref()?;
         // In JSON, a member also takes two quotes, a colon and a comma.
         let bytes = name.len() + r#""":,"#.len() + min_encoded_bytes(default);
         Some(bytes.saturating_add(added_bytes(default, property)))
     });
-    schema.defaults_bytes = defaults.fold(0, usize::saturating_add);
+    schema.defaults_bytes = default_sizes.fold(0, usize::saturating_add);
     // In the worst case, the stored value is an empty object, which gets all defaults.
     child_growth.max(schema.defaults_bytes / "{}".len())
 }

@@ -17,7 +17,7 @@ use super::names;
 use super::structure::{Schema, SchemaParser};
 use crate::resource::fnv;
 
-/// A custom resource's definition.
+/// A parsed CustomResourceDefinition (CRD).
 #[derive(Debug)]
 pub struct Definition {
     /// The stored JSON from which the definition was parsed.
@@ -38,7 +38,8 @@ pub struct Definition {
     pub categories: Vec<String>,
     /// Whether its objects live in namespaces.
     pub namespaced: bool,
-    /// Whether the API serves the kind. This is the case once the definition's names were accepted.
+    /// Whether the API serves the kind. It does so once the definition's names were found not to conflict with those of
+    /// other definitions.
     pub established: bool,
     /// Whether the definition is being deleted. No new objects of the kind can be created then.
     pub terminating: bool,
@@ -76,9 +77,9 @@ impl Drop for Schemas {
 /// One version of a custom resource, without its schema.
 #[derive(Debug)]
 pub struct Version {
-    /// E.g. `v1`.
+    /// The name of the version, e.g. `v1`.
     pub name: String,
-    /// Whether it is served.
+    /// Whether the API serves this version.
     pub served: bool,
     /// Whether objects are stored in this version.
     pub storage: bool,
@@ -88,9 +89,9 @@ pub struct Version {
     pub has_status: bool,
     /// The fields that the subresource `scale` reads and writes; `None` if there is no such subresource.
     pub scale: Option<Scale>,
-    /// The columns of its table.
+    /// The columns of the table that `kubectl get` shows.
     pub(super) columns: Vec<Column>,
-    /// The fields that field selectors may use. Each has a name (`spec.color`) and a JSON pointer (`/spec/color`).
+    /// The fields that field selectors may use, as (name, JSON pointer). Example: (`spec.color`, `/spec/color`).
     pub fields: Vec<(String, String)>,
 }
 
@@ -248,8 +249,8 @@ impl Definition {
     /// All names of the kind: plural, singular, kind, list kind and short names.
     pub fn names(&self) -> names::Names<'_> {
         let names = [&self.plural, &self.singular, &self.kind, &self.list_kind];
-        let short = self.short_names.iter().map(String::as_str);
-        names::Names::new(names.map(String::as_str), short)
+        let short_names = self.short_names.iter().map(String::as_str);
+        names::Names::new(names.map(String::as_str), short_names)
     }
 
     /// The size of the definition's JSON, plus the memory of its schemas once they are parsed.

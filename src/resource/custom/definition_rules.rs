@@ -16,10 +16,12 @@ use crate::resource::validate::{Causes, check_name};
 const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
 /// The maximum number of versions in one definition. The largest known operators define five versions.
 const VERSIONS_MAX: usize = 64;
-/// The maximum number of short names, and also of categories. The limit is needed because discovery repeats both lists
-/// for each version, and each short name is compared with all names in the API group. Real definitions have up to five.
+/// The maximum length of each of the lists `shortNames` and `categories`. The limit is needed because API discovery
+/// repeats both lists for each version, and each short name is compared with all names in the API group. Real
+/// definitions have up to five.
 const ALIASES_MAX: usize = 16;
-/// The maximum number of table columns. Each column's path is evaluated for every object that is shown.
+/// The maximum number of columns in the table that `kubectl get` shows. Each column's path is evaluated for every
+/// object that is shown.
 const COLUMNS_MAX: usize = 64;
 /// The maximum number of fields that selectors may use, as in Kubernetes.
 const SELECTABLE_FIELDS_MAX: usize = 8;
@@ -31,7 +33,8 @@ const PATH_FIELDS_MAX: usize = 32;
 /// selectable field is read for every listed object.
 const PATH_BYTES_MAX: usize = 1_024;
 
-pub(in crate::resource) fn default(object: &mut Value) {
+/// Fills in the default values of a definition.
+pub(in crate::resource) fn set_defaults(object: &mut Value) {
     let names = &mut object["spec"]["names"];
     if let Some(kind) = non_empty_str(&names["kind"]).map(str::to_owned) {
         set_default(names, "singular", kind.to_lowercase());
@@ -106,7 +109,7 @@ fn validate_group(group: &str, annotations: &Value, causes: &mut Causes) {
     if group.is_empty() {
         return causes.required("spec.group", "");
     }
-    check_name(causes, "spec.group", group, names::dns_subdomain);
+    check_name(causes, "spec.group", group, names::dns_subdomain_error);
     if !group.contains('.') {
         let detail = "should be a domain with at least one dot";
         causes.invalid("spec.group", &json!(group), detail);
@@ -136,9 +139,14 @@ fn validate_names(names: &Value, causes: &mut Causes) {
         match non_empty_str(&names[field]) {
             None => causes.required(path, ""),
             Some(name) if matches!(field, "kind" | "listKind") => {
-                check_name(causes, path, &name.to_lowercase(), names::dns_1035_label);
+                check_name(
+                    causes,
+                    path,
+                    &name.to_lowercase(),
+                    names::dns_1035_label_error,
+                );
             }
-            Some(name) => check_name(causes, path, name, names::dns_1035_label),
+            Some(name) => check_name(causes, path, name, names::dns_1035_label_error),
         }
     }
     for field in ["shortNames", "categories"] {
@@ -152,7 +160,7 @@ fn validate_names(names: &Value, causes: &mut Causes) {
                 causes,
                 path,
                 name.as_str().unwrap_or_default(),
-                names::dns_1035_label,
+                names::dns_1035_label_error,
             );
         }
     }
@@ -181,7 +189,12 @@ fn validate_versions(versions: &Value, causes: &mut Causes) {
     for (index, version) in versions.iter().enumerate() {
         let path = format!("spec.versions[{index}]");
         let name = version["name"].as_str().unwrap_or_default();
-        check_name(causes, format!("{path}.name"), name, names::dns_1035_label);
+        check_name(
+            causes,
+            format!("{path}.name"),
+            name,
+            names::dns_1035_label_error,
+        );
         if !seen_names.insert(name) {
             causes.invalid(
                 "spec.versions",
@@ -278,7 +291,8 @@ fn is_simple_path(path: &str) -> bool {
     path.len() > 1 && path.starts_with('.') && !path.contains(['[', ']', '\\', '*'])
 }
 
-/// Checks the length of `json_path`, which consists of field names. Errors are reported for the field at `path`.
+/// Checks the length of `json_path`, in bytes and in field names. `path` is the location of `json_path` in the
+/// definition, for error messages.
 fn check_path_length(json_path: &str, path: &str, causes: &mut Causes) {
     if json_path.len() > PATH_BYTES_MAX {
         causes.too_long(path, PATH_BYTES_MAX);

@@ -16,8 +16,8 @@ const STEPS_MAX: usize = 5_000_000;
 /// Writing this many bytes of an error message counts as one step.
 const BYTES_PER_STEP: usize = 4;
 
-/// Adds a cause for each violated rule. `before` is the object before the update. As in Kubernetes, an unchanged value
-/// is checked only by transition rules, which are the rules that use `oldSelf`.
+/// Adds an error to `causes` for each violated rule. `before` is the object before the update. As in Kubernetes, an
+/// unchanged value is checked only by transition rules, which are the rules that use `oldSelf`.
 pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, causes: &mut Causes) {
     let mut checker = Checker {
         causes,
@@ -36,7 +36,7 @@ struct Checker<'a> {
     remaining_steps: usize,
     /// Whether the value at `path`, or a value that contains it, is unchanged.
     is_unchanged: bool,
-    /// Set when a failure is reported and no steps are left. After that, no more rules are checked.
+    /// Whether checking has stopped. It stops when no steps are left after an error was reported.
     has_stopped: bool,
 }
 
@@ -98,6 +98,7 @@ impl Checker<'_> {
         }
     }
 
+    /// Adds the error for a violated rule to `causes`, and subtracts the steps for writing the message.
     fn report(&mut self, rule: &Rule, value: &Value, message: &str) {
         let field = format!("{}{}", self.path, rule.field_path);
         let steps = (field.len() + message.len()) / BYTES_PER_STEP;

@@ -1,4 +1,4 @@
-//! [`JsonPath`]: the path to the value that a column of a custom resource shows.
+//! [`JsonPath`]: selects the value of a custom object that `kubectl get` shows in a column.
 //!
 //! Supports the part of Kubernetes' JSONPath that CRDs use: `.spec.replicas`, `['a']`, `[0]`, `[-1:]`, `[*]` and
 //! `[?(@.type=="Ready")]`. Only the first match is used, as in Kubernetes.
@@ -60,7 +60,7 @@ impl JsonPath {
         let (mut steps, mut rest) = (Vec::new(), text);
         while !rest.is_empty() {
             rest = if let Some(inner) = rest.strip_prefix('[') {
-                let end = closing_bracket(inner)?;
+                let end = find_closing_bracket(inner)?;
                 steps.push(parse_bracket(inner[..end].trim())?);
                 &inner[end + 1..]
             } else {
@@ -101,12 +101,12 @@ fn parse_field(text: &str) -> (String, &str) {
 }
 
 /// The position of the closing bracket. `text` begins right after the opening bracket.
-fn closing_bracket(text: &str) -> Option<usize> {
-    let (mut depth, mut quote) = (0, None);
+fn find_closing_bracket(text: &str) -> Option<usize> {
+    let (mut depth, mut open_quote) = (0, None);
     for (index, c) in text.char_indices() {
-        match (quote, c) {
-            (Some(open), c) if c == open => quote = None,
-            (None, '\'' | '"') => quote = Some(c),
+        match (open_quote, c) {
+            (Some(open), c) if c == open => open_quote = None,
+            (None, '\'' | '"') => open_quote = Some(c),
             (None, '[') => depth += 1,
             (None, ']') if depth == 0 => return Some(index),
             (None, ']') => depth -= 1,

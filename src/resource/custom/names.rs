@@ -1,9 +1,25 @@
 //! [`Names`]: the names of a CustomResourceDefinition. No other definition in the same API group may use these names.
 
-/// The names of a definition, as pairs of (reason, name). The reason, such as `PluralConflict`, is what the condition
-/// `NamesAccepted` reports if another definition already uses the name.
+/// All names of one definition.
 #[derive(Clone, Debug)]
-pub struct Names<'a>(Vec<(&'static str, &'a str)>);
+pub struct Names<'a>(Vec<Name<'a>>);
+
+#[derive(Clone, Debug)]
+struct Name<'a> {
+    text: &'a str,
+    category: NameCategory,
+    /// The reason that the condition `NamesAccepted` reports if another definition already uses this name.
+    conflict_reason: &'static str,
+}
+
+/// Two names can conflict only if they have the same type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NameCategory {
+    /// The plural, the singular or a short name.
+    Resource,
+    /// The kind or the list kind.
+    Kind,
+}
 
 impl<'a> Names<'a> {
     /// Collects the names of a definition, including its short names.
@@ -11,30 +27,32 @@ impl<'a> Names<'a> {
         [plural, singular, kind, list_kind]: [&'a str; 4],
         short_names: impl IntoIterator<Item = &'a str>,
     ) -> Self {
+        let name = |text: &'a str, category: NameCategory, conflict_reason: &'static str| Name {
+            text,
+            category,
+            conflict_reason,
+        };
         let mut names = vec![
-            ("PluralConflict", plural),
-            ("SingularConflict", singular),
-            ("KindConflict", kind),
-            ("ListKindConflict", list_kind),
+            name(plural, NameCategory::Resource, "PluralConflict"),
+            name(singular, NameCategory::Resource, "SingularConflict"),
+            name(kind, NameCategory::Kind, "KindConflict"),
+            name(list_kind, NameCategory::Kind, "ListKindConflict"),
         ];
         let short_names = short_names
             .into_iter()
-            .map(|name| ("ShortNamesConflict", name));
+            .map(|text| name(text, NameCategory::Resource, "ShortNamesConflict"));
         names.extend(short_names);
         Self(names)
     }
 
-    /// Returns the first name that `other` also uses, as (reason, name). Kinds are compared only with kinds, and resource
-    /// names (plural, singular, short) only with resource names.
+    /// Finds the first name that `other` also uses. Returns the reason for the condition `NamesAccepted`, and the name.
     pub fn find_conflict(&self, other: &Names<'_>) -> Option<(&'static str, &'a str)> {
-        let is_reason_for_kind = |reason: &str| reason.ends_with("KindConflict");
-        let is_taken = |(reason, name): &&(&'static str, &'a str)| {
+        let is_taken = |name: &&Name<'a>| {
             let mut other_names = other.0.iter();
-            other_names.any(|(other_reason, other_name)| {
-                other_name == name && is_reason_for_kind(other_reason) == is_reason_for_kind(reason)
-            })
+            other_names.any(|other| other.text == name.text && other.category == name.category)
         };
-        self.0.iter().find(is_taken).copied()
+        let name = self.0.iter().find(is_taken)?;
+        Some((name.conflict_reason, name.text))
     }
 }
 

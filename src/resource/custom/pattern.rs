@@ -44,7 +44,7 @@ impl Pattern {
         self.regex.find_iter(text).map(|found| found.as_str())
     }
 
-    /// The maximum number of steps that matching this text takes.
+    /// The maximum number of steps that matching this text takes. One step runs one instruction for one byte.
     pub(in crate::resource) fn max_steps(&self, text: &str) -> usize {
         (text.len() + 1) * (self.bytes / INSTRUCTION_BYTES)
     }
@@ -53,18 +53,20 @@ impl Pattern {
 /// The regular expressions of one definition. Equal expressions are compiled only once, because some definitions repeat
 /// the same expression (the one for resource quantities) a thousand times.
 ///
-/// The CEL parser also counts the memory of its rules here (see `reserve`), so both share one limit.
+/// The memory of the definition's CEL rules is also counted here (see `reserve`), so the rules and the regular
+/// expressions share one limit.
 #[derive(Debug, Default)]
 pub struct Patterns {
     compiled: BTreeMap<String, Arc<Pattern>>,
-    /// The memory that all expressions take, in bytes.
+    /// The memory that all regular expressions and CEL rules take, in bytes.
     pub(in crate::resource) bytes: usize,
-    /// The number of expressions that were refused.
-    failures: usize,
+    /// The number of regular expressions that failed to compile.
+    failure_count: usize,
 }
 
 impl Patterns {
-    /// Adds the memory of one expression to the total. Fails if the total would exceed `TOTAL_BYTES_MAX`.
+    /// Adds the memory of one regular expression or CEL rule to the total. Fails if the total would exceed
+    /// `TOTAL_BYTES_MAX`.
     pub(in crate::resource) fn reserve(&mut self, bytes: usize) -> Result<(), String> {
         if self.bytes + bytes > TOTAL_BYTES_MAX {
             return Err("all expressions together would take too much memory".to_owned());
@@ -78,10 +80,11 @@ impl Patterns {
         if let Some(cached) = self.compiled.get(text) {
             return Ok(cached.clone());
         }
-        if self.failures == FAILURES_MAX {
+        if self.failure_count == FAILURES_MAX {
             return Err("too many other expressions are invalid".to_owned());
         }
-        self.compile_new(text).inspect_err(|_| self.failures += 1)
+        self.compile_new(text)
+            .inspect_err(|_| self.failure_count += 1)
     }
 
     fn compile_new(&mut self, text: &str) -> Result<Arc<Pattern>, String> {
@@ -200,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_do_not_multiply_the_memory_for_matching() {
+    fn unnamed_groups_do_not_capture_and_too_many_named_groups_are_refused() {
         let mut patterns = Patterns::default();
         let unnamed_groups = patterns.compile(&"()".repeat(2_000)).unwrap();
         assert_eq!(unnamed_groups.regex.captures_len(), 1);

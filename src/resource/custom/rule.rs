@@ -28,23 +28,25 @@ pub(super) struct Rule {
 }
 
 impl Rule {
-    /// Parses one item of `x-kubernetes-validations`.
-    pub(super) fn read(rule: &Value, patterns: &mut Patterns) -> Result<Self, CompileError> {
-        let text = |field: &str| rule[field].as_str().unwrap_or_default();
-        let message = Some(text("message").to_owned()).filter(|message| !message.is_empty());
-        let message_expression = Some(text("messageExpression")).filter(|text| !text.is_empty());
-        let program = Program::parse(text("rule"), patterns)?;
+    /// Parses one item of `x-kubernetes-validations`. `patterns` compiles the regular expressions in the rule.
+    pub(super) fn parse(rule: &Value, patterns: &mut Patterns) -> Result<Self, CompileError> {
+        let string_field = |field: &str| rule[field].as_str().unwrap_or_default();
+        let message =
+            Some(string_field("message").to_owned()).filter(|message| !message.is_empty());
+        let message_expression =
+            Some(string_field("messageExpression")).filter(|text| !text.is_empty());
+        let program = Program::parse(string_field("rule"), patterns)?;
         let is_old_self_optional = rule["optionalOldSelf"] == true;
         Ok(Self {
             uses_old_self: program.uses("oldSelf"),
             program,
-            text: text("rule").trim().replace('\n', " "),
+            text: string_field("rule").trim().replace('\n', " "),
             message,
             message_program: message_expression
                 .map(|text| Program::parse(text, patterns))
                 .transpose()?,
-            reason: text("reason").to_owned(),
-            field_path: text("fieldPath").to_owned(),
+            reason: string_field("reason").to_owned(),
+            field_path: string_field("fieldPath").to_owned(),
             is_old_self_optional,
         })
     }
@@ -53,31 +55,32 @@ impl Rule {
     fn variables<'a>(
         &self,
         value: &'a Value,
-        before: Option<&'a Value>,
+        old_value: Option<&'a Value>,
     ) -> BTreeMap<&'a str, Val<'a>> {
         let mut variables = BTreeMap::from([("self", cel::from_json(value))]);
-        let before = before.map(cel::from_json);
+        let old_value = old_value.map(cel::from_json);
         if self.is_old_self_optional {
-            variables.insert("oldSelf", Val::Optional(before.map(Rc::new)));
-        } else if let Some(before) = before {
-            variables.insert("oldSelf", before);
+            variables.insert("oldSelf", Val::Optional(old_value.map(Rc::new)));
+        } else if let Some(old_value) = old_value {
+            variables.insert("oldSelf", old_value);
         }
         variables
     }
 
-    /// The error message if the value violates the rule; `None` otherwise. `before` is the value before the update.
+    /// The error message if the value violates the rule; `None` otherwise. `old_value` is the value before the update.
+    /// `remaining_steps` limits the work of the evaluation, and is reduced by the steps that were taken.
     pub(super) fn check(
         &self,
         value: &Value,
-        before: Option<&Value>,
+        old_value: Option<&Value>,
         remaining_steps: &mut usize,
     ) -> Option<String> {
-        if self.uses_old_self && !self.is_old_self_optional && before.is_none() {
+        if self.uses_old_self && !self.is_old_self_optional && old_value.is_none() {
             return None;
         }
         match self
             .program
-            .run(self.variables(value, before), remaining_steps)
+            .run(self.variables(value, old_value), remaining_steps)
         {
             Ok(Val::Bool(true)) => return None,
             Ok(Val::Bool(false)) => {}
@@ -85,7 +88,7 @@ impl Rule {
             Err(why) => return Some(format!("{}: {why}", self.text)),
         }
         let computed_message = self.message_program.as_ref().and_then(|program| {
-            match program.run(self.variables(value, before), remaining_steps) {
+            match program.run(self.variables(value, old_value), remaining_steps) {
                 Ok(Val::Text(text)) if !text.trim().is_empty() => Some(text.to_string()),
                 _ => None,
             }

@@ -1,9 +1,9 @@
 //! [`Schema`]: the structural schema of a custom resource. This file parses and validates it from `openAPIV3Schema`.
 //!
 //! A structural schema declares each field and its type once, outside of `allOf`, `anyOf`, `oneOf` and `not`. (The
-//! schemas inside these four keywords are called *subschemas*.) This makes it possible to recognise unknown fields.
-//! Error messages are the same as in Kubernetes. Titles, descriptions and examples are not kept here; `discovery` takes
-//! them from the JSON of the CustomResourceDefinition.
+//! schemas inside these four keywords are called *subschemas*.) With this restriction, the server can tell which fields
+//! of an object are unknown. Error messages are the same as in Kubernetes. Titles, descriptions and examples are not
+//! kept here; `discovery` takes them from the JSON of the CustomResourceDefinition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::resource::schema::json::min_encoded_bytes;
 use crate::resource::schema::json::without_zero_fraction;
 use crate::resource::validate::Causes;
 
-/// The maximum number of fields in `x-kubernetes-list-map-keys`. Each of these fields is compared many times.
+/// The maximum number of fields in `x-kubernetes-list-map-keys`. The limit keeps comparisons of list items cheap.
 const LIST_KEYS_MAX: usize = 16;
 /// The maximum total size, in bytes, of the default values of a list's key fields.
 const LIST_KEYS_DEFAULTS_BYTES_MAX: usize = 1_024;
@@ -35,13 +35,13 @@ pub struct Schema {
     pub(super) ty: Option<Type>,
     pub(super) nullable: bool,
     pub(super) int_or_string: bool,
-    pub(super) preserves_unknown: bool,
+    pub(super) preserves_unknown_fields: bool,
     /// Whether the value is a whole Kubernetes object (`x-kubernetes-embedded-resource`).
-    pub(super) embedded: bool,
+    pub(super) is_embedded_resource: bool,
     /// Sorted by name.
     pub(super) properties: Box<[(Box<str>, Schema)]>,
     /// `additionalProperties`: the schema of the values in a map.
-    pub(super) additional: Option<Box<Schema>>,
+    pub(super) additional_properties: Option<Box<Schema>>,
     pub(in crate::resource) items: Option<Box<Schema>>,
     pub(in crate::resource) default: Option<Box<Value>>,
     /// The indexes of the properties that have a default.
@@ -128,21 +128,22 @@ impl Ownership {
     }
 }
 
-/// The OpenAPI keywords that restrict a value. `allowed` is the keyword `enum`. `length`, `items` and `members` are
-/// pairs of (minimum, maximum) for the size of a string, a list and an object.
+/// The OpenAPI keywords that restrict a value. Each `*_bounds` field is a pair of (minimum, maximum).
 #[derive(Debug, Default)]
 pub(super) struct Constraints {
     pub required: Vec<String>,
+    /// The values that the keyword `enum` allows.
     pub allowed: Vec<Value>,
     pub format: Option<String>,
     pub pattern: Option<Arc<Pattern>>,
     /// The minimum, and whether it is exclusive.
     pub minimum: Option<(f64, bool)>,
+    /// The maximum, and whether it is exclusive.
     pub maximum: Option<(f64, bool)>,
     pub multiple_of: Option<f64>,
-    pub length: (Option<u64>, Option<u64>),
-    pub items: (Option<u64>, Option<u64>),
-    pub members: (Option<u64>, Option<u64>),
+    pub length_bounds: (Option<u64>, Option<u64>),
+    pub item_count_bounds: (Option<u64>, Option<u64>),
+    pub property_count_bounds: (Option<u64>, Option<u64>),
     pub all_of: Vec<Schema>,
     pub any_of: Vec<Schema>,
     pub one_of: Vec<Schema>,
@@ -168,7 +169,7 @@ const FORBIDDEN_KEYWORDS: [&str; 6] = [
     "patternProperties",
 ];
 /// Keywords that are forbidden in a subschema, each with its error message.
-const STRUCTURAL_ONLY_KEYWORDS: [(&str, &str); 10] = [
+const KEYWORDS_FORBIDDEN_IN_SUBSCHEMAS: [(&str, &str); 10] = [
     ("type", "must be empty to be structural"),
     ("additionalProperties", "must be undefined to be structural"),
     ("default", "must be undefined to be structural"),
@@ -205,13 +206,13 @@ enum SchemaPosition {
     Subschema,
 }
 
-/// Reads the schemas of a definition.
+/// Parses the schemas of a CustomResourceDefinition.
 #[derive(Debug, Default)]
 pub(super) struct SchemaParser {
     pub patterns: Patterns,
     /// The validation errors in the schemas.
     pub causes: Causes,
-    /// Unknown fields; they are ignored.
+    /// The paths of unknown schema keywords. These keywords are ignored.
     pub unknown_fields: Vec<String>,
     /// CEL rules that are not checked because they call an unknown function, each with the function's name.
     pub unchecked_rules: Vec<String>,
@@ -220,10 +221,10 @@ pub(super) struct SchemaParser {
 impl SchemaParser {
     /// Parses the schema of one version. `path` is its location in the definition, for error messages.
     pub(super) fn parse_root(&mut self, value: &Value, path: &str) -> Schema {
-        self.read(value, path, SchemaPosition::Root)
+        self.parse(value, path, SchemaPosition::Root)
     }
 
-    fn read(&mut self, value: &Value, path: &str, pos: SchemaPosition) -> Schema {
+    fn parse(&mut self, value: &Value, path: &str, pos: SchemaPosition) -> Schema {
         let Some(members) = value.as_object() else {
             self.causes.invalid(path, value, "must be a schema");
             return Schema::default();
@@ -232,8 +233,8 @@ impl SchemaParser {
         let mut schema = Schema {
             nullable: is_true("nullable"),
             int_or_string: is_true("x-kubernetes-int-or-string"),
-            preserves_unknown: is_true("x-kubernetes-preserve-unknown-fields"),
-            embedded: is_true("x-kubernetes-embedded-resource"),
+            preserves_unknown_fields: is_true("x-kubernetes-preserve-unknown-fields"),
+            is_embedded_resource: is_true("x-kubernetes-embedded-resource"),
             ownership: self.parse_ownership(members, path),
             ..Schema::default()
         };
@@ -250,10 +251,10 @@ impl SchemaParser {
                 }
                 "items" => {
                     let items_pos = child_position(pos, SchemaPosition::Items);
-                    schema.items = Some(Box::new(self.read(value, &key_path(), items_pos)));
+                    schema.items = Some(Box::new(self.parse(value, &key_path(), items_pos)));
                 }
                 "additionalProperties" => {
-                    schema.additional = self.parse_additional(value, &key_path(), pos);
+                    schema.additional_properties = self.parse_additional(value, &key_path(), pos);
                 }
                 "default" => schema.default = Some(Box::new(without_zero_fraction(value))),
                 "x-kubernetes-validations" => {
@@ -294,7 +295,7 @@ impl SchemaParser {
     }
 
     fn check_subschema_keywords(&mut self, members: &Map<String, Value>, path: &str) {
-        for (name, detail) in STRUCTURAL_ONLY_KEYWORDS {
+        for (name, detail) in KEYWORDS_FORBIDDEN_IN_SUBSCHEMAS {
             let is_set = members.get(name).is_some_and(|value| !is_unset(value));
             if is_set && !is_int_or_string_subschema(members, path) {
                 self.causes.forbidden(format!("{path}.{name}"), detail);
@@ -305,7 +306,7 @@ impl SchemaParser {
     fn parse_cel_rules(&mut self, value: &Value, path: &str) -> Vec<Rule> {
         let mut rules = Vec::new();
         for (index, rule) in value.as_array().into_iter().flatten().enumerate() {
-            match Rule::read(rule, &mut self.patterns) {
+            match Rule::parse(rule, &mut self.patterns) {
                 Ok(rule) => rules.push(rule),
                 Err(CompileError::UnknownFunction(name)) => {
                     if self.unchecked_rules.len() < WARNINGS_MAX {
@@ -326,7 +327,7 @@ impl SchemaParser {
     /// Checks that the keywords of a schema fit together.
     fn check_consistency(&mut self, schema: &Schema, path: &str, pos: SchemaPosition) {
         let type_path = format!("{path}.type");
-        let is_type_optional = schema.int_or_string || schema.preserves_unknown;
+        let is_type_optional = schema.int_or_string || schema.preserves_unknown_fields;
         match (schema.ty, pos) {
             (None, SchemaPosition::Root) => {
                 self.causes
@@ -352,21 +353,21 @@ impl SchemaParser {
             }
             _ => {}
         }
-        if schema.embedded && schema.ty != Some(Type::Object) {
+        if schema.is_embedded_resource && schema.ty != Some(Type::Object) {
             let detail = "must be object if x-kubernetes-embedded-resource is true";
             self.causes.required(format!("{path}.type"), detail);
         }
-        if schema.additional.is_some() && pos == SchemaPosition::Root {
+        if schema.additional_properties.is_some() && pos == SchemaPosition::Root {
             let path = format!("{path}.additionalProperties");
             self.causes.forbidden(path, "must not be used at the root");
         }
-        if schema.additional.is_some() && !schema.properties.is_empty() {
+        if schema.additional_properties.is_some() && !schema.properties.is_empty() {
             let detail = "additionalProperties and properties are mutual exclusive";
             self.causes
                 .forbidden(format!("{path}.additionalProperties"), detail);
         }
         self.check_list_keys(schema, path);
-        if schema.int_or_string && schema.preserves_unknown {
+        if schema.int_or_string && schema.preserves_unknown_fields {
             let path = format!("{path}.x-kubernetes-preserve-unknown-fields");
             let detail = "must be false if x-kubernetes-int-or-string is true";
             self.causes.invalid(path, &json!(true), detail);
@@ -413,7 +414,7 @@ impl SchemaParser {
         let members = value.as_object().into_iter().flatten();
         // A JSON `Map` iterates in key order, so the result is sorted by name.
         let properties = members.map(|(name, schema)| {
-            let schema = self.read(schema, &format!("{path}[{name}]"), pos);
+            let schema = self.parse(schema, &format!("{path}[{name}]"), pos);
             (name.as_str().into(), schema)
         });
         properties.collect()
@@ -429,10 +430,10 @@ impl SchemaParser {
         match value {
             Value::Bool(false) => None,
             Value::Bool(true) => Some(Box::new(Schema {
-                preserves_unknown: true,
+                preserves_unknown_fields: true,
                 ..Schema::default()
             })),
-            value => Some(Box::new(self.read(
+            value => Some(Box::new(self.parse(
                 value,
                 path,
                 child_position(pos, SchemaPosition::Field),
@@ -509,16 +510,16 @@ impl SchemaParser {
             }
             "exclusiveMinimum" | "exclusiveMaximum" => return false,
             "multipleOf" => constraints.multiple_of = value.as_f64().filter(|factor| *factor > 0.0),
-            "minLength" => constraints.length.0 = value.as_u64(),
-            "maxLength" => constraints.length.1 = value.as_u64(),
-            "minItems" => constraints.items.0 = value.as_u64(),
-            "maxItems" => constraints.items.1 = value.as_u64(),
-            "minProperties" => constraints.members.0 = value.as_u64(),
-            "maxProperties" => constraints.members.1 = value.as_u64(),
+            "minLength" => constraints.length_bounds.0 = value.as_u64(),
+            "maxLength" => constraints.length_bounds.1 = value.as_u64(),
+            "minItems" => constraints.item_count_bounds.0 = value.as_u64(),
+            "maxItems" => constraints.item_count_bounds.1 = value.as_u64(),
+            "minProperties" => constraints.property_count_bounds.0 = value.as_u64(),
+            "maxProperties" => constraints.property_count_bounds.1 = value.as_u64(),
             "allOf" => constraints.all_of = self.parse_subschemas(value, path),
             "anyOf" => constraints.any_of = self.parse_subschemas(value, path),
             "oneOf" => constraints.one_of = self.parse_subschemas(value, path),
-            "not" => constraints.not = Some(self.read(value, path, SchemaPosition::Subschema)),
+            "not" => constraints.not = Some(self.parse(value, path, SchemaPosition::Subschema)),
             _ => {
                 if self.unknown_fields.len() < WARNINGS_MAX {
                     self.unknown_fields.push(path.to_owned());
@@ -532,13 +533,13 @@ impl SchemaParser {
     fn parse_subschemas(&mut self, value: &Value, path: &str) -> Vec<Schema> {
         let items = value.as_array().into_iter().flatten().enumerate();
         let schemas = items.map(|(index, item)| {
-            self.read(item, &format!("{path}[{index}]"), SchemaPosition::Subschema)
+            self.parse(item, &format!("{path}[{index}]"), SchemaPosition::Subschema)
         });
         schemas.collect()
     }
 }
 
-/// The children of a subschema count as subschemas too.
+/// Returns `child`, unless the parent is a subschema: the children of a subschema count as subschemas too.
 fn child_position(parent: SchemaPosition, child: SchemaPosition) -> SchemaPosition {
     match parent {
         SchemaPosition::Subschema => parent,
@@ -563,14 +564,14 @@ impl Schema {
     /// Whether the predicate holds for any direct child of this schema.
     fn any_child(&self, predicate: impl Fn(&Self) -> bool) -> bool {
         let properties = self.properties.iter().map(|(_, schema)| schema);
-        let other_children = [&self.items, &self.additional];
+        let other_children = [&self.items, &self.additional_properties];
         let other_children = other_children
             .into_iter()
             .filter_map(|schema| schema.as_deref());
         properties.chain(other_children).any(predicate)
     }
 
-    /// The schema of a field.
+    /// The schema of a field that is declared in `properties`.
     pub(in crate::resource) fn property(&self, name: &str) -> Option<&Self> {
         let index = self
             .properties
@@ -581,6 +582,7 @@ impl Schema {
 
     /// The schema of a field; for an undeclared field, the schema of `additionalProperties`.
     pub(in crate::resource) fn member(&self, name: &str) -> Option<&Self> {
-        self.property(name).or(self.additional.as_deref())
+        self.property(name)
+            .or(self.additional_properties.as_deref())
     }
 }

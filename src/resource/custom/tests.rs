@@ -1,10 +1,10 @@
-//! Tests null values and "ratcheting": after a schema becomes stricter, unchanged values of an object stay valid.
+//! Tests the validation of custom resources, and the limits on the time and memory that their schemas may use.
 
 use serde_json::json;
 
 use super::*;
 
-/// A resource whose field `spec` has this schema.
+/// A custom resource of the kind `Frog`, whose field `spec` has this schema.
 fn resource_with_spec(schema: &Value) -> Resource {
     let schema = json!({"type": "object", "properties": {"spec": schema}});
     let version = json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}});
@@ -69,7 +69,7 @@ fn an_unchanged_item_of_a_keyed_list_is_not_checked_against_a_stricter_schema() 
 }
 
 #[test]
-fn a_transition_rule_also_checks_unchanged_values() {
+fn a_rule_that_uses_old_self_also_checks_unchanged_values() {
     let must_grow =
         json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self > oldSelf"}]});
     assert_eq!(invalid_fields(&must_grow, Value::Null, json!(1)), [""; 0]);
@@ -116,7 +116,8 @@ fn long_error_messages_make_validation_stop_early() {
     ] {
         let list = json!({"type": "array", "items": item});
         let errors = invalid_fields(&list, Value::Null, json!(vec![0; 60]));
-        // All 60 items are invalid, but the step limit is reached before half of them are reported.
+        // All 60 items are invalid, but long messages count against the work limit of a validation. So validation stops
+        // before it has reported half of the items.
         assert!((1..30).contains(&errors.len()), "{}", errors.len());
     }
 }
@@ -135,23 +136,27 @@ fn the_cache_counts_the_memory_of_schemas_and_keeps_those_in_use() {
         cache.definitions.insert(name.to_owned(), entry);
     }
     // Holding this clone marks the definition as in use, as a watch would.
-    let watched = cache.definitions["watched"].1.clone();
-    assert!(watched.source().len() < 10_000);
+    let watched_definition = cache.definitions["watched"].1.clone();
+    assert!(watched_definition.source().len() < 10_000);
     // The JSON is small, but the parsed schemas are so large that only one unused definition fits into the limit.
-    assert_eq!(cache.evict(1_000_000).len(), 1);
+    let unused_bytes_max = 1_000_000;
+    assert_eq!(cache.evict(unused_bytes_max).len(), 1);
     assert!(!cache.definitions.contains_key("old"));
 }
 
 #[test]
 fn large_defaults_raise_the_estimated_cost_of_a_read() {
+    // Each item of the list gets a default for the field `name`. So a long name makes every item much larger.
     let list_with_default = |name: &str| {
         let item =
             json!({"type": "object", "properties": {name: {"type": "integer", "default": 0}}});
         resource_with_spec(&json!({"type": "array", "items": item}))
     };
-    assert!(list_with_default("port").decode_work_bytes(3_000) < 3_100);
+    let stored_bytes = 3_000;
+    assert!(list_with_default("port").decode_work_bytes(stored_bytes) < 3_100);
     let resource = list_with_default(&"x".repeat(1_000));
-    assert!(resource.decode_work_bytes(3_000) > 32 << 10);
+    assert!(resource.decode_work_bytes(stored_bytes) > 32 << 10);
+    // These defaults would add about 10 MB, but the growth of an object is limited.
     let mut object = json!({"spec": vec![json!({}); 10_000]});
     resource.convert_for_client(&mut object);
     assert!(object.to_string().len() < 2 * BODY_BYTES_MAX);

@@ -22,7 +22,8 @@ const STEPS_PER_ENUM_VALUE: usize = 100;
 /// Reading or copying this many bytes counts as one step. Each byte of an error message counts as a whole step.
 const BYTES_PER_STEP: usize = 16;
 
-/// Adds a cause for each schema violation. `before` is the object before the update; unchanged values are not checked.
+/// Adds an error to `causes` for each schema violation. `before` is the object before the update; unchanged values are
+/// not checked.
 pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, causes: &mut Causes) {
     let mut checker = Checker {
         causes,
@@ -45,7 +46,7 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// Calls `run` while `segment` is appended to the path.
+    /// Appends `segment` to the path, calls `run`, and then restores the path.
     fn with_path(&mut self, segment: std::fmt::Arguments<'_>, run: impl FnOnce(&mut Self)) {
         let parent_len = self.path.len();
         self.path
@@ -69,7 +70,7 @@ impl Checker<'_> {
         if let Some(constraints) = &schema.constraints {
             self.check_constraints(value, constraints);
         }
-        if schema.embedded {
+        if schema.is_embedded_resource {
             self.check_embedded(value);
         }
         self.check_unique(value, &schema.ownership);
@@ -119,12 +120,12 @@ impl Checker<'_> {
     }
 
     /// Like [`Self::report`], but starts the message with the path, as Kubernetes does.
-    fn report_invalid(&mut self, value: &Value, problem: &str) {
+    fn report_with_path(&mut self, value: &Value, problem: &str) {
         let detail = format!("{} in body {problem}", self.path);
         self.report(value, &detail);
     }
 
-    /// Adds a cause that quotes the value.
+    /// Adds an error that quotes the value.
     fn report(&mut self, value: &Value, detail: &str) {
         self.steps += min_encoded_bytes(value) + detail.len();
         self.causes.invalid(&self.path, value, detail);
@@ -155,10 +156,10 @@ impl Checker<'_> {
                 self.check_number(number.as_f64().unwrap_or_default(), value, constraints);
             }
             Value::Array(items) => {
-                let (min, max) = constraints.items;
+                let (min, max) = constraints.item_count_bounds;
                 if min.is_some_and(|min| (items.len() as u64) < min) {
                     let min = min.unwrap_or_default();
-                    self.report_invalid(
+                    self.report_with_path(
                         &json!(items.len()),
                         &format!("should have at least {min} items"),
                     );
@@ -176,10 +177,10 @@ impl Checker<'_> {
                             .required(format!("{}{dot}{name}", self.path), "");
                     }
                 }
-                let (min, max) = constraints.members;
+                let (min, max) = constraints.property_count_bounds;
                 if min.is_some_and(|min| (members.len() as u64) < min) {
                     let min = min.unwrap_or_default();
-                    self.report_invalid(
+                    self.report_with_path(
                         &json!(members.len()),
                         &format!("should have at least {min} properties"),
                     );
@@ -195,11 +196,11 @@ impl Checker<'_> {
 
     fn check_string(&mut self, text: &str, value: &Value, constraints: &Constraints) {
         self.steps += text.len() / BYTES_PER_STEP;
-        let (min, max) = constraints.length;
+        let (min, max) = constraints.length_bounds;
         if min.is_some() || max.is_some() {
             let chars = text.chars().count() as u64;
             if let Some(min) = min.filter(|min| chars < *min) {
-                self.report_invalid(value, &format!("should be at least {min} chars long"));
+                self.report_with_path(value, &format!("should be at least {min} chars long"));
             }
             if let Some(max) = max.filter(|max| chars > *max) {
                 self.causes
@@ -209,7 +210,7 @@ impl Checker<'_> {
         if let Some(pattern) = &constraints.pattern {
             self.steps += pattern.max_steps(text);
             if self.steps <= STEPS_MAX && !pattern.matches(text) {
-                self.report_invalid(value, &format!("should match '{}'", pattern.text));
+                self.report_with_path(value, &format!("should match '{}'", pattern.text));
             }
         }
         if let Some(format) = constraints
@@ -217,7 +218,7 @@ impl Checker<'_> {
             .as_deref()
             .filter(|format| !has_format(text, format))
         {
-            self.report_invalid(value, &format!("must be of type {format}: {text:?}"));
+            self.report_with_path(value, &format!("must be of type {format}: {text:?}"));
         }
     }
 
@@ -226,24 +227,24 @@ impl Checker<'_> {
             && (number < min || is_exclusive && number <= min)
         {
             let or_equal = if is_exclusive { "" } else { " or equal to" };
-            self.report_invalid(value, &format!("should be greater than{or_equal} {min}"));
+            self.report_with_path(value, &format!("should be greater than{or_equal} {min}"));
         }
         if let Some((max, is_exclusive)) = constraints.maximum
             && (number > max || is_exclusive && number >= max)
         {
             let or_equal = if is_exclusive { "" } else { " or equal to" };
-            self.report_invalid(value, &format!("should be less than{or_equal} {max}"));
+            self.report_with_path(value, &format!("should be less than{or_equal} {max}"));
         }
         if let Some(factor) = constraints.multiple_of {
             let quotient = number / factor;
             // Tolerate rounding errors, as in 0.3 / 0.1.
             if (quotient - quotient.round()).abs() > 1e-9 {
-                self.report_invalid(value, &format!("should be a multiple of {factor}"));
+                self.report_with_path(value, &format!("should be a multiple of {factor}"));
             }
         }
         let fits_int32 = i32::try_from(value.as_i64().unwrap_or_default()).is_ok();
         if constraints.format.as_deref() == Some("int32") && !fits_int32 {
-            self.report_invalid(value, "must be of type int32");
+            self.report_with_path(value, "must be of type int32");
         }
     }
 
@@ -334,11 +335,11 @@ impl Checker<'_> {
 /// The expected type, if the value has a different one.
 fn type_mismatch(value: &Value, schema: &Schema) -> Option<&'static str> {
     if schema.int_or_string {
-        let fits = value.is_string() || value.is_i64() || value.is_u64();
-        return (!fits).then_some("integer,string");
+        let has_expected_type = value.is_string() || value.is_i64() || value.is_u64();
+        return (!has_expected_type).then_some("integer,string");
     }
     let expected = schema.ty?;
-    let fits = match expected {
+    let has_expected_type = match expected {
         Type::Array => value.is_array(),
         Type::Boolean => value.is_boolean(),
         Type::Integer => value.as_f64().is_some_and(|number| number.fract() == 0.0),
@@ -346,7 +347,7 @@ fn type_mismatch(value: &Value, schema: &Schema) -> Option<&'static str> {
         Type::Object => value.is_object(),
         Type::String => value.is_string(),
     };
-    (!fits).then(|| expected.name())
+    (!has_expected_type).then(|| expected.name())
 }
 
 pub(super) fn type_name(value: &Value) -> &'static str {
@@ -383,7 +384,8 @@ fn has_format(text: &str, format: &str) -> bool {
                 bits.parse::<u8>().is_ok_and(|bits| bits <= max)
             })
         }),
-        "hostname" => names::dns_subdomain(&text.to_lowercase()).is_none(),
+        // The name check returns an error message, so `None` means that the name is valid.
+        "hostname" => names::dns_subdomain_error(&text.to_lowercase()).is_none(),
         "email" => text
             .split_once('@')
             .is_some_and(|(name, host)| !name.is_empty() && !host.is_empty()),

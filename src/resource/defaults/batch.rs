@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::template;
+use super::set_template_defaults;
 use crate::resource::schema::json::{ensure_object, items_mut, set_default};
 
 /// The default number of retries of a Job.
@@ -13,9 +13,9 @@ pub(crate) const CONTROLLER_UID_LABELS: [&str; 2] =
 /// The labels that hold the name of a pod's Job: the current label, then the legacy label.
 pub(crate) const JOB_NAME_LABELS: [&str; 2] = ["batch.kubernetes.io/job-name", "job-name"];
 
-/// `batch/v1 Job`.
+/// Sets the defaults of a Job.
 pub(crate) fn job(object: &mut Value) {
-    job_spec(ensure_object(object, "spec"));
+    set_job_spec_defaults(ensure_object(object, "spec"));
     inherit_labels(object);
 }
 
@@ -28,7 +28,7 @@ fn inherit_labels(object: &mut Value) {
     }
 }
 
-/// `batch/v1 CronJob`.
+/// Sets the defaults of a CronJob.
 pub(crate) fn cron_job(object: &mut Value) {
     ensure_object(object, "status");
     let spec = ensure_object(object, "spec");
@@ -38,10 +38,10 @@ pub(crate) fn cron_job(object: &mut Value) {
     set_default(spec, "failedJobsHistoryLimit", 1);
     let job = ensure_object(spec, "jobTemplate");
     ensure_object(job, "metadata");
-    template(ensure_object(job, "spec"));
+    set_template_defaults(ensure_object(job, "spec"));
 }
 
-fn job_spec(spec: &mut Value) {
+fn set_job_spec_defaults(spec: &mut Value) {
     if spec["completions"].is_null() && spec["parallelism"].is_null() {
         spec["completions"] = json!(1);
     }
@@ -70,7 +70,7 @@ fn job_spec(spec: &mut Value) {
             }
         }
     }
-    template(spec);
+    set_template_defaults(spec);
 }
 
 /// Labels the pod template of a new Job with the Job's UID and name, and adds a selector for the UID label. Does
@@ -87,9 +87,9 @@ pub(crate) fn generate_selector(object: &mut Value) {
     let spec = &mut object["spec"];
     let labels = ensure_object(&mut spec["template"]["metadata"], "labels");
     for (keys, value) in [(CONTROLLER_UID_LABELS, &uid), (JOB_NAME_LABELS, &name)] {
-        for label in keys {
-            if labels[label].is_null() {
-                labels[label] = value.clone();
+        for key in keys {
+            if labels[key].is_null() {
+                labels[key] = value.clone();
             }
         }
     }

@@ -1,5 +1,4 @@
-//! Kubernetes' defaults for pods and pod templates. A function that is named after a part of a pod, such as `probe`,
-//! sets the defaults of that part.
+//! Kubernetes' defaults for pods and pod templates.
 //!
 //! Kubernetes' default tolerations (not-ready, unreachable) are not added. In Kagero, a pod's tolerations do not
 //! decide how soon the pod is replaced after its node becomes unreachable.
@@ -22,7 +21,7 @@ pub(crate) fn spec(spec: &mut Value) {
         .filter(|name| !name.is_empty());
     let account = deprecated_account.unwrap_or("default").to_owned();
     set_default(spec, "serviceAccountName", account);
-    // Old clients read this deprecated field.
+    // Old clients still read the deprecated field `serviceAccount`.
     spec["serviceAccount"] = spec["serviceAccountName"].clone();
     for list in ["initContainers", "containers"] {
         for container in items_mut(spec, list) {
@@ -32,7 +31,7 @@ pub(crate) fn spec(spec: &mut Value) {
     super::pod_resources::default_requests(spec);
 }
 
-/// Defaults for `PodTemplateSpec.spec`.
+/// Sets the defaults of `PodTemplateSpec.spec`.
 pub(super) fn template_spec(spec: &mut Value) {
     if spec.is_null() {
         *spec = json!({});
@@ -45,15 +44,15 @@ pub(super) fn template_spec(spec: &mut Value) {
     let uses_host_network = spec["hostNetwork"] == true;
     for list in ["initContainers", "containers", "ephemeralContainers"] {
         for container_spec in items_mut(spec, list) {
-            container(container_spec, uses_host_network);
+            set_container_defaults(container_spec, uses_host_network);
         }
     }
     for volume_spec in items_mut(spec, "volumes") {
-        volume(volume_spec);
+        set_volume_defaults(volume_spec);
     }
 }
 
-fn container(container: &mut Value, uses_host_network: bool) {
+fn set_container_defaults(container: &mut Value, uses_host_network: bool) {
     let policy = pull_policy(container["image"].as_str().unwrap_or_default());
     set_default(container, "imagePullPolicy", policy);
     set_default(container, "terminationMessagePath", "/dev/termination-log");
@@ -73,35 +72,35 @@ fn container(container: &mut Value, uses_host_network: bool) {
     }
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
         if let Some(probe_spec) = container.get_mut(name) {
-            probe(probe_spec);
+            set_probe_defaults(probe_spec);
         }
     }
     for hook in ["/lifecycle/postStart/httpGet", "/lifecycle/preStop/httpGet"] {
         if let Some(action) = container.pointer_mut(hook) {
-            http_get(action);
+            set_http_get_defaults(action);
         }
     }
 }
 
-fn probe(probe: &mut Value) {
+fn set_probe_defaults(probe: &mut Value) {
     set_default(probe, "timeoutSeconds", 1);
     set_default(probe, "periodSeconds", 10);
     set_default(probe, "successThreshold", 1);
     set_default(probe, "failureThreshold", 3);
     if let Some(action) = probe.get_mut("httpGet") {
-        http_get(action);
+        set_http_get_defaults(action);
     }
     if let Some(grpc) = probe.get_mut("grpc") {
         set_default(grpc, "service", "");
     }
 }
 
-fn http_get(action: &mut Value) {
+fn set_http_get_defaults(action: &mut Value) {
     set_default(action, "path", "/");
     set_default(action, "scheme", "HTTP");
 }
 
-fn volume(volume: &mut Value) {
+fn set_volume_defaults(volume: &mut Value) {
     if let Some(template) = volume.pointer_mut("/ephemeral/volumeClaimTemplate") {
         super::storage::claim(template);
     }
@@ -123,12 +122,12 @@ fn volume(volume: &mut Value) {
         set_default(path, "type", "");
     }
     if let Some(downward_api) = volume.get_mut("downwardAPI") {
-        default_field_refs(downward_api);
+        set_field_ref_defaults(downward_api);
     }
     if let Some(projected) = volume.get_mut("projected") {
         for source in items_mut(projected, "sources") {
             if let Some(downward_api) = source.get_mut("downwardAPI") {
-                default_field_refs(downward_api);
+                set_field_ref_defaults(downward_api);
             }
             if let Some(token) = source.get_mut("serviceAccountToken") {
                 set_default(token, "expirationSeconds", 3_600);
@@ -137,7 +136,7 @@ fn volume(volume: &mut Value) {
     }
 }
 
-fn default_field_refs(downward_api: &mut Value) {
+fn set_field_ref_defaults(downward_api: &mut Value) {
     for item in items_mut(downward_api, "items") {
         if let Some(field) = item.get_mut("fieldRef") {
             set_default(field, "apiVersion", "v1");
@@ -181,17 +180,18 @@ pub(crate) fn quality_of_service(spec: &Value) -> &'static str {
     let (mut has_any_amount, mut is_guaranteed) = (false, true);
     let lists = ["initContainers", "containers"].map(|list| spec[list].as_array());
     let containers = lists.into_iter().flatten().flatten();
-    let has_pod_level = |amount_kind: &str| {
+    let has_pod_level_amounts = |amount_kind: &str| {
         let amounts = spec["resources"][amount_kind].as_object();
         amounts.is_some_and(|amounts| !amounts.is_empty())
     };
-    let all_resources: Vec<&Value> = if has_pod_level("requests") || has_pod_level("limits") {
-        vec![&spec["resources"]]
-    } else {
-        containers
-            .map(|container| &container["resources"])
-            .collect()
-    };
+    let all_resources: Vec<&Value> =
+        if has_pod_level_amounts("requests") || has_pod_level_amounts("limits") {
+            vec![&spec["resources"]]
+        } else {
+            containers
+                .map(|container| &container["resources"])
+                .collect()
+        };
     for resources in all_resources {
         for name in ["cpu", "memory"] {
             let amount = |amount_kind: &str| {

@@ -6,11 +6,12 @@ use k8s_openapi::api::core::v1::PodSpec;
 use serde_json::{Value, json};
 
 use crate::resource::admission::quota;
-use crate::resource::cache::pods::{AmountKind, is_pod_level, totals};
+use crate::resource::cache::pods::{AmountKind, is_pod_level_resource, totals};
 use crate::resource::schema::json::{ensure_object, set_default};
 use crate::resource::schema::quantity::Quantity;
 
-/// The totals of the containers' requests or limits, for the resources that can be set at pod level.
+/// The totals of the containers' requests or limits, by resource name. Includes only the resources that can be set at
+/// pod level.
 pub(crate) fn container_totals(
     spec: &Value,
     amount_kind: AmountKind,
@@ -25,7 +26,7 @@ pub(crate) fn container_totals(
     let sums = totals(&containers, amount_kind)
         .unwrap_or_default()
         .into_iter();
-    let sums = sums.filter(|(name, _)| is_pod_level(name));
+    let sums = sums.filter(|(name, _)| is_pod_level_resource(name));
     sums.map(|(name, sum)| (name.to_owned(), quota::to_quantity(name, sum)))
         .collect()
 }
@@ -42,7 +43,10 @@ pub(super) fn default_requests(spec: &mut Value) {
     for (name, sum) in sums {
         set_default(requests, &name, quota::format_amount(&name, sum));
     }
-    for (name, limit) in limits.into_iter().filter(|(name, _)| is_pod_level(name)) {
+    for (name, limit) in limits
+        .into_iter()
+        .filter(|(name, _)| is_pod_level_resource(name))
+    {
         set_default(requests, &name, limit);
     }
 }
@@ -54,7 +58,7 @@ mod tests {
     #[test]
     fn pod_level_requests_default_to_container_totals_or_to_limits() {
         let limits = json!({"cpu": "100m", "memory": "100Mi"});
-        // (pod-level resources, resources of each of the two containers, expected pod-level requests)
+        // Each case is (pod-level resources, resources of each of the two containers, expected pod-level requests)
         let cases = [
             (json!({ "limits": limits }), json!({}), limits.clone()),
             (

@@ -12,7 +12,7 @@ use crate::resource::schema::json::{
 /// The default timeout of session affinity, in seconds.
 const AFFINITY_TIMEOUT_SECONDS: i64 = 10_800;
 
-/// `v1 Service`.
+/// Sets the defaults of a Service.
 pub(crate) fn service(object: &mut Value) {
     let spec = ensure_object(object, "spec");
     set_default(spec, "type", "ClusterIP");
@@ -60,7 +60,7 @@ pub(crate) fn service(object: &mut Value) {
     }
 }
 
-/// `v1 Endpoints`.
+/// Sets the defaults of an Endpoints object.
 pub(crate) fn endpoints(object: &mut Value) {
     for subset in items_mut(object, "subsets") {
         for port in items_mut(subset, "ports") {
@@ -69,7 +69,7 @@ pub(crate) fn endpoints(object: &mut Value) {
     }
 }
 
-/// `discovery.k8s.io/v1 EndpointSlice`.
+/// Sets the defaults of an EndpointSlice.
 pub(crate) fn endpoint_slice(object: &mut Value) {
     for port in items_mut(object, "ports") {
         set_default(port, "name", "");
@@ -99,28 +99,28 @@ pub(crate) fn has_health_check(spec: &Value) -> bool {
 /// one of these fields too, the field is kept, and validation then refuses the update.
 pub(crate) fn keep_allocated(new: &mut Value, current: &Value) {
     service(new);
-    let before = &current["spec"];
-    keep_addresses(&mut new["spec"], before);
-    keep_ports(&mut new["spec"], before);
-    drop_unused_fields(&mut new["spec"], before);
+    let old_spec = &current["spec"];
+    keep_addresses(&mut new["spec"], old_spec);
+    keep_ports(&mut new["spec"], old_spec);
+    drop_unused_fields(&mut new["spec"], old_spec);
     if new["spec"]["type"] != "LoadBalancer" {
         new["status"]["loadBalancer"] = json!({});
     }
 }
 
-fn keep_addresses(spec: &mut Value, before: &Value) {
+fn keep_addresses(spec: &mut Value, old_spec: &Value) {
     const ALLOCATED_FIELDS: [&str; 4] = ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"];
     let needs_address = |spec: &Value| spec["type"] != "ExternalName";
-    if needs_address(spec) && needs_address(before) {
+    if needs_address(spec) && needs_address(old_spec) {
         for field in ALLOCATED_FIELDS
             .iter()
-            .filter(|field| !before[**field].is_null())
+            .filter(|field| !old_spec[**field].is_null())
         {
-            set_default(spec, field, before[*field].clone());
+            set_default(spec, field, old_spec[*field].clone());
         }
     }
     // An old client changes only `clusterIP`, so update `clusterIPs` to match.
-    if spec["clusterIP"] != before["clusterIP"] && spec["clusterIPs"] == before["clusterIPs"] {
+    if spec["clusterIP"] != old_spec["clusterIP"] && spec["clusterIPs"] == old_spec["clusterIPs"] {
         match non_empty_str(&spec["clusterIP"]).map(str::to_owned) {
             Some(address) => spec["clusterIPs"] = json!([address]),
             None => remove(spec, "clusterIPs"),
@@ -128,12 +128,12 @@ fn keep_addresses(spec: &mut Value, before: &Value) {
     }
 }
 
-/// Gives each port that omits its node port the node port of the old port with the same name, unless the client has
-/// assigned that node port to another port. Also keeps `healthCheckNodePort`.
-fn keep_ports(spec: &mut Value, before: &Value) {
-    if has_node_ports(spec) && has_node_ports(before) {
+/// If a port has no `nodePort`, copies the number from the old port with the same name. A number is not copied if the
+/// client has assigned it to another port. Also keeps `healthCheckNodePort`.
+fn keep_ports(spec: &mut Value, old_spec: &Value) {
+    if has_node_ports(spec) && has_node_ports(old_spec) {
         let requested_ports = node_ports(spec);
-        let ports = before["ports"].as_array().into_iter().flatten();
+        let ports = old_spec["ports"].as_array().into_iter().flatten();
         let name = |port: &Value| port["name"].as_str().unwrap_or_default().to_owned();
         let old_node_ports: BTreeMap<String, i64> = ports
             .filter_map(|port| Some((name(port), port["nodePort"].as_i64()?)))
@@ -145,8 +145,8 @@ fn keep_ports(spec: &mut Value, before: &Value) {
             }
         }
     }
-    let health_check_port = &before["healthCheckNodePort"];
-    if has_health_check(spec) && has_health_check(before) && !health_check_port.is_null() {
+    let health_check_port = &old_spec["healthCheckNodePort"];
+    if has_health_check(spec) && has_health_check(old_spec) && !health_check_port.is_null() {
         if spec["healthCheckNodePort"] == 0 {
             remove(spec, "healthCheckNodePort");
         }
@@ -163,7 +163,7 @@ fn node_ports(spec: &Value) -> BTreeSet<i64> {
 type FieldRule = (fn(&Value) -> bool, &'static [&'static str]);
 
 /// Removes the fields that the old spec needed and the new spec does not need, unless the client has changed them.
-fn drop_unused_fields(spec: &mut Value, before: &Value) {
+fn drop_unused_fields(spec: &mut Value, old_spec: &Value) {
     let rules: [FieldRule; 4] = [
         (
             |spec| spec["type"] != "ExternalName",
@@ -177,17 +177,17 @@ fn drop_unused_fields(spec: &mut Value, before: &Value) {
         (is_externally_accessible, &["externalTrafficPolicy"]),
     ];
     for (needs_fields, fields) in rules {
-        if !needs_fields(before) || needs_fields(spec) {
+        if !needs_fields(old_spec) || needs_fields(spec) {
             continue;
         }
-        for field in fields.iter().filter(|field| !before[**field].is_null()) {
-            if spec[*field] == before[*field] {
+        for field in fields.iter().filter(|field| !old_spec[**field].is_null()) {
+            if spec[*field] == old_spec[*field] {
                 remove(spec, field);
             }
         }
     }
-    let stops_using_node_ports = has_node_ports(before) && !has_node_ports(spec);
-    if stops_using_node_ports && node_ports(spec).is_subset(&node_ports(before)) {
+    let stops_using_node_ports = has_node_ports(old_spec) && !has_node_ports(spec);
+    if stops_using_node_ports && node_ports(spec).is_subset(&node_ports(old_spec)) {
         for port in items_mut(spec, "ports") {
             remove(port, "nodePort");
         }

@@ -1,5 +1,5 @@
 //! Kubernetes' defaults for PersistentVolumes, PersistentVolumeClaims and StorageClasses, and the finalizers that
-//! protect volumes and claims while they are in use.
+//! prevent the deletion of a volume or a volume claim while it is in use.
 
 use serde_json::{Value, json};
 

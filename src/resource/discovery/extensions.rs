@@ -15,8 +15,9 @@ use crate::resource::external_calls::decode_base64;
 use crate::resource::kinds::registry::served;
 use crate::store::{Record, Revision, View};
 
-/// The start of the store keys of all APIServices. The empty part between the slashes is the namespace.
-const PREFIX: &str = "apiservices.apiregistration.k8s.io//";
+/// The start of the store keys of all APIServices. The namespace between the slashes is empty, because APIServices are
+/// cluster-scoped.
+const KEY_PREFIX: &str = "apiservices.apiregistration.k8s.io//";
 /// The default port of an APIService's Service.
 pub const DEFAULT_PORT: u16 = 443;
 
@@ -30,9 +31,9 @@ pub fn is_built_in(group: &str) -> bool {
 pub struct Extension {
     /// The APIService's name: `v1.example.com`.
     pub name: String,
-    /// `example.com`.
+    /// The API group, such as `example.com`.
     pub group: String,
-    /// `v1`.
+    /// The API version, such as `v1`.
     pub version: String,
     /// The revision of the APIService's last change.
     pub mod_revision: Revision,
@@ -48,7 +49,7 @@ pub struct Extension {
 }
 
 impl Extension {
-    fn read(key: &str, record: &Record) -> Option<Self> {
+    fn from_record(key: &str, record: &Record) -> Option<Self> {
         let object: Value = serde_json::from_slice(&record.value).ok()?;
         let (spec, service) = (&object["spec"], &object["spec"]["service"]);
         let text = |value: &Value| value.as_str().map(str::to_owned);
@@ -75,20 +76,20 @@ impl Extension {
         if root != "apis" || is_built_in(group) {
             return None;
         }
-        let key = format!("{PREFIX}{version}.{group}");
-        Self::read(&key, view.get(&key)?)
+        let key = format!("{KEY_PREFIX}{version}.{group}");
+        Self::from_record(&key, view.get(&key)?)
     }
 
     /// All extensions, or only those of one group.
     pub fn all(view: &View, group: Option<&str>) -> Vec<Self> {
-        let all = view.range(PREFIX);
-        let all = all.filter_map(|(key, record)| Self::read(key, record));
+        let all = view.range(KEY_PREFIX);
+        let all = all.filter_map(|(key, record)| Self::from_record(key, record));
         let is_in_group = |extension: &Self| group.is_none_or(|group| group == extension.group);
         all.filter(|extension| is_in_group(extension) && !is_built_in(&extension.group))
             .collect()
     }
 
-    /// `example.com/v1`.
+    /// The group and version, such as `example.com/v1`.
     pub fn group_version(&self) -> String {
         format!("{}/{}", self.group, self.version)
     }
@@ -119,8 +120,8 @@ fn by_group(extensions: &[Extension]) -> Vec<(&str, Vec<&Extension>)> {
     groups
 }
 
-/// The groups of other servers, for the older (not aggregated) form of `/apis`.
-pub fn groups(extensions: &[Extension]) -> Vec<Value> {
+/// The entries of the extensions' API groups, for the older (not aggregated) form of `/apis`.
+pub fn group_entries(extensions: &[Extension]) -> Vec<Value> {
     let version = |extension: &&Extension| json!({"groupVersion": extension.group_version(), "version": extension.version});
     let group = |(name, versions): (&str, Vec<&Extension>)| {
         let versions: Vec<Value> = versions.iter().map(version).collect();
@@ -129,8 +130,8 @@ pub fn groups(extensions: &[Extension]) -> Vec<Value> {
     by_group(extensions).into_iter().map(group).collect()
 }
 
-/// The groups of other servers with their resources, for the aggregated form of `/apis`. `last_reported` gives the
-/// resources that a server last reported, and whether they are still current.
+/// The entries of the extensions' API groups, with their resources, for the aggregated form of `/apis`. `last_reported`
+/// gives the resources that an extension's server last reported, and whether that report is still current.
 pub fn aggregated(
     extensions: &[Extension],
     last_reported: impl Fn(&Extension) -> (Vec<Value>, bool),
@@ -148,8 +149,8 @@ pub fn aggregated(
     by_group(extensions).into_iter().map(group).collect()
 }
 
-/// Adds the groups of other servers to a list of groups, in the aggregated or the older form of discovery. If another
-/// server and a custom resource have the same group and version, the entry of the other server wins.
+/// Adds the entries of the extensions' API groups to `groups`. Works for both the aggregated and the older form. If an
+/// extension and a custom resource have the same group and version, the extension wins.
 pub fn merge(groups: &mut Vec<Value>, extension_groups: Vec<Value>) {
     let name = |group: &Value| {
         let name = group.get("name").unwrap_or(&group["metadata"]["name"]);
@@ -177,7 +178,7 @@ pub fn merge(groups: &mut Vec<Value>, extension_groups: Vec<Value>) {
 }
 
 /// Converts a server's resource list to the aggregated form, where subresources are nested in their resource.
-pub fn resources(extension: &Extension, entries: &[APIResource]) -> Vec<Value> {
+pub fn aggregated_resources(extension: &Extension, entries: &[APIResource]) -> Vec<Value> {
     let response_kind = |entry: &APIResource| {
         let or_default = |value: &Option<String>, default: &str| match value.as_deref() {
             None | Some("") => default.to_owned(),
@@ -212,7 +213,8 @@ pub fn resources(extension: &Extension, entries: &[APIResource]) -> Vec<Value> {
         }
         resource
     };
-    // Skip resources that the server lists more than once. Each duplicate would also copy all subresources.
+    // If the server lists a resource more than once, keep only the first entry. Otherwise each duplicate would get a
+    // copy of all subresources.
     let mut seen_names = BTreeSet::new();
     let top_level = entries
         .iter()
@@ -265,12 +267,15 @@ mod tests {
             order,
             ["b.example.com v2alpha1 v1 v1beta1", "a.example.com v1"]
         );
-        assert_eq!(groups(&all)[0]["preferredVersion"]["version"], "v2alpha1");
+        assert_eq!(
+            group_entries(&all)[0]["preferredVersion"]["version"],
+            "v2alpha1"
+        );
     }
 
     #[test]
     fn a_group_may_have_versions_of_several_servers() {
-        let version = |version: &str, server: &str| json!({"version": version, "of": server});
+        let version = |version: &str, server: &str| json!({"version": version, "servedBy": server});
         // A group in the older form, and a group in the aggregated form.
         for group_with in [
             |versions: Value| json!({"name": "a", "versions": versions}),
@@ -309,8 +314,8 @@ mod tests {
                 "responseKind": kind("v2", "Spawn")},
         ]);
         let server = extension("v1", "a.b", 1, 1);
-        assert_eq!(json!(resources(&server, &list)), expected);
+        assert_eq!(json!(aggregated_resources(&server, &list)), expected);
         let repeated = [&list[..], &list[..1]].concat();
-        assert_eq!(json!(resources(&server, &repeated)), expected);
+        assert_eq!(json!(aggregated_resources(&server, &repeated)), expected);
     }
 }

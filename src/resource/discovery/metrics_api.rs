@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 pub const GROUP: &str = "metrics.k8s.io";
 /// The version of the metrics API.
 pub const VERSION: &str = "v1beta1";
-/// Group and version.
+/// The `apiVersion` of the objects of the metrics API.
 pub const API_VERSION: &str = "metrics.k8s.io/v1beta1";
 
 /// The resources of the metrics API, as (plural name, kind, whether the resource is namespaced).
@@ -18,7 +18,7 @@ const RESOURCES: [(&str, &str, bool); 2] = [
 const VERBS: [&str; 2] = ["get", "list"];
 
 /// The group's entry in aggregated discovery.
-pub(super) fn aggregated() -> Value {
+pub(super) fn aggregated_entry() -> Value {
     let resources = RESOURCES.iter().map(|(plural, kind, namespaced)| {
         json!({
             "resource": plural,
@@ -34,13 +34,13 @@ pub(super) fn aggregated() -> Value {
 }
 
 /// The group's entry in the older (not aggregated) form of `/apis`.
-pub(super) fn group() -> Value {
+pub(super) fn group_entry() -> Value {
     let version = json!({"groupVersion": API_VERSION, "version": VERSION});
     json!({"name": GROUP, "versions": [version], "preferredVersion": version})
 }
 
 /// The list of resources that is served at `/apis/metrics.k8s.io/v1beta1`.
-pub(super) fn resources() -> Value {
+pub(super) fn resource_list() -> Value {
     let resources = RESOURCES.iter().map(|(plural, kind, namespaced)| {
         json!({"name": plural, "singularName": "", "namespaced": namespaced, "kind": kind, "verbs": VERBS})
     });

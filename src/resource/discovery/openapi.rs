@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 
 use super::KUBERNETES_MINOR;
 use crate::resource::fnv;
-use crate::resource::kinds::row::{Row, Subresource};
+use crate::resource::kinds::info::{KindInfo, Subresource};
 use crate::resource::schema::{self, Field, Leaf, Merge, Ownership, Presence, Shape, Type};
 
 /// A kind that the API serves.
@@ -32,7 +32,7 @@ pub struct Served<'a> {
     pub kind: &'a str,
     /// Whether its objects live in namespaces.
     pub namespaced: bool,
-    /// If Kagero stores objects of this kind but does not act on them: the explanation for users.
+    /// An explanation for users. It is set if Kagero stores objects of this kind but does not act on them.
     pub no_effect_reason: Option<&'a str>,
     /// The allowed verbs, spelled as in discovery, e.g. `deletecollection`.
     pub verbs: &'a [&'a str],
@@ -41,17 +41,17 @@ pub struct Served<'a> {
 }
 
 impl<'a> Served<'a> {
-    /// Describes the kind of a row of the registry (the table of kinds), with `no_effect_reason` unset.
-    pub fn of(row: &Row<'a>) -> Self {
+    /// Describes a kind, with `no_effect_reason` unset.
+    pub fn of(kind_info: &KindInfo<'a>) -> Self {
         Self {
-            group: row.group,
-            version: row.version,
-            plural: row.plural,
-            kind: row.kind,
-            namespaced: row.namespaced,
+            group: kind_info.group,
+            version: kind_info.version,
+            plural: kind_info.plural,
+            kind: kind_info.kind,
+            namespaced: kind_info.namespaced,
             no_effect_reason: None,
-            verbs: row.verbs,
-            subresources: row.subresources,
+            verbs: kind_info.verbs,
+            subresources: kind_info.subresources,
         }
     }
 
@@ -68,7 +68,7 @@ impl<'a> Served<'a> {
         }
     }
 
-    /// `api/v1` or `apis/apps/v1`.
+    /// The path of the kind's group and version, such as `api/v1` or `apis/apps/v1`.
     fn root_path(&self) -> String {
         if self.group.is_empty() {
             return format!("api/{}", self.version);
@@ -121,10 +121,11 @@ const FORMAT_VERSION: u8 = 3;
 /// The body of `GET /openapi/v3`: the URLs of the documents.
 ///
 /// Each URL contains a hash of what is served, so that clients can cache a document until it changes.
-pub fn index(served: &[Served<'_>]) -> Value {
-    let paths: BTreeSet<String> = served.iter().map(Served::root_path).collect();
+pub fn index(served_kinds: &[Served<'_>]) -> Value {
+    let paths: BTreeSet<String> = served_kinds.iter().map(Served::root_path).collect();
     let entry = |path: String| {
-        let kinds = served.iter().filter(|kind| kind.root_path() == path);
+        let kinds = served_kinds.iter().filter(|kind| kind.root_path() == path);
+        // `schema::text()` is the text that defines all built-in types.
         let format_hash = fnv::hash(fnv::INITIAL_STATE, &[FORMAT_VERSION]);
         let hash = kinds.fold(
             fnv::hash(format_hash, schema::text().as_bytes()),
@@ -137,10 +138,11 @@ pub fn index(served: &[Served<'_>]) -> Value {
     json!({ "paths": paths })
 }
 
-/// The body of `GET /openapi/v3/api/V` or `/openapi/v3/apis/G/V`; `None` if there is no such group and version.
-pub fn document(served: &[Served<'_>], group: &str, version: &str) -> Option<Value> {
+/// The body of `GET /openapi/v3/api/<version>` or `/openapi/v3/apis/<group>/<version>`; `None` if there is no such
+/// group and version.
+pub fn document(served_kinds: &[Served<'_>], group: &str, version: &str) -> Option<Value> {
     let is_in_version = |kind: &&Served<'_>| kind.group == group && kind.version == version;
-    let kinds: Vec<&Served<'_>> = served.iter().filter(is_in_version).collect();
+    let kinds: Vec<&Served<'_>> = served_kinds.iter().filter(is_in_version).collect();
     (!kinds.is_empty()).then(|| document_of(&kinds))
 }
 
@@ -256,6 +258,7 @@ fn object_schema(ty: &Type) -> Value {
         .filter(is_required)
         .map(|field| field.name)
         .collect();
+    // A root is a type that is a whole API object, such as a Pod, and not only a part of one.
     let kinds: Vec<Value> = schema::roots()
         .iter()
         .filter(|root| root.id.get().name == ty.name)

@@ -15,13 +15,13 @@ use super::Objects;
 /// The number of seats that all levels of a node share. Kubernetes has three times as many. Kagero has fewer, because
 /// it serves requests on a single thread.
 const TOTAL_SEATS: u64 = 200;
-/// The maximum number of queues for one flow (`handSize`). Validation refuses larger values, but older Kagero versions
-/// may have stored objects with larger values.
+/// The maximum number of queues (`handSize`) for one flow, which is a group of requests such as those of one user.
+/// Validation refuses larger values, but older Kagero versions may have stored objects with larger values.
 const HAND_SIZE_MAX: u64 = 16;
 
 /// The seats and queues of all levels. `W` is the handle that wakes a waiting request.
 ///
-/// Invariants: no queue is empty, and no request waits while its level has a seat for it.
+/// Invariants: empty queues are removed, and no request waits while its level has a seat for it.
 #[derive(Debug)]
 pub struct Seats<W> {
     levels: BTreeMap<String, Level<W>>,
@@ -31,7 +31,7 @@ pub struct Seats<W> {
 /// Identifies a request that has a seat or waits for a seat. Pass the ticket to [`Seats::release`] when the request ends.
 #[derive(Clone, Copy, Debug)]
 pub struct Ticket {
-    number: u64,
+    ticket_number: u64,
     /// The queue that the request entered, if it had to wait.
     queue: Option<u64>,
 }
@@ -103,13 +103,13 @@ impl<W> Seats<W> {
         self.dispatch()
     }
 
-    /// Gives a request a seat in the named level. If no seat is free, queues the request with the handle that `waker`
-    /// returns. Returns `Ok(None)` if the level does not exist.
+    /// Gives a request a seat in the named level. If no seat is free, calls `make_waker` and puts the resulting handle
+    /// into a queue. Returns `Ok(None)` if the level does not exist.
     pub fn acquire(
         &mut self,
         level_name: &str,
         flow_hash: u64,
-        waker: impl FnOnce() -> W,
+        make_waker: impl FnOnce() -> W,
     ) -> Result<Option<Ticket>, Refusal> {
         let has_free_seat = self
             .levels
@@ -119,7 +119,7 @@ impl<W> Seats<W> {
             return Ok(None);
         };
         self.last_ticket_number += 1;
-        let number = self.last_ticket_number;
+        let ticket_number = self.last_ticket_number;
         let queue = if has_free_seat {
             level.seats_in_use += 1;
             None
@@ -129,10 +129,13 @@ impl<W> Seats<W> {
                 .queues
                 .entry(queue)
                 .or_default()
-                .insert(number, waker());
+                .insert(ticket_number, make_waker());
             Some(queue)
         };
-        Ok(Some(Ticket { number, queue }))
+        Ok(Some(Ticket {
+            ticket_number,
+            queue,
+        }))
     }
 
     /// Frees a seat, or a place in a queue. Returns the waiting requests that got a seat as a result.
@@ -143,7 +146,8 @@ impl<W> Seats<W> {
             .expect("a level is not removed while it has requests");
         let waker = ticket
             .queue
-            .and_then(|queue| level.remove(queue, ticket.number));
+            .and_then(|queue| level.remove(queue, ticket.ticket_number));
+        // A request that was not in a queue had a seat.
         if waker.is_none() {
             level.seats_in_use -= 1;
         }
@@ -202,8 +206,8 @@ impl<W> Level<W> {
             .rev()
             .take(limits.hand_size as usize)
         {
-            // `flow_hash % remaining_queues` is an index among the queues that are not in the hand yet. Convert it to a
-            // queue number.
+            // `flow_hash % remaining_queues` is an index among the queues that are not in the hand yet. To convert this
+            // index to a queue number, add 1 for each chosen queue at or before it.
             let skip_chosen = |queue, chosen: &u64| queue + u64::from(*chosen <= queue);
             hand.push(hand.iter().fold(flow_hash % remaining_queues, skip_chosen));
             hand.sort_unstable();
@@ -224,15 +228,15 @@ impl<W> Level<W> {
             .range(self.next_queue..)
             .chain(&self.queues)
             .next()?;
-        let number = *waiting.keys().next()?;
+        let ticket_number = *waiting.keys().next()?;
         self.next_queue = queue + 1;
         self.seats_in_use += 1;
-        self.remove(queue, number)
+        self.remove(queue, ticket_number)
     }
 
-    fn remove(&mut self, queue: u64, number: u64) -> Option<W> {
+    fn remove(&mut self, queue: u64, ticket_number: u64) -> Option<W> {
         let waiting = self.queues.get_mut(&queue)?;
-        let waker = waiting.remove(&number);
+        let waker = waiting.remove(&ticket_number);
         if waiting.is_empty() {
             self.queues.remove(&queue);
         }
@@ -247,6 +251,7 @@ impl Limits {
         let percent_of_nominal_seats = |field: &str| {
             settings[field]
                 .as_u64()
+                // Adding 50 rounds to the nearest whole seat.
                 .map(|percent| (nominal_seats * percent + 50) / 100)
         };
         let queuing = |field: &str| {

@@ -1,4 +1,4 @@
-//! Tests which FlowSchema matches a request, and which requests get a seat.
+//! Tests how requests are matched to FlowSchemas, and how they get seats. A seat is the permission to run one request.
 
 use serde_json::json;
 
@@ -17,7 +17,7 @@ fn default_schemas_and_levels() -> [Objects; 2] {
 }
 
 #[test]
-fn system_requests_get_other_priority_levels_than_user_requests() {
+fn system_requests_and_user_requests_get_different_priority_levels() {
     let [schemas, levels] = default_schemas_and_levels();
     let schemas = Schemas::new(&schemas, &levels);
     let list_pods = Access::to("list", "", "pods", "");
@@ -97,8 +97,8 @@ fn a_schema_matches_only_if_subject_and_rule_match_and_its_level_exists() {
     }
 }
 
-/// Creates two levels. The level `small` has one seat and `small_settings`. The level `large` has 199 seats, and lends
-/// `lendable_percent` percent of them.
+/// Creates two levels. The level `small` has one seat, and takes its other settings from `small_settings`. The level
+/// `large` has 199 seats, and lends `lendable_percent` percent of them.
 fn two_levels(mut small_settings: Value, lendable_percent: u64) -> Seats<u64> {
     small_settings["nominalConcurrencyShares"] = json!(1);
     let large = json!({"nominalConcurrencyShares": 199, "lendablePercent": lendable_percent});
@@ -116,8 +116,9 @@ fn queuing_settings() -> Value {
     json!({"limitResponse": {"queuing": {"queues": 8, "handSize": 2, "queueLengthLimit": 3}}})
 }
 
-/// Sends requests of one flow until a request is refused. The wake handle of each request is its index.
-fn flood(seats: &mut Seats<u64>, level: &str) -> Vec<Ticket> {
+/// Sends requests of flow 0 until a request is refused. Each request uses its index as its wake handle: the value that
+/// `Seats` returns when the waiting request gets a seat.
+fn acquire_until_refused(seats: &mut Seats<u64>, level: &str) -> Vec<Ticket> {
     (0..1_000)
         .map_while(|index| seats.acquire(level, 0, || index).ok()?)
         .collect()
@@ -126,7 +127,7 @@ fn flood(seats: &mut Seats<u64>, level: &str) -> Vec<Ticket> {
 #[test]
 fn a_new_flow_does_not_wait_for_the_full_queues_of_another_flow() {
     let mut seats = two_levels(queuing_settings(), 0);
-    let busy_tickets = flood(&mut seats, "small");
+    let busy_tickets = acquire_until_refused(&mut seats, "small");
     assert_eq!(
         busy_tickets.len(),
         1 + 2 * 3,
@@ -136,22 +137,26 @@ fn a_new_flow_does_not_wait_for_the_full_queues_of_another_flow() {
         seats.acquire("small", 0, || 0).err(),
         Some(Refusal::QueueFull)
     );
-    let quiet_flow = 5;
-    let quiet_ticket = seats.acquire("small", quiet_flow, || 99).unwrap().unwrap();
-    for (finished, woken_handle) in [
+    let (quiet_flow, quiet_handle) = (5, 99);
+    let quiet_ticket = seats
+        .acquire("small", quiet_flow, || quiet_handle)
+        .unwrap()
+        .unwrap();
+    for (finished_ticket, woken_handle) in [
         (busy_tickets[0], 1),
         (busy_tickets[1], 2),
-        (busy_tickets[2], 99),
+        (busy_tickets[2], quiet_handle),
         (quiet_ticket, 3),
     ] {
-        assert_eq!(seats.release("small", finished), [woken_handle]);
+        assert_eq!(seats.release("small", finished_ticket), [woken_handle]);
     }
 }
 
 #[test]
 fn leaving_a_queue_frees_no_seat_and_deleting_a_level_wakes_all_its_requests() {
     let mut seats = two_levels(queuing_settings(), 0);
-    let tickets = flood(&mut seats, "small");
+    let tickets = acquire_until_refused(&mut seats, "small");
+    // Request 0 has the seat, and requests 1 to 6 wait. Request 6 leaves its queue.
     assert!(seats.release("small", tickets[6]).is_empty());
     assert_eq!(seats.configure(&Objects::new()), [1, 2, 3, 4, 5]);
     for ticket in &tickets[..6] {
@@ -167,12 +172,12 @@ fn a_level_borrows_only_offered_seats_and_the_lender_can_still_use_all_its_seats
         (json!({"borrowingLimitPercent": 300}), 10, 4),
     ] {
         let mut seats = two_levels(small_settings, lendable_percent);
-        let tickets = flood(&mut seats, "small");
+        let tickets = acquire_until_refused(&mut seats, "small");
         assert_eq!(tickets.len(), expected_seats);
-        assert_eq!(flood(&mut seats, "large").len(), 199);
+        assert_eq!(acquire_until_refused(&mut seats, "large").len(), 199);
         for ticket in tickets {
             seats.release("small", ticket);
         }
-        assert_eq!(flood(&mut seats, "small").len(), 1);
+        assert_eq!(acquire_until_refused(&mut seats, "small").len(), 1);
     }
 }

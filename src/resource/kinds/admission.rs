@@ -1,10 +1,10 @@
-//! The registry rows of LimitRanges and ResourceQuotas. Their effect on other objects is in `resource/admission`.
+//! The API definitions of LimitRanges and ResourceQuotas. Their effect on other objects is in `resource/admission`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, status_subresource, text_column};
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::schema::json::{ensure_object, items_mut, set_default};
 use crate::resource::validate::admission;
@@ -38,8 +38,8 @@ pub(super) const LIMIT_RANGE: Kind = Kind {
     },
 };
 
-/// Fills in a LimitRange's defaults. A missing `default` (the default limit) is copied from `max`. A missing
-/// `defaultRequest` is copied from `default`, or from `min` if there is no `default`.
+/// Fills in the missing amounts in a LimitRange's limits for containers. A missing `default` is copied from `max`. A
+/// missing `defaultRequest` is copied from `default`, or from `min` if there is no `default`.
 fn set_limit_range_defaults(object: &mut Value) {
     for item in items_mut(ensure_object(object, "spec"), "limits") {
         if item["type"] != "Container" {
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_shows_what_is_used() {
+    fn the_table_row_of_a_quota_shows_used_and_allowed_amounts() {
         let status = json!({"hard": {"limits.cpu": "4", "pods": "3", "requests.cpu": "2"}, "used": {"pods": "1"}});
         let cells = cells(
             &json!({"metadata": {"name": "q"}, "status": status}),

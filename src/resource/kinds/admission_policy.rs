@@ -1,10 +1,10 @@
-//! The registry rows of admission policies and their bindings. The policies are applied in `webhook/policy.rs` and
+//! The API definitions of admission policies and their bindings. The policies are applied in `webhook/policy.rs` and
 //! `plan/policies.rs`.
 
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, status_subresource, text_column};
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::schema::json::{ensure_object, items_mut, set_default};
 use crate::resource::validate::admission_policy as validate;
@@ -32,7 +32,7 @@ pub(super) const VALIDATING: Kind = Kind {
         vec![
             name(object),
             json!(validation_count),
-            param_kind(object),
+            param_kind_cell(object),
             age(object, now),
         ]
     },
@@ -61,7 +61,7 @@ pub(super) const MUTATING: Kind = Kind {
         vec![
             name(object),
             json!(mutation_count),
-            param_kind(object),
+            param_kind_cell(object),
             age(object, now),
         ]
     },
@@ -115,7 +115,7 @@ pub(super) const MUTATING_BINDING: Kind = Kind {
     ..VALIDATING_BINDING
 };
 
-fn param_kind(object: &Value) -> Value {
+fn param_kind_cell(object: &Value) -> Value {
     let kind = &object["spec"]["paramKind"];
     if kind.is_null() {
         return "<unset>".into();

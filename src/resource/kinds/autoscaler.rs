@@ -1,11 +1,11 @@
-//! The registry rows of HorizontalPodAutoscalers. Objects are stored as `autoscaling/v2`, and are translated for
+//! The API definitions of HorizontalPodAutoscalers. Objects are stored as `autoscaling/v2`, and are translated for
 //! clients that use `autoscaling/v1`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, text_column};
-use crate::resource::kinds::row::{Kind, Rules, Subresource};
+use crate::resource::kinds::info::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::schema::json::{ensure_object, is_non_empty_list, remove, set_default};
 use crate::resource::validate::autoscaler;
@@ -69,12 +69,13 @@ fn set_defaults(object: &mut Value) {
     }
 }
 
-/// The CPU utilization metric. Version 1 has no other metric.
+/// A CPU utilization metric with this target, in the format of version 2. Version 1 can express only this metric.
 fn cpu_metric(percent: &Value) -> Value {
     let target = json!({"type": "Utilization", "averageUtilization": percent});
     json!({"type": "Resource", "resource": {"name": "cpu", "target": target}})
 }
 
+/// The field in which version 1 has the target of the CPU metric.
 const CPU_TARGET_FIELD: &str = "targetCPUUtilizationPercentage";
 /// Pairs of a field that exists only in version 2, and the annotation in which version 1 shows that field. Kubernetes
 /// uses the same annotations.
@@ -83,7 +84,7 @@ const FIELDS_AS_ANNOTATIONS: [(&str, &str); 2] = [
     ("behavior", "autoscaling.alpha.kubernetes.io/behavior"),
 ];
 
-/// Translates an object from version 1. An object that is already in version 2 is unchanged.
+/// Translates an object from version 1 to version 2. An object that is already in version 2 is unchanged.
 fn from_v1(object: &mut Value) {
     object["apiVersion"] = "autoscaling/v2".into();
     let percent = object["spec"][CPU_TARGET_FIELD].clone();
@@ -160,7 +161,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     vec![
         name(object),
         json!(format!("{}/{}", target_field("kind"), target_field("name"))),
-        json!(targets(object)),
+        json!(targets_cell(object)),
         number_as_text(&spec["minReplicas"]),
         number_as_text(&spec["maxReplicas"]),
         json!(object["status"]["currentReplicas"].as_i64().unwrap_or(0)),
@@ -169,7 +170,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
 }
 
 /// The cell of the column `Targets`, for example `cpu: 12%/80%`.
-fn targets(object: &Value) -> String {
+fn targets_cell(object: &Value) -> String {
     let metrics = object["spec"]["metrics"].as_array();
     let metrics = metrics.map(Vec::as_slice).unwrap_or_default();
     let current_metrics = object["status"]["currentMetrics"].as_array();
@@ -250,8 +251,8 @@ mod tests {
     #[test]
     fn targets_are_shown_in_kubectls_format() {
         let mut object = json!({"spec": {"metrics": [cpu_metric(&json!(80))]}});
-        assert_eq!(targets(&object), "cpu: <unknown>/80%");
+        assert_eq!(targets_cell(&object), "cpu: <unknown>/80%");
         object["status"]["currentMetrics"] = json!([{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": 7}}}]);
-        assert_eq!(targets(&object), "cpu: 7%/80%");
+        assert_eq!(targets_cell(&object), "cpu: 7%/80%");
     }
 }

@@ -1,11 +1,13 @@
-//! The registry rows of `certificates.k8s.io`. `actors/certificates.rs` signs client certificates for the API's users.
-//! All other signers need an external controller.
+//! The API definitions of `certificates.k8s.io`. `actors/certificates.rs` signs client certificates for the API's
+//! users. Requests that name any other signer need an external controller.
 
 use serde_json::{Value, json};
 
-use super::{AGE_COLUMN, BASE_ROW, NAME_COLUMN, selectable_field, status_subresource, text_column};
-use crate::resource::kinds::row::{Kind, Rules, Subresource};
-use crate::resource::kinds::table::{age, duration, name, text_or};
+use super::{
+    AGE_COLUMN, BASE_KIND, NAME_COLUMN, selectable_field, status_subresource, text_column,
+};
+use crate::resource::kinds::info::{Kind, Rules, Subresource};
+use crate::resource::kinds::table::{age, duration as format_duration, name, text_or};
 use crate::resource::request::names;
 use crate::resource::schema::json::{copy_field, ensure_object, set_default};
 use crate::resource::validate::{certificates, kept};
@@ -36,7 +38,7 @@ pub(super) const SIGNING_REQUEST: Kind = Kind {
     ],
     cells: |object, now| {
         let spec = &object["spec"];
-        let requested_duration = spec["expirationSeconds"].as_i64().map(duration);
+        let requested_duration = spec["expirationSeconds"].as_i64().map(format_duration);
         vec![
             name(object),
             age(object, now),
@@ -48,14 +50,14 @@ pub(super) const SIGNING_REQUEST: Kind = Kind {
     },
     selectable_fields: &[selectable_field("spec.signerName", &["/spec/signerName"])],
     rules: Rules {
-        name_format: names::path_segment,
+        name_format: names::path_segment_error,
         // As in Kubernetes, the spec cannot be changed.
         restore_fields: |new, current| copy_field(new, current, "spec"),
         validate: certificates::signing_request,
         warn: certificates::missing_signer_warnings,
         ..Rules::DEFAULT
     },
-    ..BASE_ROW
+    ..BASE_KIND
 };
 
 pub(super) const TRUST_BUNDLE: Kind = Kind {
@@ -70,19 +72,19 @@ pub(super) const TRUST_BUNDLE: Kind = Kind {
     cells: |object, _| vec![name(object), text_or(&object["spec"]["signerName"], "")],
     selectable_fields: &[selectable_field("spec.signerName", &["/spec/signerName"])],
     rules: Rules {
-        name_format: names::path_segment,
+        name_format: names::path_segment_error,
         validate: certificates::trust_bundle,
         validate_update: |new, current, causes| {
             kept::check_immutable(new, current, &["spec.signerName"], causes);
         },
         ..Rules::DEFAULT
     },
-    ..BASE_ROW
+    ..BASE_KIND
 };
 
 const SECONDS_PER_DAY: i32 = 86_400;
 
-pub(super) const POD_REQUEST: Kind = Kind {
+pub(super) const POD_CERTIFICATE_REQUEST: Kind = Kind {
     group: GROUP,
     kind: "PodCertificateRequest",
     plural: "podcertificaterequests",
@@ -139,7 +141,7 @@ pub(super) const POD_REQUEST: Kind = Kind {
         },
         ..Rules::DEFAULT
     },
-    ..BASE_ROW
+    ..BASE_KIND
 };
 
 /// Lists the request's conditions, followed by `Issued` if it has a certificate. Example: `Approved,Issued`.

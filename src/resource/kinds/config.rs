@@ -1,11 +1,11 @@
-//! The registry rows of ConfigMap, Secret and ServiceAccount. These kinds have no spec and no status.
+//! The API definitions of ConfigMap, Secret and ServiceAccount. These kinds have no spec and no status.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, selectable_field, text_column};
 use crate::resource::defaults;
-use crate::resource::kinds::row::{Kind, Rules, Subresource};
+use crate::resource::kinds::info::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::schema::json::items_mut;
 use crate::resource::validate::config;

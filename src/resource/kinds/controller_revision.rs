@@ -1,12 +1,12 @@
-//! The registry row of ControllerRevisions. A ControllerRevision stores one version of the pod template of a DaemonSet
-//! or StatefulSet.
+//! The API definition of ControllerRevisions. A ControllerRevision stores one version of the pod template of a
+//! DaemonSet or StatefulSet.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::workload::integer_or_zero;
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, text_column};
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
 use crate::resource::validate::{Causes, check_non_negative};
 
@@ -45,7 +45,8 @@ fn check_data_is_unchanged(new: &Value, current: &Value, causes: &mut Causes) {
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let owners = object["metadata"]["ownerReferences"].as_array();
     let mut owners = owners.into_iter().flatten();
-    let owner = owners
+    // The cell names the controller, for example `daemonset.apps/logs`.
+    let controller = owners
         .find(|owner| owner["controller"] == true)
         .map(|owner| {
             let text = |field: &str| owner[field].as_str().unwrap_or_default().to_owned();
@@ -62,7 +63,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         });
     vec![
         name(object),
-        json!(owner.unwrap_or_else(|| NONE.to_owned())),
+        json!(controller.unwrap_or_else(|| NONE.to_owned())),
         json!(integer_or_zero(&object["revision"])),
         age(object, now),
     ]

@@ -1,8 +1,8 @@
-//! The registry row of CustomResourceDefinitions. The resources that they define are handled in the module `custom`.
+//! The API definition of CustomResourceDefinitions. The resources that they define are handled in the module `custom`.
 
 use super::{NAME_COLUMN, VERBS, status_subresource, text_column};
 use crate::resource::custom::definition_rules;
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{name, text_or};
 
 pub(super) const KIND: Kind = Kind {
@@ -33,7 +33,7 @@ pub(super) const KIND: Kind = Kind {
     rules: Rules {
         has_generation: true,
         returns_deleted_object: true,
-        set_defaults: definition_rules::default,
+        set_defaults: definition_rules::set_defaults,
         validate: definition_rules::validate,
         validate_update: definition_rules::validate_update,
         warn: definition_rules::warn,

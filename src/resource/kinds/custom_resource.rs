@@ -1,13 +1,12 @@
-//! Builds the [`Row`] of a custom resource from its CustomResourceDefinition, so that the resource can be served like a
-//! built-in kind.
+//! Builds the [`KindInfo`] of a custom resource from its CustomResourceDefinition, so that the resource can be served
+//! like a built-in kind.
 
-use super::row::{Row, Rules, Subresource};
+use super::info::{KindInfo, Rules, Subresource};
 use crate::resource::custom::Resource;
 use crate::resource::request::names;
 
 const SUBRESOURCE_VERBS: &[&str] = &["get", "patch", "update"];
-/// The `status` subresource. Its group, version and kind are empty, which means that they are those of the custom
-/// resource.
+/// The `status` subresource. An empty group, version and kind mean that it uses the values of the custom resource.
 const STATUS: Subresource = Subresource {
     name: "status",
     group: "",
@@ -34,8 +33,8 @@ const VERBS: &[&str] = &[
 ];
 
 impl Resource {
-    /// Describes the resource in the same form as a row of the registry.
-    pub fn row(&self) -> Row<'_> {
+    /// Describes the resource in the same form as a built-in resource.
+    pub fn info(&self) -> KindInfo<'_> {
         let (definition, version) = (self.definition(), self.version());
         let subresources: &[Subresource] = match (version.has_status, version.scale.is_some()) {
             (false, false) => &[],
@@ -43,7 +42,7 @@ impl Resource {
             (false, true) => &[SCALE],
             (true, true) => &[STATUS, SCALE],
         };
-        Row {
+        KindInfo {
             group: &definition.group,
             version: &version.name,
             kind: &definition.kind,
@@ -59,7 +58,7 @@ impl Resource {
             selectable_fields: &[],
             rules: Rules {
                 custom: Some(self),
-                name_format: names::dns_subdomain,
+                name_format: names::dns_subdomain_error,
                 has_generation: true,
                 allows_status_on_create: !version.has_status,
                 ..Rules::DEFAULT

@@ -1,4 +1,4 @@
-//! The registry row of DaemonSets.
+//! The API definition of DaemonSets.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use super::{
     AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, status_subresource, text_column, wide_column,
 };
 use crate::resource::defaults;
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
 use crate::resource::validate::workload;
 

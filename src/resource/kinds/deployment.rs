@@ -1,4 +1,4 @@
-//! The registry row of Deployments.
+//! The API definition of Deployments.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use super::{
     wide_column,
 };
 use crate::resource::defaults;
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::validate::workload;
 

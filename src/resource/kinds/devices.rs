@@ -1,18 +1,19 @@
-//! The registry rows of `resource.k8s.io`. Drivers use this API to offer devices, and pods use it to claim devices.
-//! Kagero does not allocate devices yet, so a pod that claims a device is refused.
+//! The API definitions of `resource.k8s.io`. Drivers use this API to offer devices, and pods use it to claim devices.
+//! Kagero does not allocate devices yet, so a pod that claims a device is refused. The objects are only validated (in
+//! `validate::kept`) and stored.
 
 use serde_json::{Value, json};
 
-use super::{AGE_COLUMN, BASE_ROW, NAME_COLUMN, status_subresource, text_column};
-use crate::resource::kinds::row::{Kind, Rules};
+use super::{AGE_COLUMN, BASE_KIND, NAME_COLUMN, status_subresource, text_column};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::schema::json::{items_mut, set_default};
 use crate::resource::validate::kept;
 
 const GROUP: &str = "resource.k8s.io";
 
-/// The base of all rows in this file.
-const DEVICE_ROW: Kind = Kind {
+/// The values shared by all kinds in this file.
+const BASE_DEVICE_KIND: Kind = Kind {
     group: GROUP,
     rules: Rules {
         returns_deleted_object: true,
@@ -20,7 +21,7 @@ const DEVICE_ROW: Kind = Kind {
         validate: kept::check_required,
         ..Rules::DEFAULT
     },
-    ..BASE_ROW
+    ..BASE_KIND
 };
 
 pub(super) const CLASS: Kind = Kind {
@@ -29,9 +30,9 @@ pub(super) const CLASS: Kind = Kind {
     singular: "deviceclass",
     rules: Rules {
         has_generation: true,
-        ..DEVICE_ROW.rules
+        ..BASE_DEVICE_KIND.rules
     },
-    ..DEVICE_ROW
+    ..BASE_DEVICE_KIND
 };
 
 pub(super) const TAINT_RULE: Kind = Kind {
@@ -41,9 +42,9 @@ pub(super) const TAINT_RULE: Kind = Kind {
     subresources: &[status_subresource(GROUP, "DeviceTaintRule")],
     rules: Rules {
         has_generation: true,
-        ..DEVICE_ROW.rules
+        ..BASE_DEVICE_KIND.rules
     },
-    ..DEVICE_ROW
+    ..BASE_DEVICE_KIND
 };
 
 pub(super) const CLAIM: Kind = Kind {
@@ -59,14 +60,14 @@ pub(super) const CLAIM: Kind = Kind {
     ],
     cells: |object, now| vec![name(object), json!(claim_state(object)), age(object, now)],
     rules: Rules {
-        set_defaults: |object| set_defaults_of_requests(object.pointer_mut("/spec/devices")),
-        validate: kept::claim,
+        set_defaults: |object| set_device_request_defaults(object.pointer_mut("/spec/devices")),
+        validate: kept::resource_claim,
         validate_update: |new, current, causes| {
             kept::check_immutable(new, current, &["spec"], causes);
         },
-        ..DEVICE_ROW.rules
+        ..BASE_DEVICE_KIND.rules
     },
-    ..DEVICE_ROW
+    ..BASE_DEVICE_KIND
 };
 
 pub(super) const CLAIM_TEMPLATE: Kind = Kind {
@@ -75,11 +76,13 @@ pub(super) const CLAIM_TEMPLATE: Kind = Kind {
     singular: "resourceclaimtemplate",
     namespaced: true,
     rules: Rules {
-        set_defaults: |object| set_defaults_of_requests(object.pointer_mut("/spec/spec/devices")),
-        validate: kept::claim_template,
+        set_defaults: |object| {
+            set_device_request_defaults(object.pointer_mut("/spec/spec/devices"));
+        },
+        validate: kept::resource_claim_template,
         ..CLAIM.rules
     },
-    ..DEVICE_ROW
+    ..BASE_DEVICE_KIND
 };
 
 pub(super) const SLICE: Kind = Kind {
@@ -105,19 +108,19 @@ pub(super) const SLICE: Kind = Kind {
     },
     rules: Rules {
         has_generation: true,
-        validate: kept::slice,
+        validate: kept::resource_slice,
         validate_update: |new, current, causes| {
             let fields = ["spec.driver", "spec.pool.name", "spec.nodeName"];
             kept::check_immutable(new, current, &fields, causes);
         },
-        ..DEVICE_ROW.rules
+        ..BASE_DEVICE_KIND.rules
     },
-    ..DEVICE_ROW
+    ..BASE_DEVICE_KIND
 };
 
 /// Sets the defaults of device requests. A request without a count is for one device.
-fn set_defaults_of_requests(devices: Option<&mut Value>) {
-    fn set_request_defaults(request: &mut Value) {
+fn set_device_request_defaults(devices: Option<&mut Value>) {
+    fn set_mode_and_count(request: &mut Value) {
         set_default(request, "allocationMode", "ExactCount");
         if request["allocationMode"] == "ExactCount" {
             set_default(request, "count", 1);
@@ -128,9 +131,9 @@ fn set_defaults_of_requests(devices: Option<&mut Value>) {
         .flat_map(|devices| items_mut(devices, "requests"))
     {
         if let Some(exact_request) = request.get_mut("exactly").filter(|value| value.is_object()) {
-            set_request_defaults(exact_request);
+            set_mode_and_count(exact_request);
         }
-        items_mut(request, "firstAvailable").for_each(set_request_defaults);
+        items_mut(request, "firstAvailable").for_each(set_mode_and_count);
     }
 }
 

@@ -1,11 +1,11 @@
-//! The registry row of PodDisruptionBudgets.
+//! The API definition of PodDisruptionBudgets.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::workload::integer_or_zero;
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, status_subresource, text_column};
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::validate::workload;
 

@@ -1,4 +1,4 @@
-//! The registry rows of Endpoints and EndpointSlices: the addresses behind a Service.
+//! The API definitions of Endpoints and EndpointSlices: the addresses behind a Service.
 //!
 //! An Endpoints object has all addresses of its Service. An EndpointSlice has at most a hundred addresses, so a change
 //! to one pod needs only a small write.
@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column};
 use crate::resource::defaults;
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, text_or};
 use crate::resource::validate::endpoints;
 
-/// The maximum number of addresses or ports in a table cell.
+/// The maximum number of addresses or ports that `kubectl get` shows in one table cell.
 const ITEMS_SHOWN_MAX: usize = 3;
 
 pub(super) const ENDPOINTS: Kind = Kind {

@@ -1,11 +1,11 @@
-//! The registry rows of Events, which report what happened to another object. They are stored in the format of the core
-//! group. Clients of `events.k8s.io` get the same objects with different field names.
+//! The API definitions of Events, which report what happened to another object. They are stored in the format of the
+//! core group. Clients of `events.k8s.io` get the same objects with different field names.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{NAME_COLUMN, VERBS, selectable_field, text_column, wide_column};
-use crate::resource::kinds::row::{Column, Kind, Rules};
+use crate::resource::kinds::info::{Column, Kind, Rules};
 use crate::resource::kinds::table::{name, since, text_or};
 use crate::resource::request::names;
 use crate::resource::validate::event;
@@ -54,7 +54,7 @@ pub(super) const KIND: Kind = Kind {
         selectable_field("type", &["/type"]),
     ],
     rules: Rules {
-        name_format: names::path_segment,
+        name_format: names::path_segment_error,
         validate: event::check,
         ..Rules::DEFAULT
     },
@@ -72,7 +72,7 @@ const RENAMED_FIELDS: [(&str, &str); 7] = [
 ];
 
 /// The same Events, served in the group `events.k8s.io`.
-pub(super) const V1: Kind = Kind {
+pub(super) const EVENTS_GROUP_KIND: Kind = Kind {
     group: "events.k8s.io",
     selectable_fields: &[
         selectable_field("regarding.kind", &["/involvedObject/kind"]),
@@ -91,6 +91,7 @@ pub(super) const V1: Kind = Kind {
     ],
     rules: Rules {
         stored_as: Some("events"),
+        // Translates a client's object to the format of the core group, in which Events are stored.
         set_defaults: |object| {
             object["apiVersion"] = "v1".into();
             for (events_name, core_name) in RENAMED_FIELDS {
@@ -118,6 +119,7 @@ fn rename_field(object: &mut Value, from: &str, to: &str) {
 }
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
+    // If the event lacks the timestamp `field`, its `eventTime` is used.
     let age_of = |field: &str| match &object[field] {
         Value::Null => since(&object["eventTime"], now),
         time => since(time, now),

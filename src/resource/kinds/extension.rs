@@ -1,10 +1,10 @@
-//! The registry row of APIServices. An APIService delegates an API group and version to another server;
+//! The API definition of APIServices. An APIService delegates an API group and version to another server;
 //! `http/extension.rs` forwards the requests.
 
 use serde_json::{Value, json};
 
-use super::{AGE_COLUMN, BASE_ROW, NAME_COLUMN, status_subresource, text_column};
-use crate::resource::kinds::row::{Kind, Rules};
+use super::{AGE_COLUMN, BASE_KIND, NAME_COLUMN, status_subresource, text_column};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::request::names;
 use crate::resource::schema::json::set_default;
@@ -40,7 +40,7 @@ pub(super) const KIND: Kind = Kind {
         ]
     },
     rules: Rules {
-        name_format: names::path_segment,
+        name_format: names::path_segment_error,
         set_defaults: |object| {
             if let Some(service) = object.pointer_mut("/spec/service") {
                 set_default(service, "port", 443);
@@ -50,7 +50,7 @@ pub(super) const KIND: Kind = Kind {
         warn: extension::warnings,
         ..Rules::DEFAULT
     },
-    ..BASE_ROW
+    ..BASE_KIND
 };
 
 /// The cell of the column `Available`, for example `True` or `False (MissingEndpoints)`.

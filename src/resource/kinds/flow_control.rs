@@ -1,11 +1,11 @@
-//! The registry rows of FlowSchemas and PriorityLevelConfigurations, and the default objects of these two kinds.
+//! The API definitions of FlowSchemas and PriorityLevelConfigurations, and the default objects of these two kinds.
 //! `resource/flow.rs` applies the objects to requests.
 
 use serde_json::{Value, json};
 
-use super::{AGE_COLUMN, BASE_ROW, NAME_COLUMN, integer_column, status_subresource, text_column};
+use super::{AGE_COLUMN, BASE_KIND, NAME_COLUMN, integer_column, status_subresource, text_column};
 use crate::resource::flow::{EXEMPT, GROUP};
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::rbac::{ADMINS, AUTHENTICATED, MASTERS, UNAUTHENTICATED};
 use crate::resource::schema::json::{ensure_object, set_default};
@@ -57,7 +57,7 @@ pub(super) const FLOW_SCHEMA: Kind = Kind {
         validate: flow_control::flow_schema,
         ..BASE_RULES
     },
-    ..BASE_ROW
+    ..BASE_KIND
 };
 
 pub(super) const PRIORITY_LEVEL: Kind = Kind {
@@ -77,19 +77,19 @@ pub(super) const PRIORITY_LEVEL: Kind = Kind {
     ],
     cells: |object, now| {
         let spec = &object["spec"];
-        let limited = &spec["limited"];
-        let queuing = &limited["limitResponse"]["queuing"];
-        let number = |value: &Value| match value.as_i64() {
+        let limited_settings = &spec["limited"];
+        let queuing = &limited_settings["limitResponse"]["queuing"];
+        let number_cell = |value: &Value| match value.as_i64() {
             Some(number) => json!(number.to_string()),
             None => json!("<none>"),
         };
         vec![
             name(object),
             text_or(&spec["type"], ""),
-            number(&limited["nominalConcurrencyShares"]),
-            number(&queuing["queues"]),
-            number(&queuing["handSize"]),
-            number(&queuing["queueLengthLimit"]),
+            number_cell(&limited_settings["nominalConcurrencyShares"]),
+            number_cell(&queuing["queues"]),
+            number_cell(&queuing["handSize"]),
+            number_cell(&queuing["queueLengthLimit"]),
             age(object, now),
         ]
     },
@@ -98,7 +98,7 @@ pub(super) const PRIORITY_LEVEL: Kind = Kind {
         validate: flow_control::priority_level,
         ..BASE_RULES
     },
-    ..BASE_ROW
+    ..BASE_KIND
 };
 
 fn set_level_defaults(object: &mut Value) {
@@ -111,24 +111,24 @@ fn set_level_defaults(object: &mut Value) {
     if !spec["limited"].is_object() {
         return;
     }
-    let limited = ensure_object(spec, "limited");
-    set_default(limited, "nominalConcurrencyShares", 30);
-    set_default(limited, "lendablePercent", 0);
-    if limited["limitResponse"]["type"] == "Queue" {
-        let queuing = ensure_object(ensure_object(limited, "limitResponse"), "queuing");
+    let limited_settings = ensure_object(spec, "limited");
+    set_default(limited_settings, "nominalConcurrencyShares", 30);
+    set_default(limited_settings, "lendablePercent", 0);
+    if limited_settings["limitResponse"]["type"] == "Queue" {
+        let queuing = ensure_object(ensure_object(limited_settings, "limitResponse"), "queuing");
         set_default(queuing, "queues", 64);
         set_default(queuing, "handSize", 8);
         set_default(queuing, "queueLengthLimit", 50);
     }
 }
 
-/// The default objects of every cluster, each with the plural name of its kind. The levels have the same names and
-/// shares as in Kubernetes, so that third-party FlowSchemas can refer to them. Kubernetes' levels for nodes are
-/// omitted, because Kagero's nodes and controllers do not use the HTTP API.
+/// The default objects of every cluster, each with the plural name of its kind. The priority levels have the same names
+/// and concurrency shares as in Kubernetes, so that third-party FlowSchemas can refer to them. Kubernetes' levels for
+/// nodes are omitted, because Kagero's nodes and controllers do not use the HTTP API.
 pub(crate) fn default_objects() -> impl Iterator<Item = (&'static str, Value)> {
     let limited_level = |shares: u32, lendable_percent: u32, response: &str| {
-        let limited = json!({"nominalConcurrencyShares": shares, "lendablePercent": lendable_percent, "limitResponse": {"type": response}});
-        json!({"type": "Limited", "limited": limited})
+        let limited_settings = json!({"nominalConcurrencyShares": shares, "lendablePercent": lendable_percent, "limitResponse": {"type": response}});
+        json!({"type": "Limited", "limited": limited_settings})
     };
     let levels = [
         (EXEMPT, json!({"type": "Exempt"})),
@@ -164,10 +164,10 @@ pub(crate) fn default_objects() -> impl Iterator<Item = (&'static str, Value)> {
             match_all_schema(&[UNAUTHENTICATED, AUTHENTICATED], 10_000, "catch-all"),
         ),
     ];
-    let to_objects = |(row, specs): (Kind, [(&'static str, Value); 6])| {
+    let to_objects = |(kind_info, specs): (Kind, [(&'static str, Value); 6])| {
         specs.map(|(name, spec)| {
-            let object = json!({"apiVersion": row.api_version(), "kind": row.kind, "metadata": {"name": name}, "spec": spec});
-            (row.plural, object)
+            let object = json!({"apiVersion": kind_info.api_version(), "kind": kind_info.kind, "metadata": {"name": name}, "spec": spec});
+            (kind_info.plural, object)
         })
     };
     [(PRIORITY_LEVEL, levels), (FLOW_SCHEMA, schemas)]
@@ -175,7 +175,7 @@ pub(crate) fn default_objects() -> impl Iterator<Item = (&'static str, Value)> {
         .flat_map(to_objects)
 }
 
-/// The spec of a FlowSchema that matches all requests of these groups, with one flow per user.
+/// The spec of a FlowSchema that matches all requests from members of these user groups, with one flow per user.
 fn match_all_schema(groups: &[&str], precedence: u32, level: &str) -> Value {
     let subject = |name: &&str| json!({"kind": "Group", "group": {"name": name}});
     let rule = json!({

@@ -1,4 +1,4 @@
-//! The registry rows of Ingresses, which route external requests to Services, and of IngressClasses. An IngressClass
+//! The API definitions of Ingresses, which route external requests to Services, and of IngressClasses. An IngressClass
 //! names the controller that serves the Ingresses of that class.
 
 use std::collections::BTreeSet;
@@ -7,12 +7,12 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, status_subresource, text_column};
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, text_or};
 use crate::resource::schema::json::{ensure_object, is_non_empty_list, non_empty_str, set_default};
 use crate::resource::validate::ingress;
 
-/// The maximum number of hosts that the table lists. Further hosts are only counted.
+/// The maximum number of hosts that `kubectl get` shows. Further hosts are only counted.
 const HOSTS_SHOWN_MAX: usize = 3;
 
 pub(super) const INGRESS: Kind = Kind {
@@ -101,7 +101,7 @@ fn class_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let spec = &object["spec"];
     let parameters = &spec["parameters"];
     let text = |field: &str| non_empty_str(&parameters[field]).unwrap_or_default();
-    let reference = match non_empty_str(&parameters["apiGroup"]) {
+    let parameters_cell = match non_empty_str(&parameters["apiGroup"]) {
         _ if parameters.is_null() => NONE.to_owned(),
         Some(group) => format!("{}.{group}/{}", text("kind"), text("name")),
         None => format!("{}/{}", text("kind"), text("name")),
@@ -109,7 +109,7 @@ fn class_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     vec![
         name(object),
         text_or(&spec["controller"], ""),
-        json!(reference),
+        json!(parameters_cell),
         age(object, now),
     ]
 }

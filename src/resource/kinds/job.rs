@@ -1,4 +1,4 @@
-//! The registry row of Jobs.
+//! The API definition of Jobs.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::workload::{integer_or_zero, join_container_field, selector_text};
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, status_subresource, text_column, wide_column};
 use crate::resource::defaults::batch as defaults;
-use crate::resource::kinds::row::{Kind, Rules, SelectableField};
+use crate::resource::kinds::info::{Kind, Rules, SelectableField};
 use crate::resource::kinds::table::{age, duration, name};
 use crate::resource::validate::batch as validate;
 
@@ -52,8 +52,8 @@ pub(super) const KIND: Kind = Kind {
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     vec![
         name(object),
-        json!(state(object)),
-        json!(completions(object)),
+        json!(status_text(object)),
+        json!(completions_text(object)),
         json!(run_time(&object["status"], now)),
         age(object, now),
         json!(join_container_field(object, "name")),
@@ -62,7 +62,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
-fn state(object: &Value) -> &'static str {
+fn status_text(object: &Value) -> &'static str {
     let conditions = object["status"]["conditions"].as_array();
     let has_condition = |condition_type: &str| {
         let mut conditions = conditions.into_iter().flatten();
@@ -82,7 +82,7 @@ fn state(object: &Value) -> &'static str {
 
 /// The cell of the column `Completions`, for example `2/5`. A Job without `spec.completions` needs only one successful
 /// pod. If such a Job runs 3 pods in parallel, the cell is `0/1 of 3`.
-fn completions(object: &Value) -> String {
+fn completions_text(object: &Value) -> String {
     let succeeded = integer_or_zero(&object["status"]["succeeded"]);
     if let Some(desired) = object["spec"]["completions"].as_i64() {
         return format!("{succeeded}/{desired}");
@@ -93,6 +93,7 @@ fn completions(object: &Value) -> String {
     }
 }
 
+/// The cell of the column `Duration`: how long the Job ran, or has run so far.
 fn run_time(status: &Value, now: Timestamp) -> String {
     let time = |name: &str| status[name].as_str()?.parse::<Timestamp>().ok();
     let end = time("completionTime").unwrap_or(now);

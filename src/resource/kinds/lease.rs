@@ -1,7 +1,7 @@
-//! The registry row of Leases. A Lease is a lock that expires unless its holder renews it.
+//! The API definition of Leases. A Lease is a lock that expires unless its holder renews it.
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column};
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::validate::config;
 

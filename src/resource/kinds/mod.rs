@@ -1,8 +1,7 @@
-//! The registry: the table of all built-in kinds, with one row per kind. Each file defines one row or a few related
-//! rows.
+//! All built-in kinds of the API. Each file defines one kind or a few related kinds.
 //!
-//! A row defines a kind's names, verbs, table columns, defaults and validation. Longer functions for defaults and
-//! validation are in the modules `defaults` and `validate`.
+//! A [`Kind`] constant holds a kind's names, verbs, table columns, defaults and validation. Longer functions for
+//! defaults and validation are in the modules `defaults` and `validate`.
 
 mod admission;
 mod admission_policy;
@@ -21,6 +20,7 @@ mod endpoints;
 mod event;
 mod extension;
 pub(crate) mod flow_control;
+pub mod info;
 mod ingress;
 mod job;
 mod lease;
@@ -35,7 +35,6 @@ mod rbac;
 pub mod registry;
 mod replica_set;
 mod replication_controller;
-pub mod row;
 mod runtime_class;
 mod service;
 mod service_range;
@@ -47,9 +46,9 @@ mod unstored;
 mod webhook;
 mod workload;
 
-use row::{Column, Kind, Rules, SelectableField, Subresource};
+use info::{Column, Kind, Rules, SelectableField, Subresource};
 
-/// The rows of all stored kinds, in the order in which API discovery lists them.
+/// All stored kinds, in the order in which API discovery lists them.
 pub(super) static ALL: &[Kind] = &[
     config::CONFIG_MAP,
     endpoints::ENDPOINTS,
@@ -84,13 +83,13 @@ pub(super) static ALL: &[Kind] = &[
     storage_drivers::VOLUME_ATTACHMENT,
     storage_drivers::VOLUME_ATTRIBUTES_CLASS,
     storage_drivers::STORAGE_VERSION_MIGRATION,
-    event::V1,
+    event::EVENTS_GROUP_KIND,
     runtime_class::KIND,
     flow_control::FLOW_SCHEMA,
     flow_control::PRIORITY_LEVEL,
     certificates::SIGNING_REQUEST,
     certificates::TRUST_BUNDLE,
-    certificates::POD_REQUEST,
+    certificates::POD_CERTIFICATE_REQUEST,
     devices::CLASS,
     devices::TAINT_RULE,
     devices::CLAIM,
@@ -117,8 +116,9 @@ pub(super) static ALL: &[Kind] = &[
     admission_policy::VALIDATING_BINDING,
 ];
 
-/// The row of an ordinary cluster-scoped kind, without names. Other rows take their remaining fields from this row.
-const BASE_ROW: Kind = Kind {
+/// The default values of a kind: cluster-scoped, with the usual verbs and columns. A definition sets its own names, and
+/// can take the other fields from here with `..BASE_KIND`.
+const BASE_KIND: Kind = Kind {
     group: "",
     version: "v1",
     kind: "",
@@ -150,6 +150,7 @@ const VERBS: &[&str] = &[
 /// Verbs of an ordinary subresource.
 const SUBRESOURCE_VERBS: &[&str] = &["get", "patch", "update"];
 
+/// The subresource through which clients read and set the number of replicas.
 const SCALE: Subresource = Subresource {
     name: "scale",
     group: "autoscaling",
@@ -208,7 +209,8 @@ const fn integer_column(name: &'static str, description: &'static str) -> Column
     }
 }
 
-/// A field that field selectors may use. If an object lacks the field, selectors see the value "".
+/// A field that a `fieldSelector` may use. `label` is its name in the selector, and `pointers` are JSON pointers to its
+/// value. If an object lacks the field, selectors see the value "".
 const fn selectable_field(
     label: &'static str,
     pointers: &'static [&'static str],

@@ -1,11 +1,11 @@
-//! The registry row of Namespaces. A namespace is deleted in two steps. First it becomes `Terminating`, and a
+//! The API definition of Namespaces. A namespace is deleted in two steps. First it becomes `Terminating`, and a
 //! controller deletes the objects in it. When the namespace is empty, the controller updates the subresource
 //! `finalize`, which lets the deletion finish.
 
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, selectable_field, status_subresource, text_column};
-use crate::resource::kinds::row::{Kind, Rules, Subresource};
+use crate::resource::kinds::info::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
 use crate::resource::schema::json::copy_field;
@@ -44,10 +44,11 @@ pub(super) const KIND: Kind = Kind {
     },
     selectable_fields: &[selectable_field("status.phase", &["/status/phase"])],
     rules: Rules {
-        name_format: names::dns_label,
+        name_format: names::dns_label_error,
         returns_deleted_object: true,
         set_defaults: add_name_label,
         prepare_for_create,
+        // An ordinary update cannot change `spec.finalizers`. Only the subresource `finalize` can.
         restore_fields: |new, current| copy_field(new, current, "spec"),
         ..Rules::DEFAULT
     },
@@ -56,7 +57,7 @@ pub(super) const KIND: Kind = Kind {
 /// The finalizer that keeps a deleted namespace until it is empty.
 const FINALIZER: &str = "kubernetes";
 
-/// Adds the name as a label, so that selectors can choose namespaces by name.
+/// Adds a label with the namespace's name, so that label selectors can choose namespaces by name.
 fn add_name_label(object: &mut Value) {
     let name = object["metadata"]["name"].clone();
     if name.is_string() {

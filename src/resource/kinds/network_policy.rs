@@ -1,9 +1,9 @@
-//! The registry row of NetworkPolicies, which restrict the connections to and from pods.
+//! The API definition of NetworkPolicies, which restrict the connections to and from pods.
 
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column};
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
 use crate::resource::schema::json::{ensure_object, is_non_empty_list, items_mut, set_default};
 use crate::resource::selector;

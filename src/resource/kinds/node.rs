@@ -1,4 +1,5 @@
-//! The registry row of Nodes: machines that run pods. A node registers itself, including its status.
+//! The API definition of Nodes: machines that run pods. Each node creates its own Node object, and may set the status
+//! when it does so.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, status_subresource, text_column, wide_column};
-use crate::resource::kinds::row::{Kind, Rules, SelectableField};
+use crate::resource::kinds::info::{Kind, Rules, SelectableField};
 use crate::resource::kinds::table::{NONE, age, name, text_or};
 use crate::resource::validate::node;
 
@@ -51,7 +52,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let info = &object["status"]["nodeInfo"];
     vec![
         name(object),
-        json!(readiness(object)),
+        json!(status_text(object)),
         json!(roles(object)),
         age(object, now),
         text_or(&info["kubeletVersion"], ""),
@@ -63,7 +64,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
-fn readiness(object: &Value) -> String {
+fn status_text(object: &Value) -> String {
     let conditions = object["status"]["conditions"].as_array();
     let ready_condition = conditions
         .into_iter()

@@ -1,4 +1,4 @@
-//! The registry row of Pods.
+//! The API definition of Pods.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use super::{
     selectable_field, status_subresource, text_column, wide_column,
 };
 use crate::resource::defaults;
-use crate::resource::kinds::row::{Kind, Rules, SelectableField, Subresource};
+use crate::resource::kinds::info::{Kind, Rules, SelectableField, Subresource};
 use crate::resource::schema::json::{copy_field, is_non_empty_list};
 use crate::resource::validate::{self, pod_update};
 
@@ -120,8 +120,8 @@ pub(super) const KIND: Kind = Kind {
         pod_spec_pointer: Some("/spec"),
         set_defaults: |object| defaults::pod::spec(&mut object["spec"]),
         prepare_for_create,
-        // Admission added these fields when the pod was created, so they are missing if a client resends its manifest.
-        // Keep their stored values in that case.
+        // The server adds the priority fields when a pod is created. A client that sends its original manifest again
+        // does not include them, so keep their stored values.
         restore_fields: |new, current| {
             for field in ["priority", "preemptionPolicy", "priorityClassName"] {
                 if new["spec"][field].is_null() {

@@ -1,5 +1,5 @@
-//! The cells of a pod's table row. The most complex cell is STATUS. It depends on the pod's phase, on the states of its
-//! containers, and on whether the pod is being deleted.
+//! Computes the cells that `kubectl get pods` shows for a pod. The most complex cell is STATUS. It depends on the pod's
+//! phase, on the states of its containers, and on whether the pod is being deleted.
 //!
 //! The rules are those of Kubernetes' server-side printer.
 
@@ -37,6 +37,7 @@ pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
+/// The values for the cells READY, STATUS and RESTARTS.
 #[derive(Default)]
 struct Summary {
     /// The text of the cell STATUS.
@@ -53,7 +54,7 @@ impl Summary {
         self.restarts += container["restartCount"].as_i64().unwrap_or(0);
         let finished_at = &container["lastState"]["terminated"]["finishedAt"];
         let finished_at = finished_at.as_str().map(str::to_owned);
-        // Times in RFC 3339 and UTC can be compared as text.
+        // Keep the later time. Both times are RFC 3339 texts in UTC, so they can be compared as text.
         self.last_restart_time = self.last_restart_time.take().max(finished_at);
     }
 }
@@ -104,8 +105,8 @@ fn summarize(object: &Value) -> Summary {
     summary
 }
 
-/// Summarises the init containers, and stops at the first one that the pod still waits for. Returns true if the pod
-/// still waits for an init container.
+/// Adds the init containers to `summary`, up to the first one that the pod still waits for. Returns true if there is
+/// such a container.
 fn summarize_init_containers(
     summary: &mut Summary,
     object: &Value,
@@ -139,7 +140,7 @@ fn summarize_init_containers(
 
 fn summarize_containers(summary: &mut Summary, status: &Value) {
     let mut is_any_running = false;
-    // Iterate in reverse, so that the reason of the first container overwrites the other reasons.
+    // If several containers are not running, STATUS shows the reason of the first one. So iterate in reverse.
     for container in array_or_empty(&status["containerStatuses"]).iter().rev() {
         summary.add_restarts_of(container);
         let state = &container["state"];
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn deletion_and_reasons_override_the_phase() {
+    fn the_status_shows_deletion_eviction_or_a_scheduling_gate_instead_of_the_phase() {
         let mut pod = pod_with_state(json!({"running": {}}));
         pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         assert_eq!(status_of(&pod), "Terminating");
@@ -272,7 +273,7 @@ mod tests {
 
     #[test]
     fn an_unfinished_init_container_decides_the_status() {
-        let pod = |state: Value| {
+        let pod_with_init_state = |state: Value| {
             json!({
                 "spec": {"containers": [{"name": "c"}], "initContainers": [{"name": "i"}, {"name": "j"}]},
                 "status": {"phase": "Pending",
@@ -300,7 +301,11 @@ mod tests {
             (json!({"terminated": {"exitCode": 0}}), "PodInitializing"),
         ];
         for (state, expected) in cases {
-            assert_eq!(status_of(&pod(state.clone())), expected, "{state}");
+            assert_eq!(
+                status_of(&pod_with_init_state(state.clone())),
+                expected,
+                "{state}"
+            );
         }
     }
 
@@ -336,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minimal_pod_has_every_cell() {
+    fn all_cells_are_filled_even_for_a_minimal_pod() {
         let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{}, {}]}, "status": {"phase": "Pending"}});
         let row = cells(&pod, Timestamp::UNIX_EPOCH);
         assert_eq!(

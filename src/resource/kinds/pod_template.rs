@@ -1,11 +1,11 @@
-//! The registry row of PodTemplates. As in Kubernetes, only third-party controllers read them.
+//! The API definition of PodTemplates. As in Kubernetes, no built-in controller uses these objects.
 
 use serde_json::json;
 
 use super::workload::join_template_container_field;
-use super::{BASE_ROW, NAME_COLUMN, text_column};
+use super::{BASE_KIND, NAME_COLUMN, text_column};
 use crate::resource::defaults;
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, name};
 use crate::resource::validate::workload;
 
@@ -39,9 +39,9 @@ pub(super) const KIND: Kind = Kind {
         returns_deleted_object: true,
         has_generation: true,
         pod_spec_pointer: Some("/template/spec"),
-        set_defaults: defaults::template,
+        set_defaults: defaults::set_template_defaults,
         validate: workload::pod_template_object,
         ..Rules::DEFAULT
     },
-    ..BASE_ROW
+    ..BASE_KIND
 };

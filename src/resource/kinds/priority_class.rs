@@ -1,9 +1,9 @@
-//! The registry row of PriorityClasses.
+//! The API definition of PriorityClasses.
 
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column};
-use crate::resource::kinds::row::{Column, Kind, Rules};
+use crate::resource::kinds::info::{Column, Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::schema::json::set_default;
 use crate::resource::validate::priority_class;

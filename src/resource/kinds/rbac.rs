@@ -1,10 +1,11 @@
-//! The registry rows of RBAC: roles and their bindings. `resource/rbac.rs` decides what they allow.
+//! The API definitions of RBAC: roles and their bindings. The code that authorizes requests with these objects is in
+//! `resource/rbac.rs`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column, wide_column};
-use crate::resource::kinds::row::{Column, Kind, Rules};
+use crate::resource::kinds::info::{Column, Kind, Rules};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::request::names;
 use crate::resource::validate::rbac;
@@ -23,12 +24,12 @@ const BINDING_COLUMNS: &[Column] = &[
     wide_column("ServiceAccounts", "ServiceAccounts that get the role"),
 ];
 const ROLE_RULES: Rules = Rules {
-    name_format: names::path_segment,
+    name_format: names::path_segment_error,
     validate: rbac::role,
     ..Rules::DEFAULT
 };
 const BINDING_RULES: Rules = Rules {
-    name_format: names::path_segment,
+    name_format: names::path_segment_error,
     set_defaults: rbac::set_binding_defaults,
     validate: rbac::binding,
     validate_update: rbac::binding_update,

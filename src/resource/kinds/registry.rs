@@ -1,15 +1,16 @@
-//! The registry: one row ([`Kind`]) per built-in resource. HTTP routes, API discovery and the tables of `kubectl get`
-//! are all built from these rows.
+//! The registry: the list of built-in resources, with one [`Kind`] for each. HTTP routes, API discovery and the tables
+//! of `kubectl get` are all built from this list.
 //!
-//! This file has only the look-ups. The types are in `row.rs`, and the rows are in the other files of `kinds/`.
+//! This file has only the look-ups. The types are in `info.rs`, and the kinds are defined in the other files of
+//! `kinds/`.
 
-pub use super::row::{Column, Kind, Row, Subresource};
+pub use super::info::{Column, Kind, KindInfo, Subresource};
 use super::unstored::UNSTORED;
 use crate::resource::custom;
 use crate::resource::kinds;
 use crate::store::View;
 
-/// A resource that a request names: a row of the registry, or a custom resource.
+/// A resource that a request names: either built-in or custom.
 #[derive(Clone, Debug)]
 pub enum AnyKind {
     /// A built-in resource, which every cluster serves.
@@ -19,17 +20,17 @@ pub enum AnyKind {
 }
 
 impl AnyKind {
-    /// Finds a resource by the parts of its URL. Custom resources are looked up in `view`.
+    /// Finds a resource by the parts of its URL. Custom resources are looked up in `view`, a snapshot of the store.
     pub fn find(view: &View, group: &str, version: &str, plural: &str) -> Option<Self> {
         let built_in = find(group, version, plural).map(Self::BuiltIn);
         built_in.or_else(|| custom::find(view, group, version, plural).map(Self::Custom))
     }
 
     /// Finds the resource whose objects have this `apiVersion` and `kind`.
-    pub fn of_type(view: &View, api_version: &str, kind: &str) -> Option<Self> {
+    pub fn find_by_kind(view: &View, api_version: &str, kind: &str) -> Option<Self> {
         let is_match = |found: &Self| {
-            let row = found.row();
-            row.kind == kind && row.api_version() == api_version
+            let info = found.info();
+            info.kind == kind && info.api_version() == api_version
         };
         let built_in = kinds().iter().map(Self::BuiltIn).find(is_match);
         let find_custom = || {
@@ -43,7 +44,8 @@ impl AnyKind {
         built_in.or_else(find_custom)
     }
 
-    /// Estimates how many bytes must be processed to decode a stored value of `stored_bytes` bytes for a client.
+    /// Estimates the work of decoding a stored object for a client, as a number of bytes to process. For a custom
+    /// resource, the result can be larger than `stored_bytes`, for example because defaults are added.
     pub fn decode_work_bytes(&self, stored_bytes: usize) -> usize {
         match self {
             Self::BuiltIn(_) => stored_bytes,
@@ -51,31 +53,31 @@ impl AnyKind {
         }
     }
 
-    /// Its row.
-    pub fn row(&self) -> Row<'_> {
+    /// The resource's names, verbs, table columns and rules for writing.
+    pub fn info(&self) -> KindInfo<'_> {
         match self {
             Self::BuiltIn(kind) => **kind,
-            Self::Custom(resource) => resource.row(),
+            Self::Custom(resource) => resource.info(),
         }
     }
 }
 
-/// All rows of the registry, in the order in which API discovery lists them.
+/// All built-in kinds that are stored, in the order in which API discovery lists them.
 pub fn kinds() -> &'static [Kind] {
     kinds::ALL
 }
 
-/// All rows of the registry, followed by the rows of the resources that are served but never stored.
+/// All built-in kinds: first the stored kinds, then the kinds that are served but never stored.
 pub fn served() -> impl Iterator<Item = &'static Kind> {
     kinds().iter().chain(UNSTORED)
 }
 
 /// Whether objects of this kind are never stored, such as `SelfSubjectAccessReview`.
 pub fn is_unstored(kind: &Kind) -> bool {
-    UNSTORED.iter().any(|row| std::ptr::eq(row, kind))
+    UNSTORED.iter().any(|unstored| std::ptr::eq(unstored, kind))
 }
 
-/// Finds a row of the registry by the parts of its URL.
+/// Finds a stored built-in kind by the parts of its URL.
 pub fn find(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
     find_served(group, version, plural).filter(|kind| !is_unstored(kind))
 }
@@ -92,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_are_found_by_their_url() {
+    fn kinds_are_found_by_their_url() {
         for kind in kinds() {
             let found = find(kind.group, kind.version, kind.plural).unwrap();
             assert!(std::ptr::eq(found, kind), "{}", kind.kind);
@@ -118,16 +120,17 @@ mod tests {
     }
 
     #[test]
-    fn plural_singular_and_short_names_are_unique_across_rows() {
+    fn plural_singular_and_short_names_are_unique_across_kinds() {
         let mut names = std::collections::BTreeSet::new();
+        // A kind with `translate_stored` is another version of an existing kind, and has the same names.
         for kind in kinds()
             .iter()
             .filter(|kind| kind.rules.translate_stored.is_none())
         {
-            let mut row_names = std::collections::BTreeSet::from([kind.plural, kind.singular]);
-            row_names.extend(kind.short_names);
-            for name in row_names {
-                assert!(names.insert(name), "{name} is used by two rows");
+            let mut kind_names = std::collections::BTreeSet::from([kind.plural, kind.singular]);
+            kind_names.extend(kind.short_names);
+            for name in kind_names {
+                assert!(names.insert(name), "{name} is used by two kinds");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The registry row of ReplicaSets.
+//! The API definition of ReplicaSets.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use super::{
     AGE_COLUMN, NAME_COLUMN, SCALE, VERBS, integer_column, status_subresource, wide_column,
 };
 use crate::resource::defaults;
-use crate::resource::kinds::row::{Kind, Rules, SelectableField};
+use crate::resource::kinds::info::{Kind, Rules, SelectableField};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::validate::workload;
 

@@ -1,10 +1,12 @@
-//! The registry row of RuntimeClasses. `plan/runtime_class.rs` applies a class to its pods.
+//! The API definition of RuntimeClasses. The code that applies a RuntimeClass to a new pod is in
+//! `plan/runtime_class.rs`.
 
-use super::{AGE_COLUMN, BASE_ROW, NAME_COLUMN, text_column};
-use crate::resource::kinds::row::{Kind, Rules};
+use super::{AGE_COLUMN, BASE_KIND, NAME_COLUMN, text_column};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
-use crate::resource::validate::{check_name, kept};
+use crate::resource::validate::check_name;
+use crate::resource::validate::kept::{check_immutable, check_required};
 
 pub(super) const KIND: Kind = Kind {
     group: "node.k8s.io",
@@ -25,15 +27,15 @@ pub(super) const KIND: Kind = Kind {
     },
     rules: Rules {
         validate: |object, causes| {
-            kept::check_required(object, causes);
+            check_required(object, causes);
             if let Some(handler) = object["handler"].as_str().filter(|text| !text.is_empty()) {
-                check_name(causes, "handler", handler, names::dns_label);
+                check_name(causes, "handler", handler, names::dns_label_error);
             }
         },
         validate_update: |new, current, causes| {
-            kept::check_immutable(new, current, &["handler"], causes);
+            check_immutable(new, current, &["handler"], causes);
         },
         ..Rules::DEFAULT
     },
-    ..BASE_ROW
+    ..BASE_KIND
 };

@@ -1,4 +1,4 @@
-//! The registry row of Services. A Service provides a stable name, address and ports for a changing set of pods.
+//! The API definition of Services. A Service provides a stable name, address and ports for a changing set of pods.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use super::{
     text_column, wide_column,
 };
 use crate::resource::defaults;
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, text_or};
 use crate::resource::request::names;
 use crate::resource::schema::json::non_empty_str;
@@ -43,7 +43,7 @@ pub(super) const KIND: Kind = Kind {
         selectable_field("spec.type", &["/spec/type"]),
     ],
     rules: Rules {
-        name_format: names::dns_1035_label,
+        name_format: names::dns_1035_label_error,
         returns_deleted_object: true,
         set_defaults: defaults::service::service,
         prepare_for_create: |object| object["status"] = json!({"loadBalancer": {}}),
@@ -68,8 +68,8 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
-/// The external addresses: the load balancer's addresses and `spec.externalIPs`. For a Service of type ExternalName,
-/// returns the external name.
+/// The cell of the column `External-IP`: the load balancer's addresses and `spec.externalIPs`. For a Service of type
+/// ExternalName, returns the external name.
 fn external_ips(object: &Value) -> String {
     let spec = &object["spec"];
     if spec["type"] == "ExternalName" {
@@ -123,6 +123,7 @@ fn selector_text(selector: &Value) -> String {
 mod tests {
     use super::*;
 
+    /// The cells of a Service, by index: 0 name, 1 type, 2 cluster IP, 3 external IPs, 4 ports, 5 age, 6 selector.
     fn cell_texts(spec: Value, status: Value) -> Vec<String> {
         let object = json!({"metadata": {"name": "web"}, "spec": spec, "status": status});
         let cells = cells(&object, Timestamp::UNIX_EPOCH);

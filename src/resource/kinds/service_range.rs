@@ -1,10 +1,10 @@
-//! The registry rows of ServiceCIDRs and IPAddresses. A ServiceCIDR is a range from which Services get their addresses.
-//! An IPAddress records that one address is taken.
+//! The API definitions of ServiceCIDRs and IPAddresses. A ServiceCIDR is a range from which Services get their
+//! addresses. An IPAddress records that one address is taken.
 
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, selectable_field, status_subresource, text_column};
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
 use crate::resource::request::names;
 use crate::resource::validate::service_range;
@@ -61,7 +61,7 @@ pub(super) const IP_ADDRESS: Kind = Kind {
         &["/spec/parentRef/name"],
     )],
     rules: Rules {
-        name_format: names::ip_address,
+        name_format: names::ip_address_error,
         has_generation: true,
         validate: service_range::ip_address,
         validate_update: service_range::ip_address_update,
@@ -69,7 +69,7 @@ pub(super) const IP_ADDRESS: Kind = Kind {
     },
 };
 
-/// Formats `spec.parentRef`, for example `services/default/web`.
+/// Formats `spec.parentRef`, the reference to the object that uses the address. An example is `services/default/web`.
 fn parent_text(object: &Value) -> String {
     let parent = &object["spec"]["parentRef"];
     let non_empty_field = |field: &str| parent[field].as_str().filter(|text| !text.is_empty());

@@ -1,4 +1,4 @@
-//! The registry row of StatefulSets.
+//! The API definition of StatefulSets.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::workload::{integer_or_zero, join_container_field};
 use super::{AGE_COLUMN, NAME_COLUMN, SCALE, VERBS, status_subresource, text_column, wide_column};
 use crate::resource::defaults;
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::validate::workload;
 

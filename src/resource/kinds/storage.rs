@@ -1,4 +1,4 @@
-//! The registry rows of PersistentVolumes, PersistentVolumeClaims and StorageClasses: storage that outlives its pods.
+//! The API definitions of PersistentVolumes, PersistentVolumeClaims and StorageClasses: storage that outlives its pods.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{AGE_COLUMN, Column, NAME_COLUMN, VERBS, status_subresource, text_column, wide_column};
 use crate::resource::cache::storage::{IS_DEFAULT_CLASS, IS_DEFAULT_CLASS_BETA};
 use crate::resource::defaults::storage as defaults;
-use crate::resource::kinds::row::{Kind, Rules};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::validate::storage;
 
@@ -146,7 +146,7 @@ fn is_default_class(class: &Value) -> bool {
     let annotations = &class["metadata"]["annotations"];
     [IS_DEFAULT_CLASS, IS_DEFAULT_CLASS_BETA]
         .iter()
-        .any(|name| annotations[*name] == "true")
+        .any(|annotation_key| annotations[*annotation_key] == "true")
 }
 
 fn volume_cells(object: &Value, now: Timestamp) -> Vec<Value> {
@@ -202,11 +202,11 @@ fn access_modes(modes: &Value) -> String {
         ("ReadWriteOncePod", "RWOP"),
     ];
     let modes = modes.as_array().map(Vec::as_slice).unwrap_or_default();
-    let short_names = ABBREVIATIONS
+    let present_modes = ABBREVIATIONS
         .iter()
         .filter(|(long, _)| modes.iter().any(|mode| mode == long));
-    let short_names: Vec<&str> = short_names.map(|(_, short)| *short).collect();
-    short_names.join(",")
+    let abbreviations: Vec<&str> = present_modes.map(|(_, short)| *short).collect();
+    abbreviations.join(",")
 }
 
 #[cfg(test)]

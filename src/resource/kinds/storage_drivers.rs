@@ -1,21 +1,22 @@
-//! The registry rows of the objects that CSI storage drivers use. Kagero only stores them, for drivers and tools that
-//! bring their own controllers.
+//! The API definitions of the objects that CSI storage drivers use. Kagero stores these objects but does not act on
+//! them. Drivers and tools must run their own controllers for that.
 
 use serde_json::{Value, json};
 
-use super::{AGE_COLUMN, BASE_ROW, Column, NAME_COLUMN, status_subresource, text_column};
-use crate::resource::kinds::row::{Kind, Rules};
+use super::{AGE_COLUMN, BASE_KIND, Column, NAME_COLUMN, status_subresource, text_column};
+use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
 use crate::resource::schema::json::{ensure_object, set_default};
-use crate::resource::validate::{kept, storage};
+use crate::resource::validate::kept::{check_immutable, check_required};
+use crate::resource::validate::storage;
 
 const GROUP: &str = "storage.k8s.io";
 const MIGRATION_GROUP: &str = "storagemigration.k8s.io";
 const UNSET: &str = "<unset>";
 
-/// The base of the rows of the group `storage.k8s.io` in this file.
-const STORAGE_ROW: Kind = Kind {
+/// The values shared by the kinds of the group `storage.k8s.io` in this file.
+const BASE_STORAGE_KIND: Kind = Kind {
     group: GROUP,
     rules: Rules {
         returns_deleted_object: true,
@@ -24,7 +25,7 @@ const STORAGE_ROW: Kind = Kind {
         ),
         ..Rules::DEFAULT
     },
-    ..BASE_ROW
+    ..BASE_KIND
 };
 
 pub(super) const CSI_DRIVER: Kind = Kind {
@@ -73,7 +74,7 @@ pub(super) const CSI_DRIVER: Kind = Kind {
     },
     rules: Rules {
         // A driver's name is used in labels, so it must follow the same rules as a node's name.
-        name_format: names::node_name,
+        name_format: names::node_name_error,
         set_defaults: |object| {
             let spec = ensure_object(object, "spec");
             set_default(spec, "attachRequired", true);
@@ -88,9 +89,9 @@ pub(super) const CSI_DRIVER: Kind = Kind {
             }
             set_default(spec, "volumeLifecycleModes", json!(["Persistent"]));
         },
-        ..STORAGE_ROW.rules
+        ..BASE_STORAGE_KIND.rules
     },
-    ..STORAGE_ROW
+    ..BASE_STORAGE_KIND
 };
 
 pub(super) const CSI_NODE: Kind = Kind {
@@ -109,7 +110,7 @@ pub(super) const CSI_NODE: Kind = Kind {
         let driver_count = object["spec"]["drivers"].as_array().map_or(0, Vec::len);
         vec![name(object), json!(driver_count), age(object, now)]
     },
-    ..STORAGE_ROW
+    ..BASE_STORAGE_KIND
 };
 
 pub(super) const CSI_STORAGE_CAPACITY: Kind = Kind {
@@ -135,9 +136,9 @@ pub(super) const CSI_STORAGE_CAPACITY: Kind = Kind {
                 causes.required("storageClassName", "");
             }
         },
-        ..STORAGE_ROW.rules
+        ..BASE_STORAGE_KIND.rules
     },
-    ..STORAGE_ROW
+    ..BASE_STORAGE_KIND
 };
 
 pub(super) const VOLUME_ATTACHMENT: Kind = Kind {
@@ -172,9 +173,9 @@ pub(super) const VOLUME_ATTACHMENT: Kind = Kind {
                 causes.invalid("spec", &new["spec"], "field is immutable");
             }
         },
-        ..STORAGE_ROW.rules
+        ..BASE_STORAGE_KIND.rules
     },
-    ..STORAGE_ROW
+    ..BASE_STORAGE_KIND
 };
 
 pub(super) const VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
@@ -192,13 +193,13 @@ pub(super) const VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
         vec![name(object), driver, age(object, now)]
     },
     rules: Rules {
-        validate: kept::check_required,
+        validate: check_required,
         validate_update: |new, current, causes| {
-            kept::check_immutable(new, current, &["driverName", "parameters"], causes);
+            check_immutable(new, current, &["driverName", "parameters"], causes);
         },
-        ..STORAGE_ROW.rules
+        ..BASE_STORAGE_KIND.rules
     },
-    ..STORAGE_ROW
+    ..BASE_STORAGE_KIND
 };
 
 pub(super) const STORAGE_VERSION_MIGRATION: Kind = Kind {
@@ -215,13 +216,13 @@ pub(super) const STORAGE_VERSION_MIGRATION: Kind = Kind {
         no_effect_reason: Some(
             "Kagero only keeps it: an object gets the storage version when it is next written",
         ),
-        validate: kept::check_required,
+        validate: check_required,
         validate_update: |new, current, causes| {
-            kept::check_immutable(new, current, &["spec"], causes);
+            check_immutable(new, current, &["spec"], causes);
         },
         ..Rules::DEFAULT
     },
-    ..BASE_ROW
+    ..BASE_KIND
 };
 
 /// A column whose cells are true or false.

@@ -1,11 +1,12 @@
 //! Makes the table rows that `kubectl get` prints, from a kind's columns.
 //!
-//! Makes one row at a time, because a watch sends single rows. The `http` module wraps the rows in a `Table` object.
+//! This module makes one row at a time, because a watch sends single rows. The `http` module wraps the rows in a
+//! `Table` object.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::row::{Column, Row};
+use super::info::{Column, KindInfo};
 pub use crate::resource::request::time::duration;
 pub(super) use crate::resource::request::time::since;
 
@@ -36,14 +37,15 @@ impl IncludeObject {
     }
 }
 
-/// A kind's `columnDefinitions`.
-pub fn column_definitions(kind: &Row<'_>) -> Value {
+/// The field `columnDefinitions` of a `Table` for this kind.
+pub fn column_definitions(kind: &KindInfo<'_>) -> Value {
     let definition = |column: &Column| {
         json!({
             "name": column.name,
             "type": column.type_,
             "format": if column.name == "Name" { "name" } else { "" },
             "description": column.description,
+            // kubectl shows a column with a priority above 0 only with `-o wide`.
             "priority": i32::from(column.wide),
         })
     };
@@ -55,7 +57,7 @@ pub fn column_definitions(kind: &Row<'_>) -> Value {
 
 /// Makes the table row of an object. `object` must include its resourceVersion, as in an API response, because clients
 /// start watches from that resourceVersion.
-pub fn row(kind: &Row<'_>, object: &Value, now: Timestamp, include: IncludeObject) -> Value {
+pub fn row(kind: &KindInfo<'_>, object: &Value, now: Timestamp, include: IncludeObject) -> Value {
     let mut row = Map::new();
     let cells = match kind.rules.custom {
         Some(resource) => resource.cells(object, now),
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn workloads_show_counts_and_templates() {
+    fn a_workload_row_shows_replica_counts_and_containers() {
         let template = json!({"spec": {"containers": [{"name": "a", "image": "i:1"}, {"name": "b", "image": "j"}]}});
         let selector = json!({"matchLabels": {"app": "x"}, "matchExpressions": [
             {"key": "t", "operator": "In", "values": ["a", "b"]}, {"key": "g", "operator": "DoesNotExist"}]});
@@ -206,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_show_readiness_roles_and_machine() {
+    fn a_node_row_shows_readiness_roles_and_system_information() {
         let mut node = json!({
             "metadata": day_old_metadata(),
             "spec": {"unschedulable": true},
@@ -234,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn events_show_time_object_and_reason() {
+    fn an_event_row_shows_the_time_the_involved_object_and_the_reason() {
         let event = json!({"metadata": day_old_metadata(), "type": "Warning", "reason": "BackOff", "message": "again\n", "count": 4,
             "involvedObject": {"kind": "Pod", "name": "p", "fieldPath": "spec.containers{c}"},
             "firstTimestamp": "2026-01-01T23:00:00Z", "lastTimestamp": "2026-01-01T23:59:50Z",

@@ -1,12 +1,12 @@
-//! The rows of resources that are served but never stored: the reviews (authentication and authorization queries), and
-//! the legacy resources Binding and ComponentStatus.
+//! The API definitions of resources that are served but never stored: the reviews (authentication and authorization
+//! queries), and the legacy resources Binding and ComponentStatus.
 
-use super::row::{Kind, Rules};
+use super::info::{Kind, Rules};
 use super::table::{name, text_or};
 use super::{NAME_COLUMN, text_column};
 
-/// The base of all rows in this file. Its values are those of an authorization review.
-const BASE_UNSTORED_ROW: Kind = Kind {
+/// The default values for the kinds in this file. They fit an authorization review; other kinds override some fields.
+const BASE_UNSTORED_KIND: Kind = Kind {
     group: "authorization.k8s.io",
     version: "v1",
     kind: "",
@@ -23,7 +23,7 @@ const BASE_UNSTORED_ROW: Kind = Kind {
     rules: Rules::DEFAULT,
 };
 
-/// The row of an authorization review.
+/// Defines a kind of authorization review.
 const fn authorization_review(
     kind: &'static str,
     plural: &'static str,
@@ -33,11 +33,11 @@ const fn authorization_review(
         kind,
         plural,
         singular,
-        ..BASE_UNSTORED_ROW
+        ..BASE_UNSTORED_KIND
     }
 }
 
-/// The row of an authentication review.
+/// Defines a kind of authentication review.
 const fn authentication_review(
     kind: &'static str,
     plural: &'static str,
@@ -57,7 +57,7 @@ pub(super) static UNSTORED: &[Kind] = &[
         singular: "binding",
         group: "",
         namespaced: true,
-        ..BASE_UNSTORED_ROW
+        ..BASE_UNSTORED_KIND
     },
     Kind {
         kind: "ComponentStatus",
@@ -84,7 +84,7 @@ pub(super) static UNSTORED: &[Kind] = &[
                 text_or(&condition["message"], ""),
             ]
         },
-        ..BASE_UNSTORED_ROW
+        ..BASE_UNSTORED_KIND
     },
     authentication_review(
         "SelfSubjectReview",

@@ -1,11 +1,11 @@
-//! The registry rows of admission webhook configurations. The code that runs webhooks is in `resource/webhook.rs` and
+//! The API definitions of admission webhook configurations. The code that runs webhooks is in `resource/webhook.rs` and
 //! `plan/webhooks.rs`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column};
-use crate::resource::kinds::row::{Column, Kind, Rules};
+use crate::resource::kinds::info::{Column, Kind, Rules};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::schema::json::{ensure_object, items_mut, set_default};
 use crate::resource::validate::webhook;

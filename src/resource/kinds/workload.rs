@@ -5,7 +5,8 @@ use serde_json::Value;
 use crate::resource::kinds::table::NONE;
 use crate::resource::selector;
 
-/// Joins one field (`name` or `image`) of all containers in a workload's pod template, with commas.
+/// Takes `field` (`name` or `image`) from each container of a workload's pod template, and joins the values with
+/// commas.
 pub(super) fn join_container_field(object: &Value, field: &str) -> String {
     join_template_container_field(&object["spec"]["template"], field)
 }

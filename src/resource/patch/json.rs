@@ -27,12 +27,13 @@ pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError>
     let mut work = Work::default();
     for (index, operation) in patch.0.iter_mut().enumerate() {
         negative_indexes::resolve(&patched, operation);
-        allow_missing_field(&patched, operation);
+        rewrite_if_field_is_missing(&patched, operation);
         work.add(&patched, operation).map_err(|why| {
             let path = truncated(operation.path().as_str());
             PatchError::TooLarge(format!("operation {index}: {path}: {why}"))
         })?;
-        // No rollback is needed after a failure, because `patched` is only a copy and is then discarded.
+        // `patch_unsafe` does not undo its changes after a failure. That is fine here, because `patched` is only a
+        // copy.
         json_patch::patch_unsafe(&mut patched, std::slice::from_ref(operation))
             .map_err(|error| rejection_error(index, operation, &error.kind))?;
     }
@@ -41,7 +42,7 @@ pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError>
 
 /// Rewrites two kinds of operations into `add`: a `replace` of a missing field, and a `copy` from a missing field
 /// (which copies `null`). RFC 6902 forbids both operations, but Kubernetes allows them and users' patches rely on them.
-fn allow_missing_field(document: &Value, operation: &mut PatchOperation) {
+fn rewrite_if_field_is_missing(document: &Value, operation: &mut PatchOperation) {
     let is_missing = |path: &Pointer| {
         let parent = path.parent();
         let parent = parent.and_then(|parent| parent.resolve(document).ok());
@@ -58,7 +59,7 @@ fn allow_missing_field(document: &Value, operation: &mut PatchOperation) {
     *operation = PatchOperation::Add(AddOperation { path, value });
 }
 
-/// The work that the operations of one patch have used so far.
+/// The work that the operations of one patch have caused so far.
 #[derive(Default)]
 struct Work {
     copied_bytes: usize,
@@ -67,7 +68,7 @@ struct Work {
 }
 
 impl Work {
-    /// Adds the work of one operation on this document. The error names the limit that is exceeded.
+    /// Adds the work of applying `operation` to `document`. If a limit is exceeded, returns a message that names it.
     fn add(&mut self, document: &Value, operation: &PatchOperation) -> Result<(), String> {
         let written_value = match operation {
             PatchOperation::Add(add) => Some(&add.value),
@@ -123,6 +124,7 @@ fn shifted_elements(document: &Value, operation: &PatchOperation) -> usize {
         parent.and_then(Value::as_array).map_or(0, Vec::len)
     };
     match operation {
+        // The index `-` appends to the list, so no element moves.
         PatchOperation::Add(add) if add.path.as_str().ends_with("/-") => 0,
         PatchOperation::Add(add) => parent_list_len(&add.path),
         PatchOperation::Remove(remove) => parent_list_len(&remove.path),

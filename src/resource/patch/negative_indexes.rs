@@ -33,9 +33,9 @@ pub(super) fn resolve(document: &Value, operation: &mut PatchOperation) {
     }
 }
 
-/// Returns `path` with its negative indexes replaced by positive indexes.
+/// Returns `path` with each negative index replaced by the equivalent positive index.
 ///
-/// `is_insert` says that the path points to where a new element is inserted. In that case, `-1` at the end of the path
+/// `is_insert` is true if a new element will be inserted at the path. In that case, `-1` at the end of the path
 /// means "after the last element". An index outside the list is left unchanged, so that the error shows the path that
 /// the client sent.
 fn with_positive_indexes(document: &Value, path: &Pointer, is_insert: bool) -> PointerBuf {
@@ -47,7 +47,7 @@ fn with_positive_indexes(document: &Value, path: &Pointer, is_insert: bool) -> P
         if let Some(list) = value.and_then(Value::as_array) {
             let distance_from_end = segment
                 .strip_prefix('-')
-                .and_then(|distance_from_end| distance_from_end.parse().ok());
+                .and_then(|digits| digits.parse().ok());
             let length = list.len() + usize::from(is_insert && position == last_position);
             let index = distance_from_end
                 .filter(|distance_from_end| *distance_from_end > 0)

@@ -3,7 +3,9 @@
 //! This module follows Kubernetes' design notes ("strategic merge patch", "preserve order in strategic merge patch").
 //! Where the notes say nothing, this module behaves like Kubernetes' API server.
 //!
-//! The elements of a list are matched by a field called the merge key, such as a container's `list_name`. If several
+//! A directive is a key in the patch that starts with `$`. It controls the merge, and is not stored.
+//!
+//! The elements of a list are matched by a field called the merge key, such as a container's `name`. If several
 //! elements have the same value in that field, only the first is patched. So a patch cannot tell apart two container
 //! ports with the same number and different protocols.
 
@@ -214,7 +216,8 @@ fn replacement_list(items: Vec<Value>, key: &'static str) -> Vec<Value> {
     order.sort(items)
 }
 
-/// Merges a list of scalars as a set. As with objects, the patch's elements keep the patch's order.
+/// Merges a list of scalars like a set: a value that is already in the list is not added again. The values from the
+/// patch keep the order that they have in the patch.
 fn merge_scalars(mut current: Vec<Value>, patch: &[Value]) -> Vec<Value> {
     let order = ElementOrder {
         list_name: "",
@@ -361,7 +364,7 @@ impl ElementOrder<'_> {
             .copied()
     }
 
-    /// Checks that the elements in the patch are in the order of the directive. Then sorts the merged list in
+    /// Checks that the patch lists its elements in the same order as `$setElementOrder`. Then sorts the merged list in
     /// `current`.
     fn check_and_apply(
         &self,
@@ -379,7 +382,8 @@ impl ElementOrder<'_> {
                 match element.get(PATCH_DIRECTIVE) {
                     None => order.any(|next| element_id(next, self.merge_key) == id),
                     Some(directive) if directive == "delete" => true,
-                    // As in Kubernetes, a directive other than `delete` may not come after the last element of the order.
+                    // As in Kubernetes, an element with another `$patch` value is allowed only while the
+                    // `$setElementOrder` list still has unmatched entries.
                     Some(_) => order.peek().is_some(),
                 }
             });
@@ -396,9 +400,9 @@ impl ElementOrder<'_> {
         Ok(())
     }
 
-    /// Sorts the list into the client's order. An element that the client has not listed is placed before the first
-    /// listed element that followed it in the server's list. Elements with the same key are grouped at the position of
-    /// the first element with that key.
+    /// Sorts the list into the client's order. An element that only the server has is placed before the first client
+    /// element that came after it in the server's list. Elements with the same merge key end up next to each other, at
+    /// the position of the first of them.
     fn sort(&self, list: Vec<Value>) -> Vec<Value> {
         let mut sorted = Vec::with_capacity(list.len());
         let (mut client_elements, mut server_only_elements): (Vec<_>, Vec<_>) = list

@@ -1,6 +1,6 @@
-//! Applies a new pod's ServiceAccount, like Kubernetes' admission. The pod gets the account's pull secrets, and a
-//! volume with a token, the API's CA certificate and the namespace. The volume is mounted where client libraries expect
-//! it.
+//! Prepares a new pod to use its ServiceAccount, like Kubernetes' admission plug-in `ServiceAccount`. The pod gets the
+//! account's pull secrets, and a volume with a token, the API's CA certificate and the namespace. The volume is mounted
+//! where client libraries expect it.
 
 use serde_json::{Value, json};
 
@@ -11,12 +11,12 @@ use crate::resource::request::{PlanInputs, names};
 use crate::resource::schema::json::{is_non_empty_list, items_mut, non_empty_str};
 
 /// The ConfigMap in each namespace that holds the CA certificate of the API server.
-pub const ROOT_CA: &str = "kube-root-ca.crt";
+pub const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";
 /// An annotation that says that the cluster issues ServiceAccount tokens. The annotation is on the `ServiceCIDR` named
 /// `kubernetes`, because that object is created before the first namespace, and so before any pod.
 pub const TOKENS_ANNOTATION: &str = "kagero.dev/makes-tokens";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-/// The prefix of the volume's name.
+/// The name prefix of the token volume.
 const VOLUME_PREFIX: &str = "kube-api-access-";
 
 /// Gives a new pod the pull secrets and the token volume of the pod's ServiceAccount.
@@ -40,7 +40,7 @@ pub(super) fn apply_service_account(
     let automount = pod["spec"][automount_field]
         .as_bool()
         .or(account[automount_field].as_bool());
-    if automount != Some(false) && issues_tokens(ctx) {
+    if automount != Some(false) && cluster_issues_tokens(ctx) {
         mount_token(&mut pod["spec"], inputs);
     }
 }
@@ -56,7 +56,7 @@ fn read_object(
     serde_json::from_slice(&ctx.view.get(&key)?.value).ok()
 }
 
-fn issues_tokens(ctx: &Context<'_>) -> bool {
+fn cluster_issues_tokens(ctx: &Context<'_>) -> bool {
     let service_cidr = read_object(ctx, "networking.k8s.io", "servicecidrs", None, "kubernetes");
     service_cidr.is_some_and(|service_cidr| {
         service_cidr["metadata"]["annotations"][TOKENS_ANNOTATION] == "true"
@@ -65,7 +65,7 @@ fn issues_tokens(ctx: &Context<'_>) -> bool {
 
 /// Adds the token volume, and mounts it in each container that has no other mount at [`MOUNT_PATH`].
 fn mount_token(spec: &mut Value, inputs: &mut PlanInputs<'_>) {
-    // A webhook may have added a container to a pod that has the volume already.
+    // The volume may already exist, because this function runs again after a webhook has changed the pod.
     let mut volumes = spec["volumes"].as_array().into_iter().flatten();
     let existing_name = volumes.find_map(|volume| {
         let name = volume["name"].as_str()?;
@@ -98,7 +98,7 @@ fn mount_token(spec: &mut Value, inputs: &mut PlanInputs<'_>) {
     let namespace = json!({"apiVersion": "v1", "fieldPath": "metadata.namespace"});
     let volume = json!({"name": name, "projected": {"defaultMode": 0o644, "sources": [
         {"serviceAccountToken": {"expirationSeconds": MOUNTED_TOKEN_SECONDS, "path": "token"}},
-        {"configMap": {"name": ROOT_CA, "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
+        {"configMap": {"name": ROOT_CA_CONFIG_MAP, "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
         {"downwardAPI": {"items": [{"path": "namespace", "fieldRef": namespace}]}},
     ]}});
     match spec["volumes"].as_array_mut() {
@@ -118,9 +118,9 @@ mod tests {
     const WITHOUT_TOKENS: bool = false;
 
     /// A cluster with three ServiceAccounts, named after their `automountServiceAccountToken`: `unset`, `yes` and `no`.
-    fn world_with_accounts(issues_tokens: bool) -> World {
+    fn world_with_accounts(cluster_issues_tokens: bool) -> World {
         let mut world = World::new();
-        let annotations = json!({TOKENS_ANNOTATION: issues_tokens.to_string()});
+        let annotations = json!({TOKENS_ANNOTATION: cluster_issues_tokens.to_string()});
         let meta = json!({"name": "kubernetes", "annotations": annotations});
         world.create(
             SERVICE_CIDRS,
@@ -176,7 +176,7 @@ mod tests {
     /// The token volume must be added with all its default values. Otherwise a later update of the pod would fill in
     /// those defaults. That would change the pod's spec, so the update would be rejected.
     #[test]
-    fn a_pod_with_a_token_can_be_labelled() {
+    fn a_pod_with_a_token_volume_can_be_updated() {
         let mut world = world_with_accounts(WITH_TOKENS);
         let spec = create_pod(&mut world, "yes", None);
         let key = "pods/default/yes-none";

@@ -29,10 +29,10 @@ use crate::store::{Compare, Operation, Revision, Transaction, View};
 const PODS_CHECKED_MAX: usize = 3_000;
 
 /// If the quota controller has not computed a quota's usage yet, a write computes the usage from the stored objects.
-/// This is how many bytes the write may decode for that. A write that needs more is refused until the controller has
-/// computed the usage. Kubernetes refuses all such writes.
+/// The write may decode at most this many bytes of those objects. A write that needs more is refused until the
+/// controller has computed the usage. (Kubernetes refuses every write until then.)
 const RECOUNT_BYTES_MAX: usize = 256 << 10;
-/// Counting an object without decoding it costs as much as decoding this many bytes.
+/// An object that is only counted, and not decoded, uses this many bytes of [`RECOUNT_BYTES_MAX`].
 const UNDECODED_OBJECT_COST_BYTES: usize = 32;
 /// The limit for this product: (number of a pod's containers) × (bytes of its namespace's LimitRanges). The product
 /// measures the work, because each container gets each default and is compared with each limit. A usual LimitRange has
@@ -192,8 +192,8 @@ fn gains_metadata_access(object: &Value, current: &Value) -> bool {
 pub(super) struct AdmissionEffects {
     /// The updates of the quotas that count the written object.
     quota_updates: Vec<(Compare, Operation)>,
-    /// Whether the object is a quota that is new or now counts different resources.
-    needs_recount: bool,
+    /// Whether the written object is a ResourceQuota that is new or has a changed spec.
+    changes_quota_spec: bool,
     /// Warnings for the client.
     warnings: Vec<String>,
 }
@@ -202,8 +202,8 @@ impl AdmissionEffects {
     /// Adds the quota updates to the transaction that writes the object. Returns the warnings for the client.
     pub(super) fn add_to(self, ctx: &Context<'_>, transactions: &mut [Transaction]) -> Vec<String> {
         super::add_changes(transactions, self.quota_updates);
-        if let Some(transaction) = transactions.first_mut().filter(|_| self.needs_recount) {
-            touch_namespace(ctx, transaction);
+        if let Some(transaction) = transactions.first_mut().filter(|_| self.changes_quota_spec) {
+            bump_namespace_revision(ctx, transaction);
         }
         self.warnings
     }
@@ -231,19 +231,19 @@ pub(super) fn admit(
     let is_changed =
         |old: &Value| old["spec"] != object["spec"] || gains_metadata_access(object, old);
     let has_changes = current.is_none_or(is_changed);
-    // Skip the checks if a controller updates an object. Its update must not fail because of what a client stored
-    // earlier.
-    if !has_changes || !is_new && ctx.request.is_internal() {
+    // The checks are also skipped if a controller updates an object. Such an update must not fail because of what a
+    // client stored earlier.
+    if !has_changes || (!is_new && ctx.request.is_internal()) {
         return Ok(AdmissionEffects::default());
     }
     let warnings = check_pod_security(ctx, object, current, inputs.pod_security)?;
-    let may_use_more = is_new
+    let may_increase_usage = is_new
         || matches!(
             ctx.kind.built_in_kind(),
             "Service" | "PersistentVolumeClaim"
         )
         || ctx.request.subresource.as_deref() == Some("resize");
-    let quota_updates = if may_use_more {
+    let quota_updates = if may_increase_usage {
         check_limits(ctx, object)?;
         charge_quotas(ctx, object, current, inputs.now)?
     } else {
@@ -251,7 +251,7 @@ pub(super) fn admit(
     };
     Ok(AdmissionEffects {
         quota_updates,
-        needs_recount: ctx.kind.built_in_kind() == "ResourceQuota",
+        changes_quota_spec: ctx.kind.built_in_kind() == "ResourceQuota",
         warnings: warnings.into_iter().collect(),
     })
 }
@@ -272,7 +272,7 @@ fn charge_quotas(
         return Ok(Vec::new());
     }
     let decode_with_usage = |object: &Value| {
-        let decoded = decode(&qualified_plural, object.to_string().as_bytes())?;
+        let decoded = decode_for_quota(&qualified_plural, object.to_string().as_bytes())?;
         let (used, _) = quota::usage(&qualified_plural, decoded.get(), now);
         Ok::<_, Status>((decoded, used))
     };
@@ -287,7 +287,7 @@ fn charge_quotas(
     let (mut quota_updates, mut recount_bytes) = (Vec::new(), 0);
     for (stored, quota) in quotas {
         let hard = quota::hard_limits(&quota);
-        let is_counted = |name: &String| quota::counts_for(&qualified_plural, name);
+        let is_counted = |name: &String| quota::kind_counts_toward(&qualified_plural, name);
         if !hard.keys().any(is_counted) || !quota::is_in_scope(&quota, new.get()) {
             continue;
         }
@@ -352,8 +352,8 @@ impl StoredRecord {
     }
 }
 
-/// The current usage of each resource that a quota limits. If the quota's status has no value for a resource yet, this
-/// function adds up the usage of the stored objects, and adds that work to `recount_bytes`.
+/// The current usage of each resource in `hard`, the quota's limits. If the quota's status has no value for a resource
+/// yet, this function sums the usage of the stored objects. It adds the bytes that it decodes to `recount_bytes`.
 fn current_usage(
     ctx: &Context<'_>,
     quota: &ResourceQuota,
@@ -367,28 +367,29 @@ fn current_usage(
         .and_then(|status| status.used.as_ref());
     let recorded_usage = |name: &String| Quantity::parse(&status_used?.get(name)?.0).ok();
     let mut used = Amounts::new();
-    let mut uncounted_names = Vec::new();
+    let mut resources_to_recount = Vec::new();
     for name in hard.keys() {
         let amount = recorded_usage(name);
         if amount.is_none() {
-            uncounted_names.push(name);
+            resources_to_recount.push(name);
         }
         used.insert(name.clone(), amount.unwrap_or_default());
     }
+    // A kind with `translate_stored` is another version of an existing kind. Skip it, so that no object counts twice.
     for kind in kinds()
         .iter()
         .filter(|kind| kind.namespaced && kind.rules.translate_stored.is_none())
     {
         let qualified_plural = kind.qualified_plural();
-        let names = uncounted_names.iter();
+        let names = resources_to_recount.iter();
         let names: Vec<_> = names
-            .filter(|name| quota::counts_for(&qualified_plural, name))
+            .filter(|name| quota::kind_counts_toward(&qualified_plural, name))
             .collect();
         if names.is_empty() {
             continue;
         }
         for (_, record) in ctx.view.range(&kind.key_prefix(ctx.namespace())) {
-            let object = decode(&qualified_plural, &record.value)?;
+            let object = decode_for_quota(&qualified_plural, &record.value)?;
             *recount_bytes += match object {
                 OwnedObject::Other => UNDECODED_OBJECT_COST_BYTES,
                 _ => record.value.len(),
@@ -396,7 +397,8 @@ fn current_usage(
             if *recount_bytes > RECOUNT_BYTES_MAX {
                 let name = quota.metadata.name.as_deref().unwrap_or_default();
                 let why = format!("status unknown for quota: {name}; try again");
-                return Err(Status::too_many_requests(why, 1));
+                let retry_after_seconds = 1;
+                return Err(Status::too_many_requests(why, retry_after_seconds));
             }
             if !quota::is_in_scope(quota, object.get()) {
                 continue;
@@ -415,7 +417,7 @@ fn current_usage(
 ///
 /// This ensures that a new or changed quota counts every later write. A write that was planned without the quota
 /// requires the namespace's old revision. So that write fails to commit, and is planned again with the quota.
-fn touch_namespace(ctx: &Context<'_>, transaction: &mut Transaction) {
+fn bump_namespace_revision(ctx: &Context<'_>, transaction: &mut Transaction) {
     let namespaces =
         registry::find("", "v1", "namespaces").expect("namespaces are in the registry");
     let key = namespaces.key(None, ctx.namespace().unwrap_or_default());
@@ -435,8 +437,10 @@ fn touch_namespace(ctx: &Context<'_>, transaction: &mut Transaction) {
     });
 }
 
-/// The namespace whose quotas a request changes, if any. The caller should run such requests one at a time per
-/// namespace. If they were planned on the same state, only one of the plans could be committed.
+/// Returns the request's namespace if the request creates an object that counts toward one of the namespace's quotas.
+///
+/// The caller should run such requests one at a time per namespace. They all update the same quota, so if they were
+/// planned on the same state, only one of the plans could be committed.
 pub fn charged_namespace<'a>(view: &View, request: &'a Request) -> Option<&'a str> {
     let namespace = request.namespace.as_deref()?;
     if !matches!(request.verb, Verb::Create(_)) || request.subresource.is_some() {
@@ -450,7 +454,7 @@ pub fn charged_namespace<'a>(view: &View, request: &'a Request) -> Option<&'a st
         quota.is_some_and(|quota| {
             let hard = quota::hard_limits(&quota);
             hard.keys()
-                .any(|name| quota::counts_for(&qualified_plural, name))
+                .any(|name| quota::kind_counts_toward(&qualified_plural, name))
         })
     };
     let quotas = format!("resourcequotas/{namespace}/");
@@ -482,7 +486,9 @@ fn all_in_namespace<T: DeserializeOwned>(
     Ok(found)
 }
 
-fn decode(qualified_plural: &str, json: &[u8]) -> Result<OwnedObject, Status> {
+/// Decodes an object for computing its usage. Kinds other than pods, Services and PersistentVolumeClaims are only
+/// counted, and become `OwnedObject::Other`.
+fn decode_for_quota(qualified_plural: &str, json: &[u8]) -> Result<OwnedObject, Status> {
     OwnedObject::new(qualified_plural, json).map_err(decode_error)
 }
 

@@ -4,7 +4,8 @@
 //! requires that the key is absent. So two Services never get the same address or port, even if different nodes planned
 //! the requests. The transaction that removes the Service, or changes the Service's type, removes the key too.
 //!
-//! An address is stored as `networking.k8s.io/v1 IPAddress`, which clients can read. Node ports are not in the API.
+//! An address is stored as `networking.k8s.io/v1 IPAddress`, which clients can read. The keys of node ports are not
+//! visible in the API.
 
 mod families;
 mod pool;
@@ -17,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::super::defaults::service::{has_health_check, has_node_ports};
 use super::super::ip_range::Range;
-use super::super::kinds::registry::Row;
+use super::super::kinds::registry::KindInfo;
 use super::super::request::{PlanInputs, Status, names, time};
 use super::super::schema::json::{ensure_object, items_mut};
 use super::super::validate::Causes;
@@ -27,27 +28,28 @@ use crate::store::{Compare, Operation, Transaction, View};
 use pool::{Pool, ranges};
 pub use pool::{SERVICE_RANGE, first_service_address};
 
-/// The key prefix of IPAddresses. The address follows.
+/// The store key of an IPAddress is this prefix, followed by the address.
 pub(super) const ADDRESS_KEY_PREFIX: &str = "ipaddresses.networking.k8s.io//";
-/// The key prefix of allocated node ports. The port follows.
+/// The store key of an allocated node port is this prefix, followed by the port number.
 pub(super) const NODE_PORT_KEY_PREFIX: &str = "nodeports//";
 
-/// The addresses and ports that a write of a Service claims and releases.
+/// The addresses and ports that are allocated or released when a Service is written.
 #[derive(Debug, Default)]
 pub(super) struct AllocationChanges {
     /// The store keys to create, each with its value.
-    claimed: Vec<(String, Bytes)>,
+    allocated: Vec<(String, Bytes)>,
     /// The store keys to delete.
     released: Vec<String>,
 }
 
 impl AllocationChanges {
-    /// Adds the claims and releases to the transaction that writes the Service.
+    /// Adds these changes to the transaction that writes the Service.
     pub(super) fn add_to(self, transactions: &mut [Transaction]) {
         let Some(transaction) = transactions.first_mut() else {
             return;
         };
-        for (key, value) in self.claimed {
+        for (key, value) in self.allocated {
+            // Revision 0 requires that the key is absent.
             transaction.compare.push(Compare {
                 key: key.clone(),
                 mod_revision: 0,
@@ -59,7 +61,10 @@ impl AllocationChanges {
 }
 
 /// The operations that release all addresses and ports of an object that is removed.
-pub(super) fn release(kind: &Row<'_>, object: &Value) -> impl Iterator<Item = Operation> + use<> {
+pub(super) fn release(
+    kind: &KindInfo<'_>,
+    object: &Value,
+) -> impl Iterator<Item = Operation> + use<> {
     deletions(allocated_keys(kind, object))
 }
 
@@ -104,9 +109,9 @@ pub(super) fn allocate(
         return Err(Status::invalid(ctx.kind, name, &causes));
     }
     let new_keys = allocated_keys(ctx.kind, service);
-    let claimed = new_keys.difference(&old_keys);
+    let added_keys = new_keys.difference(&old_keys);
     Ok(AllocationChanges {
-        claimed: claimed
+        allocated: added_keys
             .map(|key| (key.clone(), allocation_record(key, service, inputs)))
             .collect(),
         released: old_keys.difference(&new_keys).cloned().collect(),
@@ -114,7 +119,7 @@ pub(super) fn allocate(
 }
 
 /// The keys of all addresses and ports that are allocated to an object.
-pub(super) fn allocated_keys(kind: &Row<'_>, object: &Value) -> BTreeSet<String> {
+pub(super) fn allocated_keys(kind: &KindInfo<'_>, object: &Value) -> BTreeSet<String> {
     let mut keys = BTreeSet::new();
     if kind.built_in_kind() != "Service" {
         return keys;
@@ -172,7 +177,7 @@ fn allocation_record(key: &str, service: &Value, inputs: &mut PlanInputs<'_>) ->
 
 /// Returns `namespace/name` of the Service that uses an IPAddress, if any. An IPAddress in use must not be deleted,
 /// because then another Service could get the address.
-pub(super) fn service_using(view: &View, kind: &Row<'_>, object: &Value) -> Option<String> {
+pub(super) fn service_using(view: &View, kind: &KindInfo<'_>, object: &Value) -> Option<String> {
     let parent = &object["spec"]["parentRef"];
     if kind.built_in_kind() != "IPAddress" || parent["resource"] != "services" {
         return None;
@@ -233,8 +238,9 @@ fn allocate_node_ports(
     pool: &mut Pool<'_>,
     causes: &mut Causes,
 ) -> Result<(), Status> {
-    let mut node_port_by_port: BTreeMap<i64, i64> = BTreeMap::new();
-    let mut used_protocol_ports: BTreeSet<(String, i64)> = BTreeSet::new();
+    let mut node_port_by_service_port: BTreeMap<i64, i64> = BTreeMap::new();
+    // The pairs (protocol, node port) that this Service uses.
+    let mut used_node_ports: BTreeSet<(String, i64)> = BTreeSet::new();
     let protocol = |port: &Value| port["protocol"].as_str().unwrap_or_default().to_owned();
     for (index, port) in items_mut(spec, "ports").enumerate() {
         let Some(requested) = port["nodePort"].as_i64() else {
@@ -244,23 +250,23 @@ fn allocate_node_ports(
             let path = format!("spec.ports[{index}].nodePort");
             causes.invalid(path, &port["nodePort"], &why);
         }
-        used_protocol_ports.insert((protocol(port), requested));
-        node_port_by_port.insert(port["port"].as_i64().unwrap_or(0), requested);
+        used_node_ports.insert((protocol(port), requested));
+        node_port_by_service_port.insert(port["port"].as_i64().unwrap_or(0), requested);
     }
     if spec["type"] == "LoadBalancer" && spec["allocateLoadBalancerNodePorts"] == false {
         return Ok(());
     }
     for port in items_mut(spec, "ports").filter(|port| port["nodePort"].is_null()) {
         let number = port["port"].as_i64().unwrap_or(0);
-        let shared_node_port = node_port_by_port.get(&number).copied();
+        let shared_node_port = node_port_by_service_port.get(&number).copied();
         let node_port = match shared_node_port.filter(|shared_node_port| {
-            !used_protocol_ports.contains(&(protocol(port), *shared_node_port))
+            !used_node_ports.contains(&(protocol(port), *shared_node_port))
         }) {
             Some(shared_node_port) => shared_node_port,
             None => pool.allocate_port().ok_or_else(ports_exhausted_error)?,
         };
-        used_protocol_ports.insert((protocol(port), node_port));
-        node_port_by_port.insert(number, node_port);
+        used_node_ports.insert((protocol(port), node_port));
+        node_port_by_service_port.insert(number, node_port);
         port["nodePort"] = node_port.into();
     }
     Ok(())

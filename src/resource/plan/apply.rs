@@ -13,6 +13,7 @@ use super::update::{check_preconditions, replace};
 use super::{Context, StoredObject, create};
 use crate::resource::rbac::{Access, Policy};
 
+/// Merges the applied configuration (`body`) into the stored object, or creates the object if it does not exist.
 pub(super) fn plan(
     ctx: &Context<'_>,
     body: &Value,
@@ -27,6 +28,7 @@ pub(super) fn plan(
     if ctx.view.get(&key).is_some() {
         let stored = ctx.load_stored()?;
         let decoded = merge_config(ctx, &stored, body, inputs.now)?;
+        // If the client sent a resourceVersion, the write may replace only that version of the object.
         let is_conditional = non_empty_str(&body["metadata"]["resourceVersion"]).is_some();
         return replace(ctx, stored, decoded, is_conditional, inputs);
     }
@@ -49,7 +51,7 @@ pub(super) fn plan(
     let decoded = Decoded {
         object: ctx.decode_patched(&object.map_err(|conflicts| conflict_error(&conflicts))?)?,
         warnings: Vec::new(),
-        managed: ManagedFieldsSource::Applied(managers.to_json()),
+        managed_fields: ManagedFieldsSource::Applied(managers.to_json()),
     };
     create::create(ctx, decoded, inputs)
 }
@@ -89,10 +91,10 @@ pub(super) fn merge_config(
         } else {
             FieldSet::default()
         };
-        let created = with_initial_status(ctx, current);
+        let initial_object = with_initial_status(ctx, current);
         managers = Managers::before_first_apply(
             current,
-            created.as_ref(),
+            initial_object.as_ref(),
             &last_applied,
             value_type,
             &api_version,
@@ -105,17 +107,17 @@ pub(super) fn merge_config(
     Ok(Decoded {
         object: ctx.decode_patched(&object)?,
         warnings: Vec::new(),
-        managed: ManagedFieldsSource::Applied(managers.to_json()),
+        managed_fields: ManagedFieldsSource::Applied(managers.to_json()),
     })
 }
 
 /// The object with the status that it had at creation. `None` if its kind has no `status` subresource.
 fn with_initial_status(ctx: &Context<'_>, object: &Value) -> Option<Value> {
     ctx.kind.subresource("status")?;
-    let mut created = object.clone();
-    remove(&mut created, "status");
-    create::prepare(ctx, &mut created);
-    Some(created)
+    let mut initial_object = object.clone();
+    remove(&mut initial_object, "status");
+    create::prepare(ctx, &mut initial_object);
+    Some(initial_object)
 }
 
 /// Checks the applied configuration and returns it. No defaults are added and no zero values are removed, because the
@@ -132,13 +134,14 @@ fn validated_config(ctx: &Context<'_>, body: &Value) -> Result<Value, Status> {
     {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
-    let mut config = ctx.decode_config(body)?;
+    let mut config = ctx.check_apply_config(body)?;
     ctx.check_or_fill_name(&mut config)?;
     if let Some((path, key)) = apply::find_duplicate_key(&config, ValueType::of(ctx.kind)) {
         let why = format!("{path}: duplicate entries for key {key}");
         return Err(schema_mismatch(ctx, &why));
     }
-    // An apply to `/status` ignores the spec. An apply to the object ignores the status, if `/status` exists.
+    // A request to the subresource `status` ignores the spec. If the kind has that subresource, a request to the object
+    // itself ignores the status.
     let is_status = ctx.request.subresource.as_deref() == Some("status");
     if let Some(members) = config.as_object_mut() {
         if is_status {

@@ -11,10 +11,11 @@ use super::super::schema::json::{copy_field, non_empty_str, remove};
 use super::Context;
 use crate::resource::rbac::{Access, Policy};
 
-/// The types of conditions that an approver sets. The only other type, `Failed`, is set by the signer.
+/// The conditions that the approver of a CertificateSigningRequest sets. The signer sets the only other one, `Failed`.
 const APPROVAL_CONDITIONS: [&str; 2] = ["Approved", "Denied"];
 
-/// Records the sender in a new certificate request, and checks the permission to publish a trust bundle.
+/// Handles a new object. In a CertificateSigningRequest, records the user who creates it. For a ClusterTrustBundle or a
+/// PodCertificateRequest, checks that the user may create it.
 pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
     match ctx.kind.built_in_kind() {
         "CertificateSigningRequest" => {
@@ -65,7 +66,7 @@ pub(super) fn check_signer_status(
         object["status"] = json!({});
     }
     let (before, after) = (&stored["status"], &mut object["status"]);
-    if certificate_field == "certificate" {
+    if ctx.kind.built_in_kind() == "CertificateSigningRequest" {
         keep_approval_conditions(before, after);
         check_conditions_kept(
             ctx,
@@ -124,8 +125,8 @@ pub(super) fn check_conditions_kept(
     Ok(())
 }
 
-/// Checks that the user may use `verb` on this signer, or on all signers of its domain. `object_name` is only used in
-/// the error.
+/// Checks that the user has the RBAC permission `verb` for this signer, or for all signers of its domain
+/// (`example.com/*`). `object_name` is only used in the error.
 pub(super) fn check_signer_permission(
     ctx: &Context<'_>,
     object_name: &str,

@@ -1,5 +1,5 @@
-//! Applies a PersistentVolumeClaim's StorageClass when the claim is written, like Kubernetes' admission plug-ins
-//! `DefaultStorageClass` and `PersistentVolumeClaimResize`.
+//! Chooses the StorageClass of a new PersistentVolumeClaim, and checks that the class allows a later resize. This
+//! corresponds to Kubernetes' admission plug-ins `DefaultStorageClass` and `PersistentVolumeClaimResize`.
 
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::Value;
@@ -11,9 +11,9 @@ use super::Context;
 
 const STORAGE_CLASS_KEY_PREFIX: &str = "storageclasses.storage.k8s.io/";
 
-/// Sets the default StorageClass on a new claim that names no class. A claim with the class name "" asks for no class,
-/// and is left unchanged.
-pub(super) fn choose_class(ctx: &Context<'_>, object: &mut Value) {
+/// Sets the default StorageClass on a new claim whose `storageClassName` is absent. An empty name ("") means that the
+/// claim wants no class, so such a claim is left unchanged.
+pub(super) fn set_default_storage_class(ctx: &Context<'_>, object: &mut Value) {
     if ctx.kind.built_in_kind() != "PersistentVolumeClaim"
         || !object["spec"]["storageClassName"].is_null()
     {

@@ -1,8 +1,8 @@
 //! Encodes objects for the store, and serves stored objects without parsing them.
 //!
-//! The first member of a stored value is `"metadata"`. The stored metadata has no resourceVersion, because the
-//! resourceVersion is the revision of the commit, which is not known before the commit. When the object is served, the
-//! revision is inserted at the start of the metadata.
+//! A stored value is a JSON object whose first member is `"metadata"`. The stored metadata has no resourceVersion,
+//! because the resourceVersion is the revision of the commit, which is not known before the commit. When the object is
+//! served, the revision is inserted at the start of the metadata.
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
@@ -29,8 +29,9 @@ pub fn encode(object: &Value) -> Bytes {
     Bytes::from(out)
 }
 
-/// Writes all members other than `skipped_name`, and the closing brace. `opening` is `{` to start a new object, or `,`
-/// to continue an object. The comma is left out if there are no members to write.
+/// Writes all members other than `skipped_name`, and the closing brace. `opening` is the byte before the first member:
+/// `{` starts a new object, and `,` continues an object that is already open. The comma is left out if there are no
+/// members to write.
 fn write_members(out: &mut Vec<u8>, members: &Map<String, Value>, skipped_name: &str, opening: u8) {
     let mut separator = opening;
     for (name, value) in members.iter().filter(|(name, _)| *name != skipped_name) {

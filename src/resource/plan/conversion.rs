@@ -9,16 +9,17 @@ use crate::resource::kinds::registry::AnyKind;
 use crate::resource::request::{Request, Status};
 use crate::store::View;
 
-/// If one of Kagero's components sends a request without an API version, returns `kind` in the version in which the
-/// object is stored. Otherwise returns `kind` unchanged. Such requests change only metadata, so they need no
-/// conversion.
+/// Chooses the API version for a request that has none. Kagero's own components send such requests. They change only
+/// metadata, so they need no conversion: this function returns `kind` in the version of the stored object. For all
+/// other requests, it returns `kind` unchanged.
 pub(super) fn in_stored_version(view: &View, request: &Request, kind: AnyKind) -> AnyKind {
     let AnyKind::Custom(resource) = kind else {
         return kind;
     };
     let name = request.name.as_deref();
-    let name = name.filter(|_| request.resource.version.is_empty() && resource.has_converter());
-    let key = name.map(|name| resource.row().key(request.namespace.as_deref(), name));
+    let name =
+        name.filter(|_| request.resource.version.is_empty() && resource.has_conversion_webhook());
+    let key = name.map(|name| resource.info().key(request.namespace.as_deref(), name));
     let record = key.and_then(|key| view.get(&key));
     let object = record.and_then(|record| serde_json::from_slice::<Value>(&record.value).ok());
     AnyKind::Custom(match object {
@@ -33,7 +34,7 @@ pub(super) fn to_request_version(
     resource: &Resource,
     mut object: Value,
 ) -> Result<Value, Status> {
-    if !resource.has_converter() {
+    if !resource.has_conversion_webhook() {
         resource.convert_for_client(&mut object);
         return Ok(object);
     }
@@ -51,15 +52,16 @@ pub(super) fn encode_for_store(
     let Some(resource) = ctx.kind.rules.custom else {
         return Ok(encoded.clone());
     };
-    if resource.has_converter() && ctx.request.is_internal() {
+    if resource.has_conversion_webhook() && ctx.request.is_internal() {
         return Ok(encoded.clone());
     }
     let in_storage_version = convert(ctx, object.clone(), &resource.storage_version())?;
     Ok(codec::encode(&in_storage_version))
 }
 
-/// Converts an object to another version of its custom resource. If that needs a conversion webhook that has not
-/// answered yet, records the question for the webhook and returns an error.
+/// Converts an object to another version of its custom resource. If a conversion webhook must be called first, this
+/// function records the call (a "question") in `ctx` and returns an error. The request is planned again when the
+/// webhook has answered.
 pub(super) fn convert(
     ctx: &Context<'_>,
     mut object: Value,
@@ -68,8 +70,8 @@ pub(super) fn convert(
     if object["apiVersion"] == api_version {
         return Ok(object);
     }
-    let has_converter = |resource: &&Resource| resource.has_converter();
-    let Some(resource) = ctx.kind.rules.custom.filter(has_converter) else {
+    let has_conversion_webhook = |resource: &&Resource| resource.has_conversion_webhook();
+    let Some(resource) = ctx.kind.rules.custom.filter(has_conversion_webhook) else {
         object["apiVersion"] = api_version.into();
         return Ok(object);
     };

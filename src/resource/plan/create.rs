@@ -39,7 +39,7 @@ pub(super) fn plan(
     create(ctx, decoded, inputs)
 }
 
-/// Creates a decoded object.
+/// Plans the creation of an object that is already decoded.
 pub(super) fn create(
     ctx: &Context<'_>,
     decoded: Decoded,
@@ -61,25 +61,25 @@ pub(super) fn create(
         return Err(Status::invalid(ctx.kind, name, &causes));
     }
     check_dependencies(ctx, &object, name)?;
-    let allocated = allocation::allocate(ctx, &mut object, None, inputs)?;
+    let service_allocations = allocation::allocate(ctx, &mut object, None, inputs)?;
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     comparisons.extend(account_unchanged_guard(ctx, &object));
     let key = ctx.kind.key(ctx.namespace(), name);
     if ctx.view.get(&key).is_some() {
         return Err(Status::already_exists(ctx.kind, name));
     }
-    let admitted = admission::admit(ctx, &object, None, inputs)?;
+    let admission_effects = admission::admit(ctx, &object, None, inputs)?;
     webhooks::validate(ctx, &object, &Value::Null)?;
     let pod_range_changes = pod_range::allocate(ctx, &mut object);
-    definitions::establish(ctx, &mut object, inputs.now);
-    if let ManagedFieldsSource::Applied(fields) = decoded.managed {
+    definitions::fill_status(ctx, &mut object, inputs.now);
+    if let ManagedFieldsSource::Applied(fields) = decoded.managed_fields {
         super::managed_fields::set_owners(&mut object, fields);
     }
     let value = codec::encode(&object);
     super::check_size(value.len(), super::OBJECT_BYTES_MAX)?;
     comparisons.push(Compare {
         key: key.clone(),
-        mod_revision: 0,
+        mod_revision: 0, // The key must be absent.
     });
     let put = Operation::Put {
         key,
@@ -90,17 +90,18 @@ pub(super) fn create(
         operations: vec![put],
     }];
     super::add_changes(&mut transactions, pod_range_changes);
-    allocated.add_to(&mut transactions);
+    service_allocations.add_to(&mut transactions);
     let mut reply = super::reply(201, value, Some(ReplyRevision::Committed));
     reply.warnings = decoded.warnings;
     reply.warnings.extend(field_warnings);
     reply.warnings.extend(unsupported_warnings);
     reply
         .warnings
-        .extend(admitted.add_to(ctx, &mut transactions));
+        .extend(admission_effects.add_to(ctx, &mut transactions));
     reply.warnings.extend(missing_account_warning(ctx, &object));
-    // A conflict is safe to retry. If the name is taken or the namespace is gone by then, the new plan reports the error.
-    Ok(ctx.build_plan(transactions, reply, None, true))
+    // A retry is safe: if the name is taken or the namespace is gone by then, the new plan reports the error.
+    let retry_on_conflict = true;
+    Ok(ctx.build_plan(transactions, reply, None, retry_on_conflict))
 }
 
 /// Fills in what the client has left out. Returns warnings about fields that the client may not set.
@@ -109,7 +110,7 @@ fn apply_defaults(
     object: &mut Value,
     inputs: &mut PlanInputs<'_>,
 ) -> Result<Vec<String>, Status> {
-    let field_warnings = registration::restore(ctx, object, None);
+    let field_warnings = registration::reset_protected_fields(ctx, object, None);
     let rules = &ctx.kind.rules;
     if !rules.allows_status_on_create {
         remove(object, "status");
@@ -121,7 +122,7 @@ fn apply_defaults(
     Ok(field_warnings)
 }
 
-/// Sets the initial values of a new object. The fields of the status start with Go's zero values, as in Kubernetes.
+/// Sets the initial values of a new object. As in Kubernetes, missing status fields get zero values, such as 0 or "".
 pub(super) fn prepare(ctx: &Context<'_>, object: &mut Value) {
     (ctx.kind.rules.prepare_for_create)(object);
     // If the control plane creates an object with a status, that status is kept as it is.
@@ -155,7 +156,7 @@ fn run_admission_plugins(
 ) -> Result<(), Status> {
     set_default_ingress_class(ctx, object);
     account::apply_service_account(ctx, object, inputs);
-    claims::choose_class(ctx, object);
+    claims::set_default_storage_class(ctx, object);
     priority::admit(ctx, object)?;
     runtime_class::admit(ctx, object)?;
     certificates::admit(ctx, object)
@@ -289,8 +290,8 @@ fn require_account(ctx: &Context<'_>, object: &Value, name: &str) -> Result<(), 
     Err(Status::forbidden(ctx.kind, name, &why))
 }
 
-/// A workload, such as a Deployment, may be created before the ServiceAccount of its pods. The client gets a warning,
-/// because no pods can be created until the ServiceAccount exists.
+/// Returns a warning if the ServiceAccount of a workload's pods does not exist. A workload, such as a Deployment, may
+/// be created before that account, but its pods are refused until the account exists.
 fn missing_account_warning(ctx: &Context<'_>, object: &Value) -> Option<String> {
     let account = missing_account(ctx, object)?;
     let path = ctx.kind.rules.pod_spec_pointer?.trim_start_matches('/');
@@ -301,7 +302,8 @@ fn missing_account_warning(ctx: &Context<'_>, object: &Value) -> Option<String> 
 }
 
 /// Sets the cluster's default IngressClass on an Ingress that has no class, like Kubernetes' admission. If several
-/// classes are marked as default, the newest class is used. Among equally new classes, the first name wins.
+/// classes are marked as default, the newest class is used. If they were created at the same time, the class whose name
+/// sorts first is used.
 fn set_default_ingress_class(ctx: &Context<'_>, object: &mut Value) {
     const IS_DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
     let has_class = !object["spec"]["ingressClassName"].is_null()
@@ -311,7 +313,7 @@ fn set_default_ingress_class(ctx: &Context<'_>, object: &mut Value) {
     }
     let class_kind = registry::find("networking.k8s.io", "v1", "ingressclasses");
     let key_prefix = class_kind
-        .expect("IngressClass is in the registry")
+        .expect("IngressClass is a built-in kind")
         .key_prefix(None);
     let default_classes = ctx.view.range(&key_prefix).filter_map(|(_, record)| {
         let class: Value = serde_json::from_slice(&record.value).ok()?;
@@ -325,7 +327,8 @@ fn set_default_ingress_class(ctx: &Context<'_>, object: &mut Value) {
     }
 }
 
-/// Sets the metadata that only the server may set. Only the user [`MANIFESTS_USER`] may choose the UID.
+/// Sets the metadata that only the server may set. Only [`MANIFESTS_USER`], which applies the administrator's manifest
+/// files, may choose the UID.
 fn set_server_metadata(ctx: &Context<'_>, object: &mut Value, inputs: &mut PlanInputs<'_>) {
     let metadata = &mut object["metadata"];
     for field in [

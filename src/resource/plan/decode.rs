@@ -2,12 +2,12 @@
 //! them.
 //!
 //! The result is the same as after Kubernetes' typed decoding. It has no nulls, unknown fields, managedFields or
-//! redundant zeros. Quantities are strings, times are in UTC, and base64 texts are on one line.
+//! redundant zero values. Quantities are strings, times are in UTC, and base64 texts are on one line.
 
 use serde_json::{Map, Value, json};
 
 use super::super::custom;
-use super::super::kinds::registry::Row;
+use super::super::kinds::registry::KindInfo;
 use super::super::request::Status;
 use super::super::schema;
 use super::super::schema::json::{min_encoded_bytes, non_empty_str, remove};
@@ -21,7 +21,7 @@ use super::Context;
 pub(super) struct Decoded {
     pub object: Value,
     pub warnings: Vec<String>,
-    pub managed: ManagedFieldsSource,
+    pub managed_fields: ManagedFieldsSource,
 }
 
 /// The source of `metadata.managedFields` after the write.
@@ -55,16 +55,20 @@ pub(super) struct ExpectedType<'a> {
 impl Context<'_> {
     /// Decodes a body of the request's own kind.
     pub(super) fn decode(&self, body: &Value) -> Result<Decoded, Status> {
-        self.decode_as(body, &self.request.options.field_validation)
+        self.decode_with_validation(body, &self.request.options.field_validation)
     }
 
     /// Decodes an object that was changed on the server, by a webhook or by server-side apply. Unknown fields cause no
     /// warning for the client.
     pub(super) fn decode_patched(&self, body: &Value) -> Result<Value, Status> {
-        Ok(self.decode_as(body, "Ignore")?.object)
+        Ok(self.decode_with_validation(body, "Ignore")?.object)
     }
 
-    fn decode_as(&self, body: &Value, field_validation: &str) -> Result<Decoded, Status> {
+    fn decode_with_validation(
+        &self,
+        body: &Value,
+        field_validation: &str,
+    ) -> Result<Decoded, Status> {
         let api_version = self.kind.api_version();
         let expected_type = ExpectedType {
             api_version: &api_version,
@@ -74,16 +78,17 @@ impl Context<'_> {
             Some(resource) => decode_custom(body, resource, &expected_type, field_validation)?,
             None => decode(body, &expected_type, field_validation)?,
         };
-        // The size is checked before validation, because an object that is too large cannot be stored anyway. The limit
-        // includes the reserve for the status, because a client may send back a stored object with a long status.
+        // The size is checked before validation, because an object that is too large cannot be stored anyway. The
+        // control plane may make an object `STATUS_RESERVE_BYTES` larger when it writes the status. A client may send
+        // such an object back, so the limit includes these bytes.
         let bytes_max = super::OBJECT_BYTES_MAX + super::STATUS_RESERVE_BYTES;
         super::check_size(min_encoded_bytes(&decoded.object), bytes_max)?;
         Ok(decoded)
     }
 
     /// Checks a configuration for server-side apply, and returns it unchanged. Unknown fields are always an error,
-    /// regardless of `fieldValidation`, because no manager could own them.
-    pub(super) fn decode_config(&self, body: &Value) -> Result<Value, Status> {
+    /// regardless of `fieldValidation`, because no field manager could own them.
+    pub(super) fn check_apply_config(&self, body: &Value) -> Result<Value, Status> {
         let api_version = self.kind.api_version();
         let expected_type = ExpectedType {
             api_version: &api_version,
@@ -95,7 +100,7 @@ impl Context<'_> {
             Some(resource) => {
                 let mut object = config.clone();
                 let mut problems = normalize_metadata(&mut object["metadata"]);
-                problems.extend(unknown_fields(resource.prune(&mut object)));
+                problems.extend(unknown_field_problems(resource.prune(&mut object)));
                 problems
             }
             None => schema::root(expected_type.api_version, expected_type.kind)
@@ -107,7 +112,7 @@ impl Context<'_> {
             other => other,
         };
         let warnings = apply_field_validation(problems, &expected_type, field_validation)?;
-        // Each warning has the path of an unknown field in double quotes.
+        // Turn the first warning into an error. A warning has the path of the unknown field in double quotes.
         match warnings
             .first()
             .and_then(|warning| warning.split('"').nth(1))
@@ -171,7 +176,8 @@ fn copy_with_type(body: &Value, expected_type: &ExpectedType<'_>) -> Result<Valu
     Ok(object)
 }
 
-/// Decodes a custom resource's object: the metadata by its built-in type, and the rest by the schema of its definition.
+/// Decodes an object of a custom resource. Its metadata is checked against the built-in schema, and the rest against
+/// the schema in the CustomResourceDefinition.
 fn decode_custom(
     body: &Value,
     resource: &custom::Resource,
@@ -179,22 +185,22 @@ fn decode_custom(
     field_validation: &str,
 ) -> Result<Decoded, Status> {
     let mut object = copy_with_type(body, expected_type)?;
-    let managed = sent_managed_fields(&object);
+    let managed_fields = sent_managed_fields(&object);
     let mut problems = normalize_metadata(&mut object["metadata"]);
     let unknown_field_messages = resource.normalize(&mut object);
-    problems.extend(unknown_fields(
+    problems.extend(unknown_field_problems(
         unknown_field_messages.map_err(|exceeded| Status::too_large(exceeded.to_string()))?,
     ));
     let warnings = apply_field_validation(problems, expected_type, field_validation)?;
     Ok(Decoded {
         object,
         warnings,
-        managed,
+        managed_fields,
     })
 }
 
 /// Converts the messages about a custom object's unknown fields to problems.
-fn unknown_fields(messages: Vec<String>) -> impl Iterator<Item = Problem> {
+fn unknown_field_problems(messages: Vec<String>) -> impl Iterator<Item = Problem> {
     messages.into_iter().map(|message| Problem {
         path: String::new(),
         message,
@@ -227,13 +233,13 @@ pub(super) fn decode(
     if object["metadata"].is_null() {
         object["metadata"] = json!({});
     }
-    let managed = sent_managed_fields(&object);
+    let managed_fields = sent_managed_fields(&object);
     remove(&mut object["metadata"], "managedFields");
     remove(&mut object["metadata"], "selfLink");
     Ok(Decoded {
         object,
         warnings,
-        managed,
+        managed_fields,
     })
 }
 
@@ -260,8 +266,8 @@ fn set_or_check_type_field(
     }
 }
 
-/// Handles unknown fields as the client chose with `fieldValidation`: they cause an error, cause warnings, or are
-/// ignored. Returns the warnings. A value of the wrong type is always an error.
+/// Handles unknown fields as the client chose with `fieldValidation`: `Strict` gives an error, `Ignore` gives nothing,
+/// and the default, `Warn`, gives warnings. Returns the warnings. A value of the wrong type is always an error.
 fn apply_field_validation(
     problems: Vec<Problem>,
     expected_type: &ExpectedType<'_>,
@@ -328,7 +334,7 @@ impl From<super::super::patch::PatchError> for Status {
 
 /// The resourceVersion in a client's object. Returns `None` if it is missing or "0".
 pub(super) fn sent_resource_version<'a>(
-    kind: &Row<'_>,
+    kind: &KindInfo<'_>,
     name: &str,
     object: &'a Value,
 ) -> Result<Option<&'a str>, Status> {
@@ -348,8 +354,8 @@ pub(super) fn sent_resource_version<'a>(
     Ok(Some(text))
 }
 
-/// The error (400) for an applied configuration that does not match the schema. Kubernetes uses the same message, but
-/// with the code 500.
+/// The error (400) for a server-side apply whose configuration does not match the schema. Kubernetes uses the same
+/// message, but with the code 500.
 pub(super) fn schema_mismatch(ctx: &Context<'_>, why: &str) -> Status {
     let (namespace, name) = (
         ctx.namespace().unwrap_or_default(),

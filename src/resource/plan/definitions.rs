@@ -1,7 +1,8 @@
 //! The extra steps for writing a CustomResourceDefinition, and the checks for creating an object of a custom resource.
 //!
-//! In Kubernetes, a controller accepts a definition's names some time after the definition was stored. Kagero accepts
-//! the names as part of the write. So the new kind is served as soon as the definition is stored.
+//! A definition's names (plural, kind and so on) are *accepted* if no other definition uses them. In Kubernetes, a
+//! controller checks this some time after the definition was stored. Kagero checks it as part of the write. So the new
+//! kind is served as soon as the definition is stored.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -33,7 +34,7 @@ pub(super) fn require_active_definition(ctx: &Context<'_>) -> Result<Option<Comp
 
 /// Fills in the status of a definition. Accepts its names unless another definition uses them, sets the conditions
 /// `NamesAccepted` and `Established`, and records the storage version.
-pub(super) fn establish(ctx: &Context<'_>, object: &mut Value, now: Timestamp) {
+pub(super) fn fill_status(ctx: &Context<'_>, object: &mut Value, now: Timestamp) {
     if ctx.kind.built_in_kind() != "CustomResourceDefinition" {
         return;
     }
@@ -97,7 +98,7 @@ fn condition(condition_type: &str, is_true: bool, reason: &str, message: &str) -
     json!({"type": condition_type, "status": status, "reason": reason, "message": message})
 }
 
-/// Sets a condition. Its `lastTransitionTime` is kept if its status has not changed.
+/// Sets a condition. Its `lastTransitionTime` changes only if the condition switches between true and false.
 fn update_condition(status: &mut Value, mut condition: Value, now: &str) {
     let conditions = status["conditions"].as_array().into_iter().flatten();
     let previous = conditions
@@ -118,7 +119,8 @@ fn is_established(status: &Value) -> bool {
     conditions.any(|condition| condition["type"] == "Established" && condition["status"] == "True")
 }
 
-/// Finds the first name that another definition of the group already uses. Returns a reason and a message.
+/// Finds the first name that another definition of the API group already uses. Returns the reason and the message for
+/// the condition `NamesAccepted`.
 fn find_name_conflict(ctx: &Context<'_>, object: &Value) -> Option<(&'static str, String)> {
     let (group, names) = (&object["spec"]["group"], &object["spec"]["names"]);
     let short_names = names["shortNames"].as_array().into_iter().flatten();

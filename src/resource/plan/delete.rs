@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use super::super::cache::pods;
-use super::super::kinds::registry::Row;
+use super::super::kinds::registry::KindInfo;
 use super::super::request::status::success;
 use super::super::request::time;
 use super::super::request::{
@@ -24,9 +24,8 @@ use super::update::has_finalizers;
 use super::webhooks;
 use crate::store::{Compare, Operation, Revision, Transaction};
 
-/// The maximum number of objects that one request may delete. Each pod is first written again with a deletion
-/// timestamp, so 2,000 pods of 3 KB cause 6 MB of writes. A larger request is rejected, so that it never silently
-/// deletes only a part.
+/// The maximum number of objects that one request may delete. Deleting a pod rewrites it with a deletion timestamp, so
+/// 2,000 pods of 3 KB cause 6 MB of writes. A request for more objects is rejected as a whole, and deletes nothing.
 pub(super) const DELETE_COLLECTION_OBJECTS_MAX: usize = 2_000;
 
 /// Kubernetes never deletes these namespaces.
@@ -79,7 +78,8 @@ pub(super) fn plan(ctx: &Context<'_>, deletion: &Deletion, now: Timestamp) -> Re
         return Err(Status::forbidden(ctx.kind, name, why));
     }
     refuse_if_address_in_use(ctx, name, &stored.object)?;
-    // An eviction skips this step, because the webhooks have already admitted the Eviction object.
+    // An eviction (a subresource) skips the webhooks here, because they have already admitted the Eviction
+    // object.
     if ctx.request.subresource.is_none() {
         webhooks::admit_delete(ctx, &stored.object)?;
     }
@@ -127,9 +127,8 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
     // Each object gets its own transaction, and so its own revision. A watch resumes after the last revision that it
     // saw. If several deletions shared that revision, the watch could miss some of them.
     let mut transactions = Vec::new();
-    let prefix = ctx
-        .kind
-        .key_prefix(Some(ctx.namespace().unwrap_or_default()));
+    let namespace = ctx.namespace().unwrap_or_default();
+    let prefix = ctx.kind.key_prefix(Some(namespace));
     for (key, record) in ctx.view.range(&prefix) {
         let object = super::parse(&record.value)?;
         if record.create_revision > ctx.first_revision {
@@ -137,7 +136,7 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
         }
         // The selected fields may have other names in the request's API version, so convert the object first.
         let converted = match ctx.kind.rules.custom {
-            Some(custom) if custom.has_converter() && !field_selector.is_empty() => {
+            Some(custom) if custom.has_conversion_webhook() && !field_selector.is_empty() => {
                 match conversion::to_request_version(ctx, custom, object.clone()) {
                     // Go on to the next object, so that one pass collects the webhook calls for all objects.
                     Err(status) if status.is_awaiting_webhook() => continue,
@@ -181,7 +180,8 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
         }
     }
     let reply = super::reply(200, success(ctx.kind, "", None), None);
-    Ok(ctx.build_plan(transactions, reply, None, true))
+    let retry_on_conflict = true;
+    Ok(ctx.build_plan(transactions, reply, None, retry_on_conflict))
 }
 
 fn check_propagation_policy(deletion: &Deletion) -> Result<(), Status> {
@@ -203,7 +203,7 @@ fn check_propagation_policy(deletion: &Deletion) -> Result<(), Status> {
 }
 
 fn check_preconditions(
-    kind: &Row<'_>,
+    kind: &KindInfo<'_>,
     name: &str,
     object: &Value,
     revision: Revision,
@@ -237,7 +237,8 @@ fn choose_removal(
     now: Timestamp,
 ) -> Removal {
     let mut marked = object.clone();
-    // Events and IPAddresses have no dependents, and no controller would remove a policy's finalizer from them.
+    // Events and IPAddresses have no dependents, and no controller would remove the finalizer of a propagation policy
+    // from them.
     if !matches!(ctx.kind.built_in_kind(), "Event" | "IPAddress") {
         set_policy_finalizer(&mut marked, effective_policy(ctx, object, deletion));
     }
@@ -273,7 +274,7 @@ fn choose_removal(
     Removal::Later(marked)
 }
 
-/// Returns the propagation policy that the deletion names, or else the default policy of the kind. The default does not
+/// Returns the propagation policy of the request, or else the default policy of the kind. The default does not
 /// apply to an object that has finalizers or is already being deleted.
 fn effective_policy<'a>(
     ctx: &Context<'_>,
@@ -314,8 +315,9 @@ fn set_policy_finalizer(object: &mut Value, policy: Option<&str>) {
 }
 
 /// The pod's grace period in seconds. It is zero if the pod was never bound to a node, or has finished. A unique pod
-/// (one that must never run twice at once, such as a StatefulSet's) has a grace period even if it has finished. Its
-/// containers may still be stopping, so its name stays in use until its node confirms that all containers are gone.
+/// (one that must never run on two machines at once, such as a StatefulSet's) has a grace period even if it has
+/// finished. Its containers may still be stopping, so the pod's name must stay in use until its node confirms that all
+/// containers are gone.
 fn pod_grace_seconds(object: &Value, deletion: &Deletion) -> i64 {
     let is_unbound = non_empty_str(&object["spec"]["nodeName"]).is_none();
     let is_finished = matches!(
@@ -326,7 +328,7 @@ fn pod_grace_seconds(object: &Value, deletion: &Deletion) -> i64 {
         return 0;
     }
     let spec_seconds = object["spec"]["terminationGracePeriodSeconds"].as_i64();
-    // A unique pod always waits for its node, even if its own grace period is zero.
+    // A unique pod must wait for its node's confirmation, even if its spec sets a grace period of zero.
     let spec_seconds = spec_seconds.map(|spec_seconds| {
         if is_unique(object) {
             spec_seconds.max(1)
@@ -343,7 +345,7 @@ fn pod_grace_seconds(object: &Value, deletion: &Deletion) -> i64 {
     }
 }
 
-/// Whether the pod must never run twice at once. This is [`pods::is_unique`] for a pod in JSON form.
+/// Whether the pod must never run on two machines at once. This is [`pods::is_unique`] for a pod in JSON form.
 fn is_unique(pod: &Value) -> bool {
     let owners = pod["metadata"]["ownerReferences"].as_array();
     let controller = owners.and_then(|all| all.iter().find(|owner| owner["controller"] == true));
@@ -357,8 +359,8 @@ fn is_unique(pod: &Value) -> bool {
 fn shorten_grace_period(marked: &mut Value, grace_seconds: i64, deletion: &Deletion) {
     let metadata = &mut marked["metadata"];
     let old_seconds = metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0);
-    let is_requested = deletion.grace_period_seconds.is_some() || grace_seconds == 0;
-    if !is_requested || grace_seconds >= old_seconds {
+    let may_shorten = deletion.grace_period_seconds.is_some() || grace_seconds == 0;
+    if !may_shorten || grace_seconds >= old_seconds {
         return;
     }
     let deadline = metadata["deletionTimestamp"].as_str();

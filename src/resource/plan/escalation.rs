@@ -1,5 +1,5 @@
-//! Prevents privilege escalation. Rejects roles and bindings that grant permissions which their author lacks
-//! (`rbac/escalation.rs`). Also rejects Services that would capture connections meant for other servers.
+//! Prevents privilege escalation. Rejects a role or binding if it grants a permission that the writing user does not
+//! have (see `rbac/escalation.rs`). Also rejects Services that would capture connections meant for other servers.
 
 use std::collections::BTreeSet;
 
@@ -86,7 +86,8 @@ pub(super) fn check(
 /// Refuses a new address in a Service's `externalIPs`, unless the user may update `services/status`.
 ///
 /// All nodes send the traffic for such an address to the Service's pods, even if the address belongs to another server
-/// (CVE-2020-8554). A user who may update the status can already divert traffic, by setting a load balancer address.
+/// (CVE-2020-8554). A user who may update the status is exempt, because that user can already divert traffic by setting
+/// a load balancer address.
 fn check_external_ips(
     ctx: &Context<'_>,
     user: &User,
@@ -119,10 +120,11 @@ fn may_divert_traffic(ctx: &Context<'_>, user: &User) -> bool {
 /// A port's number and protocol.
 type Port = (u64, String);
 
-/// Refuses a new port that a Service of another namespace already uses, unless the user may update `services/status`.
+/// Refuses to add a port if a Service of another namespace already uses that port, unless the user may update
+/// `services/status`.
 ///
-/// A Service of type `LoadBalancer` receives the traffic for its ports on the nodes' addresses. So it could take over
-/// the traffic of the other Service.
+/// The ports of a `LoadBalancer` Service are opened on the nodes' addresses, which all namespaces share. So one Service
+/// could take over the traffic of another.
 fn check_load_balancer_ports(
     ctx: &Context<'_>,
     user: &User,
@@ -173,7 +175,7 @@ fn port_used_elsewhere(
     None
 }
 
-/// The ports of a Service for which the nodes act as the load balancer. Empty for any other Service.
+/// The Service's ports if the nodes act as its load balancer. Otherwise the set is empty.
 fn load_balancer_ports(service: &Value) -> BTreeSet<Port> {
     let spec = &service["spec"];
     if spec["type"] == "LoadBalancer" && spec["loadBalancerClass"].is_null() {
@@ -197,17 +199,17 @@ fn deserialize_field<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T,
     T::deserialize(value).map_err(|error| Status::bad_request(error.to_string()))
 }
 
-/// Whether only owner references and finalizers change, as during garbage collection. A change of labels does not count
-/// as harmless, because labels decide which roles are aggregated.
+/// Whether only owner references and finalizers change, as during garbage collection. Such a change grants no
+/// permissions. A change of labels might, because labels decide which roles are aggregated.
 fn is_garbage_collection_change(object: &Value, stored: &Value) -> bool {
-    let stripped = |object: &Value| {
-        let mut stripped = object.clone();
+    let without_owners_and_finalizers = |object: &Value| {
+        let mut copy = object.clone();
         for field in ["ownerReferences", "finalizers"] {
-            remove(&mut stripped["metadata"], field);
+            remove(&mut copy["metadata"], field);
         }
-        stripped
+        copy
     };
-    stripped(object) == stripped(stored)
+    without_owners_and_finalizers(object) == without_owners_and_finalizers(stored)
 }
 
 #[cfg(test)]

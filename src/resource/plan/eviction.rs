@@ -8,7 +8,7 @@ use super::super::kinds::registry;
 use super::super::request::time;
 use super::super::request::{Deletion, Plan, PlanInputs, Status};
 use super::super::selector::Labels;
-use super::subresource_steps::{admit_posted_object, decode_as, set_created_reply};
+use super::subresource_steps::{admit_posted_object, decode_as_kind, set_created_reply};
 use super::{Context, StoredObject, add_changes, codec, delete};
 use crate::store::{Compare, Operation};
 
@@ -21,7 +21,7 @@ pub(super) fn plan(
     body: &Value,
     inputs: &PlanInputs<'_>,
 ) -> Result<Plan, Status> {
-    let mut decoded = decode_as(ctx, body, "policy/v1", "Eviction")?;
+    let mut decoded = decode_as_kind(ctx, body, "policy/v1", "Eviction")?;
     ctx.check_or_fill_name(&mut decoded.object)?;
     decoded.object = admit_posted_object(ctx, decoded.object)?;
     let (deletion, dry_run) = Deletion::from_options(&decoded.object["deleteOptions"]);
@@ -67,7 +67,8 @@ fn take_from_budget(
         number(&status["currentHealthy"]),
         number(&status["desiredHealthy"]),
     );
-    // A pod that is not ready is evicted without using the budget, if the policy says so or enough pods are healthy.
+    // A pod that is not ready is evicted without using the budget, if the budget always allows that, or if enough pods
+    // are healthy.
     if !is_ready(pod) {
         let always_allows = object["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
         if always_allows || desired > 0 && healthy >= desired {
@@ -91,7 +92,7 @@ fn take_from_budget(
     status["disruptionsAllowed"] = json!(allowed_disruptions - 1);
     status["disruptedPods"][pod_name] = time::text(inputs.now).into();
     budget.object["status"] = status;
-    let compare = budget.unchanged_guard();
+    let compare = budget.compare_unchanged();
     let put = Operation::Put {
         value: codec::encode(&budget.object),
         key: budget.key,
@@ -121,13 +122,13 @@ struct BudgetSpec {
 /// more than one budget.
 fn budgets_selecting(ctx: &Context<'_>, pod: &Value) -> Result<Vec<StoredObject>, Status> {
     let kind = registry::find("policy", "v1", "poddisruptionbudgets");
-    let kind = kind.expect("budgets are in the registry");
+    let kind = kind.expect("budgets are a built-in kind");
     let mut budgets = Vec::new();
     for (key, record) in ctx.view.range(&kind.key_prefix(ctx.namespace())) {
         let Ok(budget) = serde_json::from_slice::<Budget>(&record.value) else {
             continue;
         };
-        // Validation has refused selectors that cannot be read.
+        // Parsing should not fail, because the selector was validated when the budget was stored.
         let selector = Labels::from_json(&budget.spec.selector);
         if selector.is_ok_and(|selector| selector.matches_json(&pod["metadata"]["labels"])) {
             budgets.push(StoredObject {

@@ -1,4 +1,5 @@
-//! Limits the number and size of objects that are read while handling other requests.
+//! Limits the number and total size of the objects of some kinds. Many requests read all objects of these kinds, so too
+//! many objects would slow down the cluster.
 //!
 //! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions and
 //! APIServices. Each write in a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies
@@ -10,7 +11,7 @@ use serde_json::Value;
 
 use super::Context;
 use crate::resource::custom;
-use crate::resource::kinds::registry::{self, Row};
+use crate::resource::kinds::registry::{self, KindInfo};
 use crate::resource::rbac;
 use crate::resource::request::{Request, Verb};
 use crate::resource::validate::Causes;
@@ -19,18 +20,19 @@ use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP as ADMISSION_GROUP, exp
 /// The maximum number of CustomResourceDefinitions. For comparison, a cluster with the operators of all large cloud
 /// providers has about two thousand.
 const DEFINITIONS_MAX: usize = 5_000;
-/// The maximum number of versions in all definitions. Building discovery takes about 10 KB of memory for each version.
+/// The maximum number of API versions in all CustomResourceDefinitions. Building the discovery documents takes about 10
+/// KB of memory for each version.
 const VERSIONS_MAX: usize = 10_000;
-/// A definition may always have this many versions. So most writes can skip counting the versions of all other
-/// definitions.
+/// A definition may have this many versions even if [`VERSIONS_MAX`] is reached. So most writes can skip counting the
+/// versions of all other definitions.
 const VERSIONS_ALWAYS_ALLOWED: usize = 3;
-/// The maximum number of APIServices. In real clusters, at most a few dozen point to other servers.
+/// The maximum number of APIServices. In real clusters, at most a few dozen APIServices point to other servers.
 const API_SERVICES_MAX: usize = 500;
-/// The maximum total size of the APIServices, in bytes. Each request for discovery decodes them on Raft's thread. An
+/// The maximum total size of the APIServices, in bytes. Each discovery request decodes them on Raft's thread. An
 /// APIService with a CA certificate takes 3 KB.
 const API_SERVICES_BYTES_MAX: usize = 1 << 20;
 /// The maximum total size of the webhook or policy objects of one kind, in bytes. A typical operator's objects take
-/// 10 KB. Reading all 4 MiB keeps a shared thread busy for 0.2 s.
+/// 10 KB. Reading all 4 MiB takes 0.2 s on a thread that other requests also need.
 const ADMISSION_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of ResourceQuotas in a namespace, and also of LimitRanges.
 const QUOTAS_MAX: usize = 100;
@@ -70,7 +72,7 @@ const CLUSTER_RBAC_BYTES_MAX: usize = 8 << 20;
 const NAMESPACE_RBAC_BYTES_MAX: usize = 2 << 20;
 
 /// The limits for a kind: the number of objects, and their total size in bytes.
-fn limits(kind: &Row<'_>) -> Option<(usize, usize)> {
+fn limits(kind: &KindInfo<'_>) -> Option<(usize, usize)> {
     match kind.built_in_kind() {
         "APIService" => Some((API_SERVICES_MAX, API_SERVICES_BYTES_MAX)),
         "CustomResourceDefinition" => Some((DEFINITIONS_MAX, usize::MAX)),
@@ -94,8 +96,9 @@ fn limits(kind: &Row<'_>) -> Option<(usize, usize)> {
     }
 }
 
-/// The key prefix of the objects whose limits a request may exceed, if there are such limits. Requests with the same
-/// prefix must be planned one after the other. Otherwise each is checked against a state without the others.
+/// If the request could exceed the limits of its kind, returns the key prefix of the objects that count towards those
+/// limits. Requests with the same prefix must be planned one after the other. Otherwise each request could pass the
+/// check alone, although together they exceed a limit.
 pub fn limited_prefix(request: &Request) -> Option<String> {
     let may_grow = matches!(
         request.verb,
@@ -113,7 +116,7 @@ pub fn limited_prefix(request: &Request) -> Option<String> {
 pub(super) fn check(
     ctx: &Context<'_>,
     object: &Value,
-    before: Option<&Value>,
+    stored: Option<&Value>,
     causes: &mut Causes,
 ) {
     let Some((count_max, bytes_max)) = limits(ctx.kind).filter(|_| !ctx.request.is_internal())
@@ -121,7 +124,7 @@ pub(super) fn check(
         return;
     };
     let bytes = |object: &Value| object.to_string().len();
-    let (new_bytes, old_bytes) = (bytes(object), before.map_or(0, bytes));
+    let (new_bytes, old_bytes) = (bytes(object), stored.map_or(0, bytes));
     let prefix = ctx.kind.key_prefix(ctx.namespace());
     let records = ctx.view.range(&prefix);
     let (count, total_bytes) = records.fold((0, 0), |(count, bytes), (_, record)| {
@@ -132,7 +135,7 @@ pub(super) fn check(
         Some(_) => "namespace",
         None => "cluster",
     };
-    if before.is_none() && count >= count_max {
+    if stored.is_none() && count >= count_max {
         let why = format!("this {scope} has {count_max} {plural}, and may not have more");
         causes.forbidden("metadata.name", &why);
     }
@@ -144,15 +147,15 @@ pub(super) fn check(
         causes.forbidden("metadata.name", &why);
     }
     if ctx.kind.built_in_kind() == "CustomResourceDefinition" {
-        check_versions(ctx, object, before, causes);
+        check_versions(ctx, object, stored, causes);
     }
 }
 
 /// Adds an error if a definition gets more versions, and all definitions together would then have too many.
-fn check_versions(ctx: &Context<'_>, object: &Value, before: Option<&Value>, causes: &mut Causes) {
+fn check_versions(ctx: &Context<'_>, object: &Value, stored: Option<&Value>, causes: &mut Causes) {
     let count = |object: &Value| object["spec"]["versions"].as_array().map_or(0, Vec::len);
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
-    if count(object) > before.map_or(0, count).max(VERSIONS_ALWAYS_ALLOWED)
+    if count(object) > stored.map_or(0, count).max(VERSIONS_ALWAYS_ALLOWED)
         && count(object) + custom::count_other_versions(ctx.view, name) > VERSIONS_MAX
     {
         let why = format!(
@@ -165,20 +168,20 @@ fn check_versions(ctx: &Context<'_>, object: &Value, before: Option<&Value>, cau
 /// Returns whether the CEL expressions of a webhook configuration or a policy fit into the memory limit for that kind
 /// of object. If they do not fit, adds an error. This check runs before validation, because validation parses all
 /// expressions.
-pub(super) fn check_expressions(
+pub(super) fn check_expressions_fit(
     ctx: &Context<'_>,
     object: &Value,
-    before: Option<&Value>,
+    stored: Option<&Value>,
     causes: &mut Causes,
 ) -> bool {
     if ctx.kind.group != ADMISSION_GROUP {
         return true;
     }
     let (new_bytes, old_bytes) = (
-        expressions::bytes(object),
-        before.map_or(0, expressions::bytes),
+        expressions::memory_bytes(object),
+        stored.map_or(0, expressions::memory_bytes),
     );
-    let total_bytes = expressions::stored_bytes(ctx.view, &ctx.kind.key_prefix(None));
+    let total_bytes = expressions::stored_memory_bytes(ctx.view, &ctx.kind.key_prefix(None));
     let (plural, bytes_max) = (ctx.kind.plural, expressions::BYTES_MAX);
     let fits = new_bytes <= old_bytes || total_bytes + new_bytes <= bytes_max + old_bytes;
     if !fits {

@@ -7,16 +7,16 @@ use super::super::schema::json::remove;
 use super::Context;
 use super::decode::ManagedFieldsSource;
 
-/// Updates the field owners of `object`, which replaces the stored object `current`. Only objects that were written
-/// with server-side apply have owners.
+/// Updates the field owners of `object`, which is the new version of `stored`. Field owners are tracked only for
+/// objects that have been written with server-side apply.
 pub(super) fn update(
     ctx: &Context<'_>,
     object: &mut Value,
-    current: &Value,
+    stored: &Value,
     source: ManagedFieldsSource,
     now: jiff::Timestamp,
 ) {
-    let stored_owners = &current["metadata"]["managedFields"];
+    let stored_owners = &stored["metadata"]["managedFields"];
     let managers = match source {
         ManagedFieldsSource::Applied(fields) => {
             set_owners(object, fields);
@@ -37,7 +37,7 @@ pub(super) fn update(
     let mut managers = managers;
     let api_version = ctx.kind.api_version();
     managers.update(
-        current,
+        stored,
         object,
         ValueType::of(ctx.kind),
         writer(ctx, &api_version, now),

@@ -33,7 +33,8 @@ pub(super) fn plan(
     )
 }
 
-/// Applies the patch and decodes the result. If decoding fails, the error is 422 (invalid patch) instead of 400.
+/// Applies the patch and decodes the result. If decoding fails, the error is 422 (invalid patch), although the same
+/// body in a PUT would get 400.
 pub(super) fn apply_and_decode(
     ctx: &Context<'_>,
     stored: &StoredObject,
@@ -102,8 +103,8 @@ pub(super) fn apply_patch(
     )?)
 }
 
-/// Rejects server-side apply. Only a request for the subresource `scale` reaches this check with that patch type. A
-/// `Scale` has no fields that several managers could own.
+/// Rejects server-side apply. This affects only the subresource `scale`, because all other server-side applies are
+/// handled earlier. A `Scale` has no fields that several field managers could own.
 fn reject_server_side_apply(patch_type: PatchType) -> Result<(), Status> {
     if patch_type == PatchType::Apply {
         return Err(Status::unsupported_media_type(

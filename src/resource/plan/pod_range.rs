@@ -1,8 +1,8 @@
-//! Allocates `spec.podCIDRs` for each Node that a Kagero process registers: one range of pod addresses per IP family of
-//! the cluster.
+//! Allocates `spec.podCIDRs` when a Kagero process registers its Node. The Node gets one range of pod addresses for
+//! each IP family of the cluster.
 //!
-//! No two Nodes get the same range. One record in the store maps ranges to nodes. A plan that allocates a range commits
-//! only if that record is unchanged. So if two plans are made at the same time, the second must be planned again.
+//! No two Nodes get the same range. One record in the store maps ranges to nodes. A write that allocates a range
+//! commits only if that record is unchanged. So if two Nodes register at the same time, the second write is retried.
 //!
 //! The range of a deleted Node is reused only when no other range is free. So a node that returns gets its old range,
 //! and packets for the deleted Node's pods do not reach other pods.
@@ -24,7 +24,8 @@ const RECORD_KEY: &str = "kagero-pod-ranges/";
 /// The maximum number of bits in the index of a node's range. So there are at most 2^16 ranges; no cluster needs more.
 const RANGE_INDEX_BITS_MAX: u32 = 16;
 /// The last 1/32 of the ranges is reserved for Raft members, for example 8 of the 256 ranges of a /16. Otherwise an
-/// attacker with a stolen join token could register workers until no range is left for a member.
+/// attacker with a stolen join token could register workers (nodes that only run pods) until no range is left for a
+/// member.
 const MEMBER_RESERVE_DIVISOR: u128 = 32;
 /// The two fields of a Node's spec: `podCIDR` holds the first range, and `podCIDRs` holds all ranges.
 const CIDR_FIELDS: [&str; 2] = ["podCIDR", "podCIDRs"];
@@ -35,14 +36,15 @@ const CIDR_FIELDS: [&str; 2] = ["podCIDR", "podCIDRs"];
 struct Contact {
     /// The cluster's pod ranges, separated by a comma. Earlier versions of Kagero do not send this field.
     pod_cidr: Option<String>,
-    /// An address in the range that this node's pods already use. The stored record may lack that range if the cluster
-    /// was recovered after losing most or all of its Raft members.
+    /// An address in the range that this node's pods already use. The record at [`RECORD_KEY`] may lack that range if
+    /// the cluster was recovered after losing most or all of its Raft members.
     pod_gateway: Option<IpAddr>,
     /// The node's join token. Only workers have this field; Raft members do not.
     token: Option<String>,
 }
 
-/// Adds a range to a Node that has none. Returns the comparison and the write to add to its transaction.
+/// Adds a range to a Node that has none. Returns the comparison and the write that update the record at [`RECORD_KEY`].
+/// The caller adds both to the transaction that stores the Node.
 pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare, Operation)> {
     if ctx.kind.built_in_kind() != "Node"
         || ctx.request.user != REGISTRAR
@@ -131,7 +133,7 @@ fn node_range(cluster_range: &Range, index: u128) -> Range {
 
 /// Resets the range in `object` to the range of the stored Node. Returns a warning if the client sent a different
 /// range.
-pub(super) fn restore(object: &mut Value, stored: Option<&Value>) -> Option<String> {
+pub(super) fn reset_to_stored(object: &mut Value, stored: Option<&Value>) -> Option<String> {
     let [field, _] = CIDR_FIELDS;
     let sent_range = non_empty_str(&object["spec"][field]).map(str::to_owned);
     let stored_spec = stored.map_or(&Value::Null, |stored| &stored["spec"]);

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::Context;
 use super::change::Change;
 use crate::resource::apply::{ValueType, merge};
-use crate::resource::kinds::registry::{AnyKind, Row};
+use crate::resource::kinds::registry::{AnyKind, KindInfo};
 use crate::resource::patch;
 use crate::resource::request::{PatchType, Status};
 use crate::resource::schema::document;
@@ -22,11 +22,12 @@ use crate::resource::webhook::policy::{
 const PARAMS_MAX: usize = 100;
 /// The maximum number of bytes that are read to select the parameters of one binding. The limit exists because each
 /// write that matches the policy reads these bytes again.
-const SELECTED_BYTES_MAX: usize = 1 << 20;
-/// Each request has a budget of evaluation steps (`ctx.cel_budget`). Decoding or copying this many bytes costs one step.
+const PARAMS_SEARCH_BYTES_MAX: usize = 1 << 20;
+/// Each request has a budget of CEL evaluation steps (`ctx.cel_budget`). Decoding or copying this many bytes costs one
+/// step.
 const BYTES_PER_STEP: usize = 8;
-/// The fixed cost of applying a mutation, in steps. The cost of copying the object is added to it. After each mutation,
-/// the defaults are applied again, and doing so reads other objects.
+/// The fixed cost of applying a mutation, in steps. It pays for setting the defaults again after each mutation, which
+/// reads other objects. Copying the object costs additional steps.
 const MUTATION_STEPS: usize = 10_000;
 // The two values of the parameter `is_mutating`.
 const MUTATING: bool = true;
@@ -56,7 +57,7 @@ pub(super) fn validate(ctx: &Context<'_>, change: Change<'_>) -> Result<(), Stat
         authorizer: ctx.authorizer(),
         steps: &ctx.cel_budget,
     };
-    // Evaluate all policies, because each may add annotations to the audit log.
+    // Evaluate all policies, even after a denial, because each may add annotations to the audit log.
     let mut denial = None;
     for_each_match(
         ctx,
@@ -122,8 +123,9 @@ fn apply_actions(
     denial.or_else(|| evaluation.policy_errors.into_iter().next())
 }
 
-/// Lets the mutating policies change an object. With `is_reinvocation`, runs only the policies that ask to run again
-/// after others have changed the object. `normalize` is called on the result of each mutation.
+/// Lets the mutating policies change an object. With `is_reinvocation`, runs only the policies with
+/// `reinvocationPolicy: IfNeeded`. `before` is the stored object, or null for a new object. `normalize` is called on
+/// the result of each mutation.
 pub(super) fn mutate(
     ctx: &Context<'_>,
     object: Value,
@@ -191,7 +193,8 @@ pub(super) fn mutate(
     Ok(current)
 }
 
-/// Gets a policy, a binding and a parameter object. If the parameters cannot be read, it gets a violation instead.
+/// A function that is called with a policy, a binding and a parameter object. If the parameters cannot be read, the
+/// third argument is a violation.
 type MatchCallback<'a> =
     dyn FnMut(&Policy, &Binding, Result<&Value, Violation>) -> Result<(), Status> + 'a;
 
@@ -228,7 +231,7 @@ fn for_each_match(
                     }
                 }
                 Err(why) => {
-                    if let Some(violation) = policy.failure_violation(why) {
+                    if let Some(violation) = policy.violation_unless_ignored(why) {
                         callback(&policy, binding, Err(violation))?;
                     }
                 }
@@ -252,14 +255,14 @@ fn find_params(
     else {
         return Ok(vec![Value::Null]);
     };
-    let param_kind = AnyKind::of_type(ctx.view, api_version, kind);
+    let param_kind = AnyKind::find_by_kind(ctx.view, api_version, kind);
     let param_kind = param_kind.ok_or_else(|| {
         format!("failed to configure policy: there is no {kind} of {api_version}")
     })?;
-    let (row, param_ref) = (param_kind.row(), &binding.param_ref);
+    let (kind_info, param_ref) = (param_kind.info(), &binding.param_ref);
     let namespace = non_empty_str(&param_ref["namespace"]).or(ctx.namespace());
-    let namespace = namespace.filter(|_| row.namespaced);
-    if row.namespaced && namespace.is_none() {
+    let namespace = namespace.filter(|_| kind_info.namespaced);
+    if kind_info.namespaced && namespace.is_none() {
         let why = "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources";
         return Err(why.to_owned());
     }
@@ -273,11 +276,11 @@ fn find_params(
         object
     };
     let objects: Vec<Value> = if let Some(name) = non_empty_str(&param_ref["name"]) {
-        let record = ctx.view.get(&row.key(namespace, name));
+        let record = ctx.view.get(&kind_info.key(namespace, name));
         let object = record.map(|record| decode(&record.value));
         object.into_iter().collect()
     } else {
-        select_params(ctx, &row, namespace, &param_ref["selector"], &decode)?
+        select_params(ctx, &kind_info, namespace, &param_ref["selector"], &decode)?
     };
     if objects.is_empty() && param_ref["parameterNotFoundAction"] == "Deny" {
         let why = "no params found for policy binding with `Deny` parameterNotFoundAction";
@@ -289,19 +292,19 @@ fn find_params(
 /// The objects that match a binding's parameter selector, up to [`PARAMS_MAX`].
 fn select_params(
     ctx: &Context<'_>,
-    row: &Row<'_>,
+    kind_info: &KindInfo<'_>,
     namespace: Option<&str>,
     selector: &Value,
     decode: &dyn Fn(&[u8]) -> Value,
 ) -> Result<Vec<Value>, String> {
     let selector = Labels::from_json(selector).unwrap_or_default();
     let (mut selected, mut bytes_read) = (Vec::new(), 0);
-    for (_, record) in ctx.view.range(&row.key_prefix(namespace)) {
+    for (_, record) in ctx.view.range(&kind_info.key_prefix(namespace)) {
         bytes_read += record.value.len();
-        if bytes_read > SELECTED_BYTES_MAX {
-            let plural = row.plural;
+        if bytes_read > PARAMS_SEARCH_BYTES_MAX {
+            let plural = kind_info.plural;
             return Err(format!(
-                "failed to configure binding: there are more than {SELECTED_BYTES_MAX} bytes of {plural} to select its \
+                "failed to configure binding: there are more than {PARAMS_SEARCH_BYTES_MAX} bytes of {plural} to select its \
                  parameters from; name one in paramRef, or keep them in a namespace of their own"
             ));
         }

@@ -10,7 +10,8 @@ use super::Context;
 
 const DEFAULT_PREEMPTION_POLICY: &str = "PreemptLowerPriority";
 
-/// For a new pod, sets its priority. For a PriorityClass, refuses `globalDefault` if another class is already the default.
+/// For a new pod, sets its priority. For a PriorityClass, refuses `globalDefault: true` if another class is already the
+/// default.
 pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
     match ctx.kind.built_in_kind() {
         "Pod" => set_priority(ctx, object),
@@ -63,7 +64,8 @@ fn set_priority(ctx: &Context<'_>, pod: &mut Value) -> Result<(), Status> {
     Ok(())
 }
 
-/// Finds a class by name. The system classes exist from the start, even before their objects are stored.
+/// Finds a class by name. The system classes, such as `system-node-critical`, are found even before their objects are
+/// stored.
 fn find_class(ctx: &Context<'_>, name: &str) -> Option<Value> {
     let stored = ctx.view.get(&priority_class_kind().key(None, name));
     if let Some(class) = stored.and_then(|record| serde_json::from_slice(&record.value).ok()) {
@@ -99,5 +101,5 @@ fn check_single_default(ctx: &Context<'_>, class: &Value) -> Result<(), Status> 
 
 fn priority_class_kind() -> &'static Kind {
     let kind = registry::find("scheduling.k8s.io", "v1", "priorityclasses");
-    kind.expect("priority classes are in the registry")
+    kind.expect("priority classes are a built-in kind")
 }

@@ -1,7 +1,7 @@
 //! Protects the fields that only the control plane may change, in objects that users may also write:
 //!
 //! - In a Node: the pod range, and the annotations that describe the node's Kagero process.
-//! - In a PersistentVolumeClaim: the annotations that say where the data is while it moves to another node.
+//! - In a PersistentVolumeClaim: the annotations that track the volume's data while that data moves to another node.
 
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ const CONTROLLER_USER_PREFIX: &str = "system:kagero:";
 
 /// Resets the protected fields in `object` to their values in `stored`. For a new object, removes the protected fields.
 /// Returns a warning for each field that the client tried to change.
-pub(super) fn restore(
+pub(super) fn reset_protected_fields(
     ctx: &Context<'_>,
     object: &mut Value,
     stored: Option<&Value>,
@@ -48,7 +48,7 @@ pub(super) fn restore(
         ));
     }
     if is_node {
-        warnings.extend(pod_range::restore(object, stored));
+        warnings.extend(pod_range::reset_to_stored(object, stored));
     }
     warnings
 }

@@ -1,4 +1,5 @@
-//! Estimates how many bytes of other objects a write reads, such as quotas, PriorityClasses or its Namespace.
+//! Estimates the cost of a write. To check a write, the server reads related objects, such as quotas, PriorityClasses
+//! and the Namespace. The estimate is the size of these objects in bytes.
 
 use k8s_openapi::api::core::v1::{LimitRange, Namespace, ResourceQuota, ServiceAccount};
 use k8s_openapi::api::networking::v1::IngressClass;
@@ -12,11 +13,11 @@ use crate::resource::request::{Request, Verb};
 use crate::resource::schema::json::non_empty_str;
 use crate::store::View;
 
-/// A write that reads this many bytes of other objects counts as expensive, even if a controller sends it. A controller
-/// sends hundreds of writes at once, and each reads these bytes again.
+/// A write counts as expensive if its related objects have at least this many bytes. The threshold is low, because a
+/// controller sends hundreds of writes at once, and each write reads these bytes again.
 const EXPENSIVE_READ_BYTES: usize = 64 << 10;
 
-/// How many bytes of other objects are read to plan the request. If that is at least [`EXPENSIVE_READ_BYTES`], the
+/// The size of the request's related objects in bytes. If that size is at least [`EXPENSIVE_READ_BYTES`], the
 /// result is [`EXPENSIVE_WORK_BYTES`], which marks the request as expensive.
 pub(super) fn work_bytes(view: &View, request: &Request) -> usize {
     let Some(namespace) = &request.namespace else {
@@ -26,12 +27,12 @@ pub(super) fn work_bytes(view: &View, request: &Request) -> usize {
     let bytes_in_namespace = |prefix: &str| total_bytes(view, &format!("{prefix}/{namespace}/"));
     let bytes_in_cluster = |prefix: &str| total_bytes(view, &format!("{prefix}/"));
     let (limit_range_bytes, subresource) = (
-        bytes_in_namespace(Partial::<LimitRange>::PREFIX),
+        bytes_in_namespace(Partial::<LimitRange>::KIND_PREFIX),
         request.subresource.as_deref(),
     );
-    let mut bytes = limit_range_bytes + bytes_in_namespace(ResourceQuota::PREFIX);
+    let mut bytes = limit_range_bytes + bytes_in_namespace(ResourceQuota::KIND_PREFIX);
     if subresource != Some("status") {
-        bytes += object_bytes(format!("{}//{namespace}", Namespace::PREFIX));
+        bytes += object_bytes(format!("{}//{namespace}", Namespace::KIND_PREFIX));
     }
     bytes += match (&*request.resource.plural, &request.verb, subresource) {
         ("pods", Verb::Create(pod), None) => {
@@ -41,13 +42,16 @@ pub(super) fn work_bytes(view: &View, request: &Request) -> usize {
                 .unwrap_or("default");
             let class = spec_field("runtimeClassName").unwrap_or_default();
             limit_range_bytes * container_count(pod)
-                + bytes_in_cluster(PriorityClass::PREFIX)
-                + object_bytes(format!("{}/{namespace}/{account}", ServiceAccount::PREFIX))
+                + bytes_in_cluster(PriorityClass::KIND_PREFIX)
+                + object_bytes(format!(
+                    "{}/{namespace}/{account}",
+                    ServiceAccount::KIND_PREFIX
+                ))
                 + object_bytes(format!("runtimeclasses.node.k8s.io//{class}"))
         }
         ("pods", _, Some("resize")) if limit_range_bytes > 0 => EXPENSIVE_READ_BYTES,
-        ("persistentvolumeclaims", _, None) => bytes_in_cluster(StorageClass::PREFIX),
-        ("ingresses", _, None) => bytes_in_cluster(IngressClass::PREFIX),
+        ("persistentvolumeclaims", _, None) => bytes_in_cluster(StorageClass::KIND_PREFIX),
+        ("ingresses", _, None) => bytes_in_cluster(IngressClass::KIND_PREFIX),
         _ => 0,
     };
     if bytes < EXPENSIVE_READ_BYTES {

@@ -7,7 +7,7 @@ use super::super::defaults::pod::quality_of_service;
 use super::super::request::{Plan, PlanInputs, Status};
 use super::super::schema::json::{copy_field, items_mut};
 use super::super::validate::Causes;
-use super::subresource_steps::{decode_body, put_spec};
+use super::subresource_steps::{decode_body, store_changed_pod};
 use super::{Context, webhooks};
 
 /// The only resources that can be changed for a running container.
@@ -15,6 +15,7 @@ const RESIZABLE_RESOURCES: [&str; 2] = ["cpu", "memory"];
 
 pub(super) fn plan(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Result<Plan, Status> {
     let stored = ctx.load_stored()?;
+    // The write is conditional if the client sent a resourceVersion, which must match the stored one.
     let (decoded, is_conditional) = decode_body(ctx, &stored, inputs.now)?;
     let mut object = stored.object.clone();
     let mut causes = Causes::default();
@@ -34,7 +35,7 @@ pub(super) fn plan(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Result<Plan, S
         let detail = "Pod QOS Class may not change as a result of resizing";
         causes.invalid("spec", &qos_class(&object).into(), detail);
     }
-    put_spec(
+    store_changed_pod(
         ctx,
         stored,
         object,
@@ -44,7 +45,7 @@ pub(super) fn plan(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Result<Plan, S
     )
 }
 
-/// Copies the requested resources to the stored pod and its containers.
+/// Copies the resources of the containers, and the pod-level resources, from the pod `requested` to the pod `object`.
 fn copy_resources(object: &mut Value, requested: &Value, causes: &mut Causes) {
     for list_field in ["initContainers", "containers"] {
         copy_container_resources(object, requested, list_field, causes);
@@ -62,7 +63,8 @@ fn copy_resources(object: &mut Value, requested: &Value, causes: &mut Causes) {
             .is_none_or(serde_json::Map::is_empty)
     };
     if is_empty("requests") && is_empty("limits") {
-        // A pod that was created without pod-level resources has no shared cgroup on which to set new limits.
+        // Pod-level resources (`spec.resources`) cannot be added later. A pod that was created without them has no
+        // shared cgroup on which to set the limits.
         let detail = "a pod that was created without resources of its own cannot get any; resize its containers";
         causes.forbidden("spec.resources", detail);
         return;
@@ -71,8 +73,8 @@ fn copy_resources(object: &mut Value, requested: &Value, causes: &mut Causes) {
     object["spec"]["resources"] = new.clone();
 }
 
-/// Copies the resources of the requested containers to the stored containers of the same name. All other changes are
-/// ignored, as in Kubernetes.
+/// Copies the resources of each container in `requested` to the container of the same name in `object`. All other
+/// changes are ignored, as in Kubernetes.
 fn copy_container_resources(
     object: &mut Value,
     requested: &Value,

@@ -1,5 +1,5 @@
-//! Applies a new pod's RuntimeClass, like Kubernetes' admission plug-in `RuntimeClass`. The pod's node checks later
-//! whether its container runtime supports the class's `handler`.
+//! Applies a new pod's RuntimeClass, like Kubernetes' admission plug-in `RuntimeClass`. The class's `handler` is not
+//! checked here. The pod's node checks later whether its container runtime supports that handler.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! The steps that writes to different subresources share: decode the body, validate the result, build the reply.
+//! Common steps of a write to a subresource: decode the body, validate the result, build the reply.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -19,7 +19,8 @@ pub(super) fn decode_body(
     stored: &StoredObject,
     now: Timestamp,
 ) -> Result<(Decoded, bool), Status> {
-    // `is_conditional` is `None` for a PUT, which is conditional if its body has a resourceVersion.
+    // A conditional request requires a specific revision. For a PUT, this is not known yet (`None`): it depends on
+    // whether the body has a resourceVersion.
     let (mut decoded, is_conditional) = match &ctx.request.verb {
         Verb::Patch(PatchType::Apply, body) => {
             (apply::merge_config(ctx, stored, body, now)?, Some(false))
@@ -32,23 +33,23 @@ pub(super) fn decode_body(
         _ => return Err(Status::method_not_allowed()),
     };
     ctx.check_or_fill_name(&mut decoded.object)?;
-    let has_revision = check_preconditions(ctx, stored, &decoded.object)?;
+    let has_resource_version = check_preconditions(ctx, stored, &decoded.object)?;
     if matches!(ctx.request.verb, Verb::Update(_)) {
-        require_resource_version(ctx, has_revision)?;
+        require_resource_version(ctx, has_resource_version)?;
     }
-    Ok((decoded, is_conditional.unwrap_or(has_revision)))
+    Ok((decoded, is_conditional.unwrap_or(has_resource_version)))
 }
 
-/// Validates and stores a pod whose spec was changed through a subresource. `sent` is the result of [`decode_body`].
-pub(super) fn put_spec(
+/// Validates and stores a pod whose spec was changed through a subresource. `decoded_body` comes from [`decode_body`].
+pub(super) fn store_changed_pod(
     ctx: &Context<'_>,
     stored: StoredObject,
     mut object: Value,
-    sent: (Decoded, bool),
+    decoded_body: (Decoded, bool),
     causes: &mut Causes,
     inputs: &PlanInputs<'_>,
 ) -> Result<Plan, Status> {
-    let (decoded, is_conditional) = sent;
+    let (decoded, is_conditional) = decoded_body;
     let unsupported_warnings =
         unsupported_fields::check(ctx.kind, &object, Some(&stored.object), causes);
     if !causes.is_empty() {
@@ -75,14 +76,15 @@ pub(super) fn refuse_new_errors(
     if ctx.request.is_internal() {
         return Ok(());
     }
-    // The total size of the kind is checked separately. Near the size limit, both objects would have this error, so the
-    // comparison below would ignore it.
+    // The limit on the total size of all objects of this kind is checked separately. Near that limit, `object` and
+    // `stored` would both get the size error, so the comparison below would ignore the error.
     let mut size_errors = Causes::default();
     kind_limits::check(ctx, object, Some(stored), &mut size_errors);
     if !size_errors.is_empty() {
         return Err(Status::invalid(ctx.kind, ctx.name()?, &size_errors));
     }
-    // A custom resource needs no comparison. Its validation gets the stored object as `before`, and ignores old errors.
+    // For a custom resource, the validation itself ignores old errors if it gets the stored object as `before`. For
+    // other kinds, the errors of `object` and `stored` are compared.
     let before = ctx.kind.rules.custom.map(|_| stored);
     let errors_of = |object: &Value| {
         let mut causes = Causes::default();
@@ -97,7 +99,7 @@ pub(super) fn refuse_new_errors(
 }
 
 /// Decodes a body whose kind differs from the request's kind, such as an Eviction that is posted to a pod.
-pub(super) fn decode_as(
+pub(super) fn decode_as_kind(
     ctx: &Context<'_>,
     body: &Value,
     api_version: &str,

@@ -5,7 +5,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::super::kinds::registry::Row;
+use super::super::kinds::registry::KindInfo;
 use super::super::request::time;
 use super::super::request::{Plan, PlanInputs, Status, Verb};
 use super::super::schema::json::{copy_field, is_non_empty_list, non_empty_str, remove};
@@ -15,7 +15,8 @@ use super::codec;
 use super::conditions::set_condition;
 use super::decode::{self, ExpectedType};
 use super::subresource_steps::{
-    admit_posted_object, decode_as, decode_body, put_spec, refuse_new_errors, set_created_reply,
+    admit_posted_object, decode_as_kind, decode_body, refuse_new_errors, set_created_reply,
+    store_changed_pod,
 };
 use super::update::{bump_generation, check_preconditions, put_or_remove};
 use super::{Context, certificates, create, eviction, managed_fields, patch, resize, webhooks};
@@ -49,7 +50,7 @@ fn plan_status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     let mut object = stored.object.clone();
     copy_field(&mut object, &decoded.object, "status");
     if object.get("status").is_none() {
-        // Some kinds must always have a status, and their defaults add it.
+        // Some kinds must always have a status. For those kinds, `set_defaults` adds one.
         (ctx.kind.rules.set_defaults)(&mut object);
     }
     if !ctx.request.is_internal() {
@@ -71,14 +72,14 @@ fn plan_status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
             return Err(Status::invalid(ctx.kind, ctx.name()?, &causes));
         }
     }
-    // The control plane's own status writes do not update field owners. These writes are frequent, and each status has
-    // only one writer.
+    // The control plane's own status writes do not update `metadata.managedFields`. These writes are frequent, and each
+    // status has only one writer.
     if !ctx.request.is_internal() {
         managed_fields::update(
             ctx,
             &mut object,
             current,
-            decoded.managed.for_subresource(),
+            decoded.managed_fields.for_subresource(),
             now,
         );
     }
@@ -153,7 +154,7 @@ fn plan_ephemeral_containers(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Resu
             causes.forbidden(format!("spec.{FIELD}"), &detail);
         }
     }
-    put_spec(
+    store_changed_pod(
         ctx,
         stored,
         object,
@@ -183,7 +184,7 @@ const SCALE: ExpectedType<'_> = ExpectedType {
 ///
 /// # Panics
 /// If the kind has no subresource `scale`.
-pub fn scale_of(kind: &Row<'_>, object: &Value) -> Value {
+pub fn scale_of(kind: &KindInfo<'_>, object: &Value) -> Value {
     assert!(
         kind.subresource("scale").is_some(),
         "{} cannot be scaled",
@@ -233,7 +234,8 @@ fn plan_scale(ctx: &Context<'_>) -> Result<Plan, Status> {
     let mut current = scale_of(ctx.kind, &stored.object);
     current["metadata"]["resourceVersion"] = stored.revision.to_string().into();
     let validation = &ctx.request.options.field_validation;
-    // `is_conditional` is `None` for a PUT, which is conditional if its body has a resourceVersion.
+    // A conditional request requires a specific revision. For a PUT, this is not known yet (`None`): it depends on
+    // whether the body has a resourceVersion.
     let (mut decoded, is_conditional) = match &ctx.request.verb {
         Verb::Update(body) => (decode::decode(body, &SCALE, validation)?, None),
         Verb::Patch(patch_type, body) => {
@@ -245,7 +247,7 @@ fn plan_scale(ctx: &Context<'_>) -> Result<Plan, Status> {
         _ => return Err(Status::method_not_allowed()),
     };
     ctx.check_or_fill_name(&mut decoded.object)?;
-    let has_revision = check_preconditions(ctx, &stored, &decoded.object)?;
+    let has_resource_version = check_preconditions(ctx, &stored, &decoded.object)?;
     let mut causes = Causes::default();
     check_non_negative(&decoded.object["spec"], "spec", "replicas", &mut causes);
     if !causes.is_empty() {
@@ -265,7 +267,11 @@ fn plan_scale(ctx: &Context<'_>) -> Result<Plan, Status> {
         None => object["spec"]["replicas"] = desired,
     }
     bump_generation(ctx, &mut object, &stored.object);
-    let mut plan = ctx.plan_put(stored, &object, is_conditional.unwrap_or(has_revision))?;
+    let mut plan = ctx.plan_put(
+        stored,
+        &object,
+        is_conditional.unwrap_or(has_resource_version),
+    )?;
     plan.reply.object = codec::encode(&scale_of(ctx.kind, &object));
     plan.reply.warnings = decoded.warnings;
     Ok(plan)
@@ -273,7 +279,7 @@ fn plan_scale(ctx: &Context<'_>) -> Result<Plan, Status> {
 
 /// Binds a pod to a node. A pod that is already bound cannot be bound again.
 fn plan_binding(ctx: &Context<'_>, body: &Value, inputs: &PlanInputs<'_>) -> Result<Plan, Status> {
-    let mut decoded = decode_as(ctx, body, "v1", "Binding")?;
+    let mut decoded = decode_as_kind(ctx, body, "v1", "Binding")?;
     ctx.check_or_fill_name(&mut decoded.object)?;
     decoded.object = admit_posted_object(ctx, decoded.object)?;
     let stored = ctx.load_stored()?;

@@ -34,7 +34,7 @@ use crate::store::{Command, Outcome, ProposalId, Store};
 
 const NOW: &str = "2026-01-02T03:04:05.678Z";
 
-/// A store with the namespace `default` at revision 1, and a client for it.
+/// A store, with methods that send requests to it. A new cluster contains only the namespace `default`, at revision 1.
 struct Cluster {
     store: Store,
     entropy: StdRng,
@@ -114,12 +114,13 @@ impl Cluster {
     }
 }
 
-/// The kind with this plural name. Panics if no such kind is served; [`resource_name`] also accepts unknown names.
+/// The kind with this plural name. Panics if there is no such kind.
 fn kind_of(plural: &str) -> &'static Kind {
     let mut kinds = kinds().iter();
     kinds.find(|kind| kind.plural == plural).unwrap()
 }
 
+/// The group, version and plural name of a resource. An unknown name is put into the core group.
 fn resource_name(plural: &str) -> ResourceName {
     let kind = kinds().iter().find(|kind| kind.plural == plural);
     kind.map_or_else(|| ResourceName::new("", "v1", plural), Kind::resource_name)
@@ -159,11 +160,11 @@ fn storage_object(plural: &str) -> Value {
     }
 }
 
-/// A valid object of a passive kind, which is a kind that Kagero stores but mostly does not act on. `None` for other
-/// kinds, and for kinds whose objects need only a name.
+/// A valid object of a passive kind. A kind is *passive* if Kagero stores its objects but mostly does not act on them.
+/// Returns `None` if the kind is not passive, or if its objects need only a name.
 fn object_of_passive_kind(plural: &str) -> Option<Value> {
     let device_request = json!({"name": "r", "exactly": {"deviceClassName": "c"}});
-    let claim = json!({"devices": {"requests": [device_request]}});
+    let resource_claim_spec = json!({"devices": {"requests": [device_request]}});
     Some(match plural {
         "certificatesigningrequests" => {
             let pem = "LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0KTUFBPQotLS0tLUVORCBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0K";
@@ -192,8 +193,8 @@ fn object_of_passive_kind(plural: &str) -> Option<Value> {
         }
         "deviceclasses" => json!({"spec": {"selectors": [{"cel": {"expression": "true"}}]}}),
         "devicetaintrules" => json!({"spec": {"taint": {"key": "k", "effect": "NoSchedule"}}}),
-        "resourceclaims" => json!({ "spec": claim }),
-        "resourceclaimtemplates" => json!({"spec": {"spec": claim}}),
+        "resourceclaims" => json!({ "spec": resource_claim_spec }),
+        "resourceclaimtemplates" => json!({"spec": {"spec": resource_claim_spec}}),
         "resourceslices" => json!({"spec": {"driver": "d", "allNodes": true,
             "pool": {"name": "p", "generation": 1, "resourceSliceCount": 1}}}),
         _ => return None,

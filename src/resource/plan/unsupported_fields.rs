@@ -4,15 +4,17 @@
 //!
 //! - Supported: some part of Kagero acts on the field.
 //! - Informational: Kagero does not act on the field, and neither does Kubernetes.
-//! - Unsupported: the client gets only a warning, because manifests for Kubernetes are full of such fields, and most
-//!   pods run well without them. But if the pod would run with less protection than it asks for, the pod is rejected.
+//! - Unsupported: Kubernetes acts on the field, but Kagero does not. The client gets only a warning, because manifests
+//!   are full of such fields, and most pods run well without them.
+//!   But if the pod would run with less protection than it asks for, the pod is rejected.
 //!
-//! A test compares the table in this file with the schema of every kind that clients send. The test fails until a new
-//! field or kind is added to the table. The table does not list features that only one container runtime lacks, because
-//! the pod's runtime is not known when the request is checked.
+//! The table [`TYPES`] lists all fields. A test compares it with the schema of every kind that clients send. The test
+//! fails until a new field or kind is added to the table. The table does not list features that only one container
+//! runtime lacks, because the pod's runtime is not known when the request is checked.
 
 mod definitions;
 mod extensions;
+// Certificates, flow control, and the kinds that Kagero only stores for other programs.
 mod kept;
 mod limits;
 mod placement;
@@ -32,7 +34,7 @@ enum When {
     IsNot(&'static [&'static str]),
 }
 
-/// What happens with fields that are not supported.
+/// How Kagero handles informational or unsupported fields.
 #[derive(Clone, Copy)]
 enum Handling {
     /// The fields cause no warning, usually because they are only informational. The string explains why.
@@ -41,7 +43,8 @@ enum Handling {
     Warned(When),
     /// The fields describe a volume that no node can create. The client is warned that the pod will not start.
     BlocksPod(When),
-    /// The request is refused, because ignoring the fields would be unsafe. The string says what would go wrong.
+    /// The request is refused, because ignoring the fields would be unsafe. The string says what would go wrong with
+    /// the pod.
     Refused(When, &'static str),
 }
 
@@ -49,7 +52,8 @@ enum Handling {
 /// one key of a map.
 type FieldRow = (&'static str, Handling);
 
-/// One type of the schema: (short name, supported fields separated by spaces, rows for all other fields).
+/// One type of the schema: (name without the API group, supported fields separated by spaces, rows for all other
+/// fields).
 type TypeEntry = (&'static str, &'static str, &'static [FieldRow]);
 
 use Handling::{BlocksPod, Info, Refused, Warned};
@@ -243,7 +247,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
         "controller",
         &[(
             "parameters",
-            Info("for the controller that the class names"),
+            Info("only the class's own Ingress controller reads the parameters"),
         )],
     ),
     ("IngressRule", "host http", &[]),
@@ -328,7 +332,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
         "kind name",
         &[(
             "apiVersion fieldPath namespace resourceVersion uid",
-            Info("a Binding needs only the node's name; a volume only records its claim"),
+            Info("a Binding needs only the node's name; in a claimRef, these are informational"),
         )],
     ),
     (
@@ -444,7 +448,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
             (
                 "requests.ephemeral-storage",
                 Info(
-                    "on a full disk, pods within their request are evicted last; scheduling ignores it",
+                    "the scheduler ignores this request; on a full disk, pods within their request are evicted last",
                 ),
             ),
         ],
@@ -511,7 +515,8 @@ static OTHER_TYPES: &[TypeEntry] = &[
          healthCheckNodePort internalTrafficPolicy ipFamilies ipFamilyPolicy loadBalancerClass ports publishNotReadyAddresses selector \
          sessionAffinity trafficDistribution type",
         &[
-            // A warning is safe: with `loadBalancerSourceRanges`, the load balancer accepts no connections at all.
+            // Kagero does not filter clients by address. If `loadBalancerSourceRanges` is set, the load balancer
+            // accepts no connections at all. Nothing is exposed by mistake, so a warning is enough.
             ("loadBalancerIP loadBalancerSourceRanges", Warned(NonEmpty)),
             (
                 "sessionAffinityConfig",
@@ -574,7 +579,7 @@ static OTHER_TYPES: &[TypeEntry] = &[
 // The two fields that AppArmor profiles and seccomp profiles share.
 const LOCALHOST_PROFILE_ROW: FieldRow = (
     "localhostProfile",
-    Info("only with the type Localhost, which is refused"),
+    Info("used only with the type Localhost, which is refused"),
 );
 const PROFILE_TYPE_ROW: FieldRow = (
     "type",

@@ -42,7 +42,8 @@ pub(super) fn plan(
 }
 
 /// Requires a resourceVersion in an update of a custom resource, as proof that the client has read the object.
-/// Kubernetes also requires a resourceVersion for a few built-in kinds, but Kagero does not.
+/// `is_conditional` is true if the client sent a resourceVersion. Kubernetes also requires a resourceVersion for a few
+/// built-in kinds, but Kagero does not.
 pub(super) fn require_resource_version(
     ctx: &Context<'_>,
     is_conditional: bool,
@@ -92,7 +93,7 @@ pub(super) fn replace(
     let mut object = decoded.object;
     let rules = &ctx.kind.rules;
     let current = &stored.object;
-    let restore_warnings = restore_and_set_defaults(ctx, &mut object, current);
+    let reset_warnings = restore_and_set_defaults(ctx, &mut object, current);
     let mut object = webhooks::mutate(ctx, object, current, &mut |patched| {
         let mut object = ctx.decode_patched(patched)?;
         restore_and_set_defaults(ctx, &mut object, current);
@@ -102,6 +103,7 @@ pub(super) fn replace(
     ctx.check_object(&object, Some(current), &mut causes);
     forbid_new_finalizers(&object, current, &mut causes);
     (rules.validate_update)(&object, current, &mut causes);
+    // Checks a PersistentVolumeClaim that asks for more storage.
     claims::check_expansion(ctx, &object, current, &mut causes);
     let unsupported_warnings =
         unsupported_fields::check(ctx.kind, &object, Some(current), &mut causes);
@@ -118,13 +120,19 @@ pub(super) fn replace(
     bump_generation(ctx, &mut object, current);
     let mut warnings = decoded.warnings;
     warnings.extend(unsupported_warnings);
-    warnings.extend(restore_warnings);
+    warnings.extend(reset_warnings);
     let pod_range_changes = pod_range::allocate(ctx, &mut object);
-    definitions::establish(ctx, &mut object, inputs.now);
-    managed_fields::update(ctx, &mut object, current, decoded.managed, inputs.now);
+    definitions::fill_status(ctx, &mut object, inputs.now);
+    managed_fields::update(
+        ctx,
+        &mut object,
+        current,
+        decoded.managed_fields,
+        inputs.now,
+    );
     let mut plan = put_or_remove(ctx, stored, &object, is_conditional)?;
     super::add_changes(&mut plan.transactions, pod_range_changes);
-    // A removed object has already released its addresses and ports.
+    // If the plan removes the object, the plan already releases the object's IP addresses and ports.
     if !is_removable(&object) {
         allocations.add_to(&mut plan.transactions);
         warnings.extend(admission_result.add_to(ctx, &mut plan.transactions));
@@ -138,13 +146,14 @@ pub(super) fn replace(
 fn restore_and_set_defaults(ctx: &Context<'_>, object: &mut Value, current: &Value) -> Vec<String> {
     let rules = &ctx.kind.rules;
     restore_metadata(object, current);
-    let restore_warnings = registration::restore(ctx, object, Some(current));
+    // Some fields of Nodes and PersistentVolumeClaims may be changed only by the control plane.
+    let reset_warnings = registration::reset_protected_fields(ctx, object, Some(current));
     if ctx.kind.subresource("status").is_some() {
         copy_field(object, current, "status");
     }
     (rules.restore_fields)(object, current);
     (rules.set_defaults)(object);
-    restore_warnings
+    reset_warnings
 }
 
 /// Stores the object, or removes it if its deletion can now finish (see [`is_removable`]).

@@ -1,6 +1,9 @@
 //! Calls admission webhooks in the write path. Mutating webhooks run before validation. Validating webhooks run last,
 //! when all other checks have passed.
 //!
+//! Planning does not wait for the network. It records each needed webhook call as a [`Question`]. The caller makes the
+//! calls, and then plans the request again with the answers.
+//!
 //! Webhooks see the writes of every client, and the writes that controllers make for users
 //! (`actors/leader/controllers/writing.rs`). They do not see Kagero's internal writes, such as the status of pods and
 //! nodes. Otherwise a webhook that hangs could block the status updates of all pods.
@@ -14,13 +17,15 @@ use serde_json::{Value, json};
 use super::change::Change;
 use super::{Context, conversion, policies};
 use crate::resource::external_calls::Question;
-use crate::resource::kinds::registry::{AnyKind, Row};
+use crate::resource::kinds::registry::{AnyKind, KindInfo};
 use crate::resource::limits::shorten_message;
 use crate::resource::patch;
 use crate::resource::request::{INTERNAL_USER_PREFIX, PatchType, Request, Status, Verb};
 use crate::resource::schema::json::{memory_bytes, non_empty_str};
 use crate::resource::webhook::matching::Target;
-use crate::resource::webhook::{GROUP, Hook, HookKind, Verdict, all_hooks, conditions, policy};
+use crate::resource::webhook::{
+    GROUP as ADMISSION_GROUP, Hook, HookKind, Verdict, all_hooks, conditions, policy,
+};
 use crate::store::View;
 
 /// The error message for a write that was planned without the webhook responses that it needs.
@@ -38,10 +43,10 @@ const CONTROLLER_GROUPS: [&str; 3] = [
 ];
 
 /// The maximum memory of all copies that one plan makes for webhooks, in bytes. Each webhook gets its own copy of each
-/// object. Making this many copies takes a few seconds.
+/// object. Copying this many bytes takes a few seconds.
 const COPIED_BYTES_MAX: usize = 1 << 30;
-/// The maximum memory of a plan's unanswered questions, in bytes. A [`Question`] is a webhook call that must still be
-/// made. When the limit is reached, the remaining webhooks are called only after these questions have been answered.
+/// The maximum memory of a plan's unanswered questions, in bytes. When the limit is reached, the remaining webhooks are
+/// called only after these questions have been answered.
 const PENDING_BYTES_MAX: usize = 64 << 20;
 /// The estimated memory of a question without its objects and its CA bundle, in bytes.
 const QUESTION_BYTES: usize = 8 << 10;
@@ -73,48 +78,47 @@ pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
     let kind = AnyKind::find(view, &resource.group, &resource.version, &resource.plural);
     let Some(kind) = kind else { return false };
     if let AnyKind::Custom(custom) = &kind
-        && custom.has_converter()
+        && custom.has_conversion_webhook()
         && !request.is_internal()
     {
         return true;
     }
-    if resource.group == GROUP {
+    if resource.group == ADMISSION_GROUP {
         return false;
     }
     let hooks =
         [HookKind::Mutating, HookKind::Validating].map(|hook_kind| all_hooks(view, hook_kind));
-    let row = kind.row();
+    let kind_info = kind.info();
     let has_webhook = |operation: &&'static str| {
         let target = Target {
             operation,
-            kind: &row,
+            kind: &kind_info,
             subresource: request.subresource.as_deref().unwrap_or_default(),
             name: None,
         };
         let mut hooks = hooks.iter().flatten();
         hooks.any(|hook| hook.matching.matched_version(&target).is_some())
     };
-    // For a client's request, planning always applies the admission policies, so they do not matter here. A
-    // controller's request goes through admission only if this function returns true, so its policies count too.
+    // A controller's request goes through admission only if this function returns true. So also return true if
+    // admission policies apply to such a request. For a client's request, planning always applies the policies.
     operations(request).iter().any(has_webhook)
-        || request.is_internal() && needs_cel_evaluation(view, request, &row)
+        || request.is_internal() && needs_cel_evaluation(view, request, &kind_info)
 }
 
 /// Whether admission policies or webhook match conditions apply to a request. Evaluating their CEL expressions may take
 /// longer than all the other work of planning the request.
-pub(super) fn needs_cel_evaluation(view: &View, request: &Request, kind: &Row<'_>) -> bool {
+pub(super) fn needs_cel_evaluation(view: &View, request: &Request, kind: &KindInfo<'_>) -> bool {
     let target = |operation| Target {
         operation,
         kind,
         subresource: request.subresource.as_deref().unwrap_or_default(),
         name: None,
     };
-    let mutating_flags = [true, false].into_iter();
-    let mut combinations = mutating_flags.flat_map(|mutating| {
-        operations(request)
-            .iter()
-            .map(move |operation| (mutating, *operation))
-    });
+    let has_policy = |operation: &&'static str| {
+        let matches =
+            |is_mutating| policy::any_policy_matches(view, is_mutating, &target(*operation));
+        [true, false].into_iter().any(matches)
+    };
     let has_conditions = |hook: &Arc<Hook>| {
         let mut operations = operations(request).iter();
         !hook.conditions.is_empty()
@@ -122,8 +126,7 @@ pub(super) fn needs_cel_evaluation(view: &View, request: &Request, kind: &Row<'_
                 .any(|operation| hook.matching.matched_version(&target(operation)).is_some())
     };
     let hooks = [HookKind::Mutating, HookKind::Validating].into_iter();
-    combinations
-        .any(|(mutating, operation)| policy::any_policy_matches(view, mutating, &target(operation)))
+    operations(request).iter().any(has_policy)
         || hooks
             .flat_map(|hook_kind| all_hooks(view, hook_kind))
             .any(|hook| has_conditions(&hook))
@@ -140,15 +143,16 @@ fn operations(request: &Request) -> &'static [&'static str] {
     }
 }
 
-/// Lets the mutating webhooks change an object, one after the other. `normalize` is called on the result of each patch;
-/// callers use it to decode the result and apply defaults.
+/// Lets the mutating policies and then the mutating webhooks change an object, one after the other. `normalize` is
+/// called on the result of each patch; callers use it to decode the result and apply defaults.
 pub(super) fn mutate(
     ctx: &Context<'_>,
     mut object: Value,
     before: &Value,
     normalize: &mut dyn FnMut(&Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
-    object = policies::mutate(ctx, object, before, false, normalize)?;
+    let is_reinvocation = false;
+    object = policies::mutate(ctx, object, before, is_reinvocation, normalize)?;
     let hooks = ctx.hooks(HookKind::Mutating);
     if hooks.is_empty() {
         return Ok(object);
@@ -200,9 +204,10 @@ pub(super) fn mutate(
     for index in to_reinvoke {
         call_webhook(&hooks[index])?;
     }
-    // If the webhooks have changed the object, run the policies again that ask for reinvocation.
+    // If the webhooks have changed the object, rerun those policies that ask for reinvocation.
     if original.is_some_and(|original| original != object) {
-        object = policies::mutate(ctx, object, before, true, normalize)?;
+        let is_reinvocation = true;
+        object = policies::mutate(ctx, object, before, is_reinvocation, normalize)?;
     }
     Ok(object)
 }
@@ -304,7 +309,7 @@ impl Context<'_> {
 
     /// All mutating or all validating webhooks. Empty if the request is exempt from webhooks.
     fn hooks(&self, hook_kind: HookKind) -> Vec<Arc<Hook>> {
-        if !self.is_subject_to_admission() || self.kind.group == GROUP {
+        if !self.is_subject_to_admission() || self.kind.group == ADMISSION_GROUP {
             return Vec::new();
         }
         all_hooks(self.view, hook_kind)
@@ -342,7 +347,7 @@ impl Context<'_> {
             Ok(true) => {}
             Ok(false) => return Ok(CallState::NotMatched),
             Err(why) => {
-                let failed = Verdict::failed(hook, &why);
+                let failed = Verdict::for_failed_call(hook, &why);
                 return Ok(CallState::Responded(failed, version.to_owned()));
             }
         }
@@ -450,7 +455,7 @@ impl Context<'_> {
     /// The attributes of a request, without the new and the old object. Webhooks get the attributes as the fields of
     /// `AdmissionRequest`. CEL expressions get them as the variable `request`.
     pub(super) fn attributes(&self, change: Change<'_>, version: &str) -> Value {
-        let (row, request) = (self.kind, self.request);
+        let (kind_info, request) = (self.kind, self.request);
         let object = if change.object.is_null() {
             change.before
         } else {
@@ -458,16 +463,15 @@ impl Context<'_> {
         };
         let api_version = non_empty_str(&object["apiVersion"]).unwrap_or_default();
         let (group, object_version) = api_version.split_once('/').unwrap_or(("", api_version));
-        let is_main_resource = (group, object_version) == (row.group, row.version);
+        let is_main_resource = (group, object_version) == (kind_info.group, kind_info.version);
         let kind =
             |version: &str| json!({"group": group, "version": version, "kind": object["kind"]});
-        let resource =
-            |version: &str| json!({"group": row.group, "version": version, "resource": row.plural});
+        let resource = |version: &str| json!({"group": kind_info.group, "version": version, "resource": kind_info.plural});
         let mut attributes = json!({
             "kind": kind(if is_main_resource { version } else { object_version }),
             "resource": resource(version),
             "requestKind": kind(object_version),
-            "requestResource": resource(row.version),
+            "requestResource": resource(kind_info.version),
             "name": change.name,
             "operation": change.operation,
             "userInfo": self.user_info(),
@@ -475,7 +479,7 @@ impl Context<'_> {
         });
         if let Some(namespace) = &request.namespace {
             attributes["namespace"] = json!(namespace);
-        } else if row.built_in_kind() == "Namespace" {
+        } else if kind_info.built_in_kind() == "Namespace" {
             attributes["namespace"] = json!(change.name);
         }
         if let Some(subresource) = &request.subresource {

@@ -12,14 +12,15 @@ use crate::store::View;
 
 /// The result of [`work_bytes`] for expensive requests, such as deleting a collection of thousands of objects.
 pub const EXPENSIVE_WORK_BYTES: usize = 1 << 20;
-/// This many list insertions or removals in a JSON patch take as long as planning the rest of the request.
+/// A shift is a JSON patch operation that inserts into a list or removes from it. This many shifts take as long as
+/// planning the rest of the request.
 const SHIFTS_PER_PLAN: usize = 16;
 
 /// Estimates the work of planning a request, as the number of bytes read: the request's body and the stored object.
 /// The caller uses the estimate to tell cheap requests from expensive ones.
 pub fn work_bytes(view: &View, request: &Request) -> usize {
     let body_bytes = match &request.verb {
-        // A few bytes of patch can copy an object many times.
+        // Even a small JSON patch can copy an object many times.
         Verb::Patch(PatchType::Json, patch) if has_copy_or_move(patch) => EXPENSIVE_WORK_BYTES,
         // An eviction reads all PodDisruptionBudgets of its namespace.
         _ if request.subresource.as_deref() == Some("eviction") => EXPENSIVE_WORK_BYTES,
@@ -37,24 +38,27 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     let needs_cel_evaluation = is_subject_to_admission
         && kind
             .as_ref()
-            .is_some_and(|kind| webhooks::needs_cel_evaluation(view, request, &kind.row()));
-    // Writing a Namespace may change its PodSecurity level, which is then checked against all pods of the namespace.
+            .is_some_and(|kind| webhooks::needs_cel_evaluation(view, request, &kind.info()));
     let is_expensive = is_custom
         || needs_cel_evaluation
         // The object is copied for each webhook, and each answer may be large.
         || request.options.webhook_answers.is_some()
         || resource.group == ADMISSION_GROUP
+        // Writing a Namespace may change its PodSecurity level, which is then checked against all of its pods.
         || ["customresourcedefinitions", "namespaces"].contains(&&*resource.plural);
     let stored_bytes = kind.zip(request.name.as_deref()).and_then(|(kind, name)| {
-        let key = kind.row().key(request.namespace.as_deref(), name);
+        let key = kind.info().key(request.namespace.as_deref(), name);
         let record = view.get(&key)?;
         Some(record.value.len())
     });
-    // Authorizing these requests reads the roles and bindings of the cluster and of the namespace.
+    // Planning checks the user's permissions if an update may create the object, and for a few resources. That check
+    // reads the roles and bindings of the cluster and of the namespace.
     let may_create = request.name.is_some() && stored_bytes.is_none();
-    let is_checked_by_planner = [rbac::GROUP, "certificates.k8s.io"].contains(&&*resource.group)
+    let needs_permission_check = [rbac::GROUP, "certificates.k8s.io"].contains(&&*resource.group)
         || resource.plural == "services";
-    let reads_roles = !request.groups.is_empty() && (may_create || is_checked_by_planner);
+    // Only external clients have user groups.
+    let is_from_client = !request.groups.is_empty();
+    let reads_roles = is_from_client && (may_create || needs_permission_check);
     if is_expensive || reads_roles {
         return EXPENSIVE_WORK_BYTES;
     }

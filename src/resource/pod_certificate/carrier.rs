@@ -1,9 +1,9 @@
 //! Preserves `podCertificate` volume sources when objects are decoded into the types of `k8s-openapi`. Those types are
 //! older than the field, and would drop it.
 //!
-//! The cache replaces each `podCertificate` source by a placeholder: a `clusterTrustBundle` source whose name is
-//! [`PLACEHOLDER_PREFIX`] followed by the real source as JSON. Controllers copy, compare and hash the placeholder with
-//! the rest of a pod template, and nodes receive the placeholder with their pods.
+//! Kagero's cache of decoded objects replaces each `podCertificate` source by a placeholder: a `clusterTrustBundle`
+//! source whose name is [`PLACEHOLDER_PREFIX`] followed by the real source as JSON. Controllers copy, compare and hash
+//! the placeholder with the rest of a pod template, and nodes receive the placeholder with their pods.
 //!
 //! Before an object is written to the store, the real source is restored. Validation refuses placeholders. This file
 //! can be deleted when `k8s-openapi` has the field.
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_survives_typed_decoding() {
+    fn a_source_is_restored_after_decoding_into_k8s_openapi_types() {
         let source = json!({"signerName": "a/s", "keyType": "ED25519", "keyPath": "k", "userAnnotations": {"a/b": "c"}});
         let sources =
             json!([{"podCertificate": source}, {"clusterTrustBundle": {"name": "b", "path": "p"}}]);

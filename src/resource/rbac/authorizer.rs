@@ -36,7 +36,7 @@ impl<'a> Authorizer<'a> {
 
     /// The reason why the access is allowed for this user; `None` if it is denied.
     pub fn reason_if_allowed(&self, user: &User, access: &Access<'_>) -> Option<String> {
-        if user.is_master() {
+        if user.is_superuser() {
             return Some(format!("members of {MASTERS} may do everything"));
         }
         let mut policy = self.policy.borrow_mut();

@@ -11,8 +11,8 @@ use super::{Access, Policy, Rule, User, path_matches};
 /// The maximum number of single permissions into which a role is split. For example, a rule with 100 verbs and 100
 /// resources is split into 10,000 permissions.
 const PERMISSIONS_MAX: usize = 20_000;
-/// Each permission has its own copy of its rule's strings. So a permission counts as `1 + n / BYTES_PER_PERMISSION`
-/// permissions, where `n` is the length of the rule's longest string.
+/// Long strings take more memory, because each permission has its own copy of them. So each permission counts `1 + n /
+/// BYTES_PER_PERMISSION` times towards [`PERMISSIONS_MAX`], where `n` is the length of the rule's longest string.
 const BYTES_PER_PERMISSION: usize = 256;
 /// The maximum number of steps for comparing a role with a user's rules. A step compares two short strings. This many
 /// steps take about 0.2 s.
@@ -20,7 +20,7 @@ const STEPS_MAX: usize = 50_000_000;
 /// Comparing a string of `n` bytes costs `1 + n / BYTES_PER_STEP` steps.
 const BYTES_PER_STEP: usize = 16;
 /// The maximum number of missing permissions that an error message lists.
-const LISTED_MAX: usize = 10;
+const LISTED_PERMISSIONS_MAX: usize = 10;
 
 /// The reason why a user may not grant a set of rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,18 +42,18 @@ impl Policy {
         namespace: &str,
         wanted: &[Rule],
     ) -> Result<(), MissingPermissions> {
-        if user.is_master() {
+        if user.is_superuser() {
             return Ok(());
         }
-        let held: Vec<&Rule> = self
+        let held_rules: Vec<&Rule> = self
             .grants(user, namespace)
             .map(|grant| grant.rule)
             .collect();
         let steps = StepBudget(Cell::new(STEPS_MAX));
         let is_held = |rule: &Rule| {
-            // Each held rule costs at least one step.
-            let mut held = held.iter().take_while(|_| steps.spend(""));
-            held.any(|held_rule| covers(held_rule, rule, &steps))
+            // Spend one step (the cost of an empty string) on each of the user's rules, even if the rule is empty.
+            let mut candidates = held_rules.iter().take_while(|_| steps.spend(""));
+            candidates.any(|held_rule| covers(held_rule, rule, &steps))
         };
         let (mut missing, mut permission_count) = (Vec::new(), 0_usize);
         for rule in wanted.iter().filter(|rule| !is_held(rule)) {
@@ -99,8 +99,8 @@ impl MissingPermissions {
                 "{user_text} is attempting to grant too many RBAC permissions at once: use fewer rules, or `*`"
             ),
             Self::Rules(rules) => {
-                let rule_texts = rules.iter().take(LISTED_MAX).map(rule_text);
-                let more = match rules.len().saturating_sub(LISTED_MAX) {
+                let rule_texts = rules.iter().take(LISTED_PERMISSIONS_MAX).map(rule_text);
+                let more = match rules.len().saturating_sub(LISTED_PERMISSIONS_MAX) {
                     0 => String::new(),
                     more => format!("\nand {more} more"),
                 };
@@ -179,14 +179,14 @@ fn covers(held: &Rule, wanted: &Rule, steps: &StepBudget) -> bool {
 /// The number of rules that [`split_into_permissions`] returns. If the rule has long strings, the number is multiplied
 /// (see [`BYTES_PER_PERMISSION`]).
 fn count_permissions(rule: &Rule) -> usize {
-    let choices = |list: &Vec<String>| list.len().max(1);
-    let targets = choices(&rule.api_groups)
-        .saturating_mul(choices(&rule.resources))
-        .saturating_mul(choices(&rule.resource_names));
+    let choice_count = |list: &Vec<String>| list.len().max(1);
+    let targets = choice_count(&rule.api_groups)
+        .saturating_mul(choice_count(&rule.resources))
+        .saturating_mul(choice_count(&rule.resource_names));
     let targets = targets.saturating_add(rule.urls.len());
     let longest = rule.strings().map(String::len).max().unwrap_or(0);
     targets
-        .saturating_mul(choices(&rule.verbs))
+        .saturating_mul(choice_count(&rule.verbs))
         .saturating_mul(1 + longest / BYTES_PER_PERMISSION)
 }
 

@@ -61,29 +61,35 @@ impl Policy {
         status
     }
 
+    /// The first of [`DEFAULT_ROLES`] that allows the access.
+    fn first_default_role_allowing(&self, access: &Access<'_>) -> Option<&'static str> {
+        DEFAULT_ROLES.into_iter().find(|role| {
+            let rules = self.roles.get(&super::ObjectKey::new("", *role));
+            rules.is_some_and(|rules| rules.iter().any(|rule| rule.allows(access)))
+        })
+    }
+
     /// A command with which an administrator can allow the access. The command binds the first of [`DEFAULT_ROLES`]
     /// that allows the access. If none does, or the access is to Secrets, the command creates and binds a new role for
     /// just this access.
     fn fix_command(&self, user: &User, access: &Access<'_>) -> String {
         let namespace = access.namespace();
         let subject_flag = subject_flag(&user.name);
-        let default_role = DEFAULT_ROLES.into_iter().find(|role| {
-            let rules = self.roles.get(&super::ObjectKey::new("", *role));
-            rules.is_some_and(|rules| rules.iter().any(|rule| rule.allows(access)))
-        });
+        let default_role = self.first_default_role_allowing(access);
+        // The user's name becomes part of the names of the new objects, which must not contain `/` or `%`.
         let user_name = user.name.strip_prefix(SERVICE_ACCOUNT_PREFIX);
         let user_name = user_name.unwrap_or(&user.name).replace(['/', '%'], "-");
         let namespace_flag = match namespace {
             "" => String::new(),
             namespace => format!(" -n {}", shell_quote(namespace)),
         };
-        // A user who may impersonate any name may also impersonate an administrator. So propose only the requested
-        // name.
+        // A user who may impersonate everyone may also impersonate an administrator. So propose a role that allows only
+        // the requested name.
         let is_impersonation = access.verb == "impersonate";
         // The first default role that may read Secrets is `edit`, which may also run pods and change most objects. So
         // propose a new, narrow role instead.
-        let is_secret = targets_secrets(access);
-        if let Some(role) = default_role.filter(|_| !is_impersonation && !is_secret) {
+        let is_secret_access = targets_secrets(access);
+        if let Some(role) = default_role.filter(|_| !is_impersonation && !is_secret_access) {
             let name = shell_quote(&format!("{user_name}-{role}"));
             return match namespace {
                 "" => format!(
@@ -110,7 +116,9 @@ impl Policy {
                 let target_name = qualified_resource(resource, group, subresource);
                 let target_flag = format!("--resource={}", shell_quote(&target_name));
                 // A rule with `resourceNames` never allows a create request.
-                if is_impersonation || is_secret && !name.is_empty() && access.verb != "create" {
+                if is_impersonation
+                    || is_secret_access && !name.is_empty() && access.verb != "create"
+                {
                     let flags = format!("{target_flag} --resource-name={}", shell_quote(name));
                     (flags, format!("{target_name}-{name}"))
                 } else {

@@ -14,7 +14,7 @@ pub struct Revoked {
     pub users: BTreeSet<String>,
     /// Revoked join tokens. Revoking a token also revokes all nodes that joined with that token.
     pub tokens: BTreeSet<String>,
-    /// Revoked nodes. A node that has the cluster's secret cannot be revoked in this way.
+    /// Revoked nodes. A node that has the cluster's secret cannot be revoked by listing it here.
     pub nodes: BTreeSet<String>,
 }
 

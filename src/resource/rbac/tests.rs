@@ -1,4 +1,4 @@
-//! Tests which requests roles allow, which permissions a user may grant, and the messages of 403 responses.
+//! Tests RBAC: the requests that a role allows, the permissions that a user may grant, and the 403 messages.
 
 use serde_json::{Value, json};
 
@@ -20,8 +20,8 @@ fn role(rules: Value) -> Value {
     json!({ "rules": rules })
 }
 
-fn binding(kind: &str, role: &str, subjects: Value) -> Value {
-    json!({"roleRef": {"kind": kind, "name": role}, "subjects": subjects})
+fn binding(role_kind: &str, role: &str, subjects: Value) -> Value {
+    json!({"roleRef": {"kind": role_kind, "name": role}, "subjects": subjects})
 }
 
 /// The policy of a small team. `ann` may edit pods in the namespace `shop`. `bob` may read pods and Deployments in all
@@ -46,7 +46,7 @@ fn team_policy() -> Policy {
             role(json!([{"verbs": ["get"], "nonResourceURLs": ["/metrics", "/openapi/*"]}])),
         ),
         (
-            "roles shop/one",
+            "roles shop/one-secret",
             role(json!([{
                 "verbs": ["get", "list", "create", "deletecollection"], "apiGroups": [""], "resources": ["secrets"],
                 "resourceNames": ["mine"],
@@ -64,7 +64,7 @@ fn team_policy() -> Policy {
             "rolebindings shop/ci",
             binding(
                 "Role",
-                "one",
+                "one-secret",
                 json!([{"kind": "ServiceAccount", "namespace": "shop", "name": "ci"}]),
             ),
         ),
@@ -353,13 +353,13 @@ fn wide_rule(verb: &str, prefix: &str) -> Value {
 
 #[test]
 fn a_role_that_is_expensive_to_compare_is_refused() {
-    let eve = json!([{"kind": "User", "name": "eve"}]);
+    let subjects = json!([{"kind": "User", "name": "eve"}]);
     let policy = policy(&[
         (
             "roles shop/own",
             role(json!(vec![wide_rule("get", "a"); 45])),
         ),
-        ("rolebindings shop/own", binding("Role", "own", eve)),
+        ("rolebindings shop/own", binding("Role", "own", subjects)),
     ]);
     let check = |rules: Value| {
         let rules: Vec<Rule> = serde_json::from_value(rules).unwrap();

@@ -1,7 +1,8 @@
 //! Checks the syntax of object names, labels, environment variable names and port names, and generates new names and
 //! UIDs.
 //!
-//! Each check returns Kubernetes' own error text; the caller only adds the path of the field.
+//! Each `*_error` function returns `None` for a valid name. Otherwise it returns Kubernetes' own error text; the caller
+//! only adds the path of the field.
 
 use rand::RngCore;
 
@@ -10,7 +11,7 @@ const LABEL_BYTES_MAX: usize = 63;
 /// The maximum length of a DNS-1123 subdomain, in bytes. Kubernetes limits only the total length, not the length of
 /// each part.
 const SUBDOMAIN_BYTES_MAX: usize = 253;
-/// The maximum length of a name that is checked with [`path_segment`], in bytes. Kubernetes has no limit. Kagero needs
+/// The maximum length of a name that is checked with [`path_segment_error`], in bytes. Kubernetes has no limit. Kagero needs
 /// one, because an object's name appears in its URL and in the `continue` token of a list. If the URL or the token did
 /// not fit into a request, the object could not be deleted or listed.
 const SEGMENT_BYTES_MAX: usize = 512;
@@ -47,19 +48,19 @@ const PORT_NAME_ERROR: &str = "must contain only alpha-numeric characters (a-z, 
 
 /// An error text, `None` if the name is valid.
 pub type NameError = Option<String>;
-/// A function that checks a name, such as [`dns_label`].
+/// A function that checks a name, such as [`dns_label_error`].
 pub type Rule = fn(&str) -> NameError;
 
-/// DNS-1123 label: `my-name`.
-pub fn dns_label(text: &str) -> NameError {
+/// Checks a DNS-1123 label, such as `my-name`.
+pub fn dns_label_error(text: &str) -> NameError {
     if text.len() > LABEL_BYTES_MAX {
         return Some(too_long(LABEL_BYTES_MAX));
     }
     (!is_dns_label(text)).then(|| LABEL_ERROR.to_owned())
 }
 
-/// DNS-1035 label: like a DNS-1123 label, but a letter comes first. Used for names of Services.
-pub fn dns_1035_label(text: &str) -> NameError {
+/// Checks a DNS-1035 label, which is a DNS-1123 label that starts with a letter. Used for names of Services.
+pub fn dns_1035_label_error(text: &str) -> NameError {
     if text.len() > LABEL_BYTES_MAX {
         return Some(too_long(LABEL_BYTES_MAX));
     }
@@ -67,8 +68,8 @@ pub fn dns_1035_label(text: &str) -> NameError {
     (!is_valid).then(|| LABEL_1035_ERROR.to_owned())
 }
 
-/// An IP address in its shortest form, so that each address has one name.
-pub fn ip_address(text: &str) -> NameError {
+/// Checks a name that is an IP address. The address must be in canonical form, so that each address has only one name.
+pub fn ip_address_error(text: &str) -> NameError {
     match text.parse::<std::net::IpAddr>() {
         Err(_) => Some("must be a valid IP address".to_owned()),
         Ok(address) if address.to_string() == text => None,
@@ -76,24 +77,24 @@ pub fn ip_address(text: &str) -> NameError {
     }
 }
 
-/// DNS-1123 subdomain: `my.name`.
-pub fn dns_subdomain(text: &str) -> NameError {
+/// Checks a DNS-1123 subdomain, such as `my.name`.
+pub fn dns_subdomain_error(text: &str) -> NameError {
     if text.len() > SUBDOMAIN_BYTES_MAX {
         return Some(too_long(SUBDOMAIN_BYTES_MAX));
     }
     (!text.split('.').all(is_dns_label)).then(|| SUBDOMAIN_ERROR.to_owned())
 }
 
-/// A node's name: a subdomain that is also a valid value for the label `kubernetes.io/hostname`.
-pub fn node_name(text: &str) -> NameError {
+/// Checks a node's name, which must be a subdomain that is also a valid value for the label `kubernetes.io/hostname`.
+pub fn node_name_error(text: &str) -> NameError {
     if text.len() > LABEL_BYTES_MAX {
         return Some(too_long(LABEL_BYTES_MAX));
     }
-    dns_subdomain(text)
+    dns_subdomain_error(text)
 }
 
-/// A text that can stand between two slashes of a URL. Used for kinds with free-form names, such as Events.
-pub fn path_segment(text: &str) -> NameError {
+/// Checks that a name can stand between two slashes of a URL. Used for kinds with free-form names, such as Events.
+pub fn path_segment_error(text: &str) -> NameError {
     if text.len() > SEGMENT_BYTES_MAX {
         return Some(too_long(SEGMENT_BYTES_MAX));
     }
@@ -108,15 +109,15 @@ pub fn path_segment(text: &str) -> NameError {
     forbidden_char.map(|c| format!("may not contain {c:?}"))
 }
 
-/// A label's or annotation's key: `app`, `example.com/app`.
-pub fn qualified(text: &str) -> NameError {
+/// Checks the key of a label or an annotation, such as `app` or `example.com/app`.
+pub fn qualified_name_error(text: &str) -> NameError {
     let name = match text.split_once('/') {
         None => text,
         Some((prefix, name)) => {
             if prefix.is_empty() {
                 return Some("prefix part must be non-empty".to_owned());
             }
-            if let Some(error) = dns_subdomain(prefix) {
+            if let Some(error) = dns_subdomain_error(prefix) {
                 return Some(format!("prefix part {error}"));
             }
             name
@@ -131,22 +132,22 @@ pub fn qualified(text: &str) -> NameError {
     (!has_label_value_syntax(name)).then(|| QUALIFIED_ERROR.to_owned())
 }
 
-/// A label's value: empty, or `My_value.1`.
-pub fn label_value(text: &str) -> NameError {
+/// Checks a label's value, such as `My_value.1`. The value may be empty.
+pub fn label_value_error(text: &str) -> NameError {
     if text.len() > LABEL_BYTES_MAX {
         return Some(too_long(LABEL_BYTES_MAX));
     }
     (!text.is_empty() && !has_label_value_syntax(text)).then(|| LABEL_VALUE_ERROR.to_owned())
 }
 
-/// An environment variable's name, by Kubernetes' current, relaxed rule.
-pub fn env_name(text: &str) -> NameError {
+/// Checks an environment variable's name. As in recent Kubernetes versions, all printable ASCII except `=` is allowed.
+pub fn env_name_error(text: &str) -> NameError {
     let is_allowed = |c: char| (' '..='~').contains(&c) && c != '=';
     (text.is_empty() || !text.chars().all(is_allowed)).then(|| ENV_NAME_ERROR.to_owned())
 }
 
-/// A ConfigMap's or Secret's key.
-pub fn config_key(text: &str) -> NameError {
+/// Checks a key of a ConfigMap or a Secret.
+pub fn config_key_error(text: &str) -> NameError {
     if text.len() > SUBDOMAIN_BYTES_MAX {
         return Some(too_long(SUBDOMAIN_BYTES_MAX));
     }
@@ -157,8 +158,8 @@ pub fn config_key(text: &str) -> NameError {
     (text.is_empty() || !text.chars().all(is_allowed)).then(|| CONFIG_KEY_ERROR.to_owned())
 }
 
-/// A port's name (RFC 6335 service name).
-pub fn port_name(text: &str) -> NameError {
+/// Checks a port's name (an RFC 6335 service name).
+pub fn port_name_error(text: &str) -> NameError {
     let is_valid = text.len() <= 15
         && is_dns_label(text)
         && text.bytes().any(|b| b.is_ascii_lowercase())
@@ -242,7 +243,7 @@ mod tests {
 
     use super::*;
 
-    fn check(rule: Rule, valid: &[&str], invalid: &[&str]) {
+    fn assert_rule(rule: Rule, valid: &[&str], invalid: &[&str]) {
         for text in valid {
             assert_eq!(rule(text), None, "{text:?} should be valid");
         }
@@ -255,28 +256,28 @@ mod tests {
     fn each_rule_accepts_and_rejects_the_right_names() {
         let longer_than_label = "a".repeat(64);
         let too_long_subdomain = "a.".repeat(127) + "a";
-        check(
-            dns_label,
+        assert_rule(
+            dns_label_error,
             &["a", "a-1", "0"],
             &["", "-a", "a-", "A", "a.b", "ä", &longer_than_label],
         );
-        check(
-            dns_subdomain,
+        assert_rule(
+            dns_subdomain_error,
             &["a", "a.b-c.d", &longer_than_label, &"a".repeat(253)],
             &["", ".", "a.", "a..b", "A", "a_b", &too_long_subdomain],
         );
-        check(
-            node_name,
+        assert_rule(
+            node_name_error,
             &["n1", "pi.lan"],
             &["", "my_server", "MyPi", "a.", &longer_than_label],
         );
-        check(
-            path_segment,
+        assert_rule(
+            path_segment_error,
             &["web.17f", "A b", "a:b", "...", &longer_than_label],
             &[".", "..", "a/b", "a%2f", "a\0", "a\n", &"a".repeat(513)],
         );
-        check(
-            qualified,
+        assert_rule(
+            qualified_name_error,
             &["app", "App_1.x", "example.com/app"],
             &[
                 "",
@@ -288,23 +289,23 @@ mod tests {
                 &longer_than_label,
             ],
         );
-        check(
-            label_value,
+        assert_rule(
+            label_value_error,
             &["", "a", "1.2_3-x"],
             &["-", "a-", "a b", &longer_than_label],
         );
-        check(
-            env_name,
+        assert_rule(
+            env_name_error,
             &["A", "a.b-c", "1", "A B"],
             &["", "A=B", "ä", "a\n"],
         );
-        check(
-            config_key,
+        assert_rule(
+            config_key_error,
             &["a", ".a", "A_b-c.d"],
             &["", ".", "..", "..a", "a/b", "a b"],
         );
-        check(
-            port_name,
+        assert_rule(
+            port_name_error,
             &["http", "p80", "a-b"],
             &["", "80", "a--b", "-a", "A", "sixteen-letters-"],
         );
@@ -316,22 +317,22 @@ mod tests {
         assert_eq!(generate_name("web-"), generate_name("web-"));
         assert_eq!(generate_name("web-").len(), 9);
         assert_eq!(generate_name(&"x".repeat(80)).len(), 63);
-        assert_eq!(dns_label(&generate_name("web-")), None);
+        assert_eq!(dns_label_error(&generate_name("web-")), None);
         assert!(generate("ä".repeat(40).as_str(), &mut StdRng::seed_from_u64(7)).len() <= 63);
     }
 
     #[test]
-    fn an_extended_name_is_always_a_valid_subdomain() {
+    fn a_subdomain_stays_valid_when_a_suffix_is_added() {
         assert_eq!(with_suffix("web", "-5d9"), "web-5d9");
         for text in ["a", "a-", "a.", "a.-"] {
             for length in 1..=SUBDOMAIN_BYTES_MAX {
                 let base = text.repeat(length)[..length].to_owned();
-                if dns_subdomain(&base).is_some() {
+                if dns_subdomain_error(&base).is_some() {
                     continue;
                 }
                 for suffix in ["-5d9c7b8f4d", ".18a0b1c2d3e4f506"] {
                     let name = with_suffix(&base, suffix);
-                    assert_eq!(dns_subdomain(&name), None, "{name}");
+                    assert_eq!(dns_subdomain_error(&name), None, "{name}");
                     assert!(name.ends_with(suffix));
                 }
             }

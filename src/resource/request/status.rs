@@ -7,11 +7,11 @@ use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
 use super::{Annotations, Status};
-use crate::resource::kinds::row::Row;
+use crate::resource::kinds::info::KindInfo;
 use crate::resource::limits;
 use crate::resource::validate::Causes;
 
-/// The maximum number of conflicts that an error lists, which is also the limit for validation errors.
+/// The maximum number of conflicts that an error lists. Validation errors have the same limit.
 const CONFLICTS_MAX: usize = 100;
 
 impl Status {
@@ -42,13 +42,13 @@ impl Status {
     }
 
     /// 403, with the message `<object> is forbidden: <why>`.
-    pub fn forbidden(kind: &Row<'_>, name: &str, why: &str) -> Self {
+    pub fn forbidden(kind: &KindInfo<'_>, name: &str, why: &str) -> Self {
         let message = format!("{} is forbidden: {why}", resource_and_name(kind, name));
         Self::new(403, "Forbidden", message).with_details(details(kind, name))
     }
 
     /// 403: the object cannot be created, because its namespace is being deleted.
-    pub fn namespace_terminating(kind: &Row<'_>, name: &str, namespace: &str) -> Self {
+    pub fn namespace_terminating(kind: &KindInfo<'_>, name: &str, namespace: &str) -> Self {
         let why = format!(
             "unable to create new content in namespace {namespace} because it is being terminated"
         );
@@ -60,7 +60,7 @@ impl Status {
     }
 
     /// 404: there is no such object.
-    pub fn not_found(kind: &Row<'_>, name: &str) -> Self {
+    pub fn not_found(kind: &KindInfo<'_>, name: &str) -> Self {
         let message = format!("{} not found", resource_and_name(kind, name));
         Self::new(404, "NotFound", message).with_details(details(kind, name))
     }
@@ -69,8 +69,8 @@ impl Status {
     ///
     /// The status has `details`, because some clients read the details of every 404 and fail if there are none. The
     /// details equal those that Kubernetes' client library generates for an unknown path.
-    pub fn unknown_resource(what: &str) -> Self {
-        Self::unknown_path(what, Map::new())
+    pub fn unknown_path(what: &str) -> Self {
+        Self::unknown_path_with_details(what, Map::new())
     }
 
     /// 404: there is no such resource or subresource.
@@ -82,10 +82,10 @@ impl Status {
             details.insert("group".into(), group.into());
         }
         details.insert("kind".into(), plural.into());
-        Self::unknown_path(&format!("{plural}{dot}{group}{slash}{part}"), details)
+        Self::unknown_path_with_details(&format!("{plural}{dot}{group}{slash}{part}"), details)
     }
 
-    fn unknown_path(what: &str, mut details: Map<String, Value>) -> Self {
+    fn unknown_path_with_details(what: &str, mut details: Map<String, Value>) -> Self {
         let cause = json!({"reason": "UnexpectedServerResponse", "message": "404 page not found"});
         details.insert("causes".into(), json!([cause]));
         let message = format!(
@@ -101,13 +101,13 @@ impl Status {
     }
 
     /// 409: the name is already in use.
-    pub fn already_exists(kind: &Row<'_>, name: &str) -> Self {
+    pub fn already_exists(kind: &KindInfo<'_>, name: &str) -> Self {
         let message = format!("{} already exists", resource_and_name(kind, name));
         Self::new(409, "AlreadyExists", message).with_details(details(kind, name))
     }
 
     /// 409, with the message `Operation cannot be fulfilled on <object>: <why>`.
-    pub fn conflict(kind: &Row<'_>, name: &str, why: &str) -> Self {
+    pub fn conflict(kind: &KindInfo<'_>, name: &str, why: &str) -> Self {
         let message = format!(
             "Operation cannot be fulfilled on {}: {why}",
             resource_and_name(kind, name)
@@ -116,12 +116,13 @@ impl Status {
     }
 
     /// 409: the object has changed since the client read it.
-    pub fn modified(kind: &Row<'_>, name: &str) -> Self {
+    pub fn modified(kind: &KindInfo<'_>, name: &str) -> Self {
         let why = "the object has been modified; please apply your changes to the latest version and try again";
         Self::conflict(kind, name, why)
     }
 
-    /// 409: a server-side apply would change fields that other field managers own. Each cause is a message and a field.
+    /// 409: a server-side apply would change fields that other field managers own. Each cause is a pair `(message,
+    /// field path)`.
     pub fn apply_conflict(message: String, causes: impl Iterator<Item = (String, String)>) -> Self {
         let cause = |(message, field)| json!({"reason": "FieldManagerConflict", "message": message, "field": field});
         let causes: Vec<Value> = causes.take(CONFLICTS_MAX).map(cause).collect();
@@ -130,7 +131,8 @@ impl Status {
         Self::new(409, "Conflict", message).with_details(details)
     }
 
-    /// Adds a cause that applies to the whole object. For an invalid object, kubectl shows only the causes.
+    /// Adds a cause that applies to the whole object. This is needed because kubectl shows only the causes of an
+    /// invalid object, not the message.
     #[must_use]
     pub fn with_cause(self, why: &str) -> Self {
         let mut details: Map<String, Value> =
@@ -155,11 +157,11 @@ impl Status {
     }
 
     /// 422: the object is not valid; `causes` lists the fields and reasons.
-    pub fn invalid(kind: &Row<'_>, name: &str, causes: &Causes) -> Self {
+    pub fn invalid(kind: &KindInfo<'_>, name: &str, causes: &Causes) -> Self {
         Self::invalid_as(kind.group, kind.kind, name, causes)
     }
 
-    /// Like [`Self::invalid`], for an object without a row in the registry, such as `Scale.autoscaling`.
+    /// Like [`Self::invalid`], for an object whose kind has no [`KindInfo`], such as `Scale.autoscaling`.
     pub fn invalid_as(group: &str, kind: &str, name: &str, causes: &Causes) -> Self {
         let dot = if group.is_empty() { "" } else { "." };
         let message = format!("{kind}{dot}{group} {name:?} is invalid: {causes}");
@@ -223,7 +225,7 @@ impl Status {
 }
 
 /// The `Status` for a successful write that returns no object.
-pub fn success(kind: &Row<'_>, name: &str, uid: Option<&str>) -> Bytes {
+pub fn success(kind: &KindInfo<'_>, name: &str, uid: Option<&str>) -> Bytes {
     let mut details = details(kind, name);
     if let Some(uid) = uid {
         details.insert("uid".into(), uid.into());
@@ -239,12 +241,12 @@ pub fn success(kind: &Row<'_>, name: &str, uid: Option<&str>) -> Bytes {
 }
 
 /// Names an object for a message, e.g. `pods "x"` or `deployments.apps "x"`.
-fn resource_and_name(kind: &Row<'_>, name: &str) -> String {
+fn resource_and_name(kind: &KindInfo<'_>, name: &str) -> String {
     format!("{} {name:?}", kind.qualified_plural())
 }
 
 /// The `details` of a Status that identify an object: its name, its API group and its plural resource name.
-fn details(kind: &Row<'_>, name: &str) -> Map<String, Value> {
+fn details(kind: &KindInfo<'_>, name: &str) -> Map<String, Value> {
     let mut details = Map::new();
     if !name.is_empty() {
         details.insert("name".into(), name.into());
@@ -307,7 +309,7 @@ mod tests {
                 Status::not_served("autoscaling", "horizontalpodautoscalers", None),
                 "horizontalpodautoscalers.autoscaling",
             ),
-            (Status::unknown_resource("/apis/x"), "/apis/x"),
+            (Status::unknown_path("/apis/x"), "/apis/x"),
         ];
         for (status, what) in cases {
             assert_eq!(
@@ -318,8 +320,8 @@ mod tests {
             );
             let details = &status.to_json()["details"];
             assert_eq!(details["causes"][0]["reason"], "UnexpectedServerResponse");
-            // `kubectl debug` relies on this. If a 404 has no name, kubectl concludes that the subresource is missing.
-            // If the 404 has a name, kubectl concludes that the pod is missing.
+            // `kubectl debug` relies on the absence of a name. If a 404 has no name, kubectl concludes that the
+            // subresource is missing. If the 404 has a name, kubectl concludes that the pod is missing.
             assert_eq!(details["name"], Value::Null);
         }
     }

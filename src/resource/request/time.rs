@@ -34,10 +34,10 @@ pub fn duration(seconds: i64) -> String {
         / small_unit
     {
         0 => format!("{}{suffix}", seconds / unit),
-        rest => format!("{}{suffix}{rest}{small_suffix}", seconds / unit),
+        small_count => format!("{}{suffix}{small_count}{small_suffix}", seconds / unit),
     };
     // The thresholds are 2 and 10 minutes, 3, 8 and 48 hours, 8 days, and 2 and 8 years.
-    // Up to one negative second is tolerated, because clocks differ.
+    // A duration of -1 second is shown as `0s`, because clocks may differ slightly.
     match seconds {
         ..-1 => "<invalid>".to_owned(),
         -1..0 => "0s".to_owned(),

@@ -1,4 +1,5 @@
-//! [`Writer`] builds the write requests of Kagero's own components: the controllers, the scheduler and the dispatcher.
+//! [`Writer`] builds the write requests of Kagero's own components: the controllers, the scheduler and the dispatcher
+//! (the leader's component that talks to the nodes).
 //!
 //! Patches are JSON values and not typed objects, because a patch contains only the changed fields.
 
@@ -96,19 +97,21 @@ impl Writer {
     }
 }
 
-/// The resource and the name of a cached object. All custom objects share one type, so their resource is read from
-/// `key`.
+/// The resource and the name of a cached object. All custom objects have the same Rust type, so their resource is read
+/// from `key` instead of `T`.
 fn resource_and_name<T: Cached>(key: &ObjectKey) -> (ResourceName, &str) {
-    if T::PREFIX == CustomObject::PREFIX {
+    if T::KIND_PREFIX == CustomObject::KIND_PREFIX {
         return CustomObject::resource_and_name(key);
     }
     (ResourceName::of::<T>(), &key.name)
 }
 
 impl ResourceName {
-    /// The resource name of a cached kind, made from its store prefix.
+    /// The resource name of a cached kind, parsed from the prefix of its store keys, e.g. `deployments.apps`.
     pub fn of<T: Cached>() -> Self {
-        let (plural, group) = T::PREFIX.split_once('.').unwrap_or((T::PREFIX, ""));
+        let (plural, group) = T::KIND_PREFIX
+            .split_once('.')
+            .unwrap_or((T::KIND_PREFIX, ""));
         Self::new(group, T::VERSION, plural)
     }
 }

@@ -45,7 +45,7 @@ pub fn from_json(bytes: &[u8]) -> Result<Document, DocumentError> {
     from_json_part(bytes, &SizeCounter::default())
 }
 
-/// Reads another server's answer that may have many objects.
+/// Like [`from_json`], but with higher limits. Used for a response of another server, which may list many objects.
 pub fn list_from_json(bytes: &[u8]) -> Result<Document, DocumentError> {
     from_json_part(bytes, &SizeCounter::for_list())
 }
@@ -60,10 +60,10 @@ pub fn from_json_part(bytes: &[u8], counter: &SizeCounter) -> Result<Document, D
 
 /// Reads one YAML document.
 pub fn from_yaml(bytes: &[u8]) -> Result<Document, DocumentError> {
-    // The parser's limits are higher than Kagero's limits, so that Kagero's limits are reached first: only Kagero's
-    // errors name the field. A few limits, such as the number of anchors, can be checked only by the parser. The parser
-    // expands an alias by replaying the events of its anchor. The number of replayed events is limited too, so that a
-    // small text cannot expand into a large object.
+    // The parser's limits are set to small multiples of Kagero's limits or slightly above them. So Kagero's limits are
+    // reached first, and their errors name the field. A few limits, such as the number of anchors, can be checked only
+    // by the parser. The parser expands an alias by replaying the events of its anchor. The number of replayed events
+    // is limited too, so that a small text cannot expand into a large object.
     let replayed_events_max =
         (YAML_ALIAS_EVENTS_PER_BYTE * bytes.len()).clamp(YAML_ALIAS_EVENTS_MIN, 6 * VALUES_MAX);
     let options = serde_saphyr::options! {
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_with_many_objects_has_higher_limits() {
+    fn a_list_from_another_server_has_higher_limits() {
         let values = |count: usize| json!(vec![0; count]).to_string();
         let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
         for text in [values(2 * VALUES_MAX), nested(DEPTH_MAX + 8)] {

@@ -72,7 +72,7 @@ pub(crate) fn hash(value: &impl Serialize, hasher: &mut DefaultHasher) {
     result.expect("the value can be serialised as JSON, and writing to a hasher cannot fail");
 }
 
-/// Passes everything written to the hasher.
+/// A writer that feeds all bytes into a hasher.
 struct HashWriter<'a>(&'a mut DefaultHasher);
 
 impl io::Write for HashWriter<'_> {

@@ -11,8 +11,8 @@ use super::quantity::Quantity;
 use super::strict::{self, Problem};
 use super::{Leaf, Shape, Type};
 
-/// Normalises the metadata of an object whose type is not in the schema table. Returns the problems that strict
-/// validation found in the metadata.
+/// Normalises the metadata of an object that has no built-in schema, such as a custom object. Also removes
+/// `managedFields` and `selfLink`. Returns the problems that strict validation found in the metadata.
 pub(in crate::resource) fn normalize_metadata(metadata: &mut Value) -> Vec<Problem> {
     if metadata.is_null() {
         *metadata = json!({});

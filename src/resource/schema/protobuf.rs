@@ -166,6 +166,7 @@ fn read_message(
             continue;
         }
         // The tag may belong to an embedded message, which contains fields of `ty` directly or one level deeper.
+        // `Field::outer_tag` has one byte for each level of embedding.
         let embedded_tag = (u32::from(outer_tag) << 8) + tag;
         let is_in_embedded_message = |field: &Field| {
             let field_outer_tag = u32::from(field.outer_tag);
@@ -243,6 +244,7 @@ fn read_map_entry(mut reader: Reader<'_>, shape: Shape) -> Result<(String, Value
             _ => {}
         }
     }
+    // An entry without a value gets a zero value, which also counts towards the limit on the number of values.
     if value.is_none() {
         let count_result = reader.counter().count_value(0);
         count_result.map_err(DecodeError::limit_exceeded)?;
@@ -300,6 +302,7 @@ fn read_leaf(wire_value: WireValue<'_>, leaf: Leaf) -> Result<Option<Value>, Dec
     Ok(Some(value))
 }
 
+/// Reads a `Quantity` message, which has the quantity as text (tag 1).
 fn read_quantity(mut reader: Reader<'_>) -> Result<Value, DecodeError> {
     let mut quantity = "0";
     while let Some((tag, wire_value)) = reader.next_field()? {

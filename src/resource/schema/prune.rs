@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use super::{Field, Leaf, Presence, Shape, Type};
 
-/// Removes unknown fields, nulls and redundant zeros. Values of a wrong type are left as they are.
+/// Removes unknown fields, nulls, and zero values that mean the same as an absent field. Values of a wrong type are
+/// left as they are.
 ///
 /// An empty object that is a struct in Go, such as `resources: {}`, is not removed, because Go keeps it too.
 pub fn prune(object: &mut Value, ty: &Type) {
@@ -110,14 +111,14 @@ mod tests {
 
     #[test]
     fn the_zero_value_has_only_required_fields_and_nested_objects() {
-        let status = |api_version, kind| {
-            let status = schema::root(api_version, kind).unwrap().field("status");
-            zero_value(status.unwrap().shape.object().unwrap())
+        let zero_status = |api_version, kind| {
+            let status_field = schema::root(api_version, kind).unwrap().field("status");
+            zero_value(status_field.unwrap().shape.object().unwrap())
         };
-        assert_eq!(status("apps/v1", "Deployment"), json!({}));
-        assert_eq!(status("apps/v1", "ReplicaSet"), json!({"replicas": 0}));
+        assert_eq!(zero_status("apps/v1", "Deployment"), json!({}));
+        assert_eq!(zero_status("apps/v1", "ReplicaSet"), json!({"replicas": 0}));
         assert_eq!(
-            status("networking.k8s.io/v1", "Ingress"),
+            zero_status("networking.k8s.io/v1", "Ingress"),
             json!({"loadBalancer": {}})
         );
     }

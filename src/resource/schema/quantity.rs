@@ -12,12 +12,12 @@ pub struct Quantity {
 /// Why a text is not a quantity.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuantityError {
-    /// It is not a number with a known suffix.
+    /// The text is not a number with a known suffix.
     #[error(
         "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"
     )]
     Syntax,
-    /// It exceeds 2⁶³ − 1.
+    /// The value exceeds 2⁶³ − 1.
     #[error("the quantity is beyond 2^63-1")]
     Range,
 }
@@ -58,8 +58,8 @@ impl Quantity {
         let whole_nanos = whole_nanos
             .and_then(|nanos| nanos.checked_mul(numerator))
             .ok_or(QuantityError::Range)?;
-        // The fraction is below 1, so its scaled value is below `numerator` whole units. `mul_div_ceil` avoids an
-        // overflow in the intermediate product.
+        // `fraction_nanos` fits into an `i128`, because the fraction is below 1. The intermediate product may not fit,
+        // so `mul_div_ceil` is used.
         let fraction_divisor = 10_i128.pow(kept_digits.len() as u32);
         let fraction = parse_digits(kept_digits)?;
         let fraction_nanos = mul_div_ceil(fraction, NANOS_PER_UNIT * numerator, fraction_divisor)
@@ -169,19 +169,20 @@ impl Quantity {
         {
             return None;
         }
-        let is_small = quantity.nanos.abs() < 1_024 * NANOS_PER_UNIT;
-        if !text.ends_with('i') || is_small || !quantity.is_whole() {
+        let is_below_1_ki = quantity.nanos.abs() < 1_024 * NANOS_PER_UNIT;
+        if !text.ends_with('i') || is_below_1_ki || !quantity.is_whole() {
             return Some(quantity.format_decimal());
         }
         Some(format_binary(quantity.nanos / NANOS_PER_UNIT))
     }
 
-    /// Whether it is a whole number. For example, a number of bytes must be whole, so `300m` is not valid for memory.
+    /// Whether the quantity is a whole number. For example, a number of bytes must be whole, so `300m` is not valid for
+    /// memory.
     pub fn is_whole(self) -> bool {
         self.nanos % NANOS_PER_UNIT == 0
     }
 
-    /// Whether it is negative.
+    /// Whether the quantity is negative.
     pub fn is_negative(self) -> bool {
         self.nanos < 0
     }

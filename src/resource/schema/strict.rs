@@ -1,6 +1,6 @@
 //! Strict validation: finds unknown fields, and values of the wrong JSON type.
 //!
-//! The messages are the same as in Kubernetes' decoder, because kubectl's users are used to those messages. Rules for
+//! The messages are the same as in Kubernetes' decoder, because users of kubectl know those messages. Rules for
 //! values, such as ranges or the syntax of names, are checked for each kind in `validate`. Only quantities, times and
 //! base64 are checked here, because Kubernetes checks these three while decoding.
 
@@ -47,7 +47,7 @@ pub fn check(object: &Value, ty: &Type) -> Vec<Problem> {
     checker.problems
 }
 
-/// The problems in the metadata of an object whose type is not in the schema table.
+/// The problems in the metadata of an object that has no built-in schema, such as a custom object.
 pub fn check_metadata(metadata: &Value) -> Vec<Problem> {
     let mut checker = Checker::default();
     checker.path_steps.push(Step::Field("metadata"));
@@ -78,8 +78,8 @@ fn push_step(path: &mut String, step: Step<'_>) {
 /// Whether Go clients can parse this time. The crate `jiff` accepts more formats than Go. If one stored object had a
 /// time that Go cannot parse, Go clients could not decode any list that contains the object.
 fn is_go_time(text: &str) -> bool {
-    /// The beginning of the year 0, as Unix time. A time with a UTC offset can be earlier, and Go cannot parse its UTC
-    /// form.
+    /// The beginning of the year 0, as Unix time. A time such as `0000-01-01T00:00:00+01:00` is earlier than this. Go
+    /// cannot parse such a time after it has been converted to UTC.
     const FIRST_SECOND: i64 = -62_167_219_200;
     /// The format of a time. Each digit is the largest one that is allowed at its position.
     const TIME_FORMAT: &str = "9999-99-99T99:99:59";

@@ -1,4 +1,5 @@
-//! Tests the parser of the schema table. Also checks that the table has Kubernetes' types, tags and patch strategies.
+//! Tests the parser of the schema table (`table.txt`), which lists the API types and their fields. Also checks that the
+//! table has Kubernetes' types, tags and patch strategies.
 
 use super::*;
 
@@ -18,6 +19,7 @@ fn types_and_fields_are_sorted_and_each_type_is_found_by_name() {
 
 #[test]
 fn roots_are_found_by_api_version_and_kind() {
+    // A root is a kind that can be the body of a request.
     for root in roots() {
         let found = super::root(root.api_version(), root.kind).unwrap();
         assert_eq!(found.short_name(), root.kind);

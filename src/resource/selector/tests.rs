@@ -72,8 +72,12 @@ fn selectors_in_objects_are_validated_and_match_labels() {
     ];
     for (operator, values, expected) in cases {
         let expression = json!({"key": "app", "operator": operator, "values": values});
-        let matcher = selector(json!({"matchExpressions": [expression]})).unwrap();
-        assert_eq!(matcher.matches(Some(&labels)), expected, "{operator}");
+        let parsed_selector = selector(json!({"matchExpressions": [expression]})).unwrap();
+        assert_eq!(
+            parsed_selector.matches(Some(&labels)),
+            expected,
+            "{operator}"
+        );
     }
     assert!(selector(json!({})).unwrap().is_everything());
     for (operator, values) in [
@@ -143,7 +147,7 @@ fn an_unsupported_field_gives_status_400_with_the_kubernetes_message() {
 }
 
 #[test]
-fn selects_gives_the_same_result_as_labels_matches() {
+fn a_selector_matches_the_same_labels_before_and_after_parsing() {
     let expression = |key: &str, operator: &str, values: Value| json!({"matchExpressions": [{"key": key, "operator": operator, "values": values}]});
     let selectors = [
         json!({}),

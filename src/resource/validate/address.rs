@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use super::Causes;
 
-/// The IPv6 addresses of the metadata services of AWS and Google. These addresses need their own check because, unlike
-/// 169.254.169.254, they are not link-local.
+/// The IPv6 addresses of the metadata services of AWS and Google. The check for link-local addresses rejects their IPv4
+/// address (169.254.169.254), but not these IPv6 addresses.
 const METADATA_SERVICES: [Ipv6Addr; 2] = [
     Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254),
     Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254),
@@ -36,6 +36,7 @@ pub(super) fn check_destination(value: &Value, path: &str, causes: &mut Causes) 
         IpAddr::V4(v4) => (v4.is_link_local(), v4.octets()[..3] == [224, 0, 0]),
         IpAddr::V6(v6) => (
             v6.is_unicast_link_local(),
+            // `ff` means multicast, and `2` means link-local. The mask ignores the four flag bits between them.
             v6.segments()[0] & 0xff0f == 0xff02,
         ),
     };
@@ -68,15 +69,19 @@ pub(super) fn check_destination(value: &Value, path: &str, causes: &mut Causes) 
 }
 
 /// Adds an error if the text is not a CIDR range such as `10.0.0.0/8`.
-pub(super) fn check_range(text: &str, path: &str, causes: &mut Causes) {
-    let is_range = text.split_once('/').is_some_and(|(address, bits)| {
-        let bits_max = match address.parse() {
-            Ok(IpAddr::V4(_)) => 32,
-            Ok(IpAddr::V6(_)) => 128,
-            Err(_) => return false,
-        };
-        bits.parse::<u8>().is_ok_and(|bits| bits <= bits_max)
-    });
+pub(super) fn check_cidr(text: &str, path: &str, causes: &mut Causes) {
+    let is_range = text
+        .split_once('/')
+        .is_some_and(|(address, prefix_length)| {
+            let length_max = match address.parse() {
+                Ok(IpAddr::V4(_)) => 32,
+                Ok(IpAddr::V6(_)) => 128,
+                Err(_) => return false,
+            };
+            prefix_length
+                .parse::<u8>()
+                .is_ok_and(|prefix_length| prefix_length <= length_max)
+        });
     if !is_range {
         let detail = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
         causes.invalid(path, &text.into(), detail);
@@ -123,7 +128,7 @@ mod tests {
             ("a/8", false),
         ] {
             let mut causes = Causes::default();
-            check_range(text, "r", &mut causes);
+            check_cidr(text, "r", &mut causes);
             assert_eq!(causes.is_empty(), is_valid, "{text}");
         }
     }

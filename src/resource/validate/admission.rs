@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::{Causes, check_count, check_name};
 use crate::resource::admission::quota::{
-    CLAIM_RESOURCES, COUNTED_BY_PLURAL, POD_RESOURCES, SERVICE_RESOURCES, is_counted,
+    OBJECT_COUNT_RESOURCES, POD_RESOURCES, PVC_RESOURCES, SERVICE_RESOURCES, is_countable,
 };
 use crate::resource::request::names;
 use crate::resource::schema::quantity::Quantity;
@@ -15,7 +15,7 @@ use crate::resource::schema::quantity::Quantity;
 /// so it must stay small.
 const HARD_LIMITS_MAX: usize = 200;
 const NEGATIVE_ERROR: &str = "must be greater than or equal to 0";
-/// The quota scopes. In a scope selector, the first five allow only the operator `Exists`.
+/// The quota scopes. The order matters: see [`EXISTS_ONLY_SCOPE_COUNT`].
 const SCOPES: [&str; 7] = [
     "BestEffort",
     "NotBestEffort",
@@ -25,6 +25,9 @@ const SCOPES: [&str; 7] = [
     "PriorityClass",
     "VolumeAttributesClass",
 ];
+
+/// The number of scopes at the start of [`SCOPES`] that a scope selector may use only with the operator `Exists`.
+const EXISTS_ONLY_SCOPE_COUNT: usize = 5;
 
 /// Validates a `LimitRange`.
 pub(crate) fn limit_range(object: &Value, causes: &mut Causes) {
@@ -58,7 +61,8 @@ pub(crate) fn limit_range(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Checks that minimum ≤ default request ≤ default limit ≤ maximum.
+/// Checks that 0 ≤ minimum ≤ default request ≤ default limit ≤ maximum, and that each `maxLimitRequestRatio` is at
+/// least 1.
 fn check_limit_order(item: &Value, path: &str, causes: &mut Causes) {
     /// The fields in ascending order, each with its name in error messages.
     const FIELDS: [(&str, &str); 4] = [
@@ -82,11 +86,8 @@ fn check_limit_order(item: &Value, path: &str, causes: &mut Causes) {
             }
             for (higher_field, higher_label) in &FIELDS[index + 1..] {
                 if amount(higher_field, name).is_some_and(|higher| lower > higher) {
-                    let (text, higher) = (
-                        text.as_str().unwrap_or_default(),
-                        &item[*higher_field][name],
-                    );
-                    let higher = higher.as_str().unwrap_or_default();
+                    let text = text.as_str().unwrap_or_default();
+                    let higher = item[*higher_field][name].as_str().unwrap_or_default();
                     let detail =
                         format!("{lower_label} {text} is greater than {higher_label} {higher}");
                     causes.invalid(
@@ -115,19 +116,19 @@ fn check_limit_order(item: &Value, path: &str, causes: &mut Causes) {
 /// Validates a `ResourceQuota`.
 pub(crate) fn quota(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
-    let hard = spec["hard"].as_object();
+    let hard_limits = spec["hard"].as_object();
     check_count(
         HARD_LIMITS_MAX,
-        hard.map_or(0, Map::len),
+        hard_limits.map_or(0, Map::len),
         "spec.hard",
         causes,
     );
-    for (name, text) in hard.into_iter().flatten() {
+    for (name, text) in hard_limits.into_iter().flatten() {
         let path = format!("spec.hard[{name}]");
-        check_name(causes, &path, name, names::qualified);
-        let is_known =
+        check_name(causes, &path, name, names::qualified_name_error);
+        let is_known_resource =
             is_standard_resource(name) || name.contains('/') || name.contains("hugepages-");
-        if !is_known {
+        if !is_known_resource {
             causes.invalid(
                 path.clone(),
                 &name.as_str().into(),
@@ -152,9 +153,10 @@ pub(crate) fn quota(object: &Value, causes: &mut Causes) {
     for requirement in expressions.as_array().into_iter().flatten() {
         let name = requirement["scopeName"].as_str().unwrap_or_default();
         scope_names.push(name);
+        let allows_only_exists = SCOPES[..EXISTS_ONLY_SCOPE_COUNT].contains(&name);
         let value_count = requirement["values"].as_array().map_or(0, Vec::len);
         match requirement["operator"].as_str().unwrap_or_default() {
-            operator if operator != "Exists" && SCOPES[..5].contains(&name) => {
+            operator if operator != "Exists" && allows_only_exists => {
                 let detail = "must be 'Exist' when scope is any of ResourceQuotaScopeTerminating, \
                     ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or \
                     ResourceQuotaScopeCrossNamespacePodAffinity";
@@ -181,19 +183,19 @@ pub(crate) fn quota(object: &Value, causes: &mut Causes) {
 /// Checks that the scopes exist, do not contradict each other, and are allowed for the resources in `spec.hard`.
 fn check_scopes(scopes: &[&str], spec: &Value, path: &str, causes: &mut Causes) {
     let value = scopes.iter().copied().collect::<Value>();
-    let hard = spec["hard"].as_object().into_iter().flatten();
-    let hard: Vec<&str> = hard.map(|(name, _)| name.as_str()).collect();
+    let hard_limits = spec["hard"].as_object().into_iter().flatten();
+    let hard_limits: Vec<&str> = hard_limits.map(|(name, _)| name.as_str()).collect();
     for scope in scopes {
         if !SCOPES.contains(scope) {
             causes.invalid(path, &value, "unsupported scope");
             continue;
         }
         let is_allowed_in_scope = |name: &&str| match *scope {
-            "VolumeAttributesClass" => CLAIM_RESOURCES.contains(name),
+            "VolumeAttributesClass" => PVC_RESOURCES.contains(name),
             "BestEffort" => *name == "pods",
             _ => POD_RESOURCES.contains(name) && !name.ends_with("ephemeral-storage"),
         };
-        if !hard
+        if !hard_limits
             .iter()
             .filter(|name| is_standard_resource(name))
             .all(is_allowed_in_scope)
@@ -214,17 +216,17 @@ fn check_scopes(scopes: &[&str], spec: &Value, path: &str, causes: &mut Causes) 
 fn is_standard_resource(name: &str) -> bool {
     POD_RESOURCES.contains(&name)
         || SERVICE_RESOURCES.contains(&name)
-        || CLAIM_RESOURCES.contains(&name)
-        || COUNTED_BY_PLURAL.contains(&name)
+        || PVC_RESOURCES.contains(&name)
+        || OBJECT_COUNT_RESOURCES.contains(&name)
 }
 
 /// Whether this quota resource counts objects, like `pods` or `count/jobs.batch`.
 fn is_object_count(name: &str) -> bool {
-    let is_pods_or_claims = ["pods", "persistentvolumeclaims"].contains(&name);
-    is_pods_or_claims
+    let is_pods_or_pvcs = ["pods", "persistentvolumeclaims"].contains(&name);
+    is_pods_or_pvcs
         || name.starts_with("count/")
         || SERVICE_RESOURCES.contains(&name)
-        || COUNTED_BY_PLURAL.contains(&name)
+        || OBJECT_COUNT_RESOURCES.contains(&name)
 }
 
 /// Validates an update of a `ResourceQuota`. Its scopes must not change.
@@ -245,8 +247,8 @@ pub(crate) fn quota_warnings(new: &Value, current: Option<&Value>) -> Vec<String
     if current.is_some_and(|current| current["spec"] == new["spec"]) {
         return Vec::new();
     }
-    let hard = new["spec"]["hard"].as_object().into_iter().flatten();
-    let not_counted = hard.filter(|(name, _)| !is_counted(name));
+    let hard_limits = new["spec"]["hard"].as_object().into_iter().flatten();
+    let not_counted = hard_limits.filter(|(name, _)| !is_countable(name));
     let warning = |(name, _)| format!("spec.hard[{name}]: not counted by Kagero yet; ignored");
     not_counted.map(warning).collect()
 }
@@ -302,10 +304,10 @@ mod tests {
     }
 
     #[test]
-    fn quota_resources_amounts_and_scopes_are_validated() {
+    fn a_quota_needs_valid_resource_names_amounts_and_scopes() {
         let scope = |name: &str, operator: &str, values: Value| json!({"matchExpressions": [{"scopeName": name, "operator": operator, "values": values}]});
         let selector_path = "spec.scopeSelector.matchExpressions";
-        let hard = json!({"pods": "1"});
+        let hard_limits = json!({"pods": "1"});
         for (spec, expected) in [
             (
                 json!({"hard": {"pods": "3", "requests.cpu": "1500m", "count/jobs.batch": "2", "requests.nvidia.com/gpu": "1"}}),
@@ -318,7 +320,7 @@ mod tests {
                 "spec.hard[bananas]".into(),
             ),
             (
-                json!({"hard": hard, "scopes": ["BestEffort"]}),
+                json!({"hard": hard_limits, "scopes": ["BestEffort"]}),
                 String::new(),
             ),
             (
@@ -330,19 +332,19 @@ mod tests {
                 "spec.scopes".into(),
             ),
             (
-                json!({"hard": hard, "scopes": ["Terminating", "NotTerminating"]}),
+                json!({"hard": hard_limits, "scopes": ["Terminating", "NotTerminating"]}),
                 "spec.scopes".into(),
             ),
             (
-                json!({"hard": hard, "scopeSelector": scope("PriorityClass", "In", json!(["high"]))}),
+                json!({"hard": hard_limits, "scopeSelector": scope("PriorityClass", "In", json!(["high"]))}),
                 String::new(),
             ),
             (
-                json!({"hard": hard, "scopeSelector": scope("PriorityClass", "In", json!([]))}),
+                json!({"hard": hard_limits, "scopeSelector": scope("PriorityClass", "In", json!([]))}),
                 format!("{selector_path}.values"),
             ),
             (
-                json!({"hard": hard, "scopeSelector": scope("Terminating", "In", json!(["a"]))}),
+                json!({"hard": hard_limits, "scopeSelector": scope("Terminating", "In", json!(["a"]))}),
                 format!("{selector_path}.operator"),
             ),
         ] {

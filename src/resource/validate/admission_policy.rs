@@ -28,6 +28,7 @@ pub(crate) fn validating(object: &Value, causes: &mut Causes) {
         let detail = "validations or auditAnnotations must contain at least one item";
         causes.required("spec.validations", detail);
     }
+    // A `messageExpression` may read the same variables as an `expression`, except `authorizer`.
     let message_variables: Vec<_> = variables
         .iter()
         .copied()
@@ -54,7 +55,7 @@ fn check_audit_annotations(object: &Value, variables: &[&str], causes: &mut Caus
     let mut seen_keys = Vec::new();
     for (path, annotation) in items_with_paths(spec, "spec", "auditAnnotations") {
         let key = annotation["key"].as_str().unwrap_or_default();
-        if let Some(error) = names::qualified(&format!("{policy_name}/{key}")) {
+        if let Some(error) = names::qualified_name_error(&format!("{policy_name}/{key}")) {
             causes.invalid(format!("{path}.key"), &annotation["key"], &error);
         }
         if seen_keys.contains(&key) {
@@ -80,10 +81,9 @@ pub(crate) fn mutating(object: &Value, causes: &mut Causes) {
         causes.required("spec.mutations", "mutations must contain at least one item");
     }
     for (path, mutation) in items_with_paths(spec, "spec", "mutations") {
-        let fields = ["applyConfiguration", "jsonPatch"];
         let (used_field, unused_field) = match mutation["patchType"].as_str() {
-            Some("ApplyConfiguration") => (fields[0], fields[1]),
-            Some("JSONPatch") => (fields[1], fields[0]),
+            Some("ApplyConfiguration") => ("applyConfiguration", "jsonPatch"),
+            Some("JSONPatch") => ("jsonPatch", "applyConfiguration"),
             _ => {
                 let types = ["ApplyConfiguration", "JSONPatch"];
                 causes.not_supported(format!("{path}.patchType"), &mutation["patchType"], &types);
@@ -107,13 +107,14 @@ pub(crate) fn mutating(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Validates the fields that both kinds of policy have. Returns the variables that the policy's expressions may read.
+/// Validates the fields that both kinds of policy have. Returns the names of the variables that the policy's CEL
+/// expressions may read.
 fn check_common_fields(spec: &Value, causes: &mut Causes) -> Vec<&'static str> {
     check_one_of(spec, "spec", "failurePolicy", &["Fail", "Ignore"], causes);
     let constraints = &spec["matchConstraints"];
     if is_non_empty_list(&constraints["resourceRules"]) {
-        for rules in ["resourceRules", "excludeResourceRules"] {
-            check_matching(constraints, "spec.matchConstraints", rules, causes);
+        for rules_field in ["resourceRules", "excludeResourceRules"] {
+            check_matching(constraints, "spec.matchConstraints", rules_field, causes);
         }
     } else {
         causes.required("spec.matchConstraints.resourceRules", "");
@@ -135,6 +136,7 @@ fn check_common_fields(spec: &Value, causes: &mut Causes) -> Vec<&'static str> {
         &variables,
         causes,
     );
+    // Unlike match conditions, all other expressions may read the policy's own variables as `variables.<name>`.
     variables.push("variables");
     for (path, variable) in items_with_paths(spec, "spec", "variables") {
         let name = variable["name"].as_str().unwrap_or_default();
@@ -188,11 +190,11 @@ pub(crate) fn mutating_binding(object: &Value, causes: &mut Causes) {
     if non_empty_str(&spec["policyName"]).is_none() {
         causes.required("spec.policyName", "");
     }
-    for rules in ["resourceRules", "excludeResourceRules"] {
+    for rules_field in ["resourceRules", "excludeResourceRules"] {
         check_matching(
             &spec["matchResources"],
             "spec.matchResources",
-            rules,
+            rules_field,
             causes,
         );
     }
@@ -204,13 +206,14 @@ pub(crate) fn mutating_binding(object: &Value, causes: &mut Causes) {
         non_empty_str(&params["name"]).is_some(),
         &params["selector"],
     );
+    // Exactly one of `name` and `selector` must be set.
     if has_name == selector.is_object() {
         causes.required(path, "one of name or selector must be specified");
     }
     if selector.is_object()
-        && let Err(why) = Labels::from_json(selector)
+        && let Err(error) = Labels::from_json(selector)
     {
-        causes.invalid(format!("{path}.selector"), selector, &why.to_string());
+        causes.invalid(format!("{path}.selector"), selector, &error.to_string());
     }
     if params["parameterNotFoundAction"].is_null() {
         causes.required(format!("{path}.parameterNotFoundAction"), "");

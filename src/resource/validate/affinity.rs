@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::fields::{check_one_of, items_with_paths};
 use super::{Causes, check_name};
-use crate::resource::limits::NEIGHBOUR_REQUIREMENTS_MAX;
+use crate::resource::limits::INTER_POD_REQUIREMENTS_MAX;
 use crate::resource::request::names;
 use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 use crate::resource::selector::Labels;
@@ -17,10 +17,10 @@ const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 /// Validates the scheduling constraints in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     let affinity = &spec["affinity"];
-    let requirement_count = count_pod_requirements(spec);
-    if requirement_count > NEIGHBOUR_REQUIREMENTS_MAX {
+    let requirement_count = count_inter_pod_requirements(spec);
+    if requirement_count > INTER_POD_REQUIREMENTS_MAX {
         let detail = format!(
-            "affinity to pods and topology spread may have at most {NEIGHBOUR_REQUIREMENTS_MAX} terms and requirements"
+            "affinity to pods and topology spread may have at most {INTER_POD_REQUIREMENTS_MAX} terms and requirements"
         );
         return causes.invalid(path, &json!(requirement_count), &detail);
     }
@@ -32,11 +32,11 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     for kind in ["podAffinity", "podAntiAffinity"] {
         let (rules, path) = (&affinity[kind], format!("{path}.affinity.{kind}"));
         for (path, term) in items_with_paths(rules, &path, REQUIRED) {
-            check_pod_term(term, &path, causes);
+            check_pod_affinity_term(term, &path, causes);
         }
         for (path, term) in items_with_paths(rules, &path, PREFERRED) {
             check_weight(term, &path, causes);
-            check_pod_term(
+            check_pod_affinity_term(
                 &term["podAffinityTerm"],
                 &format!("{path}.podAffinityTerm"),
                 causes,
@@ -47,9 +47,10 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     check_gates(spec, path, causes);
 }
 
-/// Counts the pod affinity terms, pod anti-affinity terms and topology spread constraints. Each selector requirement,
-/// label key and namespace in these terms and constraints adds one to the count.
-fn count_pod_requirements(spec: &Value) -> usize {
+/// Measures the size of the constraints that refer to other pods. Each pod affinity term, pod anti-affinity term and
+/// topology spread constraint counts as one. Each selector requirement, label key and namespace inside them also counts
+/// as one.
+fn count_inter_pod_requirements(spec: &Value) -> usize {
     let list_len = |value: &Value| value.as_array().map_or(0, Vec::len);
     let selector_size = |selector: &Value| {
         let labels = selector["matchLabels"].as_object();
@@ -68,10 +69,13 @@ fn count_pod_requirements(spec: &Value) -> usize {
         items.map(|item| term_size(term_of(item))).sum()
     };
     let affinity = &spec["affinity"];
-    let kinds = ["podAffinity", "podAntiAffinity"].map(|kind| &affinity[kind]);
-    let affinity_sizes = kinds.map(|kind| {
-        total_size(&kind[REQUIRED], |term| term)
-            + total_size(&kind[PREFERRED], |weighted| &weighted["podAffinityTerm"])
+    let pod_affinities = ["podAffinity", "podAntiAffinity"].map(|kind| &affinity[kind]);
+    let affinity_sizes = pod_affinities.map(|rules| {
+        total_size(&rules[REQUIRED], |term| term)
+            + total_size(
+                &rules[PREFERRED],
+                |weighted_term| &weighted_term["podAffinityTerm"],
+            )
     });
     let spread_size = total_size(&spec["topologySpreadConstraints"], |term| term);
     affinity_sizes.into_iter().sum::<usize>() + spread_size
@@ -86,18 +90,23 @@ fn check_node_affinity(affinity: &Value, path: &str, causes: &mut Causes) {
     for (path, term) in
         items_with_paths(required, &format!("{path}.{REQUIRED}"), "nodeSelectorTerms")
     {
-        check_node_term(term, &path, causes);
+        check_node_selector_term(term, &path, causes);
     }
     for (path, term) in items_with_paths(affinity, path, PREFERRED) {
         check_weight(term, &path, causes);
-        check_node_term(&term["preference"], &format!("{path}.preference"), causes);
+        check_node_selector_term(&term["preference"], &format!("{path}.preference"), causes);
     }
 }
 
-fn check_node_term(term: &Value, path: &str, causes: &mut Causes) {
+fn check_node_selector_term(term: &Value, path: &str, causes: &mut Causes) {
     for (path, requirement) in items_with_paths(term, path, "matchExpressions") {
         let key = requirement["key"].as_str().unwrap_or_default();
-        check_name(causes, format!("{path}.key"), key, names::qualified);
+        check_name(
+            causes,
+            format!("{path}.key"),
+            key,
+            names::qualified_name_error,
+        );
         let value_count = requirement["values"].as_array().map_or(0, Vec::len);
         let values_path = format!("{path}.values");
         match requirement["operator"].as_str().unwrap_or_default() {
@@ -130,7 +139,7 @@ fn check_weight(term: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn check_pod_term(term: &Value, path: &str, causes: &mut Causes) {
+fn check_pod_affinity_term(term: &Value, path: &str, causes: &mut Causes) {
     for field in ["labelSelector", "namespaceSelector"] {
         check_selector(&term[field], &format!("{path}.{field}"), causes);
     }
@@ -139,7 +148,7 @@ fn check_pod_term(term: &Value, path: &str, causes: &mut Causes) {
             causes,
             path,
             name.as_str().unwrap_or_default(),
-            names::dns_label,
+            names::dns_label_error,
         );
     }
     check_topology_key(term, path, causes);
@@ -161,7 +170,12 @@ fn check_topology_key(object: &Value, path: &str, causes: &mut Causes) {
     if key.is_empty() {
         return causes.required(format!("{path}.topologyKey"), "can not be empty");
     }
-    check_name(causes, format!("{path}.topologyKey"), key, names::qualified);
+    check_name(
+        causes,
+        format!("{path}.topologyKey"),
+        key,
+        names::qualified_name_error,
+    );
 }
 
 fn check_label_keys(object: &Value, path: &str, field: &str, causes: &mut Causes) {
@@ -175,7 +189,7 @@ fn check_label_keys(object: &Value, path: &str, field: &str, causes: &mut Causes
             causes,
             path,
             key.as_str().unwrap_or_default(),
-            names::qualified,
+            names::qualified_name_error,
         );
     }
 }
@@ -235,7 +249,7 @@ fn check_gates(spec: &Value, path: &str, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
     for (gate_path, gate) in items_with_paths(spec, path, "schedulingGates") {
         let name = gate["name"].as_str().unwrap_or_default();
-        check_name(causes, gate_path.clone(), name, names::qualified);
+        check_name(causes, gate_path.clone(), name, names::qualified_name_error);
         if !seen.insert(name) {
             causes.duplicate(gate_path, &json!(name));
         }
@@ -273,32 +287,33 @@ mod tests {
         assert!(
             errors_of(&with_affinity(&invalid_term)).contains("[0].labelSelector: Invalid value")
         );
-        let weighted = json!({"affinity": {"podAntiAffinity": {PREFERRED: [{"weight": 101, "podAffinityTerm": term}]}}});
+        let spec = json!({"affinity": {"podAntiAffinity": {PREFERRED: [{"weight": 101, "podAffinityTerm": term}]}}});
         assert!(
-            errors_of(&weighted)
-                .ends_with("weight: Invalid value: 101: must be in the range 1-100")
+            errors_of(&spec).ends_with("weight: Invalid value: 101: must be in the range 1-100")
         );
-        let node = json!({"affinity": {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": []}}}});
-        assert!(errors_of(&node).ends_with("must have at least one node selector term"));
+        let spec = json!({"affinity": {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": []}}}});
+        assert!(errors_of(&spec).ends_with("must have at least one node selector term"));
         let requirement = json!({"key": "disk", "operator": "In", "values": []});
-        let node = json!({"affinity": {"nodeAffinity": {REQUIRED:
+        let spec = json!({"affinity": {"nodeAffinity": {REQUIRED:
             {"nodeSelectorTerms": [{"matchExpressions": [requirement]}]}}}});
-        assert!(errors_of(&node).contains("matchExpressions[0].values: Required value"));
+        assert!(errors_of(&spec).contains("matchExpressions[0].values: Required value"));
     }
 
     #[test]
     fn spread_constraints_and_scheduling_gates_are_validated() {
-        let spread = |patch: Value| {
+        let spread_errors = |patch: Value| {
             let mut constraint =
                 json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway"});
             json_patch::merge(&mut constraint, &patch);
             errors_of(&json!({"topologySpreadConstraints": [constraint]}))
         };
-        assert_eq!(spread(json!({})), "");
-        assert!(spread(json!({"maxSkew": 0})).ends_with("must be greater than zero"));
-        assert!(spread(json!({"minDomains": 2})).contains("can only use minDomains if"));
-        assert!(spread(json!({"nodeTaintsPolicy": "Odd"})).contains("supported values"));
-        assert!(spread(json!({"matchLabelKeys": ["a"]})).contains("labelSelector is not set"));
+        assert_eq!(spread_errors(json!({})), "");
+        assert!(spread_errors(json!({"maxSkew": 0})).ends_with("must be greater than zero"));
+        assert!(spread_errors(json!({"minDomains": 2})).contains("can only use minDomains if"));
+        assert!(spread_errors(json!({"nodeTaintsPolicy": "Odd"})).contains("supported values"));
+        assert!(
+            spread_errors(json!({"matchLabelKeys": ["a"]})).contains("labelSelector is not set")
+        );
         let gates = json!({"schedulingGates": [{"name": "a/b"}, {"name": "a/b"}], "nodeName": "n"});
         let text = errors_of(&gates);
         assert!(

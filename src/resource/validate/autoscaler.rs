@@ -12,7 +12,8 @@ use crate::resource::selector::Labels;
 const PERIOD_SECONDS_MAX: i64 = 1_800;
 /// The maximum stabilization window, in seconds.
 const WINDOW_SECONDS_MAX: i64 = 3_600;
-/// The maximum number of metrics of an autoscaler. For each metric, the controller reads all containers of all pods.
+/// The maximum number of metrics of an autoscaler. The limit is needed because, for each metric, the controller reads
+/// all containers of all pods.
 const METRICS_MAX: usize = 64;
 
 /// Validates an `autoscaling/v2 HorizontalPodAutoscaler`.
@@ -55,23 +56,22 @@ fn check_metric(metric: &Value, path: &str, causes: &mut Causes) {
         ("Resource", "resource"),
     ];
     let mut sources = SOURCES.iter();
-    let Some((_, field)) = sources.find(|(kind, _)| metric["type"] == *kind) else {
+    let Some((_, source_field)) = sources.find(|(kind, _)| metric["type"] == *kind) else {
         let kinds = SOURCES.map(|(kind, _)| kind);
         return causes.not_supported(format!("{path}.type"), &metric["type"], &kinds);
     };
-    let (source, path) = (&metric[*field], format!("{path}.{field}"));
+    let (source, path) = (&metric[*source_field], format!("{path}.{source_field}"));
     if source.is_null() {
         let detail = "must populate information for the given metric source";
         return causes.required(path, detail);
     }
-    if !matches!(*field, "resource" | "containerResource") {
-        return check_custom_metric(source, field, &path, causes);
+    if !matches!(*source_field, "resource" | "containerResource") {
+        return check_custom_metric(source, source_field, &path, causes);
     }
-    for name in ["name", "container"] {
-        if (name == "name" || *field == "containerResource")
-            && non_empty_str(&source[name]).is_none()
-        {
-            causes.required(format!("{path}.{name}"), "must specify a resource name");
+    for key in ["name", "container"] {
+        let is_required = key == "name" || *source_field == "containerResource";
+        if is_required && non_empty_str(&source[key]).is_none() {
+            causes.required(format!("{path}.{key}"), "must specify a resource name");
         }
     }
     let (percent, value) = (
@@ -96,45 +96,46 @@ fn check_metric(metric: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// Validates a metric of type `Pods`, `Object` or `External`. An extension API server provides these metrics.
-fn check_custom_metric(source: &Value, field: &str, path: &str, causes: &mut Causes) {
+/// Validates a metric of type `Pods`, `Object` or `External`. `source_field` is the name of the field that holds
+/// `source`: `pods`, `object` or `external`.
+fn check_custom_metric(source: &Value, source_field: &str, path: &str, causes: &mut Causes) {
     let metric_name = &source["metric"]["name"];
     match non_empty_str(metric_name) {
         None => causes.required(format!("{path}.metric.name"), "must specify a metric name"),
         Some(name) => {
-            if let Some(error) = names::path_segment(name) {
+            if let Some(error) = names::path_segment_error(name) {
                 causes.invalid(format!("{path}.metric.name"), metric_name, &error);
             }
         }
     }
     let selector = &source["metric"]["selector"];
     if selector.is_object()
-        && let Err(why) = Labels::from_json(selector)
+        && let Err(error) = Labels::from_json(selector)
     {
         causes.invalid(
             format!("{path}.metric.selector"),
             selector,
-            &why.to_string(),
+            &error.to_string(),
         );
     }
-    for part in ["kind", "name"] {
-        if field == "object" && non_empty_str(&source["describedObject"][part]).is_none() {
-            causes.required(format!("{path}.describedObject.{part}"), "");
+    for field in ["kind", "name"] {
+        if source_field == "object" && non_empty_str(&source["describedObject"][field]).is_none() {
+            causes.required(format!("{path}.describedObject.{field}"), "");
         }
     }
     let target = &source["target"];
-    if target["averageValue"].is_null() && (field == "pods" || target["value"].is_null()) {
+    if target["averageValue"].is_null() && (source_field == "pods" || target["value"].is_null()) {
         let detail = "must set a target for the metric";
         causes.required(format!("{path}.target.averageValue"), detail);
     }
-    for part in ["averageValue", "value"] {
-        let amount = target[part]
+    for field in ["averageValue", "value"] {
+        let amount = target[field]
             .as_str()
             .and_then(|text| Quantity::parse(text).ok());
         if amount.is_some_and(|amount| amount <= Quantity::default()) {
             causes.invalid(
-                format!("{path}.target.{part}"),
-                &target[part],
+                format!("{path}.target.{field}"),
+                &target[field],
                 "must be positive",
             );
         }
@@ -194,8 +195,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn target_replica_bounds_metrics_and_behavior_are_validated() {
-        let target = json!({"kind": "Deployment", "name": "web"});
+    fn errors_name_the_invalid_field() {
+        let scale_target = json!({"kind": "Deployment", "name": "web"});
         let metric = |target: Value| json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}]);
         let scale_down = |rules: Value| json!({"scaleDown": rules});
         let policy = json!({"type": "Pods", "value": 0, "periodSeconds": 1_801});
@@ -252,7 +253,7 @@ mod tests {
                 "spec.behavior.scaleDown.policies[0].value spec.behavior.scaleDown.policies[0].periodSeconds",
             ),
         ] {
-            let mut object = json!({"spec": {"scaleTargetRef": target}});
+            let mut object = json!({"spec": {"scaleTargetRef": scale_target}});
             json_patch::merge(&mut object["spec"], &spec);
             if spec["scaleTargetRef"].is_object() {
                 object["spec"]["scaleTargetRef"] = spec["scaleTargetRef"].clone();

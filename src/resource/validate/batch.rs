@@ -13,7 +13,7 @@ use crate::resource::indexes::Indexes;
 use crate::resource::schema::json::{ensure_object, items_mut, remove};
 use crate::resource::selector::Labels;
 
-/// The maximum parallelism of an Indexed Job, and the maximum number of failed indexes, as in Kubernetes.
+/// The limit for both `parallelism` and `maxFailedIndexes` of an Indexed Job, as in Kubernetes.
 const INDEXED_MAX: i64 = 100_000;
 /// The maximum number of rules in a failure or success policy, as in Kubernetes.
 const RULES_MAX: usize = 20;
@@ -57,9 +57,9 @@ pub(crate) fn job_update(new: &Value, current: &Value, causes: &mut Causes) {
         "selector",
         "manualSelector",
     ];
-    // An Indexed Job is "elastic": it may change `completions` if the new value equals `parallelism`.
-    let is_elastic = is_indexed(new) && new["completions"] == new["parallelism"];
-    if !is_elastic {
+    // An Indexed Job may change `completions` if the new value equals `parallelism`.
+    let may_change_completions = is_indexed(new) && new["completions"] == new["parallelism"];
+    if !may_change_completions {
         immutable_fields.push("completions");
     }
     let is_suspended = current["suspend"] == true;
@@ -165,7 +165,7 @@ fn is_indexed(spec: &Value) -> bool {
     spec["completionMode"] == "Indexed"
 }
 
-/// Checks that the client did not change the selector and the labels that the server generates.
+/// Checks that the client did not change the generated selector or the generated labels of the pod template.
 fn check_generated_selector(object: &Value, selector: Option<&Labels>, causes: &mut Causes) {
     let (spec, meta) = (&object["spec"], &object["metadata"]);
     if spec["manualSelector"] == true {
@@ -462,17 +462,17 @@ mod tests {
         object
     }
 
-    fn errors(object: &Value) -> String {
+    fn job_errors(object: &Value) -> String {
         let mut causes = Causes::default();
         job(object, &mut causes);
         causes.to_string()
     }
 
     #[test]
-    fn each_job_error_has_a_field_and_a_reason() {
+    fn job_errors_name_the_field_and_the_reason() {
         let exit_code_rule =
             json!({"onExitCodes": {"operator": "In", "values": [1]}, "action": "FailJob"});
-        let indexed = |patch: Value| {
+        let indexed_spec = |patch: Value| {
             let mut spec = json!({"completionMode": "Indexed", "completions": 4, "parallelism": 2});
             json_patch::merge(&mut spec, &patch);
             spec
@@ -480,11 +480,11 @@ mod tests {
         let table = [
             (json!({}), ""),
             (
-                indexed(json!({"backoffLimitPerIndex": 1, "maxFailedIndexes": 2})),
+                indexed_spec(json!({"backoffLimitPerIndex": 1, "maxFailedIndexes": 2})),
                 "",
             ),
             (
-                indexed(
+                indexed_spec(
                     json!({"successPolicy": {"rules": [{"succeededIndexes": "0,2-3", "succeededCount": 2}]}}),
                 ),
                 "",
@@ -507,7 +507,7 @@ mod tests {
                 "spec.backoffLimitPerIndex: Invalid value: 1: requires indexed completion mode",
             ),
             (
-                indexed(json!({"successPolicy": {"rules": [{"succeededIndexes": "4"}]}})),
+                indexed_spec(json!({"successPolicy": {"rules": [{"succeededIndexes": "4"}]}})),
                 "spec.successPolicy.rules[0].succeededIndexes: Invalid value: \"4\": must contain only indexes below completions",
             ),
             (
@@ -525,7 +525,7 @@ mod tests {
             ),
         ];
         for (patch, expected) in table {
-            assert_eq!(errors(&job_with(patch.clone())), expected, "{patch}");
+            assert_eq!(job_errors(&job_with(patch.clone())), expected, "{patch}");
         }
     }
 

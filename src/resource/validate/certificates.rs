@@ -13,7 +13,7 @@ use crate::resource::schema::json::non_empty_str;
 
 /// The signer of the client certificates that authenticate users of the API.
 pub const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
-/// The shortest lifetime that may be requested, as in Kubernetes.
+/// The shortest certificate lifetime that a CertificateSigningRequest may ask for, as in Kubernetes.
 const LIFETIME_SECONDS_MIN: i64 = 600;
 
 /// Validates a `certificates.k8s.io/v1 CertificateSigningRequest`.
@@ -74,7 +74,7 @@ pub(crate) fn pod_request(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Validates the `signerName` of the object at `path`.
+/// Validates the `signerName` field of `spec`. `path` is the path of `spec`.
 pub(super) fn check_signer(spec: &Value, path: &str, causes: &mut Causes) {
     let Some(name) = non_empty_str(&spec["signerName"]) else {
         return;
@@ -85,9 +85,9 @@ pub(super) fn check_signer(spec: &Value, path: &str, causes: &mut Causes) {
             "must be a fully qualified domain and path of the form 'example.com/signer-name'";
         return causes.invalid(field, &json!(name), detail);
     };
-    check_name(causes, &field, domain, names::dns_subdomain);
+    check_name(causes, &field, domain, names::dns_subdomain_error);
     for part in rest.split('.') {
-        check_name(causes, &field, part, names::dns_label);
+        check_name(causes, &field, part, names::dns_label_error);
     }
 }
 
@@ -110,14 +110,14 @@ fn check_conditions(conditions: &Value, causes: &mut Causes) {
     }
 }
 
-/// Warns if a new request names a `kubernetes.io/` signer other than [`CLIENT_SIGNER`]. Kagero does not have those
-/// signers, because they serve only Kubernetes' own components.
-pub(crate) fn missing_signer_warnings(object: &Value, before: Option<&Value>) -> Vec<String> {
+/// Warns if a new request names a `kubernetes.io/` signer other than [`CLIENT_SIGNER`]. Kagero does not implement the
+/// other signers, because only Kubernetes' own components need them.
+pub(crate) fn missing_signer_warnings(object: &Value, current: Option<&Value>) -> Vec<String> {
     let signer = object["spec"]["signerName"].as_str().unwrap_or_default();
-    let is_missing = signer.starts_with("kubernetes.io/") && signer != CLIENT_SIGNER;
+    let is_signer_missing = signer.starts_with("kubernetes.io/") && signer != CLIENT_SIGNER;
     let warning =
         format!("spec.signerName: of Kubernetes' signers, Kagero has only {CLIENT_SIGNER}");
-    (is_missing && before.is_none())
+    (is_signer_missing && current.is_none())
         .then_some(warning)
         .into_iter()
         .collect()
@@ -143,7 +143,7 @@ pub(crate) fn trust_bundle(object: &Value, causes: &mut Causes) {
             let detail = "ClusterTrustBundle without signer name must not have \":\" in its name";
             causes.invalid("metadata.name", name_value, detail);
         }
-        None => check_name(causes, "metadata.name", name, names::dns_subdomain),
+        None => check_name(causes, "metadata.name", name, names::dns_subdomain_error),
     }
     let Some(bundle) = non_empty_str(&spec["trustBundle"]) else {
         return;
@@ -151,7 +151,7 @@ pub(crate) fn trust_bundle(object: &Value, causes: &mut Causes) {
     let mut add_error =
         |detail: &str| causes.invalid("spec.trustBundle", &json!("<value omitted>"), detail);
     match pem_blocks(bundle, "CERTIFICATE") {
-        Err(why) => add_error(&why),
+        Err(error) => add_error(&error),
         Ok(blocks) if blocks.is_empty() => add_error("at least one trust anchor must be provided"),
         Ok(blocks) => {
             let mut seen = BTreeSet::new();
@@ -192,8 +192,8 @@ pub(crate) fn pem_blocks(pem: &str, label: &str) -> Result<Vec<Vec<u8>>, String>
 /// Whether the data looks like a CA certificate. This is only a rough check. The programs that use the trust bundle
 /// parse the certificate fully.
 fn is_ca_certificate(der: &[u8]) -> bool {
-    /// The object identifier of the extension `basicConstraints`. In a CA certificate, the value of this extension is a
-    /// sequence that starts with `true`.
+    /// The DER encoding of the object identifier of the extension `basicConstraints`. In a CA certificate, the value of
+    /// this extension is a sequence that starts with `true`.
     const BASIC_CONSTRAINTS_OID: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x13];
     const DER_TRUE: [u8; 3] = [0x01, 0x01, 0xff];
     const SEQUENCE: u8 = 0x30;
@@ -208,7 +208,7 @@ fn is_ca_certificate(der: &[u8]) -> bool {
     let value = &der[oid_position + BASIC_CONSTRAINTS_OID.len()..];
     // Skip the optional `critical` flag, which comes before the value.
     let value = value.strip_prefix(&DER_TRUE).unwrap_or(value);
-    // In DER, each type byte is followed by a length.
+    // In DER, each type byte is followed by a length, which `_` skips here.
     matches!(value, [OCTET_STRING, _, SEQUENCE, _, rest @ ..] if rest.starts_with(&DER_TRUE))
 }
 
@@ -216,10 +216,10 @@ fn is_ca_certificate(der: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// Generated with `openssl req -x509 -newkey ed25519 -nodes -keyout /dev/null -subj /CN=a -days 36500`. For `LEAF`,
-    /// `-addext basicConstraints=CA:FALSE` was added.
+    /// Generated with `openssl req -x509 -newkey ed25519 -nodes -keyout /dev/null -subj /CN=a -days 36500`. For
+    /// `LEAF_CERTIFICATE`, `-addext basicConstraints=CA:FALSE` was added.
     const CA_CERTIFICATE: &str = include_str!("testdata/authority.pem");
-    const LEAF: &str = include_str!("testdata/leaf.pem");
+    const LEAF_CERTIFICATE: &str = include_str!("testdata/leaf.pem");
 
     fn invalid_fields(name: &str, signer: &str, bundle: &str) -> Vec<String> {
         let mut causes = Causes::default();
@@ -248,9 +248,9 @@ mod tests {
                 ["metadata.name"]
             );
         }
-        let duplicated = format!("{CA_CERTIFICATE}{CA_CERTIFICATE}");
+        let same_certificate_twice = format!("{CA_CERTIFICATE}{CA_CERTIFICATE}");
         let key = CA_CERTIFICATE.replace("CERTIFICATE", "PRIVATE KEY");
-        for bundle in [LEAF, "hello", &duplicated, &key] {
+        for bundle in [LEAF_CERTIFICATE, "hello", &same_certificate_twice, &key] {
             assert_eq!(
                 invalid_fields("a", "", bundle),
                 ["spec.trustBundle"],
@@ -262,12 +262,12 @@ mod tests {
     #[test]
     fn a_request_cannot_be_both_approved_and_denied() {
         let error_count = |types: &[&str]| {
-            let all: Value = types
+            let conditions: Value = types
                 .iter()
                 .map(|kind| json!({"type": kind, "status": "True"}))
                 .collect();
             let mut causes = Causes::default();
-            check_conditions(&all, &mut causes);
+            check_conditions(&conditions, &mut causes);
             causes.iter().count()
         };
         assert_eq!(error_count(&["Approved", "Failed"]), 0);

@@ -1,4 +1,4 @@
-//! Validates ConfigMaps, Secrets and Leases. The schema already checks that bytes are valid base64.
+//! Validates ConfigMaps, Secrets and Leases. The schema has already checked that binary values are valid base64.
 
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ const DATA_BYTES_MAX: usize = 1 << 20;
 /// Validates a `v1 ConfigMap`.
 pub(crate) fn config_map(object: &Value, causes: &mut Causes) {
     let bytes = check_entries(object, "data", str::len, causes)
-        + check_entries(object, "binaryData", decoded_bytes, causes);
+        + check_entries(object, "binaryData", decoded_size, causes);
     let text_entries = object["data"].as_object().into_iter().flatten();
     for (key, _) in text_entries.filter(|(key, _)| !object["binaryData"][key].is_null()) {
         let detail = "duplicate of key present in data";
@@ -30,7 +30,7 @@ pub(crate) fn config_map_update(new: &Value, current: &Value, causes: &mut Cause
 
 /// Validates a `v1 Secret`.
 pub(crate) fn secret(object: &Value, causes: &mut Causes) {
-    let bytes = check_entries(object, "data", decoded_bytes, causes);
+    let bytes = check_entries(object, "data", decoded_size, causes);
     if bytes > DATA_BYTES_MAX {
         causes.too_long("data", DATA_BYTES_MAX);
     }
@@ -72,23 +72,25 @@ fn required_keys(secret_type: &str) -> &'static [&'static str] {
 }
 
 /// The size of base64 text after decoding.
-fn decoded_bytes(base64: &str) -> usize {
+fn decoded_size(base64: &str) -> usize {
     let digits = base64.bytes().filter(|byte| *byte != b'=').count();
+    // Four base64 digits encode three bytes.
     digits * 3 / 4
 }
 
-/// Checks the keys of the map `object[field]`, and returns the total size of its values in bytes.
+/// Checks the keys of the map `object[field]`, and returns the total size of its values in bytes. `size_of_value`
+/// measures one value.
 fn check_entries(
     object: &Value,
     field: &str,
-    value_bytes: fn(&str) -> usize,
+    size_of_value: fn(&str) -> usize,
     causes: &mut Causes,
 ) -> usize {
     let entries = object[field].as_object().into_iter().flatten();
     let mut bytes = 0;
     for (key, value) in entries {
-        bytes += value.as_str().map_or(0, value_bytes);
-        if let Some(error) = names::config_key(key) {
+        bytes += value.as_str().map_or(0, size_of_value);
+        if let Some(error) = names::config_key_error(key) {
             causes.invalid(format!("{field}[{key}]"), &json!(key), &error);
         }
     }
@@ -195,7 +197,7 @@ mod tests {
         let encoded =
             |bytes: usize| base64::engine::general_purpose::STANDARD.encode(vec![7; bytes]);
         for bytes in 0..9 {
-            assert_eq!(decoded_bytes(&encoded(bytes)), bytes);
+            assert_eq!(decoded_size(&encoded(bytes)), bytes);
         }
         let (at_limit, too_long) = (encoded(DATA_BYTES_MAX), encoded(DATA_BYTES_MAX + 1));
         assert!(invalid_fields(secret, &json!({"data": {"a": at_limit}})).is_empty());
@@ -204,14 +206,14 @@ mod tests {
             invalid_fields(secret, &json!({"data": {"a": too_long}})),
             ["data"]
         );
-        let both = json!({"data": {"b": "x"}, "binaryData": {"a": at_limit}});
-        assert_eq!(invalid_fields(config_map, &both), ["data"]);
+        let over_limit_in_total = json!({"data": {"b": "x"}, "binaryData": {"a": at_limit}});
+        assert_eq!(invalid_fields(config_map, &over_limit_in_total), ["data"]);
     }
 
     #[test]
     fn immutable_data_cannot_change() {
         let current = json!({"immutable": true, "data": {"a": "eA=="}, "type": "Opaque"});
-        let fields = |check: fn(&Value, &Value, &mut Causes), new: &Value| {
+        let rejected_fields = |check: fn(&Value, &Value, &mut Causes), new: &Value| {
             let mut causes = Causes::default();
             check(new, &current, &mut causes);
             causes
@@ -219,9 +221,15 @@ mod tests {
                 .map(|cause| cause.field.clone())
                 .collect::<Vec<_>>()
         };
-        assert!(fields(secret_update, &current).is_empty());
+        assert!(rejected_fields(secret_update, &current).is_empty());
         let new = json!({"data": {"a": "eQ=="}, "type": "Other"});
-        assert_eq!(fields(secret_update, &new), ["type", "immutable", "data"]);
-        assert_eq!(fields(config_map_update, &new), ["immutable", "data"]);
+        assert_eq!(
+            rejected_fields(secret_update, &new),
+            ["type", "immutable", "data"]
+        );
+        assert_eq!(
+            rejected_fields(config_map_update, &new),
+            ["immutable", "data"]
+        );
     }
 }

@@ -74,7 +74,8 @@ pub(super) fn check_container(
 }
 
 /// Adds an error if the file path in `field` is longer than Linux accepts. Without this limit, the node would have to
-/// check every component of a huge file path.
+/// check every component of a huge file path. `path` is not a file path, but the location of `object` for error
+/// messages.
 pub(super) fn check_path_length(object: &Value, path: &str, field: &str, causes: &mut Causes) {
     let length = object[field].as_str().map_or(0, str::len);
     if length >= PATH_BYTES_MAX {
@@ -87,7 +88,7 @@ fn check_ports(container: &Value, path: &str, causes: &mut Causes) {
     for (path, port) in items_with_paths(container, path, "ports") {
         let name = port["name"].as_str().unwrap_or_default();
         if !name.is_empty() {
-            check_name(causes, format!("{path}.name"), name, names::port_name);
+            check_name(causes, format!("{path}.name"), name, names::port_name_error);
             if !seen.insert(name) {
                 causes.duplicate(format!("{path}.name"), &json!(name));
             }
@@ -114,7 +115,8 @@ pub(super) fn check_port_number(value: &Value, path: &str, causes: &mut Causes) 
     }
 }
 
-/// Checks that no two ports of a pod use the same host port. `seen` has the host ports of the previous containers.
+/// Checks that no two ports of a pod use the same host port. `seen` holds the host ports of the pod's previous
+/// containers.
 pub(super) fn check_host_ports(
     container: &Value,
     path: &str,
@@ -151,7 +153,7 @@ fn check_env(container: &Value, path: &str, causes: &mut Causes) {
         if name.is_empty() {
             causes.required(format!("{path}.name"), "");
         } else {
-            check_name(causes, format!("{path}.name"), name, names::env_name);
+            check_name(causes, format!("{path}.name"), name, names::env_name_error);
         }
         if let Some(source) = variable["valueFrom"].as_object() {
             let path = format!("{path}.valueFrom");
@@ -171,7 +173,12 @@ fn check_env(container: &Value, path: &str, causes: &mut Causes) {
     for (path, source) in items_with_paths(container, path, "envFrom") {
         let prefix = source["prefix"].as_str().unwrap_or_default();
         if !prefix.is_empty() {
-            check_name(causes, format!("{path}.prefix"), prefix, names::env_name);
+            check_name(
+                causes,
+                format!("{path}.prefix"),
+                prefix,
+                names::env_name_error,
+            );
         }
         let kinds = ["configMapRef", "secretRef"].map(|kind| (kind, &source[kind]));
         let references: Vec<_> = kinds
@@ -180,7 +187,7 @@ fn check_env(container: &Value, path: &str, causes: &mut Causes) {
             .collect();
         match references.as_slice() {
             [(kind, reference)] => {
-                require_text(reference, &format!("{path}.{kind}"), "name", causes);
+                require_non_empty(reference, &format!("{path}.{kind}"), "name", causes);
             }
             [] => causes.invalid(
                 path,
@@ -209,28 +216,28 @@ fn check_value_from(source: &serde_json::Map<String, Value>, path: &str, causes:
     let path = format!("{path}.{kind}");
     match kind.as_str() {
         "configMapKeyRef" | "secretKeyRef" => {
-            require_text(reference, &path, "name", causes);
-            require_text(reference, &path, "key", causes);
+            require_non_empty(reference, &path, "name", causes);
+            require_non_empty(reference, &path, "key", causes);
         }
         "fieldRef" => {
             let field = reference["fieldPath"].as_str().unwrap_or_default();
             let prefixes = ["metadata.labels['", "metadata.annotations['"];
             let is_map_entry = prefixes
                 .iter()
-                .any(|start| field.starts_with(start) && field.ends_with("']"));
+                .any(|prefix| field.starts_with(prefix) && field.ends_with("']"));
             if field.is_empty() {
                 causes.required(format!("{path}.fieldPath"), "");
             } else if !is_map_entry && !DOWNWARD_FIELDS.contains(&field) {
                 causes.not_supported(format!("{path}.fieldPath"), &json!(field), &DOWNWARD_FIELDS);
             }
         }
-        "resourceFieldRef" => require_text(reference, &path, "resource", causes),
+        "resourceFieldRef" => require_non_empty(reference, &path, "resource", causes),
         _ => {}
     }
 }
 
 /// Adds an error if the field is empty.
-fn require_text(object: &Value, path: &str, field: &str, causes: &mut Causes) {
+fn require_non_empty(object: &Value, path: &str, field: &str, causes: &mut Causes) {
     if object[field].as_str().is_none_or(str::is_empty) {
         causes.required(format!("{path}.{field}"), "");
     }
@@ -251,8 +258,8 @@ fn check_mounts(container: &Value, path: &str, volumes: &VolumeNames, causes: &m
         } else if !seen.insert(mount_path) {
             let detail = "must be unique";
             causes.invalid(format!("{path}.mountPath"), &json!(mount_path), detail);
-        } else if is_root(mount_path) {
-            // In Kubernetes, the container runtime refuses such a mount, not the API server.
+        } else if is_root_directory(mount_path) {
+            // Kubernetes' API server accepts such a mount, but its container runtime refuses the mount later.
             let detail = "must not be the container's root directory";
             causes.invalid(format!("{path}.mountPath"), &json!(mount_path), detail);
         }
@@ -268,7 +275,7 @@ fn check_mounts(container: &Value, path: &str, volumes: &VolumeNames, causes: &m
 }
 
 /// Whether a path in a container leads to its root directory.
-fn is_root(path: &str) -> bool {
+fn is_root_directory(path: &str) -> bool {
     let mut depth = 0_usize;
     for part in path.split('/') {
         match part {
@@ -369,7 +376,7 @@ fn check_probe_port(port: &Value, path: &str, causes: &mut Causes) {
 /// Validates a reference to a container port, which is either a port number or a port name.
 pub(super) fn check_port_number_or_name(port: &Value, path: &str, causes: &mut Causes) {
     match port {
-        Value::String(name) => check_name(causes, path, name, names::port_name),
+        Value::String(name) => check_name(causes, path, name, names::port_name_error),
         number => check_port_number(number, path, causes),
     }
 }
@@ -378,21 +385,21 @@ pub(super) fn check_port_number_or_name(port: &Value, path: &str, causes: &mut C
 mod tests {
     use super::*;
 
-    /// Sets the field `member` of a valid container to `value`, and returns the validation errors.
-    fn errors_with(member: &str, value: Value) -> String {
+    /// Sets `field` of a valid container to `value`, and returns the validation errors.
+    fn errors_with(field: &str, value: Value) -> String {
         let mut object = json!({"name": "c", "image": "i"});
-        object[member] = value;
+        object[field] = value;
         let mut causes = Causes::default();
         check_container(&object, "c", &BTreeSet::from(["v".to_owned()]), &mut causes);
         causes.to_string()
     }
 
     fn assert_errors(table: &[(&str, Value, &str)]) {
-        for (member, value, expected) in table {
+        for (field, value, expected) in table {
             assert_eq!(
-                errors_with(member, value.clone()),
+                errors_with(field, value.clone()),
                 *expected,
-                "{member}: {value}"
+                "{field}: {value}"
             );
         }
     }

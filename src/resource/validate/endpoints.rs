@@ -62,7 +62,8 @@ pub(crate) fn slice(object: &Value, causes: &mut Causes) {
         }
         check_hostname(endpoint, path, causes);
     }
-    // The ports have only the limit of every list (`ITEMS_MAX`), so that all ports of any Service fit into a slice.
+    // The number of ports is not checked here, because all ports of any Service must fit into a slice. Only the general
+    // limit for lists (`ITEMS_MAX`) applies.
     check_ports(object, "", causes);
 }
 
@@ -80,14 +81,19 @@ fn check_address(address_type: &Value, address: &Value, path: &str, causes: &mut
         Some("IPv4") if is_ipv6 => causes.invalid(path, address, "must be an IPv4 address"),
         Some("IPv6") if !is_ipv6 => causes.invalid(path, address, "must be an IPv6 address"),
         Some("IPv4" | "IPv6") => address::check_destination(address, path, causes),
-        Some("FQDN") => check_name(causes, path, text, names::dns_subdomain),
+        Some("FQDN") => check_name(causes, path, text, names::dns_subdomain_error),
         _ => {}
     }
 }
 
 fn check_hostname(object: &Value, path: &str, causes: &mut Causes) {
     if let Some(name) = non_empty_str(&object["hostname"]) {
-        check_name(causes, format!("{path}.hostname"), name, names::dns_label);
+        check_name(
+            causes,
+            format!("{path}.hostname"),
+            name,
+            names::dns_label_error,
+        );
     }
 }
 
@@ -96,7 +102,7 @@ fn check_ports(object: &Value, path: &str, causes: &mut Causes) {
     for (path, port) in items_with_paths(object, path, "ports") {
         let name = port["name"].as_str().unwrap_or_default();
         if !name.is_empty() {
-            check_name(causes, format!("{path}.name"), name, names::dns_label);
+            check_name(causes, format!("{path}.name"), name, names::dns_label_error);
         }
         if !seen.insert(name) {
             causes.duplicate(format!("{path}.name"), &json!(name));
@@ -105,7 +111,7 @@ fn check_ports(object: &Value, path: &str, causes: &mut Causes) {
         check_one_of(port, &path, "protocol", &PROTOCOLS, causes);
         if let Some(protocol) = non_empty_str(&port["appProtocol"]) {
             let path = format!("{path}.appProtocol");
-            check_name(causes, path, protocol, names::qualified);
+            check_name(causes, path, protocol, names::qualified_name_error);
         }
     }
 }
@@ -118,17 +124,19 @@ mod tests {
     #[test]
     fn each_error_names_the_invalid_field() {
         let slice_with = |endpoint: Value| json!({"addressType": "IPv4", "endpoints": [endpoint]});
-        let subset = |subset: Value| json!({ "subsets": [subset] });
+        let with_subset = |subset: Value| json!({ "subsets": [subset] });
         let table: [(Check, Value, &[&str]); 11] = [
             (
                 endpoints,
-                subset(json!({"addresses": [{"ip": "10.0.0.1"}], "ports": [{"port": 80}]})),
+                with_subset(json!({"addresses": [{"ip": "10.0.0.1"}], "ports": [{"port": 80}]})),
                 &[],
             ),
-            (endpoints, subset(json!({})), &["subsets[0]"]),
+            (endpoints, with_subset(json!({})), &["subsets[0]"]),
             (
                 endpoints,
-                subset(json!({"notReadyAddresses": [{"ip": "169.254.169.254", "hostname": "A"}]})),
+                with_subset(
+                    json!({"notReadyAddresses": [{"ip": "169.254.169.254", "hostname": "A"}]}),
+                ),
                 &[
                     "subsets[0].notReadyAddresses[0].ip",
                     "subsets[0].notReadyAddresses[0].hostname",
@@ -136,7 +144,7 @@ mod tests {
             ),
             (
                 endpoints,
-                subset(
+                with_subset(
                     json!({"addresses": [{"ip": "10.0.0.1"}], "ports": [{"port": 0}, {"port": 1}]}),
                 ),
                 &["subsets[0].ports[0].port", "subsets[0].ports[1].name"],

@@ -31,7 +31,8 @@ const IMMUTABLE_FIELDS: [&str; 13] = [
     "reportingInstance",
 ];
 
-/// Validates an Event of either API group, in the form in which it is stored.
+/// Validates an Event of either API group. The Event is in its stored form, which has the field names of the core
+/// group.
 pub(crate) fn check(object: &Value, causes: &mut Causes) {
     let involved_namespace = &object["involvedObject"]["namespace"];
     let has_namespace = non_empty_str(involved_namespace).is_some();
@@ -58,7 +59,12 @@ pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
     }
     match non_empty_str(&object["reportingComponent"]) {
         None => causes.required("reportingController", ""),
-        Some(name) => check_name(causes, "reportingController", name, names::qualified),
+        Some(name) => check_name(
+            causes,
+            "reportingController",
+            name,
+            names::qualified_name_error,
+        ),
     }
     for (field, bytes_max) in FIELD_BYTES_MAX {
         if object[field].as_str().map_or(0, str::len) > bytes_max {
@@ -80,9 +86,11 @@ pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
         causes.invalid("source", &object["source"], "needs to be unset");
     }
     let namespace = object["metadata"]["namespace"].as_str();
-    // An Event about an object without a namespace must be in one of these two namespaces.
-    let allows_cluster_events = matches!(namespace, Some("default" | "kube-system"));
-    if non_empty_str(&object["involvedObject"]["namespace"]).is_none() && !allows_cluster_events {
+    // An Event about a cluster-scoped object, such as a Node, must be in one of these two namespaces.
+    let allows_cluster_scoped_objects = matches!(namespace, Some("default" | "kube-system"));
+    if non_empty_str(&object["involvedObject"]["namespace"]).is_none()
+        && !allows_cluster_scoped_objects
+    {
         let detail = "does not match event.namespace";
         causes.invalid("involvedObject.namespace", &json!(""), detail);
     }
@@ -133,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_group_events_k8s_io_validates_events_strictly() {
+    fn the_events_api_group_is_strict() {
         let valid_event = json!({
             "metadata": {"namespace": "a"}, "involvedObject": {"namespace": "a"}, "eventTime": "2026-01-01T00:00:00.000000Z",
             "reportingComponent": "example.com/x", "reportingInstance": "x-1", "action": "Do", "reason": "Test", "type": "Normal",

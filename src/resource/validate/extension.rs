@@ -1,4 +1,4 @@
-//! Validates APIServices.
+//! Validates APIServices, which register extension API servers.
 
 use serde_json::{Value, json};
 
@@ -28,14 +28,14 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
             causes,
             "spec.group",
             spec_text("group"),
-            names::dns_subdomain,
+            names::dns_subdomain_error,
         );
     }
     check_name(
         causes,
         "spec.version",
         spec_text("version"),
-        names::dns_1035_label,
+        names::dns_1035_label_error,
     );
     for (field, max) in [("groupPriorityMinimum", 20_000), ("versionPriority", 1_000)] {
         if !(1..=max).contains(&spec[field].as_i64().unwrap_or(0)) {
@@ -47,7 +47,7 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
     let skips_tls_verify = spec["insecureSkipTLSVerify"] == true;
     let service = &spec["service"];
     if service.is_null() {
-        // In Kubernetes, an APIService without a Service stands for a built-in API.
+        // In Kubernetes, an APIService without a Service describes a built-in API, which needs no TLS settings.
         let detail = "may not be set if spec.service is not set";
         if has_ca_bundle {
             causes.invalid("spec.caBundle", &json!("…"), detail);

@@ -1,4 +1,4 @@
-//! Helpers that the validation of all kinds uses. One iterates over a list field, and one checks an enum field.
+//! Validation helpers for list fields and enum fields. They work for objects of any kind.
 
 use serde_json::Value;
 

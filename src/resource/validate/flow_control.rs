@@ -11,9 +11,9 @@ use crate::resource::schema::json::is_non_empty_list;
 const INT32_MAX: i64 = i32::MAX as i64;
 /// The maximum number of queues of a priority level, as in Kubernetes.
 const QUEUES_MAX: i64 = 10_000_000;
-/// The maximum number of hash bits for choosing the queues of one flow of requests, as in Kubernetes. A flow uses
-/// `handSize` queues, and choosing each of them takes log2(`queues`) bits of the flow's hash.
-const HAND_BITS_MAX: f64 = 60.0;
+/// The number of usable bits in the hash of a flow (a group of related requests), as in Kubernetes. The hash selects
+/// `handSize` queues for the flow, and each selection uses log2(`queues`) bits. So this number limits `handSize`.
+const FLOW_HASH_BITS: f64 = 60.0;
 const VERBS: [&str; 10] = [
     "*",
     "create",
@@ -71,15 +71,15 @@ pub(crate) fn priority_level(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let types = [("Exempt", "exempt"), ("Limited", "limited")];
     check_union(spec, "spec", "type", &types, causes);
-    for (_, member) in types {
+    for (_, type_field) in types {
         for (field, max) in [
             ("nominalConcurrencyShares", INT32_MAX),
             ("lendablePercent", 100),
             ("borrowingLimitPercent", INT32_MAX),
         ] {
             check_range(
-                &spec[member],
-                &format!("spec.{member}"),
+                &spec[type_field],
+                &format!("spec.{type_field}"),
                 field,
                 0..=max,
                 causes,
@@ -104,31 +104,31 @@ pub(crate) fn priority_level(object: &Value, causes: &mut Causes) {
     check_range(queuing, &path, "queues", 1..=QUEUES_MAX, causes);
     check_range(queuing, &path, "queueLengthLimit", 1..=INT32_MAX, causes);
     if let Some(queues @ 1..) = queuing["queues"].as_i64() {
-        let hand_size_max = queues.min((HAND_BITS_MAX / (queues as f64).log2()) as i64);
+        let hand_size_max = queues.min((FLOW_HASH_BITS / (queues as f64).log2()) as i64);
         check_range(queuing, &path, "handSize", 1..=hand_size_max, causes);
     }
 }
 
-/// Validates a union: an object in which `field` says which other field (the member) must be set.
+/// Validates a union: an object in which the value of `tag_field` says which other field (the member) must be set.
 ///
-/// `members` pairs each allowed value of `field` with its member. For example, `("Queue", "queuing")` means that
-/// `queuing` must be set if `field` is `Queue`, and must not be set otherwise. The member is "" if the value needs no
-/// other field.
+/// `members` pairs each allowed value of `tag_field` with its member. For example, `("Queue", "queuing")` means that
+/// `queuing` must be set if `tag_field` is `Queue`, and must not be set otherwise. The member is "" if the value needs
+/// no other field.
 fn check_union(
     object: &Value,
     path: &str,
-    field: &str,
+    tag_field: &str,
     members: &[(&str, &str)],
     causes: &mut Causes,
 ) {
     let values: Vec<_> = members.iter().map(|(value, _)| *value).collect();
-    check_one_of(object, path, field, &values, causes);
+    check_one_of(object, path, tag_field, &values, causes);
     for (value, member) in members.iter().filter(|(_, member)| !member.is_empty()) {
         let path = format!("{path}.{member}");
-        match (object[field] == *value, object[member].is_null()) {
-            (true, true) => causes.required(path, &format!("because {field} is {value}")),
+        match (object[tag_field] == *value, object[member].is_null()) {
+            (true, true) => causes.required(path, &format!("because {tag_field} is {value}")),
             (false, false) => {
-                causes.forbidden(path, &format!("remove it, or set {field} to {value}"));
+                causes.forbidden(path, &format!("remove it, or set {tag_field} to {value}"));
             }
             _ => {}
         }

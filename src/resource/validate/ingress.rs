@@ -8,7 +8,7 @@ use crate::resource::schema::json::non_empty_str;
 
 /// The annotations of ingress-nginx that Kagero supports, without the prefix [`NGINX_PREFIX`]. They are implemented in
 /// `actors/ingress/annotations.rs`.
-pub const NGINX_SUPPORTED: [&str; 18] = [
+pub const SUPPORTED_NGINX_ANNOTATIONS: [&str; 18] = [
     "allowlist-source-range",
     "auth-realm",
     "auth-response-headers",
@@ -29,8 +29,8 @@ pub const NGINX_SUPPORTED: [&str; 18] = [
     "whitelist-source-range",
 ];
 /// Unsupported annotations of ingress-nginx that restrict access, each with the value that turns the restriction off.
-/// If an Ingress sets such an annotation to another value, the Ingress responds with 503. If Kagero ignored the
-/// annotation instead, the Ingress would be open to all clients.
+/// With any other value, Kagero answers all requests for that Ingress with 503. Ignoring the annotation would be
+/// unsafe, because the Ingress would then be open to all clients.
 const NGINX_ACCESS_RESTRICTIONS: [(&str, &str); 3] = [
     ("auth-tls-secret", ""),
     ("auth-tls-verify-client", "off"),
@@ -38,7 +38,7 @@ const NGINX_ACCESS_RESTRICTIONS: [(&str, &str); 3] = [
 ];
 /// The prefix of the annotations of ingress-nginx.
 pub const NGINX_PREFIX: &str = "nginx.ingress.kubernetes.io/";
-/// Prefixes of other controllers' annotations. Kagero ignores these.
+/// Prefixes of other controllers' annotations. Kagero ignores these annotations.
 const OTHER_CONTROLLER_PREFIXES: [&str; 8] = [
     "alb.ingress.kubernetes.io/",
     "haproxy-ingress.github.io/",
@@ -56,7 +56,7 @@ pub(crate) const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 const TLS_HOSTS_MAX: usize = 2_048;
 /// The maximum length of `spec.controller` in an IngressClass.
 const CONTROLLER_BYTES_MAX: usize = 250;
-/// Substrings and suffixes that a path must not have, unless its type is `ImplementationSpecific`.
+/// Substrings and suffixes that a URL path must not have, unless its `pathType` is `ImplementationSpecific`.
 const INVALID_PATH_PARTS: [&str; 5] = ["//", "/./", "/../", "%2f", "%2F"];
 const INVALID_PATH_SUFFIXES: [&str; 2] = ["/..", "/."];
 const WILDCARD_ERROR: &str = "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which \
@@ -81,7 +81,7 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
                 let detail = "must be a DNS name, not an IP address";
                 causes.invalid(format!("{path}.host"), &rule["host"], detail);
             }
-            check_name(causes, format!("{path}.host"), host, host_rule(host));
+            check_name(causes, format!("{path}.host"), host, host_validator(host));
         }
         if !rule["http"].is_null() {
             let path = format!("{path}.http.paths");
@@ -93,6 +93,7 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
             }
         }
     }
+    // A TLS entry without `hosts` counts as one host for each rule.
     let host_count = |tls: &Value| match items(&tls["hosts"]).len() {
         0 => rules.len(),
         hosts => hosts,
@@ -108,15 +109,20 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
         for (host_index, host) in items(&tls["hosts"]).iter().enumerate() {
             let host = host.as_str().unwrap_or_default();
             let path = format!("spec.tls[{index}].hosts[{host_index}]");
-            check_name(causes, path, host, host_rule(host));
+            check_name(causes, path, host, host_validator(host));
         }
         if let Some(name) = non_empty_str(&tls["secretName"]) {
             let path = format!("spec.tls[{index}].secretName");
-            check_name(causes, path, name, names::dns_subdomain);
+            check_name(causes, path, name, names::dns_subdomain_error);
         }
     }
     if let Some(class) = spec["ingressClassName"].as_str() {
-        check_name(causes, "spec.ingressClassName", class, names::dns_subdomain);
+        check_name(
+            causes,
+            "spec.ingressClassName",
+            class,
+            names::dns_subdomain_error,
+        );
     }
 }
 
@@ -139,21 +145,22 @@ fn items(list: &Value) -> &[Value] {
 }
 
 /// The function that validates `host`. A host with a wildcard has a different syntax.
-fn host_rule(host: &str) -> names::Rule {
+fn host_validator(host: &str) -> names::Rule {
     if host.contains('*') {
         wildcard_host_error
     } else {
-        names::dns_subdomain
+        names::dns_subdomain_error
     }
 }
 
 /// Returns an error text unless `host` is a valid host with a wildcard, such as `*.example.com`.
 fn wildcard_host_error(host: &str) -> names::NameError {
     let rest = host.strip_prefix("*.");
-    let is_valid = rest.is_some_and(|rest| names::dns_subdomain(rest).is_none());
+    let is_valid = rest.is_some_and(|rest| names::dns_subdomain_error(rest).is_none());
     (!is_valid).then(|| WILDCARD_ERROR.to_owned())
 }
 
+/// Validates one item of `http.paths`. `item_path` is the item's location for error messages, not a URL path.
 fn check_http_path(item: &Value, item_path: &str, causes: &mut Causes) {
     let field = format!("{item_path}.path");
     let path = item["path"].as_str().unwrap_or_default();
@@ -224,7 +231,7 @@ fn check_service_backend(service: &Value, path: &str, causes: &mut Causes) {
             causes,
             format!("{path}.service.name"),
             name,
-            names::dns_label,
+            names::dns_label_error,
         ),
     }
     let port = &service["port"];
@@ -233,7 +240,7 @@ fn check_service_backend(service: &Value, path: &str, causes: &mut Causes) {
         (None, 0) => causes.required(path, "port name or number is required"),
         (Some(name), 0) => {
             let path = format!("{path}.service.port.name");
-            check_name(causes, path, name, names::port_name);
+            check_name(causes, path, name, names::port_name_error);
         }
         (None, 1..=65_535) => {}
         (None, _) => {
@@ -258,8 +265,9 @@ pub(crate) fn class(object: &Value, causes: &mut Causes) {
         causes.too_long("spec.controller", CONTROLLER_BYTES_MAX);
     }
     let parts = controller.split_once('/');
-    let is_valid = parts
-        .is_some_and(|(domain, path)| names::dns_subdomain(domain).is_none() && !path.is_empty());
+    let is_valid = parts.is_some_and(|(domain, path)| {
+        names::dns_subdomain_error(domain).is_none() && !path.is_empty()
+    });
     if controller.is_empty() {
         causes.required("spec.controller", "");
     } else if !is_valid {
@@ -307,12 +315,12 @@ pub fn restricts_access(name: &str, value: &str) -> bool {
     restrictions.any(|(key, off_value)| *key == name && *off_value != value.trim())
 }
 
-/// Returns a warning for each new or changed annotation that Kagero does not support but another Ingress controller
-/// does.
-pub(crate) fn warnings(object: &Value, before: Option<&Value>) -> Vec<String> {
+/// Returns a warning for each new or changed annotation that is meant for another controller and that Kagero does not
+/// support.
+pub(crate) fn warnings(object: &Value, current: Option<&Value>) -> Vec<String> {
     let annotations = &object["metadata"]["annotations"];
     let is_new_or_changed = |key: &str| {
-        before.is_none_or(|before| before["metadata"]["annotations"][key] != annotations[key])
+        current.is_none_or(|current| current["metadata"]["annotations"][key] != annotations[key])
     };
     let entries = annotations.as_object().into_iter().flatten();
     let warning = |(key, value): (&String, &Value)| {
@@ -320,7 +328,7 @@ pub(crate) fn warnings(object: &Value, before: Option<&Value>) -> Vec<String> {
             return None;
         }
         let consequence = match key.strip_prefix(NGINX_PREFIX) {
-            Some(name) if NGINX_SUPPORTED.contains(&name) => return None,
+            Some(name) if SUPPORTED_NGINX_ANNOTATIONS.contains(&name) => return None,
             Some(name) if restricts_access(name, value.as_str().unwrap_or_default()) => {
                 "not served by Kagero yet; it restricts access, so this Ingress answers 503 to everybody"
             }

@@ -1,6 +1,6 @@
-//! Validates the kinds that Kagero mainly keeps for other programs: it stores these objects but rarely acts on them.
-//! Fields that the schema requires must be present. Fields that are immutable in Kubernetes are also immutable in
-//! Kagero. The programs that use the objects may do further checks.
+//! Basic validation for the kinds that Kagero only keeps (stores) for other programs and rarely acts on. Fields that
+//! the schema requires must be present. Fields that are immutable in Kubernetes are also immutable in Kagero. The
+//! programs that use the objects may do further checks.
 
 use serde_json::Value;
 
@@ -9,38 +9,44 @@ use super::fields::items_with_paths;
 use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 use crate::resource::schema::{self, Leaf, Presence, Shape, Type};
 
-/// Adds an error for each required field that is absent or empty. The status is not checked.
+/// Adds an error for each required field that is absent or empty. The object's `metadata` and `status` are not checked.
 pub(crate) fn check_required(object: &Value, causes: &mut Causes) {
     let string_field = |field: &str| object[field].as_str().unwrap_or_default();
-    if let Some(ty) = schema::root(string_field("apiVersion"), string_field("kind")) {
-        check_required_in(object, ty, "", causes);
+    if let Some(schema_type) = schema::root(string_field("apiVersion"), string_field("kind")) {
+        check_required_in(object, schema_type, "", causes);
     }
 }
 
-fn check_required_in(object: &Value, ty: &Type, path: &str, causes: &mut Causes) {
+fn check_required_in(object: &Value, schema_type: &Type, path: &str, causes: &mut Causes) {
     let should_check = |name: &str| !path.is_empty() || !matches!(name, "metadata" | "status");
-    for field in ty.fields().iter().filter(|field| should_check(field.name)) {
+    for field in schema_type
+        .fields()
+        .iter()
+        .filter(|field| should_check(field.name))
+    {
         let (value, dot) = (&object[field.name], if path.is_empty() { "" } else { "." });
         let field_path = format!("{path}{dot}{}", field.name);
         if field.presence == Presence::Required && is_missing(value, field.shape) {
             causes.required(field_path, "");
             continue;
         }
-        let Some(ty) = field.shape.object() else {
+        let Some(schema_type) = field.shape.object() else {
             continue;
         };
         match (field.shape, value) {
             (Shape::List(_), Value::Array(items)) => {
                 for (index, item) in items.iter().enumerate() {
-                    check_required_in(item, ty, &format!("{field_path}[{index}]"), causes);
+                    check_required_in(item, schema_type, &format!("{field_path}[{index}]"), causes);
                 }
             }
             (Shape::Map(_), Value::Object(members)) => {
                 for (key, member) in members {
-                    check_required_in(member, ty, &format!("{field_path}[{key}]"), causes);
+                    check_required_in(member, schema_type, &format!("{field_path}[{key}]"), causes);
                 }
             }
-            (Shape::One(_), Value::Object(_)) => check_required_in(value, ty, &field_path, causes),
+            (Shape::One(_), Value::Object(_)) => {
+                check_required_in(value, schema_type, &field_path, causes);
+            }
             _ => {}
         }
     }
@@ -62,7 +68,7 @@ pub(crate) fn check_immutable(new: &Value, current: &Value, fields: &[&str], cau
         let value_in = |object| {
             field
                 .split('.')
-                .fold(object, |value: &Value, step| &value[step])
+                .fold(object, |value: &Value, key| &value[key])
                 .clone()
         };
         let new_value = value_in(new);
@@ -73,20 +79,20 @@ pub(crate) fn check_immutable(new: &Value, current: &Value, fields: &[&str], cau
 }
 
 /// Validates a `resource.k8s.io/v1 ResourceClaim`.
-pub(crate) fn claim(object: &Value, causes: &mut Causes) {
+pub(crate) fn resource_claim(object: &Value, causes: &mut Causes) {
     check_required(object, causes);
-    check_requests(&object["spec"], "spec", causes);
+    check_device_requests(&object["spec"], "spec", causes);
 }
 
 /// Validates a `resource.k8s.io/v1 ResourceClaimTemplate`.
-pub(crate) fn claim_template(object: &Value, causes: &mut Causes) {
+pub(crate) fn resource_claim_template(object: &Value, causes: &mut Causes) {
     check_required(object, causes);
-    check_requests(&object["spec"]["spec"], "spec.spec", causes);
+    check_device_requests(&object["spec"]["spec"], "spec.spec", causes);
 }
 
 /// Checks that each device request has either `exactly` (one device class) or `firstAvailable` (a list of
 /// alternatives).
-fn check_requests(spec: &Value, path: &str, causes: &mut Causes) {
+fn check_device_requests(spec: &Value, path: &str, causes: &mut Causes) {
     for (path, request) in
         items_with_paths(&spec["devices"], &format!("{path}.devices"), "requests")
     {
@@ -108,7 +114,7 @@ fn check_requests(spec: &Value, path: &str, causes: &mut Causes) {
 }
 
 /// Validates a `resource.k8s.io/v1 ResourceSlice`.
-pub(crate) fn slice(object: &Value, causes: &mut Causes) {
+pub(crate) fn resource_slice(object: &Value, causes: &mut Causes) {
     const NODE_FIELDS: [&str; 4] = [
         "nodeName",
         "nodeSelector",
@@ -144,11 +150,11 @@ mod tests {
             "apiVersion": "flowcontrol.apiserver.k8s.io/v1", "kind": "FlowSchema",
             "spec": {"priorityLevelConfiguration": {}, "rules": [{"subjects": [{"kind": "User", "user": {"name": ""}}]}]},
         });
-        let missing = [
+        let missing_fields = [
             "spec.priorityLevelConfiguration.name",
             "spec.rules[0].subjects[0].user.name",
         ];
-        assert_eq!(invalid_fields(check_required, &flow_schema), missing);
+        assert_eq!(invalid_fields(check_required, &flow_schema), missing_fields);
     }
 
     #[test]
@@ -157,7 +163,7 @@ mod tests {
         let errors_of = |request: Value| {
             let spec = json!({"devices": {"requests": [request]}});
             invalid_fields(
-                claim,
+                resource_claim,
                 &json!({"apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim", "spec": spec}),
             )
         };

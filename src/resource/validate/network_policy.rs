@@ -93,10 +93,10 @@ fn check_peer(peer: &Value, path: &str, causes: &mut Causes) {
     let Some(cidr) = non_empty_str(&block["cidr"]) else {
         return causes.required(format!("{path}.cidr"), "");
     };
-    address::check_range(cidr, &format!("{path}.cidr"), causes);
+    address::check_cidr(cidr, &format!("{path}.cidr"), causes);
     for (path, except) in items_with_paths(block, &path, "except") {
         let text = except.as_str().unwrap_or_default();
-        address::check_range(text, &path, causes);
+        address::check_cidr(text, &path, causes);
         if let (Some(cidr), Some(excluded)) = (parse_cidr(cidr), parse_cidr(text))
             && !is_strict_subset(excluded, cidr)
         {
@@ -108,25 +108,27 @@ fn check_peer(peer: &Value, path: &str, causes: &mut Causes) {
 
 /// Parses a range such as `10.0.0.0/8` into its address and its prefix length.
 fn parse_cidr(text: &str) -> Option<(IpAddr, u32)> {
-    let (address, bits) = text.split_once('/')?;
-    Some((address.parse().ok()?, bits.parse().ok()?))
+    let (address, prefix_length) = text.split_once('/')?;
+    Some((address.parse().ok()?, prefix_length.parse().ok()?))
 }
 
-/// Whether the first range is inside the second range, and is smaller.
+/// Whether the range `inner` is inside the range `outer` and is smaller. Each range is an address and a prefix length.
 fn is_strict_subset(
-    (inner, inner_bits): (IpAddr, u32),
-    (outer, outer_bits): (IpAddr, u32),
+    (inner, inner_prefix_length): (IpAddr, u32),
+    (outer, outer_prefix_length): (IpAddr, u32),
 ) -> bool {
-    let prefix = |address: IpAddr| {
+    let network_part = |address: IpAddr| {
         let (number, address_bits) = match address {
             IpAddr::V4(v4) => (u128::from(v4.to_bits()), 32),
             IpAddr::V6(v6) => (v6.to_bits(), 128),
         };
         number
-            .checked_shr(address_bits - outer_bits.min(address_bits))
+            .checked_shr(address_bits - outer_prefix_length.min(address_bits))
             .unwrap_or(0)
     };
-    inner.is_ipv4() == outer.is_ipv4() && inner_bits > outer_bits && prefix(inner) == prefix(outer)
+    inner.is_ipv4() == outer.is_ipv4()
+        && inner_prefix_length > outer_prefix_length
+        && network_part(inner) == network_part(outer)
 }
 
 #[cfg(test)]

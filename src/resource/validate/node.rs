@@ -13,8 +13,8 @@ use crate::resource::schema::quantity::Quantity;
 /// Effects that a taint may have.
 pub(super) const TAINT_EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
-/// The maximum number of addresses of a Node. Kagero's own nodes report only a few addresses. Every node reads the
-/// addresses of all Nodes, to build its routes and to stop Services from using these addresses.
+/// The maximum number of addresses of a Node. The limit is needed because every node reads the addresses of all Nodes,
+/// to build its routes and to stop Services from using these addresses. Kagero's own nodes report only a few addresses.
 const ADDRESSES_MAX: usize = 32;
 
 /// Validates the taints, the addresses and the resources of a `v1 Node`.
@@ -42,11 +42,11 @@ fn check_taints(taints: &Value, causes: &mut Causes) {
     for (index, taint) in taints.iter().enumerate() {
         let path = format!("spec.taints[{index}]");
         let key = taint["key"].as_str().unwrap_or_default();
-        if let Some(error) = names::qualified(key) {
+        if let Some(error) = names::qualified_name_error(key) {
             causes.invalid(format!("{path}.key"), &json!(key), &error);
         }
         let value = taint["value"].as_str().unwrap_or_default();
-        if let Some(error) = names::label_value(value) {
+        if let Some(error) = names::label_value_error(value) {
             causes.invalid(format!("{path}.value"), &json!(value), &error);
         }
         if !TAINT_EFFECTS
@@ -55,16 +55,16 @@ fn check_taints(taints: &Value, causes: &mut Causes) {
         {
             causes.not_supported(format!("{path}.effect"), &taint["effect"], &TAINT_EFFECTS);
         }
-        // `seen` is a set because the list of taints may be as large as a whole request. Comparing all pairs would be
-        // slow.
+        // A request can hold a huge number of taints, so duplicates are found with a set, not by comparing all pairs.
         if !seen.insert((key, taint["effect"].as_str().unwrap_or_default())) {
             causes.duplicate(path, taint);
         }
     }
     // The taints that the control plane sets do not count against the limit. If these taints were rejected, the pods of
     // a dead node would not be replaced.
-    let is_managed = |taint: &&Value| MANAGED_TAINT_KEYS.iter().any(|key| taint["key"] == *key);
-    let user_taint_count = taints.len() - taints.iter().filter(is_managed).count();
+    let is_set_by_control_plane =
+        |taint: &&Value| MANAGED_TAINT_KEYS.iter().any(|key| taint["key"] == *key);
+    let user_taint_count = taints.len() - taints.iter().filter(is_set_by_control_plane).count();
     // The taints of a Node have the same limit as the tolerations of a pod.
     if user_taint_count > TOLERATIONS_MAX {
         let detail = format!("must have at most {TOLERATIONS_MAX} items");
@@ -77,8 +77,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_list_of_taints_is_checked_quickly() {
-        // Comparing all pairs would take minutes.
+    fn a_huge_list_of_taints_is_checked_quickly() {
+        // A search for duplicates that compares all pairs of taints would take minutes.
         let taint = |n: usize| json!({"key": format!("k{n}"), "effect": "NoSchedule"});
         let mut taints: Vec<Value> = (0..100_000).map(taint).collect();
         taints.push(taints[7].clone());
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_control_planes_own_taints_do_not_count_against_the_limit() {
+    fn taints_set_by_the_control_plane_do_not_count_against_the_limit() {
         let taint = |key: String| json!({"key": key, "effect": "NoExecute"});
         let mut taints: Vec<Value> = (0..TOLERATIONS_MAX)
             .map(|n| taint(format!("k{n}")))
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn taints_and_amounts_are_checked() {
+    fn invalid_taints_and_capacities_are_refused() {
         let object = json!({
             "spec": {"taints": [
                 {"key": "a", "effect": "NoSchedule"},

@@ -1,6 +1,8 @@
-//! Validates a pod's spec, in a Pod or in a template. Containers are in `container.rs`, affinity is in `affinity.rs`.
+//! Validates a pod's spec, in a Pod or in a template. The rules for containers are in `container.rs`, and the rules for
+//! affinity are in `affinity.rs`.
 //!
-//! In security contexts, only the names of sysctls and the user and group IDs are checked. `volume.rs` checks the IDs.
+//! Only two parts of a security context are checked: the names of sysctls (here), and the user and group IDs (in
+//! `volume.rs`).
 
 use std::collections::BTreeSet;
 
@@ -14,7 +16,7 @@ use super::pod_certificate;
 use super::pod_counts;
 use super::pod_dns;
 use super::pod_resources;
-use super::storage::check_claim_spec;
+use super::storage::check_pvc_spec;
 use super::volume;
 use super::{Causes, check_labels, check_name, check_non_negative};
 use crate::resource::request::names;
@@ -113,14 +115,15 @@ fn check_sysctls(context: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// The fields that hold names, with their rules. `schedulerName` may be anything, because it is never looked up.
+/// The fields that hold names, each with the function that validates its name. `schedulerName` is not listed: it may
+/// have any value, because Kagero never looks that name up.
 const NAME_FIELDS: [(&str, names::Rule); 6] = [
-    ("nodeName", names::dns_subdomain),
-    ("serviceAccountName", names::dns_subdomain),
-    ("hostname", names::dns_label),
-    ("subdomain", names::dns_label),
-    ("priorityClassName", names::dns_subdomain),
-    ("runtimeClassName", names::dns_subdomain),
+    ("nodeName", names::dns_subdomain_error),
+    ("serviceAccountName", names::dns_subdomain_error),
+    ("hostname", names::dns_label_error),
+    ("subdomain", names::dns_label_error),
+    ("priorityClassName", names::dns_subdomain_error),
+    ("runtimeClassName", names::dns_subdomain_error),
 ];
 
 /// Checks that the item's name is a DNS label and is not in `seen` yet. Adds the name to `seen`.
@@ -130,7 +133,7 @@ fn check_unique_name(item: &Value, path: &str, seen: &mut BTreeSet<String>, caus
     if name.is_empty() {
         return causes.required(path, "");
     }
-    check_name(causes, path.clone(), name, names::dns_label);
+    check_name(causes, path.clone(), name, names::dns_label_error);
     if !seen.insert(name.to_owned()) {
         causes.duplicate(path, &json!(name));
     }
@@ -238,7 +241,7 @@ fn check_volumes(spec: &Value, path: &str, causes: &mut Causes) -> VolumeNames {
 fn check_volume_source(kind: &str, source: &Value, path: &str, causes: &mut Causes) {
     if kind == "ephemeral" {
         let path = format!("{path}.volumeClaimTemplate.spec");
-        return check_claim_spec(&source["volumeClaimTemplate"]["spec"], &path, causes);
+        return check_pvc_spec(&source["volumeClaimTemplate"]["spec"], &path, causes);
     }
     if kind == "image" {
         let policies = ["Always", "IfNotPresent", "Never"];
@@ -294,19 +297,25 @@ fn check_tolerations(spec: &Value, path: &str, causes: &mut Causes) {
         let key = toleration["key"].as_str().unwrap_or_default();
         let operator = toleration["operator"].as_str().unwrap_or_default();
         if !key.is_empty() {
-            check_name(causes, format!("{path}.key"), key, names::qualified);
+            check_name(
+                causes,
+                format!("{path}.key"),
+                key,
+                names::qualified_name_error,
+            );
         } else if operator != "Exists" {
             let detail = "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
             causes.invalid(format!("{path}.operator"), &json!(operator), detail);
         }
         match operator {
             "" | "Equal" => {
+                // As in Kubernetes, an invalid `value` is reported with the path of `operator`.
                 let value = toleration["value"].as_str().unwrap_or_default();
                 check_name(
                     causes,
                     format!("{path}.operator"),
                     value,
-                    names::label_value,
+                    names::label_value_error,
                 );
             }
             "Exists" => {
@@ -339,10 +348,10 @@ mod tests {
     use super::*;
     use crate::resource::defaults::pod;
 
-    /// Sets the field `member` of a valid pod spec to `value`, and returns the validation errors.
-    fn errors_with(member: &str, value: Value) -> String {
+    /// Sets `field` of a valid pod spec to `value`, and returns the validation errors.
+    fn errors_with(field: &str, value: Value) -> String {
         let mut object = json!({"containers": [{"name": "c", "image": "i"}]});
-        object[member] = value;
+        object[field] = value;
         pod::spec(&mut object);
         let mut causes = Causes::default();
         check_spec(&object, "spec", &mut causes);
@@ -350,11 +359,11 @@ mod tests {
     }
 
     fn assert_errors(table: &[(&str, Value, &str)]) {
-        for (member, value, expected) in table {
+        for (field, value, expected) in table {
             assert_eq!(
-                errors_with(member, value.clone()),
+                errors_with(field, value.clone()),
                 *expected,
-                "{member}: {value}"
+                "{field}: {value}"
             );
         }
     }
@@ -393,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_have_one_source() {
+    fn a_volume_needs_exactly_one_valid_source() {
         assert_errors(&[
             (
                 "volumes",

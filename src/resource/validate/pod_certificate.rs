@@ -24,7 +24,7 @@ const EXPIRATION_SECONDS_MIN: i64 = 3_600;
 /// The largest `maxExpirationSeconds`: 91 days, as in Kubernetes.
 const EXPIRATION_SECONDS_MAX: i64 = 7_862_400;
 /// The largest `maxExpirationSeconds` if the signer's name is in the domain `kubernetes.io`: one day.
-const KUBERNETES_SIGNER_SECONDS_MAX: i64 = 86_400;
+const KUBERNETES_SIGNER_EXPIRATION_SECONDS_MAX: i64 = 86_400;
 
 /// Validates the `podCertificate` sources in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
@@ -35,16 +35,17 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
             &format!("{path}.projected"),
             "sources",
         );
-        let mut path_counts = BTreeMap::new();
+        let mut file_path_counts = BTreeMap::new();
         for file in projections
             .iter()
             .flat_map(|(_, projection)| file_paths(projection))
         {
-            *path_counts.entry(file).or_insert(0_usize) += 1;
+            *file_path_counts.entry(file).or_insert(0_usize) += 1;
         }
         for (path, projection) in &projections {
-            // Kagero uses such names internally to carry `podCertificate` sources (see `pod_certificate/carrier.rs`),
-            // so a client must not send them.
+            // Internally, Kagero represents a `podCertificate` source as a placeholder: a `clusterTrustBundle` source
+            // whose name starts with `PLACEHOLDER_PREFIX` (see `pod_certificate/carrier.rs`). A client must not send
+            // such a name. The prefix contains a '/', which no real name has.
             let bundle_name = &projection["clusterTrustBundle"]["name"];
             if bundle_name
                 .as_str()
@@ -58,12 +59,15 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
                 continue;
             }
             source_count += 1;
-            if projection.as_object().is_some_and(|kinds| kinds.len() > 1) {
+            if projection
+                .as_object()
+                .is_some_and(|fields| fields.len() > 1)
+            {
                 causes.forbidden(path, "may not specify more than 1 volume type per source");
             }
             let path = format!("{path}.podCertificate");
             check_source(certificate, &path, causes);
-            check_paths(certificate, &path, &path_counts, causes);
+            check_file_paths(certificate, &path, &file_path_counts, causes);
         }
     }
     let path = format!("{path}.volumes[*].projected.sources[*].podCertificate");
@@ -75,11 +79,11 @@ fn file_paths(projection: &Value) -> impl Iterator<Item = &str> {
     let sources = projection.as_object().into_iter().flatten();
     sources.flat_map(|(_, source)| {
         let items = source["items"].as_array().into_iter().flatten();
-        let own_paths = PATH_FIELDS
+        let direct_paths = PATH_FIELDS
             .iter()
             .chain(&["path"])
             .map(move |field| &source[*field]);
-        let paths = own_paths.chain(items.map(|item| &item["path"]));
+        let paths = direct_paths.chain(items.map(|item| &item["path"]));
         paths.filter_map(non_empty_str)
     })
 }
@@ -105,7 +109,7 @@ fn check_source(source: &Value, path: &str, causes: &mut Causes) {
     let signer = source["signerName"].as_str().unwrap_or_default();
     let domain = signer.split('/').next().unwrap_or_default();
     let seconds_max = if domain == "kubernetes.io" || domain.ends_with(".kubernetes.io") {
-        KUBERNETES_SIGNER_SECONDS_MAX
+        KUBERNETES_SIGNER_EXPIRATION_SECONDS_MAX
     } else {
         EXPIRATION_SECONDS_MAX
     };
@@ -134,11 +138,11 @@ fn check_source(source: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// Validates the file paths of a source. `path_counts` says how often each file path occurs in the whole volume.
-fn check_paths(
+/// Validates the file paths of a source. `file_path_counts` says how often each file path occurs in the whole volume.
+fn check_file_paths(
     source: &Value,
     path: &str,
-    path_counts: &BTreeMap<&str, usize>,
+    file_path_counts: &BTreeMap<&str, usize>,
     causes: &mut Causes,
 ) {
     let files = PATH_FIELDS.map(|field| non_empty_str(&source[field]).map(|file| (field, file)));
@@ -154,7 +158,7 @@ fn check_paths(
             "must not contain '..'"
         } else if file.starts_with("..") {
             "must not start with '..'"
-        } else if path_counts.get(file).is_some_and(|count| *count > 1) {
+        } else if file_path_counts.get(file).is_some_and(|count| *count > 1) {
             "conflicting duplicate paths"
         } else {
             continue;

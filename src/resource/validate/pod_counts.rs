@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::fields::items_with_paths;
 use super::{Causes, check_count};
 
-/// The maximum length of each of a pod's container lists. Each container needs at least two processes: its own, and one
-/// that belongs to the container engine.
+/// The maximum length of each of a pod's container lists. Each container needs at least two processes: its main process
+/// and a helper process of the container engine.
 const CONTAINERS_MAX: usize = 256;
 /// The maximum number of volumes of a pod. The list of volumes is searched for each mount. Also, a decoded volume needs
 /// a hundred times as much memory as its JSON text.
@@ -21,25 +21,25 @@ const VOLUMES_MAX: usize = 256;
 const MOUNTS_MAX: usize = 256;
 /// The maximum number of host ports of a pod. The container engine runs up to two processes for each host port.
 const HOST_PORTS_MAX: usize = 256;
-/// The maximum number of `serviceAccountToken` sources in a pod's volumes. The node signs all tokens of a pod in one
-/// step. Published manifests have only a few such sources.
+/// The maximum number of `serviceAccountToken` sources in a pod's volumes. The limit is needed because the node signs
+/// all tokens of a pod without a pause. Real-world manifests have only a few such sources.
 const TOKENS_MAX: usize = 64;
 
-/// The maximum number of different resource names (such as `nvidia.com/gpu`) in all containers of a pod. For every
-/// node, the scheduler records a separate reason for each resource that the node lacks.
-const RESOURCES_MAX: usize = 64;
+/// The maximum number of different resource names (such as `nvidia.com/gpu`) in all containers of a pod. When a pod
+/// does not fit on a node, the scheduler records one message for each resource that the node lacks.
+const RESOURCE_NAMES_MAX: usize = 64;
 
 /// The maximum number of tolerations of a pod, and of taints of a node. The scheduler compares each toleration with
 /// each taint of every node.
 pub(super) const TOLERATIONS_MAX: usize = 64;
 
-/// The maximum number of JSON values in a pod's affinity (see [`count_values`]). The scheduler compares each value with
+/// The maximum number of JSON values in a pod's affinity (see [`count_json_values`]). The scheduler compares each value with
 /// each node.
 const AFFINITY_VALUES_MAX: usize = 1_000;
 
-/// The maximum number of JSON values in a whole `PodSpec`. The pod's node and the leader keep the decoded spec in
-/// memory, which takes up to a few hundred bytes per value. The largest specs in published manifests have a few hundred
-/// values.
+/// The maximum number of JSON values in a whole `PodSpec`. The pod's node and the Raft leader keep the decoded spec in
+/// memory, which takes up to a few hundred bytes per value. The largest specs in real-world manifests have a few
+/// hundred values.
 const SPEC_VALUES_MAX: usize = 10_000;
 
 /// Adds an error for each list in the `PodSpec` at `path` that is too long.
@@ -64,9 +64,10 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
                         .flatten()
                         .map(|(name, _)| name),
                 );
-                if previous_count <= RESOURCES_MAX && resource_names.len() > RESOURCES_MAX {
+                if previous_count <= RESOURCE_NAMES_MAX && resource_names.len() > RESOURCE_NAMES_MAX
+                {
                     let detail = format!(
-                        "the containers of a pod may name at most {RESOURCES_MAX} resources"
+                        "the containers of a pod may name at most {RESOURCE_NAMES_MAX} resources"
                     );
                     let path = format!("{path}.resources.{field}");
                     causes.invalid(path, &json!(resource_names.len()), &detail);
@@ -82,7 +83,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
             }
         }
     }
-    check_tokens(spec, path, causes);
+    check_token_count(spec, path, causes);
     for (max, list) in [(VOLUMES_MAX, "volumes"), (TOLERATIONS_MAX, "tolerations")] {
         check_list_length(max, &spec[list], &format!("{path}.{list}"), causes);
     }
@@ -94,7 +95,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         ),
         (SPEC_VALUES_MAX, spec, &path.to_owned()),
     ] {
-        let value_count = count_values(part);
+        let value_count = count_json_values(part);
         if value_count > max {
             let detail = format!("must have at most {max} values in all");
             causes.invalid(path, &json!(value_count), &detail);
@@ -102,7 +103,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn check_tokens(spec: &Value, path: &str, causes: &mut Causes) {
+fn check_token_count(spec: &Value, path: &str, causes: &mut Causes) {
     let volumes = spec["volumes"].as_array().into_iter().flatten();
     let sources = volumes.filter_map(|volume| volume["projected"]["sources"].as_array());
     let tokens = sources
@@ -117,10 +118,10 @@ fn check_list_length(items_max: usize, list: &Value, path: &str, causes: &mut Ca
 }
 
 /// The number of strings, numbers, lists and objects in `value`. `value` itself counts too.
-fn count_values(value: &Value) -> usize {
+fn count_json_values(value: &Value) -> usize {
     let nested_count: usize = match value {
-        Value::Array(items) => items.iter().map(count_values).sum(),
-        Value::Object(members) => members.values().map(count_values).sum(),
+        Value::Array(items) => items.iter().map(count_json_values).sum(),
+        Value::Object(members) => members.values().map(count_json_values).sum(),
         _ => 0,
     };
     1 + nested_count
@@ -162,6 +163,7 @@ mod tests {
         );
         let with_affinity =
             |value_count: usize| json!({"affinity": {"nodeAffinity": vec![""; value_count]}});
+        // The `affinity` object and the list itself count as two more values.
         assert_eq!(errors_of(&with_affinity(AFFINITY_VALUES_MAX - 2)), "");
         let errors = errors_of(&with_affinity(AFFINITY_VALUES_MAX - 1));
         assert!(errors.starts_with("spec.affinity: "), "{errors}");
@@ -172,9 +174,9 @@ mod tests {
                 (0..names).map(|n| (format!("a/{n}"), json!("1"))).collect();
             errors_of(&json!({"containers": [{"resources": {"requests": names}}]}))
         };
-        assert_eq!(errors_for_resources(RESOURCES_MAX), "");
+        assert_eq!(errors_for_resources(RESOURCE_NAMES_MAX), "");
         assert!(
-            errors_for_resources(RESOURCES_MAX + 1)
+            errors_for_resources(RESOURCE_NAMES_MAX + 1)
                 .starts_with("spec.containers[0].resources.requests: ")
         );
         assert_eq!(errors_of(&with_container("ports", HOST_PORTS_MAX)), "");
@@ -186,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tokens_of_all_volumes_have_a_limit() {
+    fn the_token_limit_applies_to_all_volumes_together() {
         let volume = json!({"projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}});
         let errors = |count: usize| errors_of(&json!({"volumes": vec![&volume; count]}));
         assert_eq!(errors(TOKENS_MAX), "");

@@ -7,11 +7,11 @@ use super::{Causes, address, check_name};
 use crate::resource::request::names;
 
 /// The maximum number of name servers. The C library uses only the first three.
-const SERVERS_MAX: usize = 3;
+const NAME_SERVERS_MAX: usize = 3;
 /// The maximum number of search domains.
-const SEARCHES_MAX: usize = 32;
+const SEARCH_DOMAINS_MAX: usize = 32;
 /// The maximum length of all search domains together, with one space between two domains.
-const SEARCH_BYTES_MAX: usize = 2048;
+const SEARCH_LIST_BYTES_MAX: usize = 2048;
 
 /// Checks `dnsConfig` and `hostAliases` in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
@@ -20,7 +20,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         address::check_ip(&json!(text), &format!("{path}.ip"), causes);
         for (path, name) in items_with_paths(alias, &path, "hostnames") {
             let name = name.as_str().unwrap_or_default();
-            check_name(causes, path, name, names::dns_subdomain);
+            check_name(causes, path, name, names::dns_subdomain_error);
         }
     }
     check_dns_config(spec, path, causes);
@@ -39,15 +39,15 @@ fn check_dns_config(spec: &Value, path: &str, causes: &mut Causes) {
         }
     }
     let servers = items_with_paths(config, &path, "nameservers");
-    if servers.len() > SERVERS_MAX {
-        let detail = format!("must not have more than {SERVERS_MAX} nameservers");
+    if servers.len() > NAME_SERVERS_MAX {
+        let detail = format!("must not have more than {NAME_SERVERS_MAX} nameservers");
         let path = format!("{path}.nameservers");
         causes.invalid(path, &config["nameservers"], &detail);
     }
     for (path, server) in servers {
         address::check_ip(server, &path, causes);
     }
-    check_searches(config, &path, causes);
+    check_search_domains(config, &path, causes);
     for (path, option) in items_with_paths(config, &path, "options") {
         if option["name"].as_str().unwrap_or_default().is_empty() {
             causes.required(path, "must not be empty");
@@ -55,15 +55,16 @@ fn check_dns_config(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn check_searches(config: &Value, path: &str, causes: &mut Causes) {
+fn check_search_domains(config: &Value, path: &str, causes: &mut Causes) {
     let searches = items_with_paths(config, path, "searches");
     let texts = searches.iter().filter_map(|(_, text)| text.as_str());
+    // This sum also counts a space after the last domain, so it may exceed the limit by one.
     let bytes_with_spaces: usize = texts.map(|text| text.len() + 1).sum();
-    let problem = if searches.len() > SEARCHES_MAX {
-        format!("must not have more than {SEARCHES_MAX} search paths")
-    } else if bytes_with_spaces > SEARCH_BYTES_MAX + 1 {
+    let problem = if searches.len() > SEARCH_DOMAINS_MAX {
+        format!("must not have more than {SEARCH_DOMAINS_MAX} search paths")
+    } else if bytes_with_spaces > SEARCH_LIST_BYTES_MAX + 1 {
         format!(
-            "must not have more than {SEARCH_BYTES_MAX} characters (including spaces) in the search list"
+            "must not have more than {SEARCH_LIST_BYTES_MAX} characters (including spaces) in the search list"
         )
     } else {
         String::new()
@@ -78,7 +79,7 @@ fn check_searches(config: &Value, path: &str, causes: &mut Causes) {
             .strip_suffix('.')
             .filter(|rest| !rest.is_empty())
             .unwrap_or(text);
-        check_name(causes, path, text, names::dns_subdomain);
+        check_name(causes, path, text, names::dns_subdomain_error);
     }
 }
 

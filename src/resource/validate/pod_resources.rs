@@ -7,7 +7,7 @@ use super::Causes;
 use super::container;
 use super::fields::items_with_paths;
 use crate::resource::admission::quota;
-use crate::resource::cache::pods::{AmountKind, is_pod_level};
+use crate::resource::cache::pods::{AmountKind, is_pod_level_resource};
 use crate::resource::defaults::pod_resources::container_totals;
 use crate::resource::schema::quantity::Quantity;
 
@@ -18,13 +18,14 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         return;
     }
     let path = format!("{path}.resources");
+    // Only containers may refer to ResourceClaims.
     if !resources["claims"].is_null() {
         let detail = "claims may not be set for Resources at pod-level";
         causes.forbidden(format!("{path}.claims"), detail);
     }
     for field in ["limits", "requests"] {
         let names = resources[field].as_object().into_iter().flatten();
-        for (name, _) in names.filter(|(name, _)| !is_pod_level(name)) {
+        for (name, _) in names.filter(|(name, _)| !is_pod_level_resource(name)) {
             let supported = ["cpu", "hugepages-", "memory"];
             let path = format!("{path}.{field}[{name}]");
             causes.not_supported(path, &name.as_str().into(), &supported);
@@ -32,15 +33,17 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     }
     container::check_resources(resources, &path, causes);
     let amount = |value: &Value| Quantity::parse(value.as_str()?).ok();
-    for (name, sum) in container_totals(spec, AmountKind::Requests) {
+    for (name, container_total) in container_totals(spec, AmountKind::Requests) {
         let request = &resources["requests"][&name];
-        if amount(request).is_some_and(|request| request < sum) {
-            let sum = quota::format_amount(&name, sum);
-            let detail =
-                format!("must be greater than or equal to aggregate container requests of {sum}");
+        if amount(request).is_some_and(|request| request < container_total) {
+            let container_total = quota::format_amount(&name, container_total);
+            let detail = format!(
+                "must be greater than or equal to aggregate container requests of {container_total}"
+            );
             causes.invalid(format!("{path}.requests[{name}]"), request, &detail);
         }
     }
+    // As in Kubernetes, these errors have paths such as `spec.resources.containers[0][cpu].limits`.
     for (path, container) in items_with_paths(spec, &path, "containers") {
         let limits = &container["resources"]["limits"];
         for (name, limit) in limits.as_object().into_iter().flatten() {

@@ -15,9 +15,9 @@ const IMMUTABLE_SPEC_ERROR: &str = "pod updates may not change fields other than
 /// NetworkPolicy rules for each address.
 const POD_ADDRESSES_MAX: usize = 2;
 
-/// Checks the IP addresses that a client changes in a pod's status. These addresses become endpoints, so the rules for
-/// endpoints apply. Unchanged addresses are not checked, because a node with `--runtime process` may have given the pod
-/// a loopback address.
+/// Checks the IP addresses that a client changes in a pod's status. These addresses become endpoints of Services, so
+/// loopback and link-local addresses are refused. Unchanged addresses are not checked, because a node that runs pods as
+/// plain processes (`--runtime process`) may have given the pod a loopback address.
 pub(crate) fn check_addresses(new: &Value, current: &Value, causes: &mut Causes) {
     let (status, old_status) = (&new["status"], &current["status"]);
     if status["podIP"] != old_status["podIP"] && non_empty_str(&status["podIP"]).is_some() {
@@ -50,14 +50,14 @@ pub(crate) fn check(new: &Value, current: &Value, causes: &mut Causes) {
     check_deadline(spec, old_spec, causes);
     check_tolerations(spec, old_spec, causes);
     check_gates(spec, old_spec, causes);
-    if with_mutable_fields(spec, old_spec) != *spec {
+    if old_spec_with_allowed_changes(spec, old_spec) != *spec {
         causes.forbidden("spec", IMMUTABLE_SPEC_ERROR);
     }
 }
 
 /// Copies the mutable fields of `spec` into a clone of `old_spec`. The result equals `spec` if no other field has
 /// changed.
-fn with_mutable_fields(spec: &Value, old_spec: &Value) -> Value {
+fn old_spec_with_allowed_changes(spec: &Value, old_spec: &Value) -> Value {
     let mut allowed_spec = old_spec.clone();
     for field in ["activeDeadlineSeconds", "tolerations"] {
         if spec[field].is_null() {
@@ -69,15 +69,15 @@ fn with_mutable_fields(spec: &Value, old_spec: &Value) -> Value {
         }
     }
     if is_non_empty_list(&old_spec["schedulingGates"]) {
-        allow_scheduling_changes(&mut allowed_spec, spec, old_spec);
+        copy_allowed_scheduling_changes(&mut allowed_spec, spec, old_spec);
     }
-    let grace_field = "terminationGracePeriodSeconds";
-    if old_spec[grace_field]
+    let grace_period_field = "terminationGracePeriodSeconds";
+    if old_spec[grace_period_field]
         .as_i64()
         .is_some_and(|seconds| seconds < 0)
-        && spec[grace_field] == 1
+        && spec[grace_period_field] == 1
     {
-        allowed_spec[grace_field] = spec[grace_field].clone();
+        allowed_spec[grace_period_field] = spec[grace_period_field].clone();
     }
     for list in ["containers", "initContainers"] {
         let new_containers = spec[list].as_array().into_iter().flatten();
@@ -90,7 +90,7 @@ fn with_mutable_fields(spec: &Value, old_spec: &Value) -> Value {
 
 /// Copies into `allowed_spec` the changes that are allowed while a pod has scheduling gates. A client may remove gates,
 /// and may further restrict the nodes on which the pod can run.
-fn allow_scheduling_changes(allowed_spec: &mut Value, spec: &Value, old_spec: &Value) {
+fn copy_allowed_scheduling_changes(allowed_spec: &mut Value, spec: &Value, old_spec: &Value) {
     let copy_field = |allowed_spec: &mut Value, field: &str| match (
         spec.get(field),
         allowed_spec.as_object_mut(),
@@ -162,7 +162,7 @@ fn check_tolerations(spec: &Value, old_spec: &Value, causes: &mut Causes) {
         let tolerations = spec["tolerations"].as_array().into_iter().flatten();
         tolerations.map(identity_of).collect()
     };
-    // Each list of tolerations may be as large as a whole request, so this check compares sets instead of all pairs.
+    // A request can hold a huge number of tolerations, so this check uses sets instead of comparing all pairs.
     if !identities(old_spec).is_subset(&identities(spec)) {
         let detail = "existing toleration can not be modified except its tolerationSeconds";
         causes.forbidden("spec.tolerations", detail);
@@ -196,8 +196,8 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_list_of_tolerations_is_checked_quickly() {
-        // Comparing all pairs would take minutes.
+    fn a_huge_list_of_tolerations_is_checked_quickly() {
+        // Comparing each old toleration with each new toleration would take minutes.
         let toleration = |n: usize| json!({"key": format!("k{n}"), "operator": "Exists"});
         let mut tolerations: Vec<Value> = (0..50_000).map(toleration).collect();
         let current = json!({"spec": {"tolerations": tolerations}});
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_may_give_a_pod_two_addresses() {
+    fn a_client_may_give_a_pod_at_most_two_addresses() {
         let is_valid = |count: usize| {
             let status = json!({"podIPs": vec![json!({"ip": "10.42.0.2"}); count]});
             let mut causes = Causes::default();

@@ -11,12 +11,12 @@ use crate::resource::schema::json::non_empty_str;
 use crate::resource::schema::quantity::Quantity;
 
 /// Resources that are measured in bytes. A fraction is probably a mistake: `300m` means 0.3 bytes, not 300 megabytes.
-const COUNTED_IN_BYTES: [&str; 2] = ["memory", "ephemeral-storage"];
+const RESOURCES_IN_BYTES: [&str; 2] = ["memory", "ephemeral-storage"];
 
 /// Adds warnings about the container at `path` to `warnings`.
 pub(crate) fn check_container(container: &Value, path: &str, warnings: &mut Vec<String>) {
     for field in ["limits", "requests"] {
-        for name in COUNTED_IN_BYTES {
+        for name in RESOURCES_IN_BYTES {
             let amount = container["resources"][field][name].as_str();
             let quantity = amount.and_then(|text| Quantity::parse(text).ok());
             if let (Some(amount), Some(quantity)) = (amount, quantity)
@@ -34,8 +34,8 @@ pub(crate) fn check_container(container: &Value, path: &str, warnings: &mut Vec<
         let Some(name) = non_empty_str(&variable["name"]) else {
             continue;
         };
-        // `PATH=$(PATH):/more` extends the previous definition of `PATH`, so it does not count as hiding that
-        // definition.
+        // A second definition of a variable normally hides the first. A definition such as `PATH=$(PATH):/more` only
+        // extends the first, so it gets no warning.
         let extends_previous = variable["value"].as_str().is_some_and(|value| {
             let reference = format!("$({name})");
             value != reference && value.contains(&reference)

@@ -44,11 +44,11 @@ pub(crate) fn check(object: &Value, causes: &mut Causes) {
 
 /// Checks that `value` and `preemptionPolicy` do not change, because existing pods hold copies of these fields.
 pub(crate) fn check_update(new: &Value, current: &Value, causes: &mut Causes) {
-    let value = |object: &Value| json!(object["value"].as_i64().unwrap_or(0));
-    let policy = |object: &Value| object["preemptionPolicy"].clone();
+    let value_of = |object: &Value| json!(object["value"].as_i64().unwrap_or(0));
+    let policy_of = |object: &Value| object["preemptionPolicy"].clone();
     for (field, is_unchanged) in [
-        ("value", value(new) == value(current)),
-        ("preemptionPolicy", policy(new) == policy(current)),
+        ("value", value_of(new) == value_of(current)),
+        ("preemptionPolicy", policy_of(new) == policy_of(current)),
     ] {
         if !is_unchanged {
             causes.forbidden(field, "may not be changed in an update.");

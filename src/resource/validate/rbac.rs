@@ -7,8 +7,8 @@ use crate::resource::request::names;
 use crate::resource::schema::json::{items_mut, non_empty_str};
 
 const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
-/// The maximum size of an `aggregationRule`, in bytes of JSON. After each change of a ClusterRole, the rule's selectors
-/// are compared with all ClusterRoles. A typical selector has 80 bytes.
+/// The maximum size of an `aggregationRule`, in bytes of JSON. The limit is needed because, after each change of a
+/// ClusterRole, the rule's selectors are compared with all ClusterRoles. A typical selector has 80 bytes.
 const AGGREGATION_BYTES_MAX: usize = 8 << 10;
 
 /// Validates a `rbac.authorization.k8s.io/v1 Role` or `ClusterRole`.
@@ -105,7 +105,7 @@ fn check_subject(subject: &Value, path: &str, causes: &mut Causes) {
     }
     match subject["kind"].as_str().unwrap_or_default() {
         "ServiceAccount" => {
-            if let Some(error) = name.and_then(names::dns_subdomain) {
+            if let Some(error) = name.and_then(names::dns_subdomain_error) {
                 causes.invalid(format!("{path}.name"), &subject["name"], &error);
             }
             if non_empty_str(&subject["apiGroup"]).is_some() {

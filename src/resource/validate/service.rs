@@ -20,8 +20,8 @@ const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 /// The maximum timeout of session affinity, in seconds.
 const AFFINITY_SECONDS_MAX: i64 = 86_400;
 
-/// The limit for a Service's number of ports multiplied by its number of addresses. Every node has a rule for each
-/// pair of address and port.
+/// The limit for a Service's number of ports multiplied by its number of addresses. Every node keeps a forwarding rule
+/// for each pair of address and port.
 const ADDRESS_PORT_PAIRS_MAX: usize = 1_024;
 
 /// Validates a `v1 Service`.
@@ -55,7 +55,7 @@ pub(crate) fn service(object: &Value, causes: &mut Causes) {
     check_load_balancer(object, causes);
     let count = |list: &Value| list.as_array().map_or(0, Vec::len);
     let balancer_ips = &object["status"]["loadBalancer"]["ingress"];
-    // The 1 is for the cluster IP.
+    // The addresses are the cluster IP, the external IPs and the load balancer's IPs.
     let address_count = 1 + count(&spec["externalIPs"]) + count(balancer_ips);
     let pair_count = address_count * count(&spec["ports"]);
     if pair_count > ADDRESS_PORT_PAIRS_MAX {
@@ -71,19 +71,20 @@ pub(crate) fn service(object: &Value, causes: &mut Causes) {
 pub(crate) fn service_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (spec, old_spec) = (&new["spec"], &current["spec"]);
     let is_external_name = |spec: &Value| spec["type"] == "ExternalName";
-    let has_no_cluster_ip = is_external_name(spec) || is_external_name(old_spec);
+    let is_or_was_external_name = is_external_name(spec) || is_external_name(old_spec);
     let stays_headless = is_headless(spec) && is_headless(old_spec);
-    if !has_no_cluster_ip && !stays_headless {
-        check_unchanged(spec, old_spec, "clusterIPs", causes);
-        check_unchanged(spec, old_spec, "ipFamilies", causes);
+    if !is_or_was_external_name && !stays_headless {
+        check_dual_stack_list_unchanged(spec, old_spec, "clusterIPs", causes);
+        check_dual_stack_list_unchanged(spec, old_spec, "ipFamilies", causes);
     }
-    let holds_for_both = |predicate: fn(&Value) -> bool| predicate(spec) && predicate(old_spec);
-    if holds_for_both(has_health_check)
+    let is_true_for_old_and_new =
+        |predicate: fn(&Value) -> bool| predicate(spec) && predicate(old_spec);
+    if is_true_for_old_and_new(has_health_check)
         && spec["healthCheckNodePort"] != old_spec["healthCheckNodePort"]
     {
         causes.forbidden("spec.healthCheckNodePort", "field is immutable");
     }
-    if holds_for_both(|spec| spec["type"] == "LoadBalancer")
+    if is_true_for_old_and_new(|spec| spec["type"] == "LoadBalancer")
         && spec["loadBalancerClass"] != old_spec["loadBalancerClass"]
     {
         let detail = "may not change once set";
@@ -91,9 +92,14 @@ pub(crate) fn service_update(new: &Value, current: &Value, causes: &mut Causes) 
     }
 }
 
-/// Checks that the values in the list `spec[field]` do not change. A client may add a second value, and may remove the
-/// second value if `ipFamilyPolicy` is `SingleStack`.
-fn check_unchanged(spec: &Value, old_spec: &Value, field: &str, causes: &mut Causes) {
+/// Checks that the existing values in `spec[field]`, a list with one value for each IP family, do not change. A client
+/// may add a second value, and may remove the second value if `ipFamilyPolicy` is `SingleStack`.
+fn check_dual_stack_list_unchanged(
+    spec: &Value,
+    old_spec: &Value,
+    field: &str,
+    causes: &mut Causes,
+) {
     let list = |spec: &Value| spec[field].as_array().cloned().unwrap_or_default();
     let (new_values, old_values) = (list(spec), list(old_spec));
     for (index, value) in old_values.iter().enumerate() {
@@ -127,7 +133,12 @@ fn check_external_name(spec: &Value, causes: &mut Causes) {
     // A trailing dot marks a fully qualified name.
     match name.strip_suffix('.').unwrap_or(name) {
         "" => causes.required("spec.externalName", ""),
-        name => check_name(causes, "spec.externalName", name, names::dns_subdomain),
+        name => check_name(
+            causes,
+            "spec.externalName",
+            name,
+            names::dns_subdomain_error,
+        ),
     }
 }
 
@@ -196,7 +207,7 @@ fn check_ports(spec: &Value, causes: &mut Causes) {
             None if !is_single_port => causes.required(format!("{path}.name"), ""),
             None => {}
             Some(name) => {
-                check_name(causes, format!("{path}.name"), name, names::dns_label);
+                check_name(causes, format!("{path}.name"), name, names::dns_label_error);
                 if !names_seen.insert(name) {
                     causes.duplicate(format!("{path}.name"), &json!(name));
                 }
@@ -210,7 +221,7 @@ fn check_ports(spec: &Value, causes: &mut Causes) {
         check_port_number_or_name(&port["targetPort"], &format!("{path}.targetPort"), causes);
         if let Some(protocol) = non_empty_str(&port["appProtocol"]) {
             let path = format!("{path}.appProtocol");
-            check_name(causes, path, protocol, names::qualified);
+            check_name(causes, path, protocol, names::qualified_name_error);
         }
         let key = |number: &Value| (port["protocol"].to_string(), number.as_i64());
         if !ports_seen.insert(key(&port["port"])) {
@@ -284,13 +295,18 @@ fn check_load_balancer(object: &Value, causes: &mut Causes) {
         }
     }
     if let Some(class) = spec["loadBalancerClass"].as_str() {
-        check_name(causes, "spec.loadBalancerClass", class, names::qualified);
+        check_name(
+            causes,
+            "spec.loadBalancerClass",
+            class,
+            names::qualified_name_error,
+        );
     }
     for (path, range) in items_with_paths(spec, "spec", "loadBalancerSourceRanges") {
         // Spaces around a range are allowed, because Kubernetes once read these ranges from a comma-separated
         // annotation.
         let range = range.as_str().unwrap_or_default().trim();
-        address::check_range(range, &path, causes);
+        address::check_cidr(range, &path, causes);
     }
     let status = &object["status"]["loadBalancer"];
     for (path, ingress) in items_with_paths(status, "status.loadBalancer", "ingress") {
@@ -302,7 +318,7 @@ fn check_load_balancer(object: &Value, causes: &mut Causes) {
                 causes,
                 format!("{path}.hostname"),
                 name,
-                names::dns_subdomain,
+                names::dns_subdomain_error,
             );
         }
     }
@@ -424,8 +440,8 @@ mod tests {
     #[test]
     fn a_selector_has_a_limited_number_of_labels() {
         let labels = |count| {
-            let all: Map<_, _> = (0..count).map(|n| (format!("k{n}"), json!("v"))).collect();
-            json!({ "selector": all })
+            let selector: Map<_, _> = (0..count).map(|n| (format!("k{n}"), json!("v"))).collect();
+            json!({ "selector": selector })
         };
         assert_errors(&[
             (labels(SELECTOR_REQUIREMENTS_MAX), ""),

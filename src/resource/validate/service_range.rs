@@ -22,7 +22,7 @@ pub(crate) fn service_cidr(object: &Value, causes: &mut Causes) {
     let mut seen_families = BTreeSet::new();
     for (index, range) in list.iter().enumerate() {
         let text = range.as_str().unwrap_or_default();
-        address::check_range(text, &format!("spec.cidrs[{index}]"), causes);
+        address::check_cidr(text, &format!("spec.cidrs[{index}]"), causes);
         let is_ipv6 = text.contains(':');
         if !seen_families.insert(is_ipv6) {
             let detail = "may specify no more than one IP for each IP family";
@@ -74,23 +74,23 @@ mod tests {
 
     #[test]
     fn errors_name_the_invalid_field() {
-        let ranges = |ranges: Value| json!({"spec": {"cidrs": ranges}});
+        let with_ranges = |ranges: Value| json!({"spec": {"cidrs": ranges}});
         let table: [(Check, Value, &[&str]); 7] = [
-            (service_cidr, ranges(json!(["10.43.0.0/16"])), &[]),
+            (service_cidr, with_ranges(json!(["10.43.0.0/16"])), &[]),
             (
                 service_cidr,
-                ranges(json!(["10.43.0.0/16", "fd00::/112"])),
+                with_ranges(json!(["10.43.0.0/16", "fd00::/112"])),
                 &[],
             ),
-            (service_cidr, ranges(json!([])), &["spec.cidrs"]),
+            (service_cidr, with_ranges(json!([])), &["spec.cidrs"]),
             (
                 service_cidr,
-                ranges(json!(["10.43.0.0/16", "10.44.0.0/16"])),
+                with_ranges(json!(["10.43.0.0/16", "10.44.0.0/16"])),
                 &["spec.cidrs"],
             ),
             (
                 service_cidr,
-                ranges(json!(["10.43.0.0"])),
+                with_ranges(json!(["10.43.0.0"])),
                 &["spec.cidrs[0]"],
             ),
             (ip_address, json!({}), &["spec.parentRef"]),
@@ -108,7 +108,7 @@ mod tests {
         }
         for (new, expected) in [(json!(["a", "b"]), ""), (json!(["b"]), "spec.cidrs")] {
             let mut causes = Causes::default();
-            service_cidr_update(&ranges(new), &ranges(json!(["a"])), &mut causes);
+            service_cidr_update(&with_ranges(new), &with_ranges(json!(["a"])), &mut causes);
             assert!(causes.to_string().starts_with(expected), "{causes}");
             assert_eq!(causes.is_empty(), expected.is_empty());
         }

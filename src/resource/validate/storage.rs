@@ -1,11 +1,11 @@
-//! Validates PersistentVolumes, PersistentVolumeClaims and StorageClasses.
+//! Validates PersistentVolumes, PersistentVolumeClaims ("claims" below), StorageClasses and VolumeAttachments.
 
 use serde_json::{Value, json};
 
 use super::fields::{check_one_of, items_with_paths};
 use super::{Causes, check_count};
 use crate::resource::cache::storage::{
-    ENFORCED, FOLLOW, LOCAL_PATH, NODE_LOST, RECREATE_EMPTY, SIZE_POLICY, WAIT,
+    FOLLOW_PODS, LOCAL_PATH, NODE_LOST_POLICY, RECREATE_EMPTY, SIZE_ENFORCED, SIZE_POLICY, WAIT,
 };
 use crate::resource::schema::json::{non_empty_str, remove};
 use crate::resource::schema::quantity::Quantity;
@@ -20,8 +20,8 @@ const ACCESS_MODES: [&str; 4] = [
 /// is compared with each mode of every available volume.
 const ACCESS_MODES_MAX: usize = 16;
 const VOLUME_MODES: [&str; 2] = ["Block", "Filesystem"];
-/// The allowed values of [`FOLLOW`], the setting that lets a volume move to another machine together with its pods.
-const FOLLOW_VALUES: [&str; 2] = ["false", "true"];
+/// The allowed values of [`FOLLOW_PODS`], a setting that lets a volume move to another machine together with its pods.
+const FOLLOW_PODS_VALUES: [&str; 2] = ["false", "true"];
 const SHRINK_ERROR: &str = "field can not be less than status.capacity";
 /// The fields of a PersistentVolume's spec that are not a volume source.
 const NON_SOURCE_FIELDS: [&str; 9] = [
@@ -36,8 +36,9 @@ const NON_SOURCE_FIELDS: [&str; 9] = [
     "volumeMode",
 ];
 
-/// The maximum size of a PersistentVolume's source, in bytes of JSON. The same limit applies to its `mountOptions`. A
-/// node decodes both fields for each mount. The source of a typical CSI volume has less than 2 KB.
+/// The maximum size of a PersistentVolume's source (such as `csi` or `nfs`), in bytes of JSON. The same limit applies
+/// to `mountOptions`. The limit is needed because a node decodes both fields for each mount. The source of a typical
+/// CSI volume has less than 2 KB.
 const MOUNT_FIELD_BYTES_MAX: usize = 16 << 10;
 
 /// Validates a `v1 PersistentVolume`.
@@ -138,19 +139,23 @@ fn source_kinds(spec: &Value) -> impl Iterator<Item = &str> {
 
 /// Validates a `v1 PersistentVolumeClaim`.
 pub(crate) fn claim(object: &Value, causes: &mut Causes) {
-    check_claim_spec(&object["spec"], "spec", causes);
-    let follow_value = &object["metadata"]["annotations"][FOLLOW];
-    if !follow_value.is_null() && !FOLLOW_VALUES.iter().any(|allowed| follow_value == allowed) {
+    check_pvc_spec(&object["spec"], "spec", causes);
+    let follow_value = &object["metadata"]["annotations"][FOLLOW_PODS];
+    if !follow_value.is_null()
+        && !FOLLOW_PODS_VALUES
+            .iter()
+            .any(|allowed| follow_value == allowed)
+    {
         causes.not_supported(
-            format!("metadata.annotations[{FOLLOW}]"),
+            format!("metadata.annotations[{FOLLOW_PODS}]"),
             follow_value,
-            &FOLLOW_VALUES,
+            &FOLLOW_PODS_VALUES,
         );
     }
 }
 
 /// Validates the `PersistentVolumeClaimSpec` at `path`. The spec belongs to a claim or to a claim template.
-pub(crate) fn check_claim_spec(spec: &Value, path: &str, causes: &mut Causes) {
+pub(crate) fn check_pvc_spec(spec: &Value, path: &str, causes: &mut Causes) {
     check_access_modes(spec, path, causes);
     check_one_of(spec, path, "volumeMode", &VOLUME_MODES, causes);
     let requests = &spec["resources"]["requests"];
@@ -167,20 +172,20 @@ pub(crate) fn check_claim_spec(spec: &Value, path: &str, causes: &mut Causes) {
 pub(crate) fn claim_update(new: &Value, current: &Value, causes: &mut Causes) {
     let is_bound = current["status"]["phase"] == "Bound";
     let (new, current) = (&new["spec"], &current["spec"]);
-    let mut new_immutable = new.clone();
+    let mut new_immutable_fields = new.clone();
     for field in ["volumeName", "storageClassName"] {
-        // An explicit "" counts as set.
+        // Only an unset field may be filled in. An explicit "" counts as set.
         if non_empty_str(&current[field]).is_none() && current[field] != "" {
-            remove(&mut new_immutable, field);
+            remove(&mut new_immutable_fields, field);
         }
     }
-    let mut old_immutable = current.clone();
+    let mut old_immutable_fields = current.clone();
     if is_bound {
-        for spec in [&mut new_immutable, &mut old_immutable] {
+        for spec in [&mut new_immutable_fields, &mut old_immutable_fields] {
             remove(spec, "resources");
         }
     }
-    if new_immutable != old_immutable {
+    if new_immutable_fields != old_immutable_fields {
         let detail = "spec is immutable after creation except resources.requests and volumeAttributesClassName for \
                       bound claims";
         return causes.forbidden("spec", detail);
@@ -200,17 +205,18 @@ pub(crate) fn class(object: &Value, causes: &mut Causes) {
     if non_empty_str(&object["provisioner"]).is_none() {
         causes.required("provisioner", "");
     }
+    // Only the parameters of Kagero's built-in provisioner can be checked.
     if object["provisioner"] == LOCAL_PATH {
         for (name, value) in object["parameters"].as_object().into_iter().flatten() {
             let allowed: &[&str] = match name.as_str() {
-                NODE_LOST => &[WAIT, RECREATE_EMPTY],
-                FOLLOW => &FOLLOW_VALUES,
-                SIZE_POLICY => &[ENFORCED],
+                NODE_LOST_POLICY => &[WAIT, RECREATE_EMPTY],
+                FOLLOW_PODS => &FOLLOW_PODS_VALUES,
+                SIZE_POLICY => &[SIZE_ENFORCED],
                 _ => {
                     causes.not_supported(
                         "parameters",
                         &json!(name),
-                        &[FOLLOW, NODE_LOST, SIZE_POLICY],
+                        &[FOLLOW_PODS, NODE_LOST_POLICY, SIZE_POLICY],
                     );
                     continue;
                 }
@@ -219,7 +225,9 @@ pub(crate) fn class(object: &Value, causes: &mut Causes) {
                 causes.not_supported(format!("parameters[{name}]"), value, allowed);
             }
         }
-        if object["parameters"][SIZE_POLICY] == ENFORCED && object["allowVolumeExpansion"] == true {
+        if object["parameters"][SIZE_POLICY] == SIZE_ENFORCED
+            && object["allowVolumeExpansion"] == true
+        {
             let detail = "a volume whose size is enforced cannot grow";
             causes.forbidden("allowVolumeExpansion", detail);
         }
@@ -364,30 +372,34 @@ mod tests {
     fn a_bound_claim_may_grow_but_not_change_otherwise() {
         let mut bound_claim = claim_with(&json!({"volumeName": "v", "storageClassName": "c"}));
         bound_claim["status"] = json!({"phase": "Bound"});
-        let size = |size: &str| json!({"volumeName": "v", "storageClassName": "c", "resources": {"requests": {"storage": size}}});
-        let update =
+        let with_size = |size: &str| json!({"volumeName": "v", "storageClassName": "c", "resources": {"requests": {"storage": size}}});
+        let update_errors =
             |new: &Value, current: &Value| errors_from(|causes| claim_update(new, current, causes));
-        assert_eq!(update(&claim_with(&size("2Gi")), &bound_claim), "");
-        assert!(update(&claim_with(&size("1Mi")), &bound_claim).contains(SHRINK_ERROR));
+        assert_eq!(
+            update_errors(&claim_with(&with_size("2Gi")), &bound_claim),
+            ""
+        );
+        assert!(update_errors(&claim_with(&with_size("1Mi")), &bound_claim).contains(SHRINK_ERROR));
         assert!(
-            update(
+            update_errors(
                 &claim_with(&json!({"volumeName": "w", "storageClassName": "c"})),
                 &bound_claim
             )
             .contains("immutable")
         );
         assert_eq!(
-            update(&bound_claim, &claim_with(&json!({}))),
+            update_errors(&bound_claim, &claim_with(&json!({}))),
             "",
             "a controller may fill in unset fields"
         );
         assert!(
-            update(&claim_with(&size("2Gi")), &claim_with(&json!({}))).contains("immutable"),
+            update_errors(&claim_with(&with_size("2Gi")), &claim_with(&json!({})))
+                .contains("immutable"),
             "an unbound claim cannot grow"
         );
         let claim_without_class = claim_with(&json!({"storageClassName": ""}));
         assert!(
-            update(
+            update_errors(
                 &claim_with(&json!({"storageClassName": "c"})),
                 &claim_without_class
             )
@@ -398,23 +410,25 @@ mod tests {
 
     #[test]
     fn the_parameters_of_a_local_path_class_are_validated() {
-        let class = |parameters: Value| {
+        let class_errors = |parameters: Value| {
             let mut object = json!({"provisioner": LOCAL_PATH, "parameters": parameters, "allowVolumeExpansion": true});
             crate::resource::defaults::storage::class(&mut object);
             errors_from(|causes| super::class(&object, causes))
         };
-        assert_eq!(class(json!({NODE_LOST: RECREATE_EMPTY})), "");
+        assert_eq!(class_errors(json!({NODE_LOST_POLICY: RECREATE_EMPTY})), "");
         assert!(
-            class(json!({NODE_LOST: "pray"}))
+            class_errors(json!({NODE_LOST_POLICY: "unknown"}))
                 .contains("supported values: \"wait\", \"recreate-empty\"")
         );
         assert_eq!(
-            class(json!({SIZE_POLICY: ENFORCED})),
+            class_errors(json!({SIZE_POLICY: SIZE_ENFORCED})),
             "allowVolumeExpansion: Forbidden: a volume whose size is enforced cannot grow"
         );
-        assert!(class(json!({SIZE_POLICY: "10Gi"})).contains("supported values: \"enforced\""));
         assert!(
-            class(json!({"pathPattern": "x"}))
+            class_errors(json!({SIZE_POLICY: "10Gi"})).contains("supported values: \"enforced\"")
+        );
+        assert!(
+            class_errors(json!({"pathPattern": "x"}))
                 .starts_with("parameters: Unsupported value: \"pathPattern\"")
         );
     }

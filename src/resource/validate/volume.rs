@@ -69,10 +69,10 @@ fn check_mode(object: &Value, path: &str, field: &str, causes: &mut Causes) {
 }
 
 fn check_user_and_group_ids(context: &Value, path: &str, causes: &mut Causes) {
-    let groups = items_with_paths(context, path, "supplementalGroups");
-    let fields = ["runAsUser", "runAsGroup", "fsGroup"];
-    let single_ids = fields.map(|field| (format!("{path}.{field}"), &context[field]));
-    for (path, value) in single_ids.into_iter().chain(groups) {
+    let supplemental_groups = items_with_paths(context, path, "supplementalGroups");
+    let id_fields = ["runAsUser", "runAsGroup", "fsGroup"];
+    let single_ids = id_fields.map(|field| (format!("{path}.{field}"), &context[field]));
+    for (path, value) in single_ids.into_iter().chain(supplemental_groups) {
         if value.as_i64().is_some_and(|id| !(0..=ID_MAX).contains(&id)) {
             let detail = format!("must be between 0 and {ID_MAX}, inclusive");
             causes.invalid(path, value, &detail);
@@ -94,9 +94,9 @@ mod tests {
 
     #[test]
     fn a_file_mode_must_be_between_0_and_octal_777() {
-        let item = json!([{"key": "k", "path": "p", "mode": 0o1000}]);
+        let items = json!([{"key": "k", "path": "p", "mode": 0o1000}]);
         let detail = "must be a number between 0 and 0777 (octal), both inclusive";
-        for (source, field) in [
+        for (source, error_start) in [
             (
                 json!({"secret": {"defaultMode": 600}}),
                 "secret.defaultMode: Invalid value: 600",
@@ -106,16 +106,16 @@ mod tests {
                 "configMap.defaultMode: Invalid value: -1",
             ),
             (
-                json!({"downwardAPI": {"items": item}}),
+                json!({"downwardAPI": {"items": items}}),
                 "downwardAPI.items[0].mode: Invalid value: 512",
             ),
             (
-                json!({"projected": {"sources": [{"secret": {"items": item}}]}}),
+                json!({"projected": {"sources": [{"secret": {"items": items}}]}}),
                 "projected.sources[0].secret.items[0].mode: Invalid value: 512",
             ),
         ] {
             let errors = errors_of(&json!({"volumes": [source]}));
-            assert_eq!(errors, format!("spec.volumes[0].{field}: {detail}"));
+            assert_eq!(errors, format!("spec.volumes[0].{error_start}: {detail}"));
         }
         assert_eq!(
             errors_of(&json!({"volumes": [{"secret": {"defaultMode": 0o777}}]})),

@@ -79,7 +79,7 @@ fn check_hook_name(name: &Value, path: &str, causes: &mut Causes) {
     let Some(text) = non_empty_str(name) else {
         return causes.required(path, "");
     };
-    if let Some(error) = names::dns_subdomain(text) {
+    if let Some(error) = names::dns_subdomain_error(text) {
         causes.invalid(path, name, &error);
     } else if text.split('.').count() < 3 {
         let detail = "should be a domain with at least three segments separated by dots";
@@ -87,8 +87,8 @@ fn check_hook_name(name: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// Validates the fields that decide which requests match: the rules in `matching[rules_field]`, `matchPolicy` and the
-/// selectors.
+/// Validates the fields that decide which requests a webhook or a policy applies to: the rules, `matchPolicy` and the
+/// selectors. `matching` is the JSON object that holds these fields, and `rules_field` names its list of rules.
 pub(super) fn check_matching(matching: &Value, path: &str, rules_field: &str, causes: &mut Causes) {
     for (path, rule) in items_with_paths(matching, path, rules_field) {
         check_rule(rule, &path, causes);
@@ -167,6 +167,7 @@ pub(in crate::resource) fn check_client_config(config: &Value, path: &str, cause
     let is_pem = String::from_utf8_lossy(&bundle).contains("-----BEGIN CERTIFICATE-----");
     if !bundle.is_empty() && !is_pem {
         let detail = "unable to load root certificates: unable to parse bytes as PEM block";
+        // The bundle is long, so the error shows "…" in its place.
         causes.invalid(format!("{path}.caBundle"), &json!("…"), detail);
     }
 }
@@ -194,13 +195,14 @@ fn url_error(text: &str) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn invalid_fields(change: &Value) -> String {
+    /// Applies `patch` to a valid webhook, and returns the fields that validation then reports.
+    fn invalid_fields(patch: &Value) -> String {
         let mut hook = json!({
             "name": "a.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"],
             "clientConfig": {"url": "https://a/b"},
             "rules": [{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]}],
         });
-        json_patch::merge(&mut hook, change);
+        json_patch::merge(&mut hook, patch);
         let mut causes = Causes::default();
         configuration(&json!({"webhooks": [hook]}), &mut causes);
         let fields = causes
@@ -212,7 +214,7 @@ mod tests {
     #[test]
     fn an_invalid_webhook_is_refused() {
         assert_eq!(invalid_fields(&json!({})), "");
-        for (change, field) in [
+        for (patch, field) in [
             (json!({"name": "short.com"}), "name"),
             (json!({"sideEffects": null}), "sideEffects"),
             (json!({"sideEffects": "Some"}), "sideEffects"),
@@ -247,7 +249,7 @@ mod tests {
                 "objectSelector",
             ),
         ] {
-            assert_eq!(invalid_fields(&change), field, "{change}");
+            assert_eq!(invalid_fields(&patch), field, "{patch}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Validates long-running workloads and their PodDisruptionBudgets: selector, template, counts and strategy.
+//! Validates long-running workloads, such as Deployments and StatefulSets, and also PodDisruptionBudgets.
 
 use serde_json::{Value, json};
 
@@ -36,18 +36,19 @@ pub(crate) fn deployment(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Refuses a selector that uses a label whose value the controller sets. Kubernetes accepts such a selector. Its
-/// controller then creates objects forever, because none of them matches.
+/// Refuses a selector that uses `label`, which the controller sets to a hash of the pod template. Kubernetes accepts
+/// such a selector, and then creates objects forever, because no new object matches the selector. `labelled_object`
+/// says, for the error message, which objects get the label.
 fn forbid_hash_label(
     spec: &Value,
     selector: Option<Labels>,
     label: &str,
-    holder: &str,
+    labelled_object: &str,
     causes: &mut Causes,
 ) {
     if selector.is_some_and(|selector| selector.has_requirement_on(label)) {
         let detail = format!(
-            "may not select by the label {label}: each {holder} gets its own value for this label"
+            "may not select by the label {label}: each {labelled_object} gets its own value for this label"
         );
         causes.invalid("spec.selector", &spec["selector"], &detail);
     }
@@ -112,7 +113,7 @@ pub(crate) fn daemon_set(object: &Value, causes: &mut Causes) {
 
 /// Validates an `apps/v1 StatefulSet`.
 pub(crate) fn stateful_set(object: &Value, causes: &mut Causes) {
-    let spec = &with_claim_volumes(&object["spec"]);
+    let spec = &with_pvc_volumes(&object["spec"]);
     let selector = check_common_spec(spec, "statefulset", causes);
     forbid_hash_label(spec, selector, REVISION_LABEL, "revision", causes);
     check_non_negative(spec, "spec", "revisionHistoryLimit", causes);
@@ -148,15 +149,15 @@ pub(crate) fn stateful_set(object: &Value, causes: &mut Causes) {
                 causes,
                 format!("{path}.metadata.name"),
                 name,
-                names::dns_label,
+                names::dns_label_error,
             );
         }
     }
 }
 
-/// Returns a copy of `spec` whose pod template has a volume for each claim template. Containers may mount these
-/// volumes.
-fn with_claim_volumes(spec: &Value) -> Value {
+/// Returns a copy of `spec` whose pod template has a volume for each item of `volumeClaimTemplates`, so that the
+/// containers may mount these volumes.
+fn with_pvc_volumes(spec: &Value) -> Value {
     let mut spec = spec.clone();
     let claims = spec["volumeClaimTemplates"].as_array().cloned();
     let names = claims
@@ -242,7 +243,7 @@ fn check_count_or_percent(
     causes: &mut Causes,
 ) -> Option<i64> {
     let value = &object[field];
-    let amount = int_or_percent(value);
+    let amount = parse_count_or_percent(value);
     match amount {
         None => {
             let detail = "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or '93%', regex used for validation is '[0-9]+%')";
@@ -366,7 +367,9 @@ fn check_deployment_strategy(strategy: &Value, causes: &mut Causes) {
                 causes.forbidden("spec.strategy.rollingUpdate", detail);
             }
         }
-        Some("RollingUpdate") => check_rolling_update(&strategy["rollingUpdate"], causes),
+        Some("RollingUpdate") => {
+            check_deployment_rolling_update(&strategy["rollingUpdate"], causes);
+        }
         _ => causes.not_supported(
             "spec.strategy.type",
             &strategy["type"],
@@ -375,11 +378,11 @@ fn check_deployment_strategy(strategy: &Value, causes: &mut Causes) {
     }
 }
 
-fn check_rolling_update(rolling_update: &Value, causes: &mut Causes) {
+fn check_deployment_rolling_update(rolling_update: &Value, causes: &mut Causes) {
     let path = |field: &str| format!("spec.strategy.rollingUpdate.{field}");
     let mut check_field = |field: &str| {
         let value = &rolling_update[field];
-        let amount = int_or_percent(value);
+        let amount = parse_count_or_percent(value);
         match amount {
             None => {
                 let detail = "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or '93%', regex used for validation is '[0-9]+%')";
@@ -413,7 +416,7 @@ fn check_rolling_update(rolling_update: &Value, causes: &mut Causes) {
 }
 
 /// Parses a count or a percentage. Both `25` and `"25%"` give 25.
-fn int_or_percent(value: &Value) -> Option<i64> {
+fn parse_count_or_percent(value: &Value) -> Option<i64> {
     match value {
         Value::String(text) => {
             let digits = text.strip_suffix('%')?;
@@ -443,7 +446,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_invalid_field_and_the_reason() {
-        let table = [
+        let cases = [
             ("/spec/replicas", json!(3), ""),
             (
                 "/spec/replicas",
@@ -501,7 +504,7 @@ mod tests {
                 "spec.strategy.rollingUpdate.maxUnavailable: Invalid value: \"101%\": must not be greater than 100%",
             ),
         ];
-        for (pointer, value, expected) in table {
+        for (pointer, value, expected) in cases {
             let mut object = valid_deployment();
             *object.pointer_mut(pointer).unwrap() = value.clone();
             let mut causes = Causes::default();
@@ -544,12 +547,12 @@ mod tests {
             (json!("%"), None),
             (json!(null), None),
         ] {
-            assert_eq!(int_or_percent(&value), number, "{value}");
+            assert_eq!(parse_count_or_percent(&value), number, "{value}");
         }
     }
 
     #[test]
-    fn containers_of_a_stateful_set_may_mount_its_claims() {
+    fn containers_of_a_stateful_set_may_mount_its_volume_claims() {
         let mut object = valid_deployment();
         let claim = json!({"metadata": {"name": "data"}, "spec": {}});
         object["spec"]["volumeClaimTemplates"] = json!([claim]);

@@ -15,13 +15,14 @@ use crate::resource::validate::Causes;
 const CONDITIONS_MAX: usize = 64;
 /// The maximum number of CEL evaluation steps for all conditions of one webhook in one request. This many steps take
 /// about 50 ms.
-const STEPS_MAX: usize = 1_000_000;
+const CONDITION_STEPS_MAX: usize = 1_000_000;
 /// The maximum number of steps for all webhooks and policies together in one request. This many steps take about half a
 /// second.
 const REQUEST_STEPS_MAX: usize = 10_000_000;
 /// The variables that all expressions of webhooks and policies may read.
 const VARIABLES: [&str; 3] = ["object", "oldObject", "request"];
-/// The variable with which an expression checks the client's permissions. A `messageExpression` cannot read it.
+/// The name of the variable with which an expression checks the client's permissions. It is not in [`VARIABLES`],
+/// because a policy's `messageExpression` may not read it.
 pub(crate) const AUTHORIZER: &str = "authorizer";
 
 /// The number of evaluation steps that a request may still use (see [`REQUEST_STEPS_MAX`]). All webhooks and policies
@@ -35,7 +36,7 @@ impl StepBudget {
         Self(Cell::new(count * REQUEST_STEPS_MAX))
     }
 
-    /// Subtracts steps for work outside of expressions, such as reading parameters.
+    /// Subtracts steps for work outside of expressions, such as reading a policy's parameters.
     pub(crate) fn subtract(&self, steps: usize) {
         self.0.set(self.0.get().saturating_sub(steps));
     }
@@ -82,7 +83,7 @@ impl Condition {
 pub(crate) fn all_hold(
     conditions: &[Condition],
     variables: &BTreeMap<&str, Val<'_>>,
-    steps: &StepBudget,
+    budget: &StepBudget,
 ) -> Result<bool, String> {
     let evaluate = |steps: &mut usize| {
         let mut error = None;
@@ -96,7 +97,7 @@ pub(crate) fn all_hold(
         }
         error.map_or(Ok(true), Err)
     };
-    steps.spend(STEPS_MAX, evaluate)
+    budget.spend(CONDITION_STEPS_MAX, evaluate)
 }
 
 /// The variables that every condition may read.
@@ -112,7 +113,7 @@ pub(crate) fn variables<'a>(
     variables
 }
 
-/// Validates a list of conditions.
+/// Validates a list of conditions. Their expressions may read [`VARIABLES`] and `extra_variables`.
 pub(crate) fn check(conditions: &Value, path: &str, extra_variables: &[&str], causes: &mut Causes) {
     let conditions = conditions.as_array().map_or(&[][..], Vec::as_slice);
     if conditions.len() > CONDITIONS_MAX {
@@ -125,7 +126,7 @@ pub(crate) fn check(conditions: &Value, path: &str, extra_variables: &[&str], ca
         let name = condition["name"].as_str().unwrap_or_default();
         if name.is_empty() {
             causes.required(format!("{path}.name"), "");
-        } else if let Some(error) = names::qualified(name) {
+        } else if let Some(error) = names::qualified_name_error(name) {
             causes.invalid(format!("{path}.name"), &json!(name), &error);
         }
         if seen_names.contains(&name) {

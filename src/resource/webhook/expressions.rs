@@ -1,6 +1,7 @@
 //! Measures the memory that the CEL expressions of webhooks and policies take when they are parsed.
 //!
-//! The length of an expression says little about its memory: a regular expression of 12 bytes can take 256 KiB.
+//! The length of an expression is a poor estimate. An expression may contain a regular expression of 12 bytes that
+//! takes 256 KiB when compiled.
 
 use serde_json::Value;
 
@@ -9,25 +10,27 @@ use crate::resource::cel::{Patterns, Program};
 use crate::store::View;
 
 /// The maximum memory of the parsed expressions of all objects of one kind, in bytes. Each node keeps the parsed
-/// expressions in memory, and needs about 0.1 s to parse this amount. A typical policy takes 30 KB.
+/// expressions in memory, and needs about 0.1 s to parse this many expressions. The expressions of a typical policy
+/// take 30 KB.
 pub(crate) const BYTES_MAX: usize = 32 << 20;
 /// The fields that hold an expression.
 const EXPRESSION_FIELDS: [&str; 3] = ["expression", "messageExpression", "valueExpression"];
 
+/// The result of [`memory_bytes`] for each stored object.
 static BYTES_CACHE: ParseCache<usize> = ParseCache::new();
 
 /// The memory of an object's expressions, in bytes. Once the total exceeds [`BYTES_MAX`], the remaining expressions are
 /// not counted.
-pub(crate) fn bytes(object: &Value) -> usize {
+pub(crate) fn memory_bytes(object: &Value) -> usize {
     let mut total = 0;
     add_bytes(&object["spec"], &mut total);
     add_bytes(&object["webhooks"], &mut total);
     total
 }
 
-/// The memory of the expressions of all objects whose keys begin with `prefix`, in bytes.
-pub(crate) fn stored_bytes(view: &View, prefix: &str) -> usize {
-    let sizes = BYTES_CACHE.all(view, prefix, bytes);
+/// The memory of the expressions of all stored objects whose keys begin with `prefix`, in bytes.
+pub(crate) fn stored_memory_bytes(view: &View, prefix: &str) -> usize {
+    let sizes = BYTES_CACHE.all(view, prefix, memory_bytes);
     sizes.iter().map(|size| **size).sum()
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::resource::kinds::registry::{Row, kinds};
+use crate::resource::kinds::registry::{KindInfo, kinds};
 use crate::resource::selector::Labels;
 
 /// The operation and the resource of a request. Rules are matched against these values.
@@ -10,11 +10,11 @@ use crate::resource::selector::Labels;
 pub(crate) struct Target<'a> {
     /// `CREATE`, `UPDATE`, `DELETE` or `CONNECT`.
     pub operation: &'a str,
-    pub kind: &'a Row<'a>,
+    pub kind: &'a KindInfo<'a>,
     /// The subresource, such as `status`. Empty if the request is for the object itself.
     pub subresource: &'a str,
-    /// The object's name. It is `None` if the name is unknown, because the URL of a create request has no name. `None`
-    /// matches any name.
+    /// The object's name, or `None` if the name is not known, as in the URL of a create request. `None` matches any
+    /// name in a rule.
     pub name: Option<&'a str>,
 }
 
@@ -22,10 +22,10 @@ pub(crate) struct Target<'a> {
 #[derive(Debug)]
 struct Rule {
     operations: Vec<String>,
-    groups: Vec<String>,
+    api_groups: Vec<String>,
     versions: Vec<String>,
     resources: Vec<String>,
-    names: Vec<String>,
+    resource_names: Vec<String>,
     scope: String,
 }
 
@@ -43,10 +43,10 @@ impl Rule {
         };
         Self {
             operations: list("operations"),
-            groups: list("apiGroups"),
+            api_groups: list("apiGroups"),
             versions: list("apiVersions"),
             resources: list("resources"),
-            names: list("resourceNames"),
+            resource_names: list("resourceNames"),
             scope: rule["scope"].as_str().unwrap_or("*").to_owned(),
         }
     }
@@ -64,11 +64,11 @@ impl Rule {
         };
         is_in_scope
             && list_matches(&self.operations, target.operation)
-            && list_matches(&self.groups, kind.group)
-            && (self.names.is_empty()
+            && list_matches(&self.api_groups, kind.group)
+            && (self.resource_names.is_empty()
                 || target
                     .name
-                    .is_none_or(|name| self.names.iter().any(|listed| listed == name)))
+                    .is_none_or(|name| self.resource_names.iter().any(|listed| listed == name)))
             && self.resources.iter().any(|resource| {
                 let (plural, subresource) = resource.split_once('/').unwrap_or((resource, ""));
                 (plural == "*" || plural == kind.plural)
@@ -82,7 +82,7 @@ impl Rule {
 pub(crate) struct Matching {
     rules: Vec<Rule>,
     excluded_rules: Vec<Rule>,
-    /// Whether all resources match. This is true for a policy's binding that has no rules.
+    /// Whether all resources match. This is true only for a `…AdmissionPolicyBinding` that has no rules.
     matches_any_resource: bool,
     /// Whether a rule for one version of a resource matches all its versions.
     matches_any_version: bool,
@@ -121,10 +121,10 @@ impl Matching {
         }
     }
 
-    /// Returns the API version in which a rule matches the target. The version of the request is preferred. Returns
+    /// Returns an API version of the target's resource that a rule matches, preferably the request's version. Returns
     /// `None` if no rule matches.
     pub(crate) fn matched_version<'a>(&self, target: &Target<'a>) -> Option<&'a str> {
-        // Most rules are about other resources. This check is much cheaper than listing the resource's versions.
+        // Usually no rule is about this resource. Return early then, because listing the resource's versions is slow.
         if !self.matches_any_resource
             && !self
                 .rules
@@ -137,9 +137,9 @@ impl Matching {
         if self.matches_any_version {
             versions.extend(served_versions(target.kind));
         }
-        // If the object's name is unknown, an excluding rule that lists names does not apply.
+        // If the object's name is unknown, a rule of `excluded_rules` that lists names does not exclude the object.
         let excludes = |rule: &Rule| {
-            (target.name.is_some() || rule.names.is_empty())
+            (target.name.is_some() || rule.resource_names.is_empty())
                 && versions.iter().any(|version| rule.matches(target, version))
         };
         if self.excluded_rules.iter().any(excludes) {
@@ -153,8 +153,8 @@ impl Matching {
         versions.into_iter().find(is_matched)
     }
 
-    /// Whether `namespaceSelector` matches a namespace with these labels. `None` stands for an object without a
-    /// namespace, and always matches.
+    /// Whether `namespaceSelector` matches a namespace with these labels. `labels` is `None` for an object without a
+    /// namespace. Such an object always matches.
     pub(crate) fn selects_namespace(&self, labels: Option<&Value>) -> bool {
         labels.is_none_or(|labels| self.namespace_selector.matches_json(labels))
     }
@@ -170,18 +170,18 @@ impl Matching {
 }
 
 /// All versions in which the resource of `kind` is served.
-fn served_versions<'a>(kind: &'a Row<'a>) -> Vec<&'a str> {
+fn served_versions<'a>(kind: &'a KindInfo<'a>) -> Vec<&'a str> {
     if let Some(custom) = kind.rules.custom {
         let versions = custom.definition().versions.iter();
         let served = versions.filter(|version| version.served);
         return served.map(|version| version.name.as_str()).collect();
     }
     let is_same_resource =
-        |other: &&Row<'_>| (other.group, other.plural) == (kind.group, kind.plural);
+        |other: &&KindInfo<'_>| (other.group, other.plural) == (kind.group, kind.plural);
     kinds()
         .iter()
         .filter(is_same_resource)
-        .map(|row| row.version)
+        .map(|info| info.version)
         .collect()
 }
 
@@ -192,7 +192,7 @@ mod tests {
     use super::*;
     use crate::resource::kinds::registry::find;
 
-    fn matches(rule: &Value, operation: &str, plural: &str, subresource: &str) -> bool {
+    fn rule_matches(rule: &Value, operation: &str, plural: &str, subresource: &str) -> bool {
         let kind = kinds().iter().find(|kind| kind.plural == plural).unwrap();
         let target = Target {
             operation,
@@ -217,22 +217,22 @@ mod tests {
         ] {
             let mut matched = String::new();
             for (plural, subresource) in [("pods", ""), ("pods", "attach"), ("deployments", "")] {
-                if matches(&rule(resource), "CREATE", plural, subresource) {
+                if rule_matches(&rule(resource), "CREATE", plural, subresource) {
                     let slash = if subresource.is_empty() { "" } else { "/" };
                     matched.extend([plural, slash, subresource, " "]);
                 }
             }
             assert_eq!(matched, expected, "{resource}");
-            assert!(!matches(&rule(resource), "DELETE", "pods", ""));
+            assert!(!rule_matches(&rule(resource), "DELETE", "pods", ""));
         }
         let mut cluster_rule = rule("*");
         cluster_rule["scope"] = json!("Cluster");
-        assert!(matches(&cluster_rule, "CREATE", "nodes", ""));
-        assert!(!matches(&cluster_rule, "CREATE", "pods", ""));
+        assert!(rule_matches(&cluster_rule, "CREATE", "nodes", ""));
+        assert!(!rule_matches(&cluster_rule, "CREATE", "pods", ""));
     }
 
     #[test]
-    fn a_rule_matches_all_versions_unless_it_is_exact() {
+    fn a_rule_matches_all_versions_unless_the_match_policy_is_exact() {
         let rules = json!([{"operations": ["*"], "apiGroups": ["autoscaling"], "apiVersions": ["v1"], "resources": ["*"]}]);
         let target = Target {
             operation: "UPDATE",

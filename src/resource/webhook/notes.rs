@@ -13,7 +13,7 @@ const FAILURES_KEY: &str = "validation.policy.admission.k8s.io/validation_failur
 const DROPPED_KEY: &str = "kagero.dev/missing-annotations";
 /// The maximum number of failed validations that are listed, as in Kubernetes.
 const FAILURES_MAX: usize = 50;
-/// Longest text of one note, in bytes, as in Kubernetes.
+/// The maximum size of one note, in bytes, as in Kubernetes. A longer text is shortened in the middle.
 const TEXT_BYTES_MAX: usize = 10 * 1024;
 /// The maximum total size of the notes of one request, in bytes. The limit is needed because one request may delete a
 /// collection of thousands of objects.
@@ -22,6 +22,7 @@ const TOTAL_BYTES_MAX: usize = 64 * 1024;
 /// The notes about one request.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
+    /// The descriptions of the failed validations. Together they form the annotation [`FAILURES_KEY`].
     failures: Vec<Value>,
     /// The texts for each annotation key.
     texts: BTreeMap<String, Vec<String>>,
@@ -30,7 +31,7 @@ pub(crate) struct Notes {
 }
 
 impl Notes {
-    /// Adds the description of a policy's validation that failed.
+    /// Records that the request has failed one of a policy's validations.
     pub(crate) fn add_failure(&mut self, failure: Value) {
         if self.failures.len() < FAILURES_MAX && self.try_reserve(failure.to_string().len()) {
             self.failures.push(failure);

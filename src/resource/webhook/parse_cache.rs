@@ -8,8 +8,9 @@ use serde_json::Value;
 
 use crate::store::View;
 
-/// The maximum number of cached objects of one kind. `plan/kind_limits.rs` refuses to create more objects of such a
-/// kind. Even a cluster that runs all known operators has only about a hundred objects of each kind.
+/// The maximum number of objects of each cached kind, such as webhook configurations. The cache does not check this
+/// limit itself: `plan/kind_limits.rs` refuses to create more objects. Even a cluster with many operators has only
+/// about a hundred objects of each kind.
 pub const OBJECTS_MAX: usize = 1_000;
 
 /// Maps a store key to an object's JSON and its parsed form. The cache never returns outdated data, because an entry is
@@ -37,7 +38,7 @@ impl<T> ParseCache<T> {
 
     fn get_or_parse(&self, key: &str, json: &Bytes, parse: fn(&Value) -> T) -> Arc<T> {
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Comparing the addresses is a fast path that avoids comparing the bytes.
+        // If both JSON texts are at the same memory address, they are equal, and their bytes need not be compared.
         if let Some((cached_json, parsed)) = entries.get(key)
             && (cached_json.as_ptr_range() == json.as_ptr_range() || cached_json == json)
         {

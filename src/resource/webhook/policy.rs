@@ -1,7 +1,7 @@
 //! Admission policies: CEL rules that the API server itself applies to clients' writes, without a webhook.
 //!
-//! These are Kubernetes' `ValidatingAdmissionPolicy` and `MutatingAdmissionPolicy`. A policy does nothing until a
-//! binding names the policy. `plan/policies.rs` decides when policies run.
+//! These are Kubernetes' `ValidatingAdmissionPolicy` and `MutatingAdmissionPolicy`. A policy takes effect only when a
+//! binding object refers to it. `plan/policies.rs` decides when policies run.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,10 +18,10 @@ use crate::resource::rbac::Authorizer;
 use crate::resource::schema::json::{min_encoded_bytes, non_empty_str};
 use crate::store::View;
 
-/// The maximum number of CEL evaluation steps for one policy in one write. They take about 0.1 s.
+/// The maximum number of CEL evaluation steps for one policy in one write. This many steps take about 0.1 s.
 const STEPS_MAX: usize = 2_000_000;
 /// The minimum cost of an expression, in steps. This cost applies even if the expression fails at once.
-const EXPRESSION_STEPS: usize = 16;
+const EXPRESSION_STEPS_MIN: usize = 16;
 /// Copying this many bytes of a message or an annotation costs one step.
 const COPIED_BYTES_PER_STEP: usize = 64;
 /// The longest result of a `messageExpression`, in bytes. A longer result is ignored, as in Kubernetes.
@@ -42,10 +42,11 @@ pub(crate) struct Policy {
     conditions: Vec<Condition>,
     /// Whether the write continues if an expression fails, or if the parameters are missing.
     ignores_failure: bool,
-    /// Whether the policy runs again if the object changes after the first run (`reinvocationPolicy: IfNeeded`).
+    /// Whether a later change of the object causes a second run of the policy (`reinvocationPolicy: IfNeeded`).
     pub is_reinvocable: bool,
     /// The `apiVersion` and `kind` of the objects that hold the policy's parameters.
     pub param_kind: Option<(String, String)>,
+    /// `variables`: each name with the expression that computes its value.
     variables: Vec<(String, Program)>,
     validations: Vec<Validation>,
     /// `auditAnnotations`: each key with the expression that computes its value.
@@ -103,7 +104,7 @@ pub(crate) enum MutationResult {
 #[derive(Debug, PartialEq)]
 pub(crate) struct Violation {
     pub message: String,
-    /// `Forbidden`, `Invalid`, …
+    /// The `reason` of the error that the client gets, such as `Forbidden` or `Invalid`.
     pub reason: String,
 }
 
@@ -153,8 +154,7 @@ pub(crate) fn bindings(view: &View, mutating: bool) -> Vec<Arc<Binding>> {
     BINDINGS.all(view, prefix, Binding::read)
 }
 
-/// Whether a policy's rules match a write, and at least one binding exists. The policy's selectors may still exclude
-/// the write.
+/// Whether any binding exists and the rules of any policy match `target`. Selectors are not checked here.
 pub(crate) fn any_policy_matches(view: &View, mutating: bool, target: &Target<'_>) -> bool {
     let is_match = |policy: &Arc<Policy>| policy.matching.matched_version(target).is_some();
     !bindings(view, mutating).is_empty() && policies(view, mutating).iter().any(is_match)
@@ -181,7 +181,7 @@ impl Policy {
         let read_annotation = |item: &Value| read_named_program(item, "key", "valueExpression");
         let param_kind = &spec["paramKind"];
         let variable_count = list("variables").count();
-        // Each variable gets a copy of all variables before it, so the cost of copying is quadratic.
+        // Each of the n variables gets a copy of all earlier ones: about n²/2 copies, at half a step each.
         let variable_copy_steps = variable_count * variable_count / 4;
         let expression_count =
             1 + variable_count + list("validations").count() + list("matchConditions").count();
@@ -201,7 +201,7 @@ impl Policy {
                 .filter_map(read_annotation)
                 .collect(),
             mutations: list("mutations").filter_map(Mutation::read).collect(),
-            fixed_steps: expression_count * EXPRESSION_STEPS
+            fixed_steps: expression_count * EXPRESSION_STEPS_MIN
                 + variable_copy_steps
                 + min_encoded_bytes(spec) / COPIED_BYTES_PER_STEP,
         }
@@ -211,12 +211,12 @@ impl Policy {
     pub(crate) fn evaluate(&self, write: Write<'_>, params: &Value) -> Evaluation {
         let evaluate = |steps: &mut usize| {
             let mut evaluation = Evaluation::default();
-            let Some(variables) = self.variables(write, params, steps)? else {
+            let Some(variables) = self.compute_variables(write, params, steps)? else {
                 return Ok(evaluation);
             };
             for (index, rule) in self.validations.iter().enumerate() {
                 let result = rule.evaluate(&variables, steps);
-                let failure = result.unwrap_or_else(|why| self.failure_violation(why));
+                let failure = result.unwrap_or_else(|why| self.violation_unless_ignored(why));
                 evaluation
                     .violations
                     .extend(failure.map(|violation| (index, violation)));
@@ -232,7 +232,7 @@ impl Policy {
                     Ok(_) => evaluation.policy_errors.push(Violation::invalid(format!(
                         "the valueExpression of audit annotation '{key}' returns neither a string nor null"
                     ))),
-                    Err(why) => evaluation.policy_errors.extend(self.failure_violation(format!(
+                    Err(why) => evaluation.policy_errors.extend(self.violation_unless_ignored(format!(
                         "the valueExpression of audit annotation '{key}' resulted in error: {why}"
                     ))),
                 }
@@ -242,7 +242,7 @@ impl Policy {
         let result = write.steps.spend(STEPS_MAX, evaluate);
         result.unwrap_or_else(|why: String| Evaluation {
             violations: self
-                .failure_violation(why)
+                .violation_unless_ignored(why)
                 .map(|violation| (0, violation))
                 .into_iter()
                 .collect(),
@@ -262,7 +262,7 @@ impl Policy {
             return Ok(None);
         };
         let compute = |steps: &mut usize| {
-            let Some(variables) = self.variables(write, params, steps)? else {
+            let Some(variables) = self.compute_variables(write, params, steps)? else {
                 return Ok(None);
             };
             let (Mutation::Merge(program) | Mutation::Patch(program)) = mutation;
@@ -273,7 +273,7 @@ impl Policy {
             }))
         };
         let computed = write.steps.spend(STEPS_MAX, compute);
-        computed.or_else(|why: String| self.failure_violation(why).map_or(Ok(None), Err))
+        computed.or_else(|why: String| self.violation_unless_ignored(why).map_or(Ok(None), Err))
     }
 
     /// The number of mutations in the policy.
@@ -282,12 +282,12 @@ impl Policy {
     }
 
     /// The violation for a failed expression or a missing parameter; `None` if the policy ignores failures.
-    pub(crate) fn failure_violation(&self, why: String) -> Option<Violation> {
+    pub(crate) fn violation_unless_ignored(&self, why: String) -> Option<Violation> {
         (!self.ignores_failure).then(|| Violation::invalid(why))
     }
 
     /// Computes all variables for the policy's expressions. Returns `None` if one of the `matchConditions` is false.
-    fn variables<'a>(
+    fn compute_variables<'a>(
         &'a self,
         write: Write<'a>,
         params: &'a Value,
@@ -310,25 +310,25 @@ impl Policy {
         if !conditions::all_hold(&self.conditions, &scope, write.steps)? {
             return Ok(None);
         }
-        let mut evaluated = Vec::new();
+        let mut computed_variables = Vec::new();
         for (name, program) in &self.variables {
-            scope.insert("variables", Val::Map(Rc::new(evaluated.clone())));
+            scope.insert("variables", Val::Map(Rc::new(computed_variables.clone())));
             // A variable whose expression fails is left out. Then only the expressions that read the variable fail.
             if let Ok(value) = program.run(scope.clone(), steps)
                 && is_shallow(&value, DEPTH_MAX, steps)
             {
-                evaluated.push((Val::Text(Text::Borrowed(name)), value));
+                computed_variables.push((Val::Text(Text::Borrowed(name)), value));
             }
         }
-        scope.insert("variables", Val::Map(Rc::new(evaluated)));
+        scope.insert("variables", Val::Map(Rc::new(computed_variables)));
         Ok(Some(scope))
     }
 }
 
 /// Whether the lists and maps in `value` have fewer than `depth` levels of nesting. Each visited value costs a step.
 ///
-/// A variable can wrap the previous variable. Without this check, comparing or dropping the last variable could
-/// overflow the stack.
+/// Each variable of a policy can put the previous variable into a list, and so build a very deep value. Comparing or
+/// dropping such a value could overflow the stack.
 fn is_shallow(value: &Val<'_>, depth: usize, steps: &mut usize) -> bool {
     if depth == 0 || *steps == 0 {
         return false;
@@ -484,14 +484,14 @@ mod tests {
     }
 
     #[test]
-    fn rules_read_variables_and_parameters() {
+    fn validations_can_read_variables_and_parameters() {
         let policy = Policy::read(&json!({"metadata": {"name": "p"}, "spec": {
             "variables": [
                 {"name": "replicas", "expression": "object.spec.replicas"},
                 {"name": "twice", "expression": "variables.replicas * 2"},
             ],
             "validations": [
-                {"expression": "variables.twice <= params.most", "messageExpression": "'at most ' + string(params.most)"},
+                {"expression": "variables.twice <= params.max", "messageExpression": "'at most ' + string(params.max)"},
                 {"expression": "variables.replicas != 7", "message": "not seven", "reason": "Forbidden"},
             ],
         }}));
@@ -501,7 +501,7 @@ mod tests {
                 &policy,
                 &object,
                 &StepBudget::for_objects(1),
-                &json!({"most": 10}),
+                &json!({"max": 10}),
             );
             violations
                 .into_iter()

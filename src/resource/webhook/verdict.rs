@@ -28,13 +28,13 @@ impl Verdict {
         let parsed = parsed.and_then(|review| Self::parse_review(hook, uid, review));
         match parsed {
             Ok(verdict) => verdict,
-            Err(why) => Self::failed(hook, &why),
+            Err(why) => Self::for_failed_call(hook, &why),
         }
     }
 
     /// The verdict if a webhook cannot be called or its answer is invalid. The write is allowed only if the webhook's
     /// `failurePolicy` is `Ignore`.
-    pub(crate) fn failed(hook: &Hook, why: &str) -> Self {
+    pub(crate) fn for_failed_call(hook: &Hook, why: &str) -> Self {
         if hook.ignores_failure {
             return Self::Allowed {
                 patch: None,
@@ -67,7 +67,7 @@ impl Verdict {
             return Err("response.allowed must be true or false".to_owned());
         };
         if !allowed {
-            return Ok(Self::Denied(denial(&hook.name, &response["status"])));
+            return Ok(Self::Denied(denial_status(&hook.name, &response["status"])));
         }
         let patch = match non_empty_str(&response["patch"]) {
             None => None,
@@ -88,8 +88,9 @@ impl Verdict {
     }
 }
 
-/// The error for the client, with the code and reason that the webhook returned.
-fn denial(hook_name: &str, status: &Value) -> Status {
+/// The error for the client, with the code and reason that the webhook returned. If the webhook returned no HTTP error
+/// code, the code is 400.
+fn denial_status(hook_name: &str, status: &Value) -> Status {
     let code = status["code"]
         .as_u64()
         .and_then(|code| code.try_into().ok());

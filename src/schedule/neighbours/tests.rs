@@ -14,7 +14,7 @@ use crate::schedule::{Cluster, Plan, plan};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
-const HOST: &str = "kubernetes.io/hostname";
+const HOSTNAME_KEY: &str = "kubernetes.io/hostname";
 
 fn node_in_zone(name: &str, zone: &str) -> (&'static str, Value) {
     patched(
@@ -80,9 +80,9 @@ fn affinity_spec(kind: &str, strength: &str, term: &Value) -> Value {
 }
 
 #[test]
-fn pods_that_avoid_each_other_get_a_node_each() {
+fn pods_with_anti_affinity_to_each_other_get_different_nodes() {
     let cache = cache(&nodes_in_zones(&["a", "a", "b"]));
-    let anti_affinity = affinity_spec("podAntiAffinity", REQUIRED, &term("db", HOST));
+    let anti_affinity = affinity_spec("podAntiAffinity", REQUIRED, &term("db", HOSTNAME_KEY));
     let plan = make_plan(&cache, &pending_pods("db", 5, &anti_affinity));
     assert_eq!(chosen_nodes(&plan), ["n0", "n1", "n2"]);
     assert_eq!(plan.unschedulable.len(), 2);
@@ -130,8 +130,8 @@ fn pods_with_affinity_to_each_other_all_go_to_one_zone() {
 }
 
 #[test]
-fn pod_with_affinity_waits_for_its_neighbours() {
-    let affinity = affinity_spec("podAffinity", REQUIRED, &term("cache", HOST));
+fn a_pod_with_affinity_is_unschedulable_until_a_selected_pod_is_bound() {
+    let affinity = affinity_spec("podAffinity", REQUIRED, &term("cache", HOSTNAME_KEY));
     let mut objects = nodes_in_zones(&["a", "b"]);
     let plan = make_plan(&cache(&objects), &pending_pods("web", 1, &affinity));
     assert_eq!(
@@ -149,7 +149,7 @@ fn pod_with_affinity_waits_for_its_neighbours() {
 }
 
 #[test]
-fn namespaces_are_chosen_by_name_or_label() {
+fn an_affinity_term_selects_namespaces_by_name_or_label() {
     let mut objects = nodes_in_zones(&["a", "b"]);
     let mut other = bound_pod("cache", "cache", "n1", &json!({}));
     other.1["metadata"]["namespace"] = json!("shared");
@@ -157,7 +157,7 @@ fn namespaces_are_chosen_by_name_or_label() {
     objects.extend([other, ("namespaces", namespace)]);
     let cache = cache(&objects);
     let placed_count = |overrides: Value| {
-        let mut term = term("cache", HOST);
+        let mut term = term("cache", HOSTNAME_KEY);
         json_patch::merge(&mut term, &overrides);
         let affinity = affinity_spec("podAffinity", REQUIRED, &term);
         chosen_nodes(&make_plan(&cache, &pending_pods("web", 1, &affinity))).len()
@@ -193,14 +193,14 @@ fn preferred_affinity_decides_among_feasible_nodes() {
 }
 
 #[test]
-fn match_label_keys_spread_new_pods_without_counting_old_pods() {
+fn with_match_label_keys_only_pods_of_the_same_revision_are_counted() {
     let mut objects = nodes_in_zones(&["a", "b"]);
     for name in ["old-1", "old-2"] {
         let mut old = bound_pod(name, "web", "n0", &json!({}));
         old.1["metadata"]["labels"]["pod-template-hash"] = json!("1");
         objects.push(old);
     }
-    let constraint = json!({"maxSkew": 1, "topologyKey": HOST, "whenUnsatisfiable": "DoNotSchedule",
+    let constraint = json!({"maxSkew": 1, "topologyKey": HOSTNAME_KEY, "whenUnsatisfiable": "DoNotSchedule",
         "labelSelector": {"matchLabels": {"app": "web"}}, "matchLabelKeys": ["pod-template-hash"]});
     let mut pods = pending_pods(
         "web",
@@ -218,12 +218,12 @@ fn match_label_keys_spread_new_pods_without_counting_old_pods() {
 }
 
 #[test]
-fn below_min_domains_each_domain_gets_at_most_max_skew_pods() {
+fn with_fewer_domains_than_min_domains_the_max_skew_limits_each_domain() {
     let constraint = json!({"maxSkew": 2, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule",
         "minDomains": 3, "labelSelector": {"matchLabels": {"app": "web"}}});
     let spread = json!({"topologySpreadConstraints": [constraint]});
     let mut objects = nodes_in_zones(&["a", "b"]);
-    objects.push(node("bare", "64", "256Gi"));
+    objects.push(node("without-zone", "64", "256Gi"));
     let plan = make_plan(&cache(&objects), &pending_pods("web", 5, &spread));
     assert_eq!(chosen_nodes(&plan), ["n0", "n0", "n1", "n1"]);
     assert_eq!(
@@ -242,7 +242,7 @@ fn no_placement_exceeds_the_maximum_skew() {
     for round in 0..200 {
         let mut objects = Vec::new();
         let zone_count = entropy.random_range(1..5);
-        let mut counts = BTreeMap::new();
+        let mut pods_per_zone = BTreeMap::new();
         let mut zone_of = BTreeMap::new();
         for index in 0..entropy.random_range(1..12) {
             let (name, zone) = (
@@ -251,10 +251,10 @@ fn no_placement_exceeds_the_maximum_skew() {
             );
             let capacity = json!({"status": {"allocatable": {"pods": entropy.random_range(1..6).to_string()}}});
             objects.push(patched(node_in_zone(&name, &zone), capacity));
-            counts.entry(zone.clone()).or_insert(0);
+            pods_per_zone.entry(zone.clone()).or_insert(0);
             if entropy.random_bool(0.3) {
                 objects.push(bound_pod(&format!("old-{index}"), "web", &name, &json!({})));
-                *counts.get_mut(&zone).unwrap() += 1;
+                *pods_per_zone.get_mut(&zone).unwrap() += 1;
             }
             zone_of.insert(name, zone);
         }
@@ -269,13 +269,13 @@ fn no_placement_exceeds_the_maximum_skew() {
         let plan = make_plan(&cache(&objects), &pods);
         assert!(plan.postponed.is_empty());
         for binding in &plan.bindings {
-            let pods_in_zone = counts.get_mut(&zone_of[&binding.node]).unwrap();
+            let pods_in_zone = pods_per_zone.get_mut(&zone_of[&binding.node]).unwrap();
             *pods_in_zone += 1;
             let count = *pods_in_zone;
-            let min_count = counts.values().min().unwrap();
+            let min_count = pods_per_zone.values().min().unwrap();
             assert!(
                 count - min_count <= max_skew,
-                "round {round}: {binding:?} {counts:?}"
+                "round {round}: {binding:?} {pods_per_zone:?}"
             );
             placed_count += 1;
         }
@@ -284,7 +284,7 @@ fn no_placement_exceeds_the_maximum_skew() {
 }
 
 #[test]
-fn soft_spreading_is_even_and_blocks_no_pod() {
+fn schedule_anyway_spreads_pods_evenly_and_blocks_no_pod() {
     let constraint = json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway",
         "labelSelector": {"matchLabels": {"app": "web"}}});
     let spread = json!({"topologySpreadConstraints": [constraint]});

@@ -1,4 +1,4 @@
-//! Tests which pods are evicted for pods of higher priority, and that preemption terminates.
+//! Tests of preemption: it must evict the right pods, and it must terminate.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +20,7 @@ fn pod_object(name: &str, priority: i32, cpu: u64) -> Value {
     })
 }
 
+/// A pod that is bound to `node`, has this priority and requests `cpu` CPUs.
 fn pod_on(node: &str, name: &str, priority: i32, cpu: u64) -> (&'static str, Value) {
     patched(
         ("pods", pod_object(name, priority, cpu)),
@@ -88,7 +89,7 @@ fn preemption_evicts_only_as_many_pods_as_needed() {
 }
 
 #[test]
-fn fewest_pods_are_evicted_and_none_of_equal_priority() {
+fn only_the_needed_pods_of_lower_priority_are_evicted() {
     let objects = [
         node("n1", "4", "8Gi"),
         pod_on("n1", "a", 1, 1),
@@ -172,7 +173,7 @@ fn a_pod_evicts_a_lower_priority_pod_whose_anti_affinity_blocks_it() {
 }
 
 #[test]
-fn while_victims_stop_no_other_pod_is_evicted_or_takes_the_capacity() {
+fn a_nominated_pod_evicts_no_further_pods_and_keeps_its_reserved_capacity() {
     let deleted = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}});
     let nominated = json!({"status": {"nominatedNodeName": "n1"}});
     let (_, high) = patched(("pods", pod_object("high", 9, 2)), nominated);
@@ -187,7 +188,7 @@ fn while_victims_stop_no_other_pod_is_evicted_or_takes_the_capacity() {
     assert_eq!(preemptions_of(&plan), ["high<n1:"]);
     // Remove the victim `low`, which has stopped now.
     objects.remove(2);
-    let plan = make_plan(&cache(&objects), &[pod_object("young", 1, 2)]);
+    let plan = make_plan(&cache(&objects), &[pod_object("low-3", 1, 2)]);
     assert!(
         plan.bindings.is_empty(),
         "the node should be reserved for the nominated pod"
@@ -209,7 +210,7 @@ fn preemption_terminates() {
         let mut pods: BTreeMap<String, Value> = BTreeMap::new();
         // The pods of higher priority arrive later, when the nodes are full.
         let count = entropy.random_range(5..30);
-        let mut arriving = (0..count).map(|index| {
+        let mut arriving_pods = (0..count).map(|index| {
             let (name, priority) = (format!("p{index:02}"), index / 8);
             let pod = pod_object(&name, priority, entropy.random_range(1..4));
             (name, pod)
@@ -217,14 +218,14 @@ fn preemption_terminates() {
         let mut has_settled = false;
         for _ in 0..100 {
             let count_before = pods.len();
-            pods.extend(arriving.by_ref().take(3));
+            pods.extend(arriving_pods.by_ref().take(3));
             let have_all_arrived = pods.len() == count_before;
-            let all = pods.values().map(|pod| ("pods", pod.clone()));
-            let cache = cache(&nodes.iter().cloned().chain(all).collect::<Vec<_>>());
-            let waiting = pods
+            let pod_objects = pods.values().map(|pod| ("pods", pod.clone()));
+            let cache = cache(&nodes.iter().cloned().chain(pod_objects).collect::<Vec<_>>());
+            let pending_pods = pods
                 .values()
                 .filter(|pod| pod["spec"]["nodeName"].is_null());
-            let plan = make_plan(&cache, &waiting.cloned().collect::<Vec<_>>());
+            let plan = make_plan(&cache, &pending_pods.cloned().collect::<Vec<_>>());
             for binding in &plan.bindings {
                 pods.get_mut(&binding.pod.name).unwrap()["spec"]["nodeName"] = json!(binding.node);
             }
@@ -242,8 +243,8 @@ fn preemption_terminates() {
                     evictions += 1;
                 }
             }
-            let is_done = plan.bindings.is_empty() && plan.preemptions.is_empty();
-            if have_all_arrived && is_done && plan.postponed.is_empty() {
+            let is_plan_empty = plan.bindings.is_empty() && plan.preemptions.is_empty();
+            if have_all_arrived && is_plan_empty && plan.postponed.is_empty() {
                 has_settled = true;
                 break;
             }

@@ -1,11 +1,11 @@
-//! Tests where pods with claims are placed, and the messages for pods that must wait.
+//! Tests the placement of pods that use PersistentVolumeClaims, and the messages for pods that must wait.
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 use super::super::tests::{cache, node};
-use super::super::{Cluster, Plan, plan, wants_node};
+use super::super::{Cluster, Plan, needs_scheduling, plan};
 use super::*;
 use crate::resource::cache::storage::LOCAL_PATH;
 
@@ -13,7 +13,7 @@ const CLASS_NAME: &str = "local-path";
 
 /// Places the pods that have no node.
 fn place(cache: &Cache) -> Plan {
-    let pending = cache.list::<Pod>().filter(|(_, pod)| wants_node(pod));
+    let pending = cache.list::<Pod>().filter(|(_, pod)| needs_scheduling(pod));
     let pending: Vec<_> = pending
         .map(|(key, pod)| (key.clone(), pod.clone()))
         .collect();
@@ -48,6 +48,7 @@ fn claim_and_volume(node: &str, overrides: Value) -> [(&'static str, Value); 2] 
     [claim(patch), ("persistentvolumes", volume)]
 }
 
+/// A pod that uses the claim `data`.
 fn pod(name: &str) -> (&'static str, Value) {
     let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "data"}});
     let spec = json!({"containers": [{"name": "c"}], "volumes": [volume]});
@@ -71,7 +72,7 @@ fn a_pod_is_placed_on_the_node_of_its_volume() {
 }
 
 #[test]
-fn the_first_pod_chooses_the_node_and_waits_for_the_volume() {
+fn a_node_is_selected_once_for_a_new_volume_and_its_pods_wait() {
     let mut objects = nodes();
     objects.extend([storage_class(), claim(json!({})), pod("p"), pod("q")]);
     let plan = place(&cache(&objects));
@@ -91,16 +92,16 @@ fn the_first_pod_chooses_the_node_and_waits_for_the_volume() {
 }
 
 #[test]
-fn a_pod_that_must_wait_says_why_in_one_sentence() {
-    let terminating = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}});
+fn the_message_of_a_waiting_pod_explains_the_problem_with_its_claim() {
+    let terminating_patch = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}});
     let condition = json!([{"type": BOUND_CONDITION, "status": "False", "message": "Its volume is on node n9, which is gone"}]);
-    let exclusive = json!({"spec": {"accessModes": ["ReadWriteOncePod"]}});
+    let read_write_once_pod = json!({"spec": {"accessModes": ["ReadWriteOncePod"]}});
     let mut other_pod = pod("other");
     other_pod.1["spec"]["nodeName"] = json!("n1");
     for (other_objects, expected) in [
         (vec![], "persistentvolumeclaim \"data\" not found"),
         (
-            vec![storage_class(), claim(terminating)],
+            vec![storage_class(), claim(terminating_patch)],
             "persistentvolumeclaim \"data\" is being deleted",
         ),
         (
@@ -112,7 +113,7 @@ fn a_pod_that_must_wait_says_why_in_one_sentence() {
             "persistentvolumeclaim \"data\": Its volume is on node n9, which is gone",
         ),
         (
-            claim_and_volume("n1", exclusive)
+            claim_and_volume("n1", read_write_once_pod)
                 .into_iter()
                 .chain([other_pod])
                 .collect(),
@@ -135,11 +136,11 @@ fn a_pod_that_no_longer_waits_is_removed_from_the_awaited_claims() {
     let (pod, key) = (pod("p").1, ObjectKey::new("default", "p"));
     let pod: Arc<Pod> = Arc::new(serde_json::from_value(pod).unwrap());
     let claim = ObjectKey::new("default", "data");
-    let mut awaited = AwaitedClaims::default();
-    awaited.set(&key, Some(&pod));
-    assert_eq!(awaited.pods_of(&claim).collect::<Vec<_>>(), [&key]);
-    awaited.set(&key, None);
-    assert!(awaited.claims.is_empty() && awaited.pods.is_empty());
+    let mut awaited_claims = AwaitedClaims::default();
+    awaited_claims.set(&key, Some(&pod));
+    assert_eq!(awaited_claims.pods_of(&claim).collect::<Vec<_>>(), [&key]);
+    awaited_claims.set(&key, None);
+    assert!(awaited_claims.claims.is_empty() && awaited_claims.pods.is_empty());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-use super::super::plan::plan_with_nodes_min;
+use super::super::plan::plan_comparing_at_least;
 use super::{cache, patched};
 use crate::resource::ObjectKey;
 use crate::schedule::{Cluster, Plan};
@@ -20,10 +20,10 @@ use crate::schedule::{Cluster, Plan};
 const TOPOLOGY_KEYS: [&str; 3] = ["host", "rack", "zone"];
 /// The cost of a node that lacks the topology label of a spread constraint.
 const MISSING_LABEL_COST: i64 = i64::MAX / 1_000;
-/// A number of nodes to compare that is larger than any cluster in these tests.
-const ALL_NODES: usize = 300;
-/// The memory for each CPU. The ratio equals that of the scheduler's defaults for a pod without requests, which are
-/// 0.1 CPU and 200 MiB.
+/// How many nodes the scheduler compares for each pod. No cluster in these tests has this many nodes.
+const COMPARE_ALL_NODES: usize = 300;
+/// All nodes and pods have this much memory per CPU. The scheduler counts a pod without requests as 0.1 CPU and 200
+/// MiB, which is the same ratio.
 const MEMORY_BYTES_PER_CPU: i64 = (10 * 200) << 20;
 
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ struct TestNode {
     domains: [Option<u8>; 3],
     cpu: i64,
     is_tainted: bool,
-    has_disk: bool,
+    has_disk_label: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,10 +43,11 @@ enum TermKind {
     Prefer(i64),
     /// A spread constraint with this maximum skew.
     Spread(i64),
-    SpreadIfPossible,
+    /// A spread constraint with `ScheduleAnyway`.
+    SoftSpread,
 }
 
-/// A pod's rule about the pods with the label `app`. `topology` is an index into [`TOPOLOGY_KEYS`].
+/// A pod's rule about the pods whose `app` label has the value `app`. `topology` is an index into [`TOPOLOGY_KEYS`].
 #[derive(Clone, Copy, Debug)]
 struct PodRule {
     term_kind: TermKind,
@@ -60,22 +61,22 @@ struct PodGroup {
     app: u8,
     count: usize,
     cpu: i64,
-    wants_disk: bool,
+    selects_disk_label: bool,
     rules: Vec<PodRule>,
 }
 
 fn random_node() -> impl Strategy<Value = TestNode> {
-    let domain = |values: u8| prop_oneof![1 => Just(None), 12 => (0..values).prop_map(Some)];
+    let domain = |count: u8| prop_oneof![1 => Just(None), 12 => (0..count).prop_map(Some)];
     let domains = (domain(12), domain(5), domain(3));
     let other_fields = (1..9_i64, prop::bool::weighted(0.1), any::<bool>());
-    (domains, other_fields).prop_map(
-        |((host, rack, zone), (cpu, is_tainted, has_disk))| TestNode {
+    (domains, other_fields).prop_map(|((host, rack, zone), (cpu, is_tainted, has_disk_label))| {
+        TestNode {
             domains: [host, rack, zone],
             cpu,
             is_tainted,
-            has_disk,
-        },
-    )
+            has_disk_label,
+        }
+    })
 }
 
 fn random_group() -> impl Strategy<Value = PodGroup> {
@@ -84,7 +85,7 @@ fn random_group() -> impl Strategy<Value = PodGroup> {
         Just(TermKind::AntiAffinity),
         prop_oneof![-100..0_i64, 1..101_i64].prop_map(TermKind::Prefer),
         (1..3_i64).prop_map(TermKind::Spread),
-        Just(TermKind::SpreadIfPossible),
+        Just(TermKind::SoftSpread),
     ];
     let rules = (term_kind, 0..3_u8, 0..3_usize);
     let rules = rules.prop_map(|(term_kind, app, topology)| PodRule {
@@ -94,11 +95,11 @@ fn random_group() -> impl Strategy<Value = PodGroup> {
     });
     let rules = prop::collection::vec(rules, 0..4);
     let other_fields = (0..3_u8, 1..7_usize, 0..4_i64, prop::bool::weighted(0.2));
-    (other_fields, rules).prop_map(|((app, count, cpu, wants_disk), rules)| PodGroup {
+    (other_fields, rules).prop_map(|((app, count, cpu, selects_disk_label), rules)| PodGroup {
         app,
         count,
         cpu,
-        wants_disk,
+        selects_disk_label,
         rules,
     })
 }
@@ -115,37 +116,35 @@ struct PlacedPod {
 struct Oracle {
     test_nodes: Vec<TestNode>,
     groups: Vec<PodGroup>,
-    placed: Vec<PlacedPod>,
+    placed_pods: Vec<PlacedPod>,
 }
 
 impl Oracle {
     fn pods_on(&self, node: usize) -> impl Iterator<Item = &PlacedPod> {
-        self.placed.iter().filter(move |pod| pod.node == node)
+        self.placed_pods.iter().filter(move |pod| pod.node == node)
     }
 
     /// The pods in the same domain as this node.
     fn pods_in_domain(&self, node: usize, topology: usize) -> impl Iterator<Item = &PodGroup> {
         let domain = move |node: usize| self.test_nodes[node].domains[topology];
         let own_domain = domain(node);
-        let pods = self.placed.iter();
+        let pods = self.placed_pods.iter();
         let pods = pods.filter(move |pod| own_domain.is_some() && domain(pod.node) == own_domain);
         pods.map(|pod| &self.groups[pod.group])
     }
 
     /// The nodes whose pods count for a topology spread constraint of this pod.
     fn eligible_nodes(&self, pod: &PodGroup, rule: PodRule) -> Vec<usize> {
-        let is_soft = |term_kind| term_kind == TermKind::SpreadIfPossible;
-        let same_strength = pod.rules.iter().filter(|other| {
-            matches!(
-                other.term_kind,
-                TermKind::Spread(_) | TermKind::SpreadIfPossible
-            ) && is_soft(other.term_kind) == is_soft(rule.term_kind)
+        let is_soft = |term_kind| term_kind == TermKind::SoftSpread;
+        let same_strength_rules = pod.rules.iter().filter(|other| {
+            matches!(other.term_kind, TermKind::Spread(_) | TermKind::SoftSpread)
+                && is_soft(other.term_kind) == is_soft(rule.term_kind)
         });
-        let keys: Vec<usize> = same_strength.map(|other| other.topology).collect();
+        let keys: Vec<usize> = same_strength_rules.map(|other| other.topology).collect();
         let is_eligible = |node: &usize| {
             let test_node = &self.test_nodes[*node];
             let mut keys = keys.iter();
-            (test_node.has_disk || !pod.wants_disk)
+            (test_node.has_disk_label || !pod.selects_disk_label)
                 && keys.all(|key| test_node.domains[*key].is_some())
         };
         (0..self.test_nodes.len()).filter(is_eligible).collect()
@@ -178,8 +177,8 @@ impl Oracle {
                     let Some(count) = domain.and_then(|domain| counts.get(&domain)) else {
                         return true;
                     };
-                    let itself = i64::from(rule.app == pod.app);
-                    count + itself - counts.values().min().unwrap() > skew
+                    let own_count = i64::from(rule.app == pod.app);
+                    count + own_count - counts.values().min().unwrap() > skew
                 }
                 TermKind::AntiAffinity => self
                     .pods_in_domain(node, rule.topology)
@@ -198,7 +197,7 @@ impl Oracle {
         });
         (pod.cpu == 0 || used + pod.cpu <= test_node.cpu)
             && !test_node.is_tainted
-            && (test_node.has_disk || !pod.wants_disk)
+            && (test_node.has_disk_label || !pod.selects_disk_label)
             && !pod.rules.iter().any(is_violated)
             && !is_forbidden_by_other_pods
             && self.meets_affinity(pod, node)
@@ -216,9 +215,9 @@ impl Oracle {
             |other: &PodGroup| affinity_rules.iter().all(|rule| rule.app == other.app);
         let has_domain =
             |rule: &&PodRule, node: usize| self.test_nodes[node].domains[rule.topology].is_some();
-        let mut placed = self.placed.iter();
+        let mut placed_pods = self.placed_pods.iter();
         let is_first = is_selected(pod)
-            && !placed.any(|other| {
+            && !placed_pods.any(|other| {
                 is_selected(&self.groups[other.group])
                     && affinity_rules
                         .iter()
@@ -230,7 +229,8 @@ impl Oracle {
         })
     }
 
-    /// The costs of placing a pod of `group` on `node`. The most important cost comes first.
+    /// The costs of placing a pod of `group` on `node`. The most important comes first: affinity, topology spread, pods
+    /// of the same group, CPU use, and number of pods.
     fn cost(&self, group: usize, node: usize) -> [i64; 5] {
         let pod = &self.groups[group];
         let mut affinity_score = 0;
@@ -254,11 +254,11 @@ impl Oracle {
                 }
             }
         }
-        let soft = pod
+        let soft_rules = pod
             .rules
             .iter()
-            .filter(|rule| rule.term_kind == TermKind::SpreadIfPossible);
-        let spread = soft.map(|rule| {
+            .filter(|rule| rule.term_kind == TermKind::SoftSpread);
+        let spread = soft_rules.map(|rule| {
             let domain = self.test_nodes[node].domains[rule.topology];
             let count =
                 domain.and_then(|domain| self.spread_counts(pod, *rule).get(&domain).copied());
@@ -296,7 +296,7 @@ fn node(index: usize, test_node: &TestNode) -> (&'static str, Value) {
     let labels =
         labels.filter_map(|(key, domain)| Some(((*key).to_owned(), json!(domain?.to_string()))));
     let mut labels: serde_json::Map<_, _> = labels.collect();
-    if test_node.has_disk {
+    if test_node.has_disk_label {
         labels.insert("disk".into(), json!("yes"));
     }
     let taint = json!([{"key": "gone", "effect": "NoSchedule"}]);
@@ -327,7 +327,7 @@ fn pod(group: &PodGroup, owner: usize, index: usize) -> (ObjectKey, Arc<Pod>) {
                 terms[1].push(json!({"weight": weight.abs(), "podAffinityTerm": term}));
             }
             TermKind::Spread(skew) => spread.push(constraint(skew, "DoNotSchedule")),
-            TermKind::SpreadIfPossible => spread.push(constraint(1, "ScheduleAnyway")),
+            TermKind::SoftSpread => spread.push(constraint(1, "ScheduleAnyway")),
         }
     }
     let terms = |[required, preferred]: [Vec<Value>; 2]| json!({"requiredDuringSchedulingIgnoredDuringExecution": required, "preferredDuringSchedulingIgnoredDuringExecution": preferred});
@@ -341,7 +341,7 @@ fn pod(group: &PodGroup, owner: usize, index: usize) -> (ObjectKey, Arc<Pod>) {
         "affinity": {"podAffinity": terms(affinity), "podAntiAffinity": terms(anti_affinity)},
         "topologySpreadConstraints": spread,
     });
-    if group.wants_disk {
+    if group.selects_disk_label {
         spec["nodeSelector"] = json!({"disk": "yes"});
     }
     let name = format!("g{owner}");
@@ -373,9 +373,9 @@ fn check_plan(
             .unwrap()
     };
     prop_assert!(plan.postponed.is_empty() && plan.preemptions.is_empty());
-    let planned = plan.bindings.len() + plan.unschedulable.len();
+    let planned_count = plan.bindings.len() + plan.unschedulable.len();
     prop_assert_eq!(
-        planned,
+        planned_count,
         groups
             .iter()
             .map(|index| oracle.groups[*index].count)
@@ -402,7 +402,7 @@ fn check_plan(
                 best
             );
             let key = binding.pod.clone();
-            oracle.placed.push(PlacedPod { key, group, node });
+            oracle.placed_pods.push(PlacedPod { key, group, node });
         }
         let is_unschedulable = plan
             .unschedulable
@@ -417,12 +417,12 @@ fn check_plan(
     Ok(())
 }
 
-/// Places the groups in two batches. After each batch, some placed pods are removed. `removed` holds their positions in
-/// `Oracle::placed`, counted from 1.
+/// Places the groups in two batches. After each batch, the pods at `removed_positions` in `Oracle::placed_pods` are
+/// removed. Positions are counted from 1.
 fn run_scenario(
     test_nodes: Vec<TestNode>,
     groups: Vec<PodGroup>,
-    removed: &BTreeSet<usize>,
+    removed_positions: &BTreeSet<usize>,
     nodes_compared_min: usize,
     seed: u64,
 ) -> Result<(), TestCaseError> {
@@ -436,7 +436,7 @@ fn run_scenario(
     let mut oracle = Oracle {
         test_nodes,
         groups,
-        placed: Vec::new(),
+        placed_pods: Vec::new(),
     };
     for batch in group_indexes.chunks(group_indexes.len().div_ceil(2)) {
         let pods = batch.iter().flat_map(|&index| {
@@ -446,16 +446,16 @@ fn run_scenario(
         let pods: BTreeMap<_, _> = pods.collect();
         let pending: Vec<_> = pods.clone().into_iter().collect();
         let mut entropy = StdRng::seed_from_u64(seed);
-        let plan = plan_with_nodes_min(nodes_compared_min, &cluster, &pending, &mut entropy);
+        let plan = plan_comparing_at_least(nodes_compared_min, &cluster, &pending, &mut entropy);
         let must_be_best = nodes_compared_min > 1;
         check_plan(&mut oracle, batch, &plan, must_be_best)?;
         for binding in &plan.bindings {
             cluster.assume(binding.pod.clone(), &pods[&binding.pod], &binding.node);
         }
         let mut index = 0;
-        oracle.placed.retain(|pod| {
+        oracle.placed_pods.retain(|pod| {
             index += 1;
-            let stays = !removed.contains(&index);
+            let stays = !removed_positions.contains(&index);
             if !stays {
                 cluster.end_assumption(&cache, &pod.key);
             }
@@ -465,15 +465,15 @@ fn run_scenario(
     Ok(())
 }
 
-/// When the first pod of the second group is placed, the scheduler checks one node in the other zone again. The search
-/// for the third pod must still find the remaining nodes of that zone.
+/// Placing the first pod of the second group makes the scheduler check a node in the same rack, but in the other zone.
+/// That node becomes its zone's only candidate. The search for the third pod must still find the zone's other nodes.
 #[test]
 fn a_zone_is_searched_even_if_it_already_has_a_candidate() {
     let test_node = |rack, zone, cpu| TestNode {
         domains: [None, rack, Some(zone)],
         cpu,
         is_tainted: false,
-        has_disk: false,
+        has_disk_label: false,
     };
     // Each entry is (rack, zone, CPUs).
     let test_nodes = [
@@ -488,7 +488,7 @@ fn a_zone_is_searched_even_if_it_already_has_a_candidate() {
         app: 0,
         count,
         cpu: 0,
-        wants_disk: false,
+        selects_disk_label: false,
         rules,
     };
     let rule = |term_kind, app, topology| PodRule {
@@ -507,7 +507,7 @@ fn a_zone_is_searched_even_if_it_already_has_a_candidate() {
             test_nodes.to_vec(),
             groups.clone(),
             &BTreeSet::new(),
-            ALL_NODES,
+            COMPARE_ALL_NODES,
             seed,
         )
         .unwrap();
@@ -521,10 +521,10 @@ proptest! {
     fn each_pod_gets_the_best_node(
         test_nodes in prop::collection::vec(random_node(), 1..13),
         groups in prop::collection::vec(random_group(), 1..6),
-        removed in prop::collection::btree_set(0..20_usize, 0..8),
+        removed_positions in prop::collection::btree_set(0..20_usize, 0..8),
         seed in any::<u64>(),
     ) {
-        run_scenario(test_nodes, groups, &removed, ALL_NODES, seed)?;
+        run_scenario(test_nodes, groups, &removed_positions, COMPARE_ALL_NODES, seed)?;
     }
 
     /// Even if the scheduler compares only a few nodes, a pod gets a node whenever a feasible node exists.
@@ -532,9 +532,9 @@ proptest! {
     fn each_pod_gets_a_feasible_node_when_few_nodes_are_compared(
         test_nodes in prop::collection::vec(random_node(), 1..13),
         groups in prop::collection::vec(random_group(), 1..6),
-        removed in prop::collection::btree_set(0..20_usize, 0..8),
+        removed_positions in prop::collection::btree_set(0..20_usize, 0..8),
         seed in any::<u64>(),
     ) {
-        run_scenario(test_nodes, groups, &removed, 1, seed)?;
+        run_scenario(test_nodes, groups, &removed_positions, 1, seed)?;
     }
 }

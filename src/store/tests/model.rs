@@ -92,7 +92,7 @@ fn apply_to_model(
 
 /// The records of a view whose keys start with `prefix`, as a model.
 fn contents(view: &View, prefix: &str) -> Model {
-    let row = |(key, record): (&str, &Record)| {
+    let to_model_entry = |(key, record): (&str, &Record)| {
         let record = (
             record.create_revision,
             record.mod_revision,
@@ -101,13 +101,13 @@ fn contents(view: &View, prefix: &str) -> Model {
         );
         (key.to_owned(), record)
     };
-    view.range(prefix).map(row).collect()
+    view.range(prefix).map(to_model_entry).collect()
 }
 
 /// Applies events to a model, and checks that each event has the correct previous record.
 fn replay(model: &mut Model, events: &[Event]) {
     for event in events {
-        let row = |record: &Record| {
+        let to_model_entry = |record: &Record| {
             (
                 record.create_revision,
                 record.mod_revision,
@@ -117,10 +117,10 @@ fn replay(model: &mut Model, events: &[Event]) {
         };
         assert_eq!(
             model.get(&*event.key),
-            event.previous.as_ref().map(row).as_ref()
+            event.previous.as_ref().map(to_model_entry).as_ref()
         );
         match &event.current {
-            Some(record) => model.insert(event.key.to_string(), row(record)),
+            Some(record) => model.insert(event.key.to_string(), to_model_entry(record)),
             None => model.remove(&*event.key),
         };
     }
@@ -158,22 +158,22 @@ proptest! {
         prop_assert_eq!((view.revision(), view.len()), (revision, model.len()));
         let bytes: usize = model.values().map(|(.., value)| value.len()).sum();
         prop_assert_eq!(view.value_bytes(), bytes as u64);
-        let under_a = model.into_iter().filter(|(key, _)| key.starts_with("a/")).collect::<Model>();
-        prop_assert_eq!(contents(&view, "a/"), under_a);
+        let records_with_prefix = model.into_iter().filter(|(key, _)| key.starts_with("a/")).collect::<Model>();
+        prop_assert_eq!(contents(&view, "a/"), records_with_prefix);
     }
 
     /// A watcher that lists at any revision and then follows the history has the store's state in the end.
     #[test]
     fn replaying_the_history_on_any_view_gives_the_current_state(
-        commands in commands(), list_at: prop::sample::Index, events_max in 0..40_usize,
+        commands in commands(), commands_before_list: prop::sample::Index, events_max in 0..40_usize,
     ) {
         let bounds = HistoryBounds { events_max, ..HistoryBounds::default() };
         let mut store = Store::new().with_history(bounds);
-        let list_at = list_at.index(commands.len() + 1);
+        let commands_before_list = commands_before_list.index(commands.len() + 1);
         let mut listed_view = store.view();
         for (at, command) in commands.iter().enumerate() {
             store.apply(command);
-            if at + 1 == list_at {
+            if at + 1 == commands_before_list {
                 listed_view = store.view();
             }
         }
@@ -192,10 +192,10 @@ proptest! {
     }
 
     #[test]
-    fn a_restored_store_behaves_like_the_original(before in commands(), after in commands(), step in 1..200_usize) {
+    fn a_restored_store_behaves_like_the_original(before in commands(), after in commands(), step_bytes in 1..200_usize) {
         let mut original = build_store(&before);
         let mut encoder = original.snapshot().encoder();
-        while encoder.encode_more(step) {}
+        while encoder.encode_more(step_bytes) {}
         let encoded = encoder.finish();
         prop_assert_eq!(&encoded, &original.snapshot().encode(), "the step size must not affect the encoding");
         let mut restored = Store::restore(&encoded).unwrap();
@@ -245,7 +245,8 @@ proptest! {
         prop_assert!(Store::restore(&encoded[..cut_at.index(encoded.len())]).is_err());
     }
 
-    /// Restoring damaged content with a correct checksum may return any error, but must not panic.
+    /// If a snapshot's content is damaged but its checksum is correct, `Store::restore` may return any error, but must
+    /// not panic.
     #[test]
     fn forged_snapshots_do_not_panic(
         commands in commands(), edits: Vec<(prop::sample::Index, u8)>, cut_at: prop::sample::Index,

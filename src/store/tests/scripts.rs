@@ -1,4 +1,4 @@
-//! Runs the scripts in `testscripts/`. A script has commands (see [`Script`]) and their expected output.
+//! Runs the scripts in `testscripts/`. A script has commands (see [`ScriptRunner`]) and their expected output.
 //! `UPDATE_GOLDENFILES=1` replaces the expected output with the actual output.
 
 use std::error::Error;
@@ -17,13 +17,13 @@ fn scripts() {
     assert!(!paths.is_empty(), "no script in {directory}");
     for path in paths {
         println!("{}", path.display());
-        goldenscript::run(&mut Script::default(), path).unwrap();
+        goldenscript::run(&mut ScriptRunner::default(), path).unwrap();
     }
 }
 
 /// A store under test, with the view and the snapshot that a script keeps.
 #[derive(Default)]
-struct Script {
+struct ScriptRunner {
     store: Store,
     proposal_count: u64,
     /// The view that the command `save-view` has saved.
@@ -31,7 +31,7 @@ struct Script {
     snapshot: Option<Snapshot>,
 }
 
-impl goldenscript::Runner for Script {
+impl goldenscript::Runner for ScriptRunner {
     type Command = ScriptLine;
 
     fn run(&mut self, line: &ScriptLine, context: &Context) -> Result<String, Box<dyn Error>> {
@@ -66,7 +66,7 @@ impl goldenscript::Runner for Script {
                     writeln!(out, "{key} = {}", format_record(Some(record)))?;
                 }
             }
-            // save-view: with the tag [saved], later `get`, `range` and `status` commands read this view
+            // save-view: saves the current view. A later `get`, `range` or `status` reads it if tagged with [saved].
             "save-view" => self.saved_view = view,
             // history after=REVISION [PREFIX]
             "history" => {
@@ -103,7 +103,7 @@ impl goldenscript::Runner for Script {
     }
 }
 
-impl Script {
+impl ScriptRunner {
     fn apply(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String, Box<dyn Error>> {
         self.proposal_count += 1;
         let mut sequence = self.proposal_count;

@@ -1,4 +1,7 @@
-//! AWS: the instance metadata service (IMDSv2), and the Query APIs of EC2 and its Auto Scaling.
+//! A fake of AWS: the instance metadata service (IMDSv2), and the Query APIs of EC2 and EC2 Auto Scaling.
+//!
+//! There is at most one Auto Scaling group. It is named `batch`, and the names of its machines begin with `batch`.
+//! `State::scale_set_size` is its desired capacity.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -36,7 +39,7 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
             let deadline = deadline.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
             json!({"action": "stop", "time": deadline}).to_string()
         }),
-        "meta-data/events/recommendations/rebalance" => state.rebalance.clone(),
+        "meta-data/events/recommendations/rebalance" => state.rebalance_recommendation.clone(),
         _ if state.has_no_identity => None,
         "meta-data/iam/security-credentials/" => Some("kagero".to_owned()),
         "meta-data/iam/security-credentials/kagero" => Some(
@@ -53,7 +56,7 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
 }
 
 /// An error response of EC2.
-fn error_response(code: &str) -> Answer {
+fn ec2_error(code: &str) -> Answer {
     let error = format!("<Error><Code>{code}</Code><Message>no</Message></Error>");
     text_response(
         400,
@@ -68,6 +71,7 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
     let form = url::form_urlencoded::parse(request.body());
     let form: BTreeMap<_, _> = form.into_owned().collect();
     let parameter = |name: &str| form.get(name).map_or("", String::as_str);
+    // The two APIs have different version dates.
     let service = if parameter("Version") == "2011-01-01" {
         "autoscaling"
     } else {
@@ -77,33 +81,33 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
         return refuse(404, "no such host");
     }
     if !is_signed(state, request, "eu-west-1", service) {
-        return error_response("AuthFailure");
+        return ec2_error("AuthFailure");
     }
     if service == "autoscaling" {
         return auto_scaling_api(state, &parameter);
     }
     if parameter("Version") != "2016-11-15" {
-        return error_response("InvalidParameterValue");
+        return ec2_error("InvalidParameterValue");
     }
     let id = parameter("InstanceId.1").trim_start_matches("i-");
     if !id.is_empty() && !state.machines.contains_key(id) {
-        return error_response("InvalidInstanceID.NotFound");
+        return ec2_error("InvalidInstanceID.NotFound");
     }
     match parameter("Action") {
-        "StartInstances" if state.only_cloud_starts => error_response("IncorrectSpotRequestState"),
+        "StartInstances" if state.refuses_spot_restarts => ec2_error("IncorrectSpotRequestState"),
         "StartInstances" if state.start(id) => text_response(200, "<StartInstancesResponse/>"),
-        "StartInstances" => error_response("InsufficientInstanceCapacity"),
+        "StartInstances" => ec2_error("InsufficientInstanceCapacity"),
         "StopInstances" => {
             let (_, power) = state.machines.get_mut(id).expect("the machine exists");
             *power = Power::Off;
             text_response(200, "<StopInstancesResponse/>")
         }
         "DescribeInstances" => text_response(200, describe_instances(state, id)),
-        _ => error_response("InvalidAction"),
+        _ => ec2_error("InvalidAction"),
     }
 }
 
-/// Whether the machine's role has signed this request for this service.
+/// Whether the request is signed for this region and service, with the credentials that [`metadata`] hands out.
 pub(crate) fn is_signed(
     state: &State,
     request: &Request<Bytes>,
@@ -127,13 +131,15 @@ fn sha256_hex(body: &[u8]) -> String {
     })
 }
 
-/// The response to `DescribeInstances`. It lists the instance `id`, or all instances in pools if `id` is empty.
+/// The response to `DescribeInstances`. It lists the instance `id`. If `id` is empty, it lists all instances that have
+/// the tag `kagero-pool`.
 fn describe_instances(state: &State, id: &str) -> String {
     let mut text = String::from(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<DescribeInstancesResponse xmlns=\"http://ec2.amazonaws.com/doc/2016-11-15/\"><requestId>r</requestId><reservationSet>",
     );
     for (name, (pool, power)) in &state.machines {
-        if *name != id && (!id.is_empty() || pool.is_none()) {
+        let is_listed = *name == id || (id.is_empty() && pool.is_some());
+        if !is_listed {
             continue;
         }
         let power = match power {
@@ -196,7 +202,7 @@ fn auto_scaling_api<'a>(state: &mut State, parameter: &dyn Fn(&str) -> &'a str) 
             text_response(200, "<SetDesiredCapacityResponse/>")
         }
         ("DescribeScalingActivities", Some(_)) if parameter("AutoScalingGroupName") == "batch" => {
-            text_response(200, activities(state))
+            text_response(200, describe_scaling_activities(state))
         }
         ("TerminateInstanceInAutoScalingGroup", Some(size))
             if parameter("ShouldDecrementDesiredCapacity") == "true" =>
@@ -214,7 +220,7 @@ fn auto_scaling_api<'a>(state: &mut State, parameter: &dyn Fn(&str) -> &'a str) 
 
 /// The response to `DescribeScalingActivities`. The Auto Scaling group has created and deleted one machine, and is
 /// trying to create another.
-fn activities(state: &State) -> String {
+fn describe_scaling_activities(state: &State) -> String {
     let activity = |minute: u8, description: &str, code: &str, reason: &str| {
         let message = format!("<StatusMessage>{reason}</StatusMessage>");
         let message = if reason.is_empty() { "" } else { &message };
@@ -226,7 +232,7 @@ fn activities(state: &State) -> String {
     };
     let no_capacity = "Could not launch Spot Instances. InsufficientInstanceCapacity - There is no Spot capacity available that matches your request. \
         Launching EC2 instance failed.";
-    let launching = if state.is_full {
+    let launching = if state.has_no_capacity {
         let description = format!("Launching a new EC2 instance.  Status Reason: {no_capacity}");
         activity(22, &description, "Failed", no_capacity)
     } else {

@@ -1,4 +1,6 @@
-//! Azure: Scheduled Events, identities, virtual machines and their scale sets.
+//! A fake of Azure: Scheduled Events, managed identities, virtual machines and scale sets.
+//!
+//! There is at most one scale set. It is named `batch`, and the names of its machines begin with `batch`.
 
 use bytes::Bytes;
 use hyper::Request;
@@ -10,8 +12,8 @@ use crate::{
     text_response, with_header,
 };
 
-/// The subscription and resource group.
-pub const GROUP: &str = "/subscriptions/s1/resourceGroups/rg";
+/// The path of the only resource group.
+pub const RESOURCE_GROUP: &str = "/subscriptions/s1/resourceGroups/rg";
 
 /// Builds a scheduled event for a machine. `not_before` is `None` for an event that has already started.
 pub fn event(
@@ -35,20 +37,20 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
     match (request.method().as_str(), request.uri().path()) {
         ("GET", "/metadata/instance/compute") if is_version("2021-02-01") => json_response(json!({
             "name": caller, "subscriptionId": "s1", "resourceGroupName": "rg", "azEnvironment": "AzurePublicCloud",
-            "resourceId": format!("{GROUP}/providers/Microsoft.Compute/virtualMachines/{caller}"),
+            "resourceId": format!("{RESOURCE_GROUP}/providers/Microsoft.Compute/virtualMachines/{caller}"),
         })),
         ("GET", "/metadata/identity/oauth2/token") if is_version("2018-02-01") => {
             if state.has_no_identity {
                 return refuse(400, "Identity not found");
             }
             let is_for_vaults = has_query_pair(request, "resource=https://vault.azure.net");
-            let audience = if is_for_vaults { "vault" } else { "t" };
-            let token = format!("{audience}{}", state.token);
+            let token_prefix = if is_for_vaults { "vault" } else { "t" };
+            let token = format!("{token_prefix}{}", state.token);
             json_response(json!({"access_token": token, "expires_on": "4000000000"}))
         }
         ("GET", "/metadata/scheduledevents") if is_version("2020-07-01") => {
             state.deliver_notice(caller);
-            // Every machine of a group receives the events of all machines in the group.
+            // As in an Azure availability set, each machine also receives the events of the other machines.
             let preemptions = state.terminations.iter().map(|(name, not_before)| {
                 event(
                     &format!("end-{name}"),
@@ -77,7 +79,8 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
     if !state.is_authorized(request) {
         return refuse(401, "ExpiredAuthenticationToken");
     }
-    // Azure ignores the case of a resource group's name. To test that, the scale set's id below uses `RG`.
+    // Azure ignores the case of a resource group's name. To test that clients handle this, `scale_sets_api` returns an
+    // id with `RG`, which clients then use in their paths.
     let path = &request.uri().path().replace("/RG/", "/rg/");
     if let Some(name) = path.strip_prefix("/operations/") {
         return json_response(if state.failed_starts.contains(name) {
@@ -89,11 +92,11 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
     if !has_query_pair(request, "api-version=2022-03-01") {
         return refuse(400, "InvalidApiVersionParameter");
     }
-    let sets_path = format!("{GROUP}/providers/Microsoft.Compute/virtualMachineScaleSets");
+    let sets_path = format!("{RESOURCE_GROUP}/providers/Microsoft.Compute/virtualMachineScaleSets");
     if let Some(subpath) = path.strip_prefix(&sets_path) {
         return scale_sets_api(state, request, subpath, &sets_path);
     }
-    let machines_path = format!("{GROUP}/providers/Microsoft.Compute/virtualMachines");
+    let machines_path = format!("{RESOURCE_GROUP}/providers/Microsoft.Compute/virtualMachines");
     let Some(subpath) = path.strip_prefix(&machines_path) else {
         return refuse(404, "ResourceGroupNotFound");
     };
@@ -184,7 +187,7 @@ fn scale_sets_api(
             };
             state.scale_set_size = Some(capacity as usize);
             // The request is always accepted; the operation reports its result later.
-            if state.is_full {
+            if state.has_no_capacity {
                 state.failed_starts.insert("batch".to_owned());
             } else {
                 state.failed_starts.remove("batch");

@@ -1,4 +1,7 @@
-//! Google Cloud: the metadata server, and the Compute API's instances and managed instance groups.
+//! A fake of Google Cloud: the metadata server, and the Compute API's instances and managed instance groups.
+//!
+//! There is at most one instance group. It is named `batch`, and the names of its machines begin with `batch`.
+//! `State::scale_set_size` is its target size.
 
 use bytes::Bytes;
 use hyper::Request;
@@ -10,7 +13,7 @@ use crate::{
 };
 
 /// The project's URL, as it appears in links.
-const PROJECT: &str = "https://www.googleapis.com/compute/v1/projects/p";
+const PROJECT_URL: &str = "https://www.googleapis.com/compute/v1/projects/p";
 
 /// Answers a request of the machine `caller` to the metadata server.
 pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>) -> Answer {
@@ -24,7 +27,7 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
         "instance/name" => caller.to_owned(),
         "instance/preempted" if state.deliver_notice(caller).is_some() => "TRUE".to_owned(),
         "instance/preempted" => "FALSE".to_owned(),
-        "instance/maintenance-event" => state.maintenance.unwrap_or("NONE").to_owned(),
+        "instance/maintenance-event" => state.maintenance_event.unwrap_or("NONE").to_owned(),
         "instance/service-accounts/default/token" if !state.has_no_identity => {
             let token = format!("t{}", state.token);
             json!({"access_token": token, "expires_in": 3_599, "token_type": "Bearer"}).to_string()
@@ -34,6 +37,7 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
     with_header(text_response(200, text), "metadata-flavor", "Google")
 }
 
+/// A machine as the Compute API describes it. `pool` is the value of the machine's label `kagero-pool`.
 fn instance(name: &str, (pool, power): &(Option<&str>, Power)) -> Value {
     let status = match power {
         Power::On => "RUNNING",
@@ -42,12 +46,12 @@ fn instance(name: &str, (pool, power): &(Option<&str>, Power)) -> Value {
     };
     let labels = pool.map(|pool| json!({ "kagero-pool": pool }));
     let creator = "projects/7/zones/europe-west1-b/instanceGroupManagers/batch";
-    let items = name
+    let metadata_items = name
         .starts_with("batch")
         .then(|| json!([{"key": "created-by", "value": creator}]));
-    json!({"name": name, "status": status, "metadata": {"items": items.unwrap_or(json!([]))},
-        "zone": format!("{PROJECT}/zones/europe-west1-b"),
-        "machineType": format!("{PROJECT}/zones/europe-west1-b/machineTypes/e2-small"), "labels": labels.unwrap_or(json!({}))})
+    json!({"name": name, "status": status, "metadata": {"items": metadata_items.unwrap_or(json!([]))},
+        "zone": format!("{PROJECT_URL}/zones/europe-west1-b"),
+        "machineType": format!("{PROJECT_URL}/zones/europe-west1-b/machineTypes/e2-small"), "labels": labels.unwrap_or(json!({}))})
 }
 
 /// Answers a request to the Compute API.
@@ -95,7 +99,7 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
     let Some(machine) = state.machines.get_mut(name) else {
         return refuse(404, "notFound");
     };
-    let link = format!("{PROJECT}/zones/europe-west1-b/operations/{name}");
+    let link = format!("{PROJECT_URL}/zones/europe-west1-b/operations/{name}");
     let operation = json!({"status": "RUNNING", "selfLink": link});
     match (request.method().as_str(), action) {
         ("GET", None) => json_response(instance(name, machine)),
@@ -114,7 +118,7 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
 }
 
 fn instance_group(size: usize) -> Value {
-    json!({"name": "batch", "zone": format!("{PROJECT}/zones/europe-west1-b"), "targetSize": size,
+    json!({"name": "batch", "zone": format!("{PROJECT_URL}/zones/europe-west1-b"), "targetSize": size,
         "allInstancesConfig": {"properties": {"labels": {"kagero-pool": "batch"}}}})
 }
 
@@ -142,7 +146,11 @@ fn instance_group_api(
             let running_count = names.filter(|name| name.starts_with("batch")).count();
             let running = json!({"currentAction": "NONE", "instanceStatus": "RUNNING"});
             let error = json!({"code": "ZONE_RESOURCE_POOL_EXHAUSTED", "message": "no room"});
-            let errors = if state.is_full { vec![error] } else { vec![] };
+            let errors = if state.has_no_capacity {
+                vec![error]
+            } else {
+                vec![]
+            };
             let attempt = json!({"errors": {"errors": errors}});
             let creating = json!({"currentAction": "CREATING", "lastAttempt": attempt});
             let machines = (0..size).map(|number| {

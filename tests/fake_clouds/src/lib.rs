@@ -1,8 +1,8 @@
-//! A fake of the metadata services and APIs of Azure, AWS and Google Cloud. It is as strict as their public
-//! documentation about headers, versions, hosts, token expiry and permissions.
+//! A fake of the metadata services and APIs of Azure, AWS and Google Cloud. It checks headers, versions, hosts, token
+//! expiry and permissions as strictly as the clouds' public documentation describes.
 //!
-//! [`State::answer`] uses no clock, socket or random numbers, so the simulation calls it directly. The tests of
-//! Kagero's cloud clients and `tests/spot` serve the fake over HTTP (`server.rs`). The fake does not verify AWS
+//! [`State::answer`] uses no clock, socket or random numbers, so the simulation calls it directly. `server.rs` serves
+//! the fake over HTTP, for `tests/spot` and for the tests of Kagero's cloud clients. The fake does not verify AWS
 //! signatures cryptographically. It checks only the signer, the signed content and the service.
 
 mod aws;
@@ -46,28 +46,30 @@ pub struct State {
     /// Additional scheduled events of Azure: see [`azure::event`].
     pub events: Vec<Value>,
     /// The rebalance recommendation that AWS returns.
-    pub rebalance: Option<String>,
+    pub rebalance_recommendation: Option<String>,
     /// The maintenance event that Google Cloud returns.
-    pub maintenance: Option<&'static str>,
+    pub maintenance_event: Option<&'static str>,
     /// The target size of the scale set `batch`, if it exists. Its machines have names that begin with `batch`.
     pub scale_set_size: Option<usize>,
     /// The ids of Azure's scheduled events that a machine has acknowledged.
     pub acknowledged: Vec<String>,
-    /// The next requests to a metadata service fail with these status codes, starting with the last code.
+    /// A stack of status codes. While it is not empty, each request to a metadata service pops a code and fails with
+    /// it.
     pub failures: Vec<u16>,
     /// How long to delay the next response with Azure's scheduled events. `State` does not wait; the server does.
     pub next_events_delay: Option<Duration>,
     /// The number in the currently valid access token of all clouds. Incrementing it makes earlier tokens expire.
     pub token: u32,
-    /// The machines have no identity, so they may not use the API.
+    /// The machines have no cloud identity (such as an IAM role), so they may not use the API.
     pub has_no_identity: bool,
     /// The cloud has no capacity, so no machine can be started.
-    pub is_full: bool,
+    pub has_no_capacity: bool,
     /// EC2 refuses `StartInstances`, as it does for a spot instance that EC2 itself has stopped.
-    pub only_cloud_starts: bool,
+    pub refuses_spot_restarts: bool,
     /// Machines that were started through the API.
     pub started: BTreeSet<String>,
-    /// Machines whose last start failed for lack of capacity. Azure and Google report that only later.
+    /// Machines whose last start failed for lack of capacity. Azure and Google accept such a start, and report the
+    /// failure when the client polls the operation.
     pub failed_starts: BTreeSet<String>,
     /// The secret store that holds the cluster's secret.
     pub vault: vaults::Vault,
@@ -81,7 +83,7 @@ pub fn is_metadata(request: &Request<Bytes>) -> bool {
 }
 
 impl State {
-    /// Answers a request of one of the machines.
+    /// Answers a request from the machine named `caller`.
     pub fn answer(&mut self, caller: &str, request: &Request<Bytes>) -> Answer {
         if is_metadata(request) {
             if request.headers().contains_key("x-forwarded-for") {
@@ -133,7 +135,7 @@ impl State {
 
     /// Starts an existing machine. Returns false if the cloud has no capacity.
     fn start(&mut self, name: &str) -> bool {
-        if self.is_full {
+        if self.has_no_capacity {
             self.failed_starts.insert(name.to_owned());
             return false;
         }
@@ -153,7 +155,8 @@ impl State {
     }
 }
 
-/// Whether a request went to one of these hosts. The URI of a request to `server.rs` has no host, and always passes.
+/// Whether a request went to one of these hosts. Also true if the URI has no host, as in requests that arrive through
+/// `server.rs`.
 fn is_for_host(request: &Request<Bytes>, hosts: &[&str]) -> bool {
     let host = request.uri().host();
     host.is_none_or(|host| hosts.contains(&host))
@@ -218,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_metadata_service_answers_at_its_own_address_and_with_its_header_only() {
+    fn a_metadata_service_requires_the_right_host_and_header() {
         const EVENTS: &str = "/metadata/scheduledevents?api-version=2020-07-01";
         let mut state = State::default();
         let mut status_code = |host: &str, header| {
@@ -229,7 +232,11 @@ mod tests {
             status_code("http://169.254.169.254", ("metadata", "true")),
             200
         );
-        assert_eq!(status_code("", ("metadata", "true")), 200, "over loopback");
+        assert_eq!(
+            status_code("", ("metadata", "true")),
+            200,
+            "a URI without a host is accepted"
+        );
         assert_eq!(status_code("http://example.com", ("metadata", "true")), 404);
         assert_eq!(
             status_code("http://169.254.169.254", ("accept", "*/*")),

@@ -8,7 +8,7 @@
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "a service of a real machine has a real socket and the real time"
+    reason = "this program runs outside the simulation, so it uses a real socket and the real clock"
 )]
 
 use std::path::Path;
@@ -23,7 +23,7 @@ use jiff::Timestamp;
 
 const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 
-/// Answers a request, after it has updated the machine's termination time from the file in `folder`.
+/// Updates the machine's termination time from the file `MACHINE.announced` in `folder`, and then answers the request.
 fn answer(state: &mut State, machine: &str, folder: &Path, request: &Request<Bytes>) -> Answer {
     let marker_file = fs::metadata(folder.join(format!("{machine}.announced")));
     let announced_at = marker_file.and_then(|file| file.modified()).ok();

@@ -1,4 +1,4 @@
-//! Serves the fake over HTTP, to test the cloud clients over a real connection.
+//! Serves the fake cloud APIs over HTTP, so that Kagero's cloud clients can be tested over a real connection.
 
 #![allow(
     clippy::disallowed_types,
@@ -68,7 +68,7 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().expect("the lock is not poisoned")
 }
 
-/// Answers all requests that arrive at this listener with `handler`.
+/// Uses `handler` to answer all requests that arrive at this listener.
 pub async fn serve<A, F>(listener: StdListener, handler: A)
 where
     A: Fn(Request<Bytes>) -> F + Clone + Send + 'static,

@@ -1,4 +1,4 @@
-//! Azure Key Vault, AWS Secrets Manager and Google's Secret Manager. All three store the same single secret.
+//! Fakes of Azure Key Vault, AWS Secrets Manager and Google's Secret Manager. All three share one secret, in [`Vault`].
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::{Answer, State, has_query_pair, header, json_body, json_response, refuse};
 
-/// The secret's address in each cloud. The secret is in a different region or project than the machine.
+/// The secret's address in each cloud. The secret is in a different region or project than the machine that reads it.
 pub const ADDRESSES: [&str; 3] = [
     "azure://safe/kagero",
     "aws://eu-north-1/shop/kagero",
@@ -34,10 +34,10 @@ pub struct Vault {
 pub enum Rights {
     /// No access.
     Nothing,
-    /// It may read the secret.
+    /// The machine may read the secret.
     #[default]
     Read,
-    /// It may read the secret and add versions.
+    /// The machine may read the secret and add versions.
     Write,
 }
 
@@ -69,6 +69,7 @@ fn is_json(request: &Request<Bytes>) -> bool {
     header(request, "content-type") == "application/json"
 }
 
+/// Answers a request to Azure Key Vault.
 pub(crate) fn azure(state: &mut State, request: &Request<Bytes>) -> Answer {
     if header(request, "authorization") != format!("Bearer vault{}", state.token) {
         return refuse(401, "AKV10022: Invalid audience");
@@ -87,8 +88,9 @@ pub(crate) fn azure(state: &mut State, request: &Request<Bytes>) -> Answer {
     }
 }
 
+/// Answers a request to AWS Secrets Manager.
 pub(crate) fn aws(state: &mut State, request: &Request<Bytes>) -> Answer {
-    // Every header that begins with `x-amz-` must be signed.
+    // Every header that begins with `x-amz-` must be signed, so `x-amz-target` must be among the signed headers.
     if !crate::aws::is_signed(state, request, "eu-north-1", "secretsmanager")
         || !header(request, "authorization").contains(";x-amz-target")
     {
@@ -117,6 +119,7 @@ pub(crate) fn aws(state: &mut State, request: &Request<Bytes>) -> Answer {
     }
 }
 
+/// Answers a request to Google's Secret Manager.
 pub(crate) fn gcp(state: &mut State, request: &Request<Bytes>) -> Answer {
     if !state.is_authorized(request) {
         return refuse(401, "UNAUTHENTICATED");

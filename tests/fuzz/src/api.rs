@@ -16,13 +16,13 @@ use serde_json::{Value, json};
 use crate::support::client::{self, TABLE};
 use crate::support::{Backend, RestoreState, SaveState};
 
-/// The content type of an object.
+/// The content type of JSON bodies.
 pub const JSON: &str = "application/json";
 
-/// The reader of a response body yields to other tasks at most this many times while it waits for data. If no data
-/// arrives, the body is an open stream, such as a watch, and the reader stops.
+/// `read_body` yields to other tasks at most this many times while it waits for data. If no data arrives, it treats the
+/// body as an open stream, such as a watch, and stops reading.
 const IDLE_YIELDS_MAX: usize = 200;
-/// How many bytes of an open stream are read.
+/// `read_body` also stops after this many bytes.
 const STREAM_BYTES_MAX: usize = 4 << 20;
 
 type AnswerFuture = Pin<Box<dyn Future<Output = Answer>>>;
@@ -38,22 +38,24 @@ pub struct Api {
     system: SystemRunner,
     /// The actor that holds the cluster's state, in place of Raft.
     backend: Addr<Backend>,
+    /// Passes a request to the application.
     send: Box<dyn Fn(TestRequest) -> AnswerFuture>,
 }
 
 impl Answer {
-    /// The body as JSON. Panics if the body is not JSON, or is nested more than 128 levels deep. Some clients could not
-    /// parse such a body.
+    /// The body as JSON. Panics if the body is not JSON, or is nested more than 128 levels deep, which is too deep for
+    /// some clients.
     pub fn json(&self) -> Value {
         let text = || String::from_utf8_lossy(&self.body);
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {}", text()))
     }
 }
 
-/// Calls `action` with this thread's application, after resetting the state to undo all earlier writes.
+/// Undoes all earlier writes to this thread's [`Api`], and then calls `action` with it.
 pub fn with_api<T>(action: impl FnOnce(&Api) -> T) -> T {
     thread_local! {
-        // Never dropped, because actix-web would use other thread-local variables that may be gone by then.
+        // The `Api` is never dropped. Its destructor would use thread-local variables of actix-web, which may already
+        // be gone when the thread ends.
         static API: Cell<Option<ManuallyDrop<Rc<Api>>>> = const { Cell::new(None) };
     }
     let restore = |api: &Api| api.system.block_on(api.backend.send(RestoreState)).is_ok();
@@ -142,6 +144,7 @@ impl Api {
         let fetched = self.request("GET", uri, JSON, b"");
         assert_eq!(fetched.code, 200, "{uri}");
         let object = fetched.json();
+        // `TABLE` is the `Accept` header with which `kubectl get` asks for rows and columns.
         let table = self.request_accepting("GET", uri, JSON, TABLE, b"");
         assert_eq!(table.code, 200, "{uri}");
         assert_eq!(table.json()["kind"], "Table", "{uri}");

@@ -1,5 +1,5 @@
-//! Target `body`: an object as a client sends it. An input is sent as Protobuf if it begins with `k8s\0`, as JSON if it
-//! begins with `{`, and otherwise as YAML.
+//! Fuzz target `body`: the input is the body of a request that creates an object. An input is sent as Protobuf if it
+//! begins with `k8s\0`, as JSON if it begins with `{`, and otherwise as YAML.
 
 use std::cmp::Reverse;
 
@@ -10,7 +10,7 @@ use crate::api::{JSON, with_api};
 /// The input must name its kind within this many bytes. Otherwise the input is sent as a ConfigMap.
 const KIND_SEARCH_BYTES_MAX: usize = 1 << 10;
 
-/// Creates the object.
+/// Sends the input to the API. If the API creates an object, checks that the object can be read and written back.
 pub fn run(data: &[u8]) {
     let collection_path = collection_path(kind_named_in(data));
     let content_type = match data {
@@ -25,7 +25,8 @@ pub fn run(data: &[u8]) {
             let name = created["metadata"]["name"]
                 .as_str()
                 .expect("a created object has a name");
-            // The name of a role may have any characters, so each byte is percent-encoded.
+            // The name of an RBAC role may contain characters that are special in a URL, so each byte is
+            // percent-encoded.
             let name = name.bytes().map(|byte| format!("%{byte:02X}"));
             let name = name.collect::<Vec<_>>().concat();
             api.assert_round_trip(&format!("{collection_path}/{name}"));
@@ -33,7 +34,8 @@ pub fn run(data: &[u8]) {
     });
 }
 
-/// The first kind that the input names. The longest name wins, so the text `PodTemplate` does not count as `Pod`.
+/// The first kind that the input names. If several names start at the same position, the longest wins, so the text
+/// `PodTemplate` does not count as `Pod`.
 fn kind_named_in(data: &[u8]) -> &'static Kind {
     let text = String::from_utf8_lossy(&data[..data.len().min(KIND_SEARCH_BYTES_MAX)]);
     let mentions = registry::kinds().iter();

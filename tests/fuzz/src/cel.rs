@@ -1,11 +1,13 @@
-//! Target `cel`: a CEL expression, as in a validation rule of a custom resource. It is evaluated for a fixed object.
+//! Fuzz target `cel`: the input is a CEL expression, as in a validation rule of a custom resource. It is evaluated for
+//! a fixed object.
 
 use std::collections::BTreeMap;
 
 use kagero::resource::cel::{Patterns, Program, from_json};
 use serde_json::json;
 
-/// The step limit of an expression. Real rules have a higher limit; the low limit lets the fuzzer try more inputs.
+/// The maximum number of evaluation steps for an expression. It is lower than the limit for real rules, which lets the
+/// fuzzer try more inputs.
 const STEPS_MAX: usize = 200_000;
 
 /// Evaluates the expression twice. Both runs must agree on success or failure, and must use the same number of steps.

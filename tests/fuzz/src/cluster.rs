@@ -1,8 +1,8 @@
-//! Target `cluster`: the controllers and the scheduler work on objects that the API has accepted. Each line of the
+//! Fuzz target `cluster`: the controllers and the scheduler work on objects that the API has accepted. Each line of the
 //! input is a step:
 //!
 //! - `put OBJECT` creates the object, or merges it into the existing one.
-//! - `status OBJECT` merges the object into the status of all objects of its kind, as a node or a client might.
+//! - `status OBJECT` patches the status of all objects of the given kind. `OBJECT` is the merge patch.
 //! - `delete OBJECT` deletes the first object of the given kind. The other fields of `OBJECT` are the delete options.
 //! - `wait SECONDS` advances the clock.
 
@@ -25,7 +25,8 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::json;
 
-/// This limit and the next two keep the run of an input short, even if the input asks for a million replicas.
+// These three limits keep each run short, even if the input asks for a million replicas. In one round, the controllers
+// reconcile every key that is in the queue.
 const STEPS_MAX: usize = 12;
 const ROUNDS_PER_STEP_MAX: usize = 4;
 const WRITES_PER_RECONCILE_MAX: usize = 4;
@@ -65,14 +66,14 @@ fn run_steps(steps: &str) -> Leader {
     leader
 }
 
-/// The state of a leader, without Raft and without actors.
+/// The state that a cluster's leader needs to run the controllers and the scheduler. There is no Raft and no actor.
 struct Leader {
     store: Store,
     cache: Cache,
     scheduler_view: schedule::Cluster,
     now: Timestamp,
     entropy: StdRng,
-    /// What to reconcile next: the index of a controller, and a key.
+    /// What to reconcile next: the index of a controller in `CONTROLLERS`, and the key of an object.
     queue: BTreeSet<(usize, ObjectKey)>,
     /// What to reconcile after the next `wait`.
     delayed: BTreeSet<(usize, ObjectKey)>,
@@ -84,7 +85,7 @@ impl Leader {
             store,
             scheduler_view: schedule::Cluster::of(&cache),
             cache,
-            now: Timestamp::from_second(1_767_225_600).unwrap(),
+            now: Timestamp::from_second(1_767_225_600).unwrap(), // 2026-01-01
             entropy: StdRng::seed_from_u64(1),
             queue: BTreeSet::new(),
             delayed: BTreeSet::new(),
@@ -162,6 +163,7 @@ impl Leader {
                 transaction,
             };
             let events = self.store.apply(&command).events;
+            // This builds Kubernetes Events about pods. The result is unused; the call must only not panic.
             pod_events(&events, self.now, &mut self.entropy);
             let (changes, unreadable) = self.cache.apply(&events);
             assert!(
@@ -203,7 +205,7 @@ impl Leader {
         let pending = self
             .cache
             .list::<Pod>()
-            .filter(|(_, pod)| schedule::wants_node(pod));
+            .filter(|(_, pod)| schedule::needs_scheduling(pod));
         let pending: Vec<_> = pending
             .map(|(key, pod)| (key.clone(), pod.clone()))
             .collect();
@@ -215,6 +217,7 @@ impl Leader {
     }
 }
 
+/// Builds a request from the administrator, in the namespace `default` if the kind is namespaced.
 fn request(kind: &Kind, name: Option<&str>, subresource: Option<&str>, verb: Verb) -> Request {
     Request {
         resource: kind.resource_name(),
@@ -233,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_steps_reach_the_controllers_and_the_scheduler() {
+    fn steps_can_create_a_deployment_whose_pods_are_scheduled_and_run() {
         let steps: Vec<_> = include_str!("../corpus/cluster/deployment")
             .lines()
             .take(2)

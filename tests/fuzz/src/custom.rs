@@ -1,5 +1,6 @@
-//! Target `custom`: the first line is the schema of a custom resource (`openAPIV3Schema`), with its rules in CEL. Each
-//! further line creates an object (`create {…}`) or patches it, in the formats of the target `patch`.
+//! Fuzz target `custom`: the first line of the input is the schema of a custom resource (`openAPIV3Schema`), with its
+//! rules in CEL. Each further line creates an object (`create {…}`) or patches it. A patch line is a format and a
+//! patch, such as `merge {…}`; `patch.rs` lists the formats.
 
 use serde_json::{Value, json};
 

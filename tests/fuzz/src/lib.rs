@@ -23,7 +23,7 @@ mod support;
 /// A fuzz target: a function that runs one input.
 pub type Target = fn(&[u8]);
 
-/// All targets by name; each has a corpus of the same name.
+/// All targets by name; each has its stored inputs in the folder `corpus/NAME`.
 pub const TARGETS: [(&str, Target); 9] = [
     ("body", body::run),
     ("patch", patch::run),
@@ -42,7 +42,7 @@ mod tests {
 
     use super::*;
 
-    /// Runs a target's stored inputs in an ordinary test build. They include inputs that once caused failures.
+    /// Runs a target's stored inputs without the fuzzer. Some of these inputs have caused failures in the past.
     fn replay(name: &str) {
         let target = TARGETS.iter().find(|(other, _)| *other == name).unwrap().1;
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR"))

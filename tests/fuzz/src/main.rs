@@ -1,5 +1,5 @@
 //! Runs one target under libFuzzer: `KAGERO_FUZZ=body fuzz FOLDER… | FILE`. The script `run` in this directory builds
-//! and starts it.
+//! and starts this program.
 //!
 //! An input fails if it causes a panic, or needs more processor time or memory than allowed. The script sets two more
 //! environment variables:
@@ -24,10 +24,10 @@ use libfuzzer_sys::{fuzz_mutator, fuzz_target, fuzzer_mutate};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::time::{ClockId, clock_gettime};
 
-/// The memory in bytes that every input may allocate. It covers buffers, and tables that are created on first use.
-const MEMORY_BYTES_MAX: usize = 64 << 20;
+/// The memory in bytes that every input may allocate. It covers buffers, and static data that is built on first use.
+const BASE_MEMORY_BYTES_MAX: usize = 64 << 20;
 /// Additional memory for each byte of the input. A JSON value takes 32 bytes, and there may be several copies.
-const MEMORY_PER_BYTE_MAX: usize = 1 << 10;
+const MEMORY_PER_INPUT_BYTE_MAX: usize = 1 << 10;
 /// The maximum processor time for one input. A slow input would block the other clients of a real node. The limit is
 /// generous, because the fuzzing build is five times slower than a normal build.
 const INPUT_TIME_MAX: Duration = Duration::from_secs(10);
@@ -56,6 +56,7 @@ impl Settings {
         let seconds = seconds.expect("KAGERO_FUZZ_SECONDS must be a number");
         let mut string_values = String::new();
         if let Some(folder) = env::var_os("KAGERO_FUZZ_FOLDER").map(PathBuf::from) {
+            // Each line of this file is a value that the mutator may put into string fields.
             string_values = fs::read_to_string(folder.join("texts"))
                 .expect("the script `run` should have written this file");
             save_inputs_on_panic(folder.join("failures"), name);
@@ -68,7 +69,8 @@ impl Settings {
     }
 }
 
-/// Replaces libFuzzer's panic hook, which ends the process.
+/// Installs a panic hook that saves the current input in `folder`. It replaces libFuzzer's hook, which would end the
+/// process.
 fn save_inputs_on_panic(folder: PathBuf, target: String) {
     let seen_locations = Mutex::new(BTreeSet::new());
     panic::set_hook(Box::new(move |panic| {
@@ -99,14 +101,14 @@ fn processor_time() -> Duration {
 fuzz_target!(|data: &[u8]| {
     let settings = &*SETTINGS;
     data.clone_into(&mut CURRENT_INPUT.lock().expect("the lock is not poisoned"));
-    let allowed_bytes = MEMORY_BYTES_MAX + MEMORY_PER_BYTE_MAX * data.len();
+    let allowed_bytes = BASE_MEMORY_BYTES_MAX + MEMORY_PER_INPUT_BYTE_MAX * data.len();
     // Setting the limit cannot fail, because it is never below the allocated size.
     let _ = ALLOCATOR.set_limit(ALLOCATOR.allocated() + allowed_bytes);
     // The result is ignored, because the panic hook reports each panic.
     let _ = panic::catch_unwind(|| {
-        let began = processor_time();
+        let started_at = processor_time();
         (settings.target)(data);
-        let time = processor_time().saturating_sub(began);
+        let time = processor_time().saturating_sub(started_at);
         assert!(time < INPUT_TIME_MAX, "the input took {time:?}");
     });
     let _ = ALLOCATOR.set_limit(usize::MAX);

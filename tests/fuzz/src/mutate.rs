@@ -1,7 +1,7 @@
 //! [`Mutator`] changes the JSON in an input so that it stays JSON.
 //!
-//! libFuzzer's own changes of single bytes mostly give syntax errors, which never get past the parser. If the JSON
-//! names its `apiVersion` and `kind`, new values have the type that the schema gives their field.
+//! libFuzzer itself changes single bytes. That mostly causes syntax errors, so the input never gets past the parser. If
+//! the JSON names its `apiVersion` and `kind`, new values have the type that the schema gives their field.
 
 use kagero::resource::schema::{self, Leaf, Shape};
 use rand::rngs::StdRng;
@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Map, Value, json};
 
 /// How many levels of objects a new value may have.
-const NEW_LEVELS_MAX: usize = 4;
+const NEW_VALUE_DEPTH_MAX: usize = 4;
 #[rustfmt::skip]
 const NUMBERS: [i64; 19] = [
     0, 1, 2, 3, 5, 60, 80, 100, 101, 65_535, 65_536, 100_000, -1, 2_147_483_646, 2_147_483_647, -2_147_483_648,
@@ -34,7 +34,7 @@ const TEXTS: [&str; 32] = [
 
 /// Changes inputs that are JSON, or that have lines of the form `WORD JSON`.
 pub struct Mutator {
-    /// More values for fields of type string.
+    /// Values for string fields, in addition to `TEXTS`.
     texts: Vec<String>,
 }
 
@@ -47,7 +47,7 @@ struct RandomEditor<'a> {
 }
 
 impl Mutator {
-    /// `texts` has one value for string fields on each line.
+    /// Each line of `texts` is an additional value for string fields.
     pub fn new(texts: &str) -> Self {
         let texts = texts.lines().map(str::to_owned).collect();
         Self { texts }
@@ -101,9 +101,10 @@ impl RandomEditor<'_> {
     fn change_document(&mut self, text: &str) -> Option<String> {
         let mut value: Value = serde_json::from_str(text).ok()?;
         let (version, kind) = (value["apiVersion"].as_str(), value["kind"].as_str());
-        let is_root =
+        // A `Root` is the schema of a whole kind, such as `Pod`.
+        let is_same_kind =
             |root: &&schema::Root| Some(root.api_version()) == version && Some(root.kind) == kind;
-        let root = schema::roots().iter().find(is_root);
+        let root = schema::roots().iter().find(is_same_kind);
         self.change(
             &mut value,
             root.map(|root| Shape::One(Leaf::Object(root.id))),
@@ -117,11 +118,13 @@ impl RandomEditor<'_> {
             Value::Object(fields) => self.change_object(fields, shape),
             Value::Array(items) => {
                 let shape = shape.map(Shape::element);
+                // A random number picks the change: add an item (0), remove an item (1), duplicate and change an item
+                // (2), or only change an item.
                 match (
                     self.random_index(items.len()),
                     self.entropy.random_range(0..10),
                 ) {
-                    (None, _) | (_, 0) => items.push(self.new_value(shape, NEW_LEVELS_MAX)),
+                    (None, _) | (_, 0) => items.push(self.new_value(shape, NEW_VALUE_DEPTH_MAX)),
                     (Some(at), 1) => drop(items.remove(at)),
                     (Some(at), 2) => {
                         items.push(items[at].clone());
@@ -136,7 +139,7 @@ impl RandomEditor<'_> {
             Value::Number(_) if shape.is_none() && !self.one_in(4) => {
                 *value = json!(self.choose(&NUMBERS));
             }
-            _ => *value = self.new_value(shape, NEW_LEVELS_MAX),
+            _ => *value = self.new_value(shape, NEW_VALUE_DEPTH_MAX),
         }
     }
 
@@ -154,12 +157,13 @@ impl RandomEditor<'_> {
             .iter()
             .map(|(name, part)| (name.clone(), value_count(part)))
             .collect();
-        let existing = weighted_names.choose_weighted(&mut self.entropy, |(_, weight)| *weight);
-        match (existing, self.entropy.random_range(0..12)) {
+        let chosen_field = weighted_names.choose_weighted(&mut self.entropy, |(_, weight)| *weight);
+        // A random number picks the change: add a field (0 to 3), remove a field (4), or change a field's value.
+        match (chosen_field, self.entropy.random_range(0..12)) {
             (Err(_), _) | (_, 0..4) => {
                 let field = schema_fields.choose(&mut self.entropy);
                 let name = field.map_or_else(|| self.random_text(), |field| field.name.to_owned());
-                let value = self.new_value(shape_of(&name), NEW_LEVELS_MAX);
+                let value = self.new_value(shape_of(&name), NEW_VALUE_DEPTH_MAX);
                 fields.entry(name).or_insert(value);
             }
             // Only small fields are removed, so that most of the input is kept.
@@ -168,20 +172,21 @@ impl RandomEditor<'_> {
         }
     }
 
-    fn new_value(&mut self, shape: Option<Shape>, levels: usize) -> Value {
-        let untyped_leaves = [
+    /// Returns a random value of type `shape`, or of a random simple type if `shape` is `None`.
+    fn new_value(&mut self, shape: Option<Shape>, levels_left: usize) -> Value {
+        let fallback_types = [
             Leaf::String,
             Leaf::Int64,
             Leaf::Bool,
             Leaf::Raw,
             Leaf::Fields,
         ];
-        let shape = shape.unwrap_or_else(|| Shape::One(self.choose(&untyped_leaves)));
+        let shape = shape.unwrap_or_else(|| Shape::One(self.choose(&fallback_types)));
         let leaf = match shape {
             Shape::One(leaf) => leaf,
-            Shape::List(_) => return json!([self.new_value(Some(shape.element()), levels)]),
+            Shape::List(_) => return json!([self.new_value(Some(shape.element()), levels_left)]),
             Shape::Map(_) | Shape::MapOfLists(_) => {
-                return json!({self.random_text(): self.new_value(Some(shape.element()), levels)});
+                return json!({self.random_text(): self.new_value(Some(shape.element()), levels_left)});
             }
         };
         match leaf {
@@ -203,12 +208,12 @@ impl RandomEditor<'_> {
                 .unwrap(),
             Leaf::Object(id) => {
                 let (mut object, fields) = (Map::new(), id.get().fields());
-                for field in fields.iter().filter(|_| levels > 0) {
+                for field in fields.iter().filter(|_| levels_left > 0) {
                     let is_required = field.presence == schema::Presence::Required;
                     if is_required || self.one_in(fields.len() as u32) {
                         object.insert(
                             field.name.to_owned(),
-                            self.new_value(Some(field.shape), levels - 1),
+                            self.new_value(Some(field.shape), levels_left - 1),
                         );
                     }
                 }
@@ -218,11 +223,11 @@ impl RandomEditor<'_> {
     }
 
     fn random_text(&mut self) -> String {
-        let from_input: Vec<&str> = self.input.split('"').skip(1).step_by(2).collect();
+        let strings_in_input: Vec<&str> = self.input.split('"').skip(1).step_by(2).collect();
         let text = match self.entropy.random_range(0..16) {
             // These lengths are at or just above Kubernetes' limits for names.
             0 => return "a".repeat(self.choose(&[52, 63, 64, 253])),
-            1..6 => from_input.choose(&mut self.entropy).copied(),
+            1..6 => strings_in_input.choose(&mut self.entropy).copied(),
             6..11 => self.texts.choose(&mut self.entropy).map(String::as_str),
             _ => None,
         };

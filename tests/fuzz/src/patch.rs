@@ -1,7 +1,7 @@
-//! Target `patch`: the first line names one of the initial objects in `api.rs`, such as `deployments/web` or
-//! `pods/web/status`. Each further line is a format and a patch: `json [{"op": …}]`, `merge {…}`, `strategic {…}`,
-//! `apply {…}` or `force {…}`. The last two formats are server-side apply, without and with `force=true`. The patches
-//! are applied one after the other.
+//! Fuzz target `patch`: the first line of the input names one of the objects that `api.rs` creates at the start, such
+//! as `deployments/web` or `pods/web/status`. Each further line is a format and a patch: `json [{"op": …}]`, `merge
+//! {…}`, `strategic {…}`, `apply {…}` or `force {…}`. The last two formats are server-side apply, without and with
+//! `force=true`. The patches are applied one after the other.
 
 use kagero::resource::kinds::registry;
 
@@ -39,7 +39,7 @@ pub fn run(data: &[u8]) {
     });
 }
 
-/// The content type of a format, and the query that it needs. `apply` and `force` use different field managers, so
+/// The content type and the URL query for a patch format. `apply` and `force` use different field managers, so
 /// that they can conflict.
 pub fn content_type_and_query(format: &str) -> (String, &'static str) {
     let apply = "application/apply-patch+yaml".to_owned();

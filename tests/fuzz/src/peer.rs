@@ -1,4 +1,8 @@
-//! Target `peer`: data from other nodes and from the object store. The first byte says which kind of data follows.
+//! Fuzz target `peer`: the input is data from another node, or from the archive in an object store such as S3. The
+//! first byte says which kind of data follows.
+//!
+//! The archive holds snapshots, lists of the cluster's nodes, and claims. A claim gives one node the right to start a
+//! new epoch (generation) of the cluster. `Store` is something else: the key-value state that Raft replicates.
 
 use std::cell::OnceCell;
 use std::fmt::Debug;
@@ -8,7 +12,7 @@ use actix_rt::SystemRunner;
 use async_trait::async_trait;
 use bytes::Bytes;
 use kagero::actors::archive::{self, Archive};
-use kagero::actors::protocol::dial::greet;
+use kagero::actors::protocol::dial::receive_hello;
 use kagero::actors::protocol::wire::{FromDialler, FromListener};
 use kagero::env::frames::{self, Inbox, Outbox};
 use kagero::env::objects::{Objects, ObjectsError};
@@ -17,7 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
 
-/// Id of the cluster whose node lists are read.
+/// The id of the cluster whose node lists are read from the archive.
 const CLUSTER_ID: u64 = 0xab;
 
 /// Parses data as a node does when a peer or the object store sends it.
@@ -28,12 +32,12 @@ pub fn run(data: &[u8]) {
     match kind_byte {
         // Everything that is sent over a connection, beginning with the greeting.
         b'c' => fuzz_connection(rest),
-        // One message, from the node that dialled or from the node that listens.
+        // One message, from the node that opened the connection (`d`) or from the node that accepted it (`l`).
         b'd' => fuzz_message::<FromDialler>(rest),
         b'l' => fuzz_message::<FromListener>(rest),
         // The payload of a log entry.
         b'e' => fuzz_log_entry(rest),
-        // A snapshot of the store without its checksum.
+        // A snapshot of a `Store`. `fuzz_snapshot` appends the correct checksum.
         b's' => fuzz_snapshot(rest),
         // An object of the archive.
         b'o' => fuzz_archive_object(rest),
@@ -61,7 +65,7 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 }
 
 /// The local end of a connection whose other end has sent these pieces and was then closed.
-async fn stream_with(pieces: &[&[u8]]) -> DuplexStream {
+async fn stream_that_delivers(pieces: &[&[u8]]) -> DuplexStream {
     let bytes = pieces.iter().map(|piece| piece.len()).sum::<usize>();
     // The buffer holds all pieces, so writing them does not block.
     let (local, mut remote) = duplex(bytes + 1);
@@ -76,9 +80,9 @@ async fn stream_with(pieces: &[&[u8]]) -> DuplexStream {
 
 fn fuzz_connection(written_bytes: &[u8]) {
     block_on(async {
-        let stream = stream_with(&[written_bytes]).await;
-        if let Ok(greeted) = greet(Box::new(stream)).await {
-            assert_messages_round_trip(greeted.outbox, greeted.inbox).await;
+        let stream = stream_that_delivers(&[written_bytes]).await;
+        if let Ok(connection) = receive_hello(Box::new(stream)).await {
+            assert_messages_round_trip(connection.outbox, connection.inbox).await;
         }
     });
 }
@@ -86,7 +90,7 @@ fn fuzz_connection(written_bytes: &[u8]) {
 fn fuzz_message<M: Serialize + DeserializeOwned + Debug>(body: &[u8]) {
     block_on(async {
         let length_prefix = (body.len() as u32).to_be_bytes();
-        let stream = stream_with(&[&length_prefix, body]).await;
+        let stream = stream_that_delivers(&[&length_prefix, body]).await;
         let (outbox, inbox) = frames::open::<(), M>(Box::new(stream));
         assert_messages_round_trip(outbox, inbox).await;
     });
@@ -207,8 +211,9 @@ fn fuzz_archive_object(data: &[u8]) {
     let name = String::from_utf8_lossy(name).into_owned();
     let archive = Archive::new(Rc::new(SingleObjectStore { name, content }));
     block_on(async {
-        let _ = archive.claims().await;
-        let _ = archive.claim_of(0).await;
+        let _ = archive.epoch_claims().await;
+        let first_epoch = 0;
+        let _ = archive.claim_of(first_epoch).await;
         let _ = archive.newest_node_list(CLUSTER_ID).await;
         if let Ok(Some(found)) = archive.newest_snapshot(None).await {
             assert_accepts_a_write(found.store);
@@ -235,11 +240,14 @@ mod tests {
         rmp_serde::to_vec_named(&serde_json::from_value::<M>(message).unwrap()).unwrap()
     }
 
-    // In these samples, `[123, 125]` is the text `{}` as bytes.
+    // In the samples below, `[123, 125]` is the text `{}` as bytes.
+
+    /// A Raft membership configuration.
     fn configuration() -> Value {
         json!({"voters": [1, 2], "outgoing": [1], "learners": [3], "contacts": {"1": [123, 125], "2": [], "3": []}})
     }
 
+    /// What a node tells other nodes about itself.
     fn contact() -> Value {
         json!({"name": "n1", "address": "a:1", "api": "a:2", "machineId": "m", "bootId": "b", "mayVote": true,
                "labels": {"zone": "a"}, "takesCommits": true, "stateQuota": 1})
@@ -257,8 +265,8 @@ mod tests {
                "running_pods": 1, "unclaimed_pods": 0, "usage": [], "number": 7})
     }
 
-    /// Sample messages of the node that dials, each with its file name in the corpus.
-    fn from_dialler() -> Vec<(&'static str, Value)> {
+    /// Sample messages from the node that opened the connection, each with its file name in the corpus.
+    fn dialler_messages() -> Vec<(&'static str, Value)> {
         let cluster = json!({"id": 7, "epoch": 1});
         let raft = |message: Value| json!({"Raft": [{"cluster": cluster, "from": 1, "to": 2, "term": 3, "message": message}]});
         let call = |call: Value| json!({"Call": {"id": 1, "call": call}});
@@ -271,7 +279,7 @@ mod tests {
         ]);
         let pod = json!({"uid": "u", "pod": [123, 125], "fresh": true});
         let read = json!({"ConfigMap": {"namespace": "default", "name": "settings"}});
-        let map = json!({"read": read, "object": [123, 125]});
+        let config_map = json!({"read": read, "object": [123, 125]});
         let transaction = &command()["transaction"];
         let planned = json!({"term": 4, "time_ms": 3, "asked_before": 3,
                              "transactions": [[{"origin": 1, "sequence": 2}, transaction]]});
@@ -308,7 +316,7 @@ mod tests {
                 "open",
                 json!({"Link": {"Open": {"cluster": cluster, "term": 3, "to": 1, "leader": "a:1"}}}),
             ),
-            ("maps", json!({"Link": {"Maps": [map]}})),
+            ("maps", json!({"Link": {"Maps": [config_map]}})),
             (
                 "assign",
                 json!({"Link": {"Assign": {"full": true, "upsert": [pod], "remove": ["v"]}}}),
@@ -316,12 +324,12 @@ mod tests {
         ]
     }
 
-    /// Sample messages of the node that listens, each with its file name in the corpus.
-    fn from_listener() -> Vec<(&'static str, Value)> {
+    /// Sample messages from the node that accepted the connection, each with its file name in the corpus.
+    fn listener_messages() -> Vec<(&'static str, Value)> {
         let answer = |answer: Value| json!({"Answer": {"id": 1, "answer": answer}});
         let status = json!({"code": 404, "reason": "NotFound", "message": "no", "details": ""});
         let identity = json!({"id": 1, "contact": contact(), "cluster": null, "leader": "a:1", "members": [1, 2],
-                              "called": false, "founds": true, "apis": ["a:2"]});
+                              "called": false, "bootstraps": true, "apis": ["a:2"]});
         let report = json!({"namespace": "default", "name": "a", "uid": "u", "status": [123, 125], "gone": false});
         vec![
             ("identity", answer(json!({"Ok": {"Who": identity}}))),
@@ -349,14 +357,14 @@ mod tests {
             &connection_bytes,
         ]
         .concat();
-        for (name, message) in from_dialler() {
+        for (name, message) in dialler_messages() {
             let body = encode_as::<FromDialler>(message);
             connection_bytes.extend((body.len() as u32).to_be_bytes());
             connection_bytes.extend(&body);
             write_input(name, b'd', &body);
         }
         write_input("connection", b'c', &connection_bytes);
-        for (name, message) in from_listener() {
+        for (name, message) in listener_messages() {
             write_input(name, b'l', &encode_as::<FromListener>(message));
         }
         let command: Command = serde_json::from_value(command()).unwrap();

@@ -1,6 +1,6 @@
-//! Target `pod`: a pod as JSON. The target renders the pod as a node does, which means that it builds the specs of the
-//! sandbox, the volumes and the containers for the container runtime. The pod can refer to a ConfigMap `settings` and a
-//! Secret `token`.
+//! Fuzz target `pod`: the input is a pod as JSON. The target renders the pod, as a node does. To render means to build
+//! the container runtime's specs for the sandbox, the volumes and the containers. The pod can refer to a ConfigMap
+//! `settings` and a Secret `token`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,6 +21,7 @@ pub fn run(data: &[u8]) {
     let token = json!({"metadata": {"name": "token"}, "data": {"TOKEN": "aHVudGVyMg=="}});
     let settings: ConfigMap = serde_json::from_value(settings).unwrap();
     let token: Secret = serde_json::from_value(token).unwrap();
+    // An assignment is a pod together with the objects that it refers to.
     let assignment = Assignment {
         pod,
         config_maps: [("settings".to_owned(), Arc::new(settings.into()))].into(),
@@ -48,8 +49,9 @@ pub fn run(data: &[u8]) {
         unique: false,
     };
     let attempt = 0;
+    // The sandbox's spec is not checked; rendering it must only not panic.
     sandbox(&context, &pod, attempt);
-    let (rendered_volumes, _bytes) = volumes(&context);
+    let (rendered_volumes, _rendered_size) = volumes(&context);
     for volume in rendered_volumes.into_iter().flatten() {
         if let VolumeContent::Files(files) = volume.content {
             let paths = files.iter().map(|file| file.path.as_str());
@@ -57,7 +59,7 @@ pub fn run(data: &[u8]) {
         }
     }
     for pod_container in init_containers(&assignment).chain(main_containers(&assignment)) {
-        let (spec, _bytes) = container(&context, &pod, "sandbox", pod_container, attempt);
+        let (spec, _rendered_size) = container(&context, &pod, "sandbox", pod_container, attempt);
         if let Ok(spec) = spec {
             let paths = spec.mounts.iter().map(|mount| mount.sub_path.as_str());
             paths.for_each(assert_inside_volume);

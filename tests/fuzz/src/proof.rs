@@ -1,6 +1,6 @@
-//! Target `proof`: the credentials that an unauthenticated client sends. An input that begins with `{` is used as a
-//! token's claims and is signed here, because an unsigned token never gets past the signature check. Any other input is
-//! tried both as a token and as a client certificate.
+//! Fuzz target `proof`: the input is a client's proof of identity. An input that begins with `{` is used as the claims
+//! of a JWT and is signed here, because an unsigned token never gets past the signature check. Any other input is tried
+//! both as a token and as a client certificate.
 
 use std::time::{Duration, SystemTime};
 
@@ -27,7 +27,7 @@ pub fn run(data: &[u8]) {
             let user = claims.user(&Store::new().view(), &BoundMetadataCache::default(), now);
             assert!(
                 user.is_err(),
-                "a token without an account was accepted: {user:?}"
+                "the token of a missing ServiceAccount was accepted: {user:?}"
             );
         }
         return;

@@ -1,5 +1,5 @@
-//! Target `query`: a request without a body, e.g. `GET /api/v1/pods?labelSelector=…`, with its `Accept` header on the
-//! next line.
+//! Fuzz target `query`: the first line of the input is a request without a body, such as `GET
+//! /api/v1/pods?labelSelector=…`. The second line is its `Accept` header.
 //!
 //! The whole text is also parsed as a quantity and as a label selector.
 
@@ -45,7 +45,7 @@ fn read_remaining_pages(api: &Api, uri: &str, accept: &str, mut answer: Answer) 
         else {
             return;
         };
-        // The new token comes first, because the API uses the first value if `query` also has a `continue` parameter.
+        // `query` may already have a `continue` parameter. The API uses the first one, so the new token goes first.
         let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
         let next_uri = format!("{path}?continue={token}&{query}");
         answer = api.request_accepting("GET", &next_uri, "", accept, b"");

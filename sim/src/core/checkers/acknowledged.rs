@@ -1,5 +1,5 @@
-//! No acknowledged proposal is lost. The proposal is committed at the index that the client was told, and its effect
-//! stays in the state. Applying the proposal again changes nothing.
+//! Checks that no acknowledged proposal is lost. The proposal must be committed at the index that the client was told,
+//! and its effect must stay in the store. Applying the proposal again must change nothing.
 
 use bytes::Bytes;
 use kagero::raft::{Index, Payload, Term};
@@ -49,8 +49,8 @@ impl Acknowledged {
         Ok(())
     }
 
-    /// Checks all acknowledgements at the end of a run. `store` is the leader's store, and `applied_index` is the last
-    /// index that the leader has applied.
+    /// Checks all acknowledgements at the end of a run. `model` is a simple reference version of the store. `store` is
+    /// the leader's store, and `applied_index` is the last index that the leader has applied.
     pub fn check(
         &self,
         model: &Model,
@@ -71,9 +71,9 @@ impl Acknowledged {
             let is_applied =
                 model.has_applied(*id) && committed_term == Some(*term) && *index <= applied_index;
             let command = Command::decode(command).map_err(|error| format!("{id:?}: {error}"))?;
-            // A command that was applied before yields no events.
-            let is_kept = is_applied && store_copy.apply(&command).events.is_empty();
-            ensure(is_kept, || {
+            // A store that has already applied this command ignores the repetition, and so yields no events.
+            let is_in_store = is_applied && store_copy.apply(&command).events.is_empty();
+            ensure(is_in_store, || {
                 format!("{id:?}, acknowledged at {index}@{term}, is lost")
             })?;
         }
@@ -121,6 +121,7 @@ mod tests {
         history
     }
 
+    /// Acknowledges the write of "v" at index 2, in term 2.
     fn acknowledge_write(history: &History) -> (Acknowledged, Verdict) {
         let mut checker = Acknowledged::default();
         let verdict = checker.acknowledge(ID, &command("v").encode(), (2, 2), history);
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn committed_and_kept_write_is_accepted() {
+    fn a_committed_write_that_stays_in_the_store_is_accepted() {
         let history = history_with_commit("v");
         let (checker, verdict) = acknowledge_write(&history);
         assert_eq!(verdict, Ok(()));

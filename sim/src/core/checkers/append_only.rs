@@ -1,24 +1,25 @@
-//! A leader only appends to its log, and no peer replaces entries that it knows to be committed (Ongaro's Raft
-//! dissertation, section 3.5).
+//! Checks that a leader only appends to its log, and that no peer replaces entries that it knows to be committed
+//! (Ongaro's Raft dissertation, section 3.5).
 
 use super::{Step, Verdict, ensure};
 
-/// Checks the entries that a step replaced, and that the commit index did not decrease.
+/// Checks that a step (one input to one peer) did not lower the commit index, and replaced only entries that it may
+/// replace.
 pub fn check(step: &Step<'_>) -> Verdict {
     let (log, before) = (step.raft.log(), &step.before);
     let peer = step.peer.0;
     ensure(log.commit() >= before.commit, || {
         format!("n{peer}'s commit index went back")
     })?;
-    let Some(replaced) = step.written.replaced else {
+    let Some(first_replaced_index) = step.written.replaced else {
         return Ok(());
     };
     ensure(!step.remained_leader(), || {
-        format!("n{peer} leads and replaced its entry {replaced}")
+        format!("n{peer} leads and replaced its entry {first_replaced_index}")
     })?;
-    ensure(replaced > before.commit, || {
+    ensure(first_replaced_index > before.commit, || {
         format!(
-            "n{peer} replaced entry {replaced}, although entries up to {} are committed",
+            "n{peer} replaced entry {first_replaced_index}, although entries up to {} are committed",
             before.commit
         )
     })
@@ -39,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn a_committed_entry_that_is_replaced_is_refused() {
+    fn replacing_a_committed_entry_is_refused() {
         let mut test_step = TestStep::of(follower(1, &[entry(2, 2, "a"), entry(3, 3, "b")], 2));
         test_step.written.replaced = Some(2);
         assert!(

@@ -1,6 +1,7 @@
-//! Bounded memory and queues: the log, messages in flight to a member, uncommitted entries, and messages per step.
+//! Checks that a peer's memory and queues stay bounded: its log, its messages in flight to each member, its uncommitted
+//! entries, and the messages that it sends in one step.
 //!
-//! The limits are those of `Config`, plus the allowances below.
+//! The limits come from the Raft `Config`. The constants below add some margin to them.
 
 use kagero::raft::Role;
 
@@ -9,8 +10,9 @@ use super::{CauseKind, Step, Verdict, ensure};
 /// While a member lags, the leader may keep this many times the usual log size, plus the size of the snapshot that it
 /// is sending.
 const LAGGING_MEMBER_LOG_FACTOR: usize = 4;
-/// The log counts this many bytes for each entry, in addition to the payload. The limit for uncommitted bytes counts
-/// only the payloads of a new proposal.
+/// The log counts this many bytes for each entry, in addition to the payload. When a leader checks a new proposal
+/// against its limit for uncommitted bytes, it leaves out this overhead. So the leader may exceed the limit by this
+/// much per proposed entry.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// Size of the largest payload in these runs: a client's command, or a configuration of nine members.
 const ENTRY_BYTES_MAX: usize = 1_200;
@@ -35,22 +37,23 @@ pub fn check(step: &Step<'_>) -> Verdict {
     ensure(log.base() <= log.commit(), || {
         format!("n{peer} compacted what is not committed: {}", log.base())
     })?;
-    let entries = (log.commit() - log.base()) as usize;
+    let kept_entry_count = (log.commit() - log.base()) as usize;
     ensure(
-        !remained_non_leader || entries <= config.log_entries_kept,
-        || format!("n{peer} keeps {entries} committed entries"),
+        !remained_non_leader || kept_entry_count <= config.log_entries_kept,
+        || format!("n{peer} keeps {kept_entry_count} committed entries"),
     )?;
     if let CauseKind::Propose(payload_count) = step.cause.kind {
-        let accepted = step.ready.proposed.iter().any(|(_, answer)| answer.is_ok());
+        let is_proposal_accepted = step.ready.proposed.iter().any(|(_, answer)| answer.is_ok());
         // A batch that exceeds the limit is accepted if there are no other uncommitted entries.
         let uncommitted_max = config
             .uncommitted_bytes_max
             .max(payload_count * ENTRY_BYTES_MAX);
         let uncommitted_max = uncommitted_max + payload_count * ENTRY_OVERHEAD_BYTES;
         let uncommitted = log.uncommitted_bytes();
-        ensure(!accepted || uncommitted <= uncommitted_max, || {
-            format!("n{peer} accepted a proposal and has {uncommitted} uncommitted bytes")
-        })?;
+        ensure(
+            !is_proposal_accepted || uncommitted <= uncommitted_max,
+            || format!("n{peer} accepted a proposal and has {uncommitted} uncommitted bytes"),
+        )?;
     }
     ensure(
         usage.inflight_messages <= config.inflight_messages_max,
@@ -60,12 +63,12 @@ pub fn check(step: &Step<'_>) -> Verdict {
     ensure(usage.inflight_bytes <= inflight_bytes_max, || {
         format!("n{peer} has {} bytes in flight", usage.inflight_bytes)
     })?;
-    // The limit allows for two recipients in addition to the members.
+    // `contacts` has one entry per member. The limit has a margin of two more recipients.
     let recipients_max = log.configuration().contacts.len() + 2;
-    let sent = step.ready.messages.len();
+    let sent_count = step.ready.messages.len();
     let messages_max = recipients_max * (config.inflight_messages_max + EXTRA_MESSAGES_MAX);
-    ensure(sent <= messages_max, || {
-        format!("n{peer} sent {sent} messages in one step")
+    ensure(sent_count <= messages_max, || {
+        format!("n{peer} sent {sent_count} messages in one step")
     })
 }
 
@@ -106,9 +109,9 @@ mod tests {
     }
 
     #[test]
-    fn a_proposal_accepted_beyond_the_cap_is_refused() {
+    fn exceeding_the_uncommitted_limit_with_a_proposal_is_a_violation() {
         let entries: Vec<_> = (2..100)
-            .map(|at| entry(at, 2, "0123456789 0123456789"))
+            .map(|index| entry(index, 2, "0123456789 0123456789"))
             .collect();
         let mut test_step = TestStep::of(follower(1, &entries, 1));
         test_step.cause.kind = CauseKind::Propose(1);
@@ -127,14 +130,14 @@ mod tests {
     fn too_many_messages_in_one_step_are_refused() {
         let mut test_step = follower_step();
         test_step.config.inflight_messages_max = 1;
-        let single_message = TestStep::sent(test_step.raft.clone(), 2, Message::TimeoutNow);
-        // The limit is 25: five messages for each of five peers (the checker counts three members, plus two).
-        test_step.ready.messages = vec![single_message.ready.messages[0].clone(); 25];
+        let step_with_one_message = TestStep::sent(test_step.raft.clone(), 2, Message::TimeoutNow);
+        // The limit is 25: 5 messages (1 in flight and 4 extra) for each of 5 recipients (3 members and a margin of 2).
+        test_step.ready.messages = vec![step_with_one_message.ready.messages[0].clone(); 25];
         assert_eq!(check(&test_step.step()), Ok(()));
         test_step
             .ready
             .messages
-            .push(single_message.ready.messages[0].clone());
+            .push(step_with_one_message.ready.messages[0].clone());
         assert!(violation_text(check(&test_step.step())).contains("sent 26 messages"));
     }
 }

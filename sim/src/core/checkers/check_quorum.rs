@@ -1,7 +1,7 @@
 //! A leader must step down if it has not heard from a quorum for an election timeout (Ongaro's Raft dissertation,
 //! section 6.2). Its clients then ask another peer. The timeout is measured on the leader's own clock. An idle leader
-//! may announce a pause in its heartbeats (`Message::Idle`). A member's silence during that pause is not counted, if
-//! the member has answered since the previous pause began.
+//! may announce a pause in its heartbeats (`Message::Idle`). A member may be silent during that pause, but only if the
+//! member has answered since the previous pause began.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,9 +17,9 @@ struct LeaderState {
     /// The index of the newest configuration, and when the leader got that configuration.
     configuration_index: Index,
     configuration_since: Duration,
-    last_contact: BTreeMap<PeerId, Duration>,
+    last_heard_at: BTreeMap<PeerId, Duration>,
     /// For each member, the start of the last pause in which the member was allowed to be silent.
-    last_pause: BTreeMap<PeerId, Duration>,
+    last_pause_began_at: BTreeMap<PeerId, Duration>,
 }
 
 /// When each leader last heard from each peer, by the leader's own clock.
@@ -29,42 +29,45 @@ pub struct CheckQuorum {
 }
 
 impl CheckQuorum {
-    /// Records a leader's contacts. After a tick, checks that the leader has recently heard from a quorum.
+    /// Records when a leader hears from each peer. After a tick, checks that the leader has recently heard from a
+    /// quorum.
     pub fn on_step(&mut self, step: &Step<'_>) -> Verdict {
         let (raft, log) = (step.raft, step.raft.log());
         if raft.role() != Role::Leader {
             self.leader_states.remove(&step.peer);
             return Ok(());
         }
-        let index = log.configuration_index();
+        let configuration_index = log.configuration_index();
         let state = self
             .leader_states
             .entry(step.peer)
             .or_insert_with(|| LeaderState {
                 term: raft.term(),
                 leader_since: step.local_time,
-                configuration_index: index,
+                configuration_index,
                 configuration_since: step.local_time,
-                last_contact: BTreeMap::new(),
-                last_pause: BTreeMap::new(),
+                last_heard_at: BTreeMap::new(),
+                last_pause_began_at: BTreeMap::new(),
             });
         if state.term != raft.term() {
             (state.term, state.leader_since) = (raft.term(), step.local_time);
         }
-        if state.configuration_index < index {
-            (state.configuration_index, state.configuration_since) = (index, step.local_time);
+        if state.configuration_index < configuration_index {
+            (state.configuration_index, state.configuration_since) =
+                (configuration_index, step.local_time);
         }
         if let Some(from) = step.cause.from {
-            state.last_contact.insert(from, step.local_time);
+            state.last_heard_at.insert(from, step.local_time);
         }
         if !matches!(step.cause.kind, CauseKind::Tick) {
             return Ok(());
         }
         for envelope in &step.ready.messages {
             let member = envelope.to;
-            let has_answered = state.last_contact.get(&member) >= state.last_pause.get(&member);
+            let has_answered =
+                state.last_heard_at.get(&member) >= state.last_pause_began_at.get(&member);
             if envelope.message == Message::Idle && has_answered {
-                state.last_pause.insert(member, step.local_time);
+                state.last_pause_began_at.insert(member, step.local_time);
             }
         }
         let silence_max = step.config.election_timeout + step.config.heartbeat;
@@ -72,16 +75,17 @@ impl CheckQuorum {
         if is_recent(state.leader_since) || is_recent(state.configuration_since) {
             return Ok(());
         }
-        let has_recent_contact = |peer| {
-            let at = state.last_contact.get(&peer);
-            let pause = state.last_pause.get(&peer);
+        let counts_as_recently_heard = |peer| {
+            let heard_at = state.last_heard_at.get(&peer);
+            let pause_began_at = state.last_pause_began_at.get(&peer);
             peer == step.peer
-                || at.is_some_and(|at| is_recent(*at))
-                || pause.is_some_and(|began| is_recent(*began + step.config.idle_pause()))
+                || heard_at.is_some_and(|at| is_recent(*at))
+                || pause_began_at.is_some_and(|began| is_recent(*began + step.config.idle_pause()))
         };
-        ensure(is_quorum(log.configuration(), has_recent_contact), || {
-            format!("n{} leads on and hears no quorum", step.peer.0)
-        })
+        ensure(
+            is_quorum(log.configuration(), counts_as_recently_heard),
+            || format!("n{} leads on and hears no quorum", step.peer.0),
+        )
     }
 }
 
@@ -115,7 +119,7 @@ mod tests {
     fn a_leader_that_continues_without_a_quorum_is_refused() {
         let mut checker = CheckQuorum::default();
         assert_eq!(step_at(&mut checker, 0, Some(3)), Ok(()));
-        // The election timeout is 500 ms, and the heartbeat 50 ms.
+        // The limit is 550 ms: the election timeout (500 ms) plus one heartbeat interval (50 ms).
         assert_eq!(step_at(&mut checker, 550, None), Ok(()));
         let verdict = step_at(&mut checker, 551, None);
         assert!(violation_text(verdict).contains("n1 leads on and hears no quorum"));

@@ -1,6 +1,6 @@
-//! A leader commits an entry only if a quorum of the configuration in effect has the entry. The last entry that the
-//! leader commits must be of its own term (Ongaro's Raft dissertation, sections 3.6.2 and 4.3). For a dead peer, the
-//! checker uses the log that the peer had when it died.
+//! Checks that a leader commits an entry only if a quorum of the current configuration has the entry. The last entry
+//! that the leader commits must be of its own term (Ongaro's Raft dissertation, sections 3.6.2 and 4.3). For a dead
+//! peer, the checker uses the log that the peer had when it died.
 
 use kagero::raft::{Configuration, Index, Role, Term};
 
@@ -28,20 +28,20 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
             term_at(commit)
         )
     })?;
-    // Entries up to the index of the old configuration (the newest one before the step) need a quorum of the old
-    // configuration. For later entries, a quorum of a configuration that became valid during the step is also enough.
+    // The old configuration is the newest one before the step. Entries up to its log index need a quorum of the old
+    // configuration. Later entries need a quorum of either the old configuration or the configuration after the step.
     let old_configuration = history.configuration_before(before);
-    let (configuration_index, _) = before.configuration;
-    let last_under_old = commit.min(configuration_index);
-    if last_under_old > before.commit {
+    let (old_configuration_index, _) = before.configuration;
+    let last_needing_old_quorum = commit.min(old_configuration_index);
+    if last_needing_old_quorum > before.commit {
         check_quorum_has_entry(
             step,
             history,
-            (last_under_old, term_at(last_under_old)),
+            (last_needing_old_quorum, term_at(last_needing_old_quorum)),
             &[old_configuration],
         )?;
     }
-    if commit > configuration_index {
+    if commit > old_configuration_index {
         check_quorum_has_entry(
             step,
             history,
@@ -52,6 +52,7 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
     Ok(())
 }
 
+/// Checks that a quorum of at least one of `configurations` has the entry.
 fn check_quorum_has_entry(
     step: &Step<'_>,
     history: &History,
@@ -65,8 +66,8 @@ fn check_quorum_has_entry(
         let peer_log = history.peer_log(peer);
         peer_log.is_some_and(|peer_log| peer_log.has(index, term))
     };
-    let is_on_quorum = configurations.iter().any(|c| is_quorum(c, has_entry));
-    ensure(is_on_quorum, || {
+    let quorum_has_entry = configurations.iter().any(|c| is_quorum(c, has_entry));
+    ensure(quorum_has_entry, || {
         format!(
             "n{} committed {index}@{term}, which no quorum holds",
             step.peer.0
@@ -87,11 +88,12 @@ mod tests {
     /// n1 leads term 2 and has committed its first entry.
     fn committing_step() -> TestStep {
         let mut raft = leader(1, &[1, 2, 3]);
-        let appended = Message::Appended {
+        let append_reply = Message::Appended {
             matched: 2,
             round: 0,
         };
-        deliver(&mut raft, 2, 2, appended);
+        let (from, term) = (2, 2);
+        deliver(&mut raft, from, term, append_reply);
         assert_eq!(raft.log().commit(), 2);
         let mut test_step = TestStep::of(raft);
         test_step.before.commit = BOOTSTRAP_INDEX;
@@ -99,22 +101,28 @@ mod tests {
     }
 
     /// A peer with one entry of this term.
-    fn follower_with_term(id: u64, term: Term) -> Raft {
+    fn follower_with_entry_of_term(id: u64, term: Term) -> Raft {
         follower(id, &[entry(2, term, "a")], 1)
     }
 
     #[test]
-    fn entry_on_a_quorum_may_be_committed() {
+    fn an_entry_that_a_quorum_has_may_be_committed() {
         let test_step = committing_step();
-        let history = history_with(&[1, 2, 3], &[&test_step.raft, &follower_with_term(3, 2)]);
+        let history = history_with(
+            &[1, 2, 3],
+            &[&test_step.raft, &follower_with_entry_of_term(3, 2)],
+        );
         assert_eq!(check(&test_step.step(), &history), Ok(()));
     }
 
     #[test]
     fn commit_without_quorum_is_refused() {
         let test_step = committing_step();
-        // n2 has another entry at this index, n3 has none.
-        let history = history_with(&[1, 2, 3], &[&test_step.raft, &follower_with_term(2, 3)]);
+        // At the committed index, n2 has an entry of another term, and n3 has no entry.
+        let history = history_with(
+            &[1, 2, 3],
+            &[&test_step.raft, &follower_with_entry_of_term(2, 3)],
+        );
         let verdict = check(&test_step.step(), &history);
         assert!(violation_text(verdict).contains("committed 2@2, which no quorum holds"));
     }
@@ -122,10 +130,13 @@ mod tests {
     #[test]
     fn committing_an_entry_of_an_earlier_term_is_refused() {
         let test_step = committing_step();
-        // The leader's entry at this index is of an earlier term.
+        // In this history, the leader's entry at the committed index is of term 1.
         let history = history_with(
             &[1, 2, 3],
-            &[&follower_with_term(1, 1), &follower_with_term(2, 1)],
+            &[
+                &follower_with_entry_of_term(1, 1),
+                &follower_with_entry_of_term(2, 1),
+            ],
         );
         let verdict = check(&test_step.step(), &history);
         assert!(violation_text(verdict).contains("leads term 2 and committed 2 of term Some(1)"));

@@ -1,4 +1,4 @@
-//! Leader completeness: every later leader has all entries that were committed in earlier terms (Ongaro's Raft
+//! Checks leader completeness: every leader has all entries that were committed in earlier terms (Ongaro's Raft
 //! dissertation, section 3.6.3).
 
 use super::{Step, Verdict, ensure};
@@ -31,8 +31,8 @@ mod tests {
     use super::super::fixtures::{TestStep, entry, history_with, leader, violation_text};
     use super::*;
 
-    /// Checks the new leader n1 against an entry at index 2 that was written in `entry_term` and committed in
-    /// `commit_term`. The peer n1 leads term 2, and its entry 2 is of term 2.
+    /// Checks the new leader n1 of term 2, whose entry at index 2 is of term 2. According to the history, the committed
+    /// entry at index 2 was written in `entry_term` and committed in `commit_term`.
     fn check_new_leader(entry_term: u64, commit_term: u64) -> Verdict {
         let mut history = history_with(&[1, 2, 3], &[]);
         history.commit(&entry(2, entry_term, "a"), commit_term);

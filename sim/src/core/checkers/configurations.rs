@@ -15,7 +15,7 @@ use crate::core::history::History;
 /// Runs that follow the membership plan have no clock faults, so the simulation's time can be compared with this delay.
 const PROMOTION_DELAY: Duration = Duration::from_secs(1);
 
-/// When each member was first seen in a configuration.
+/// The checker. It remembers when each member was first seen in a configuration.
 #[derive(Debug, Default)]
 pub struct Configurations {
     members_since: BTreeMap<PeerId, Duration>,
@@ -32,22 +32,23 @@ impl Configurations {
                 format!("n{} restored and has another configuration", step.peer.0)
             })?;
         }
-        let index = log.configuration_index();
-        // A leader may also have stepped down because its own change removed it.
+        let newest_configuration_index = log.configuration_index();
+        // The author of a change need not be the leader any more: it steps down if the change removes it.
         let was_leader = step.before.role == Role::Leader && step.before.term == step.raft.term();
         let is_own_change = step.raft.role() == Role::Leader || was_leader;
-        if !is_own_change || index <= step.before.last {
+        if !is_own_change || newest_configuration_index <= step.before.last {
             return Ok(());
         }
         let new = log.configuration();
         for member in new.members() {
             self.members_since.entry(member).or_insert(step.now);
         }
+        // The log index and the content of the previous configuration.
         let mut previous = (
             step.before.configuration.0,
             history.configuration_before(&step.before),
         );
-        // If a single voter decides alone, a change may begin, be committed and end within one step.
+        // One step may write several configurations: with a single voter, a whole change can finish within the step.
         for (at, next) in log
             .configurations()
             .filter(|(at, _)| *at > step.before.last)
@@ -61,6 +62,7 @@ impl Configurations {
         Ok(())
     }
 
+    /// Checks that the configuration `new` may follow `old`.
     fn check_successor(
         step: &Step<'_>,
         history: &History,
@@ -87,14 +89,16 @@ impl Configurations {
         let old = history.configuration_before(&step.before);
         for peer in new.voters.difference(&old.voters) {
             let since = self.members_since.get(peer);
-            let member_for = since.map_or(Duration::ZERO, |at| step.now.saturating_sub(*at));
-            // The peer may lack as many entries as the leader keeps, plus one append of 64 entries in flight.
+            let membership_duration =
+                since.map_or(Duration::ZERO, |at| step.now.saturating_sub(*at));
+            // The peer may lack as many entries as the leader keeps, plus 64 entries for one append that is still in
+            // flight.
             let last_index = history
                 .peer_log(*peer)
                 .map_or(0, crate::core::history::PeerLog::last);
             let missing_entries = step.before.commit.saturating_sub(last_index);
-            ensure(member_for >= PROMOTION_DELAY, || {
-                format!("n{} was promoted after {member_for:?}", peer.0)
+            ensure(membership_duration >= PROMOTION_DELAY, || {
+                format!("n{} was promoted after {membership_duration:?}", peer.0)
             })?;
             ensure(
                 missing_entries <= step.config.log_entries_kept as u64 + 64,
@@ -150,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn quorums_that_can_miss_each_other_are_refused() {
+    fn quorums_that_need_not_overlap_are_refused() {
         let test_step = step_adding_learner();
         let history = history_with(&[7, 8, 9], &[&test_step.raft]);
         let verdict = Configurations::default().on_step(&test_step.step(), &history);
@@ -167,13 +171,13 @@ mod tests {
     }
 
     #[test]
-    fn a_change_before_the_leaders_own_entry_is_refused() {
+    fn a_change_before_the_leader_commits_in_its_term_is_refused() {
         let mut test_step = step_adding_learner();
         (test_step.before.term, test_step.before.role) = (1, Role::Leader);
         let history = history_with(&[1], &[&test_step.raft]);
         let mut step = test_step.step();
-        // n1 already led this term before the step. But `earlier_history` has no entry of this term at its commit
-        // index.
+        // n1 already led this term before the step. But according to `earlier_history`, n1 has not committed an entry
+        // of this term.
         step.before.term = test_step.raft.term();
         let earlier_history = history_with(&[1], &[]);
         let verdict = Configurations::default().on_step(&step, &earlier_history);
@@ -181,7 +185,7 @@ mod tests {
         assert_eq!(
             Configurations::default().on_step(&step, &history),
             Ok(()),
-            "a change is allowed after the leader's own entry"
+            "a change is allowed once the leader has committed an entry of its own term"
         );
     }
 
@@ -202,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn only_configurations_whose_quorums_always_share_a_peer_overlap() {
+    fn quorums_overlap_only_if_they_always_share_a_peer() {
         assert!(quorums_overlap(&voters(&[1, 2, 3]), &voters(&[1, 2, 3, 4])));
         assert!(!quorums_overlap(&voters(&[1, 2, 3]), &voters(&[3, 4, 5])));
         let joint = Configuration {

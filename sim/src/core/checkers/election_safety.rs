@@ -1,5 +1,5 @@
-//! Election safety: a term has at most one leader. A quorum of the leader's own configuration must have voted for the
-//! leader (Ongaro's Raft dissertation, section 3.4; for joint quorums, section 4.3).
+//! Checks election safety: a term has at most one leader. A quorum of the leader's own configuration must have voted
+//! for the leader (Ongaro's Raft dissertation, section 3.4; for joint quorums, section 4.3).
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use kagero::raft::{PeerId, Term};
 use super::{Step, Verdict, ensure, is_quorum};
 use crate::core::history::History;
 
-/// The leader of each term.
+/// The checker. It remembers the leader of each term.
 #[derive(Debug, Default)]
 pub struct ElectionSafety {
     leaders: BTreeMap<Term, PeerId>,
@@ -39,8 +39,8 @@ mod tests {
     use super::*;
 
     /// A history with these voters, and with these votes in term 2, each given as (voter, candidate).
-    fn history_with_votes(ids: &[u64], votes: &[(u64, u64)]) -> History {
-        let mut history = history_with(ids, &[]);
+    fn history_with_votes(voter_ids: &[u64], votes: &[(u64, u64)]) -> History {
+        let mut history = history_with(voter_ids, &[]);
         for (voter, candidate) in votes {
             history
                 .votes
@@ -55,8 +55,8 @@ mod tests {
         let winning_step = TestStep::elected(leader(1, &[1, 2, 3]));
         let mut checker = ElectionSafety::default();
         assert_eq!(checker.on_step(&winning_step.step(), &history), Ok(()));
-        let still_leader = TestStep::of(leader(1, &[1, 2, 3]));
-        assert_eq!(checker.on_step(&still_leader.step(), &history), Ok(()));
+        let later_step = TestStep::of(leader(1, &[1, 2, 3]));
+        assert_eq!(checker.on_step(&later_step.step(), &history), Ok(()));
     }
 
     #[test]
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_a_quorums_votes_is_refused() {
+    fn a_leader_without_votes_from_a_quorum_is_refused() {
         let history = history_with_votes(&[1, 2, 3], &[(1, 1), (3, 2)]);
         let winning_step = TestStep::elected(leader(1, &[1, 2, 3]));
         let verdict = ElectionSafety::default().on_step(&winning_step.step(), &history);

@@ -1,5 +1,5 @@
-//! Builds small histories for the checkers' own tests. A test brings a consensus core into some state through normal
-//! inputs. It can then forge a step that a correct core would never make.
+//! Builds test data for the checkers' own tests. A test brings a consensus core ([`Raft`]) into some state through
+//! normal inputs. The test can then forge a step (one input with its results) that a correct core would never make.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub(super) fn voters(voter_ids: &[u64]) -> Configuration {
     }
 }
 
-/// The voter `id` of a new cluster. It has done nothing yet.
+/// The core of the voter `id` in a new cluster, before its first step.
 pub(super) fn new_voter(id: u64, voter_ids: &[u64]) -> Raft {
     let start = Start::Bootstrap(voters(voter_ids));
     let rng = StdRng::seed_from_u64(id);
@@ -67,11 +67,11 @@ pub(super) fn leader(id: u64, voter_ids: &[u64]) -> Raft {
     let mut raft = new_voter(id, voter_ids);
     raft.step(Input::Tick, AFTER_ALL_TIMEOUTS);
     for from in voter_ids.iter().copied().filter(|from| *from != id) {
-        let granted = Message::PreVoteReply {
+        let pre_vote = Message::PreVoteReply {
             term: BOOTSTRAP_TERM,
             granted: true,
         };
-        deliver(&mut raft, from, BOOTSTRAP_TERM, granted);
+        deliver(&mut raft, from, BOOTSTRAP_TERM, pre_vote);
     }
     for from in voter_ids.iter().copied().filter(|from| *from != id) {
         let term = raft.term();
@@ -90,8 +90,8 @@ pub(super) fn entry(index: Index, term: Term, text: &'static str) -> Entry {
     }
 }
 
-/// A follower in a cluster with the voters `id`, n8 and n9. The leader is n9. The follower has `entries`, which are
-/// committed up to `commit`.
+/// A follower in a cluster whose voters have the ids `id`, 8 and 9. Voter 9 is the leader. The follower has `entries`,
+/// which are committed up to `commit`.
 pub(super) fn follower(id: u64, entries: &[Entry], commit: Index) -> Raft {
     let mut raft = new_voter(id, &[id, 8, 9]);
     let term = entries.last().map_or(BOOTSTRAP_TERM, |last| last.term);
@@ -111,7 +111,7 @@ pub(super) fn follower(id: u64, entries: &[Entry], commit: Index) -> Raft {
     raft
 }
 
-/// A step that a test can modify before a checker sees it.
+/// An owned version of [`Step`], which a test can modify before a checker sees it.
 pub(super) struct TestStep {
     pub raft: Raft,
     pub before: StateBefore,
@@ -123,7 +123,7 @@ pub(super) struct TestStep {
 }
 
 impl TestStep {
-    /// A step of this core that changed nothing.
+    /// A step in which `raft` changed nothing.
     pub(super) fn of(raft: Raft) -> Self {
         Self {
             before: StateBefore::of(&raft),
@@ -186,6 +186,7 @@ pub(super) fn history_with(voter_ids: &[u64], rafts: &[&Raft]) -> History {
     for raft in rafts {
         let fresh_voter = new_voter(raft.id().0, voter_ids);
         history.add_peer(raft.id(), &fresh_voter);
+        // Pretend that one message wrote the whole log, so that the history records every entry.
         let cause = Cause {
             writes_after: Some(BOOTSTRAP_INDEX),
             ..Cause::new(CauseKind::Message)
@@ -198,5 +199,5 @@ pub(super) fn history_with(voter_ids: &[u64], rafts: &[&Raft]) -> History {
 
 /// The text of a violation.
 pub(super) fn violation_text(verdict: super::Verdict) -> String {
-    verdict.expect_err("this history must be refused")
+    verdict.expect_err("the checker should report a violation")
 }

@@ -1,8 +1,8 @@
-//! Log matching: entries with the same index and term are equal in all logs, and so are all entries before them
+//! Checks log matching: entries with the same index and term are equal in all logs, and so are all entries before them
 //! (Ongaro's Raft dissertation, section 3.5).
 //!
 //! The check uses induction. Every written entry must equal the first entry that was seen with the same index and term.
-//! Both entries must also have predecessors of the same term.
+//! The predecessors of these two entries must also have equal terms.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,10 @@ use kagero::raft::{Entry, Index, PeerId, Raft, Term};
 
 use super::{Step, Verdict, ensure};
 
-/// Every entry that was ever written, with its predecessor's term if that was known.
+/// The checker. It remembers every entry that was ever written.
 #[derive(Debug, Default)]
 pub struct LogMatching {
+    /// The first entry that was seen at each index and term, with its predecessor's term if that is known.
     first_seen: BTreeMap<(Index, Term), (Entry, Option<Term>)>,
 }
 
@@ -86,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn two_entries_of_one_index_and_term_are_refused() {
+    fn different_entries_with_the_same_index_and_term_are_refused() {
         let mut checker = LogMatching::default();
         let one = TestStep::wrote(follower(1, &[entry(2, 2, "a")], 1));
         assert_eq!(checker.on_step(&one.step()), Ok(()));
@@ -106,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_without_an_observed_write_is_refused() {
+    fn the_audit_refuses_an_entry_that_no_step_wrote() {
         let raft = follower(1, &[entry(2, 2, "a")], 1);
         let verdict = LogMatching::default().audit(PeerId(1), &raft);
         assert!(violation_text(verdict).contains("2@2 is unknown"));

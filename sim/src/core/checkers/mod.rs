@@ -1,8 +1,8 @@
-//! The properties that every run must have, one per file. They must hold even if messages are lost, delayed or
-//! duplicated, and if peers die.
+//! Checkers for the properties that every run must have, one checker per file. The properties must hold even if
+//! messages are lost, delayed or duplicated, and if peers die.
 //!
-//! Checkers read the core's public state and the history of all peers, dead ones included (`history.rs`). They change
-//! nothing and draw no random numbers.
+//! Checkers read the public state of the consensus core ([`Raft`]) and the history of all peers, dead ones included
+//! (`history.rs`). They change nothing and draw no random numbers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,7 +44,8 @@ pub struct Violation {
     pub text: String,
 }
 
-/// Names of all properties, which are the names of their files. The exception is liveness (`core/liveness.rs`).
+/// Names of all properties. Each is checked in the file of that name in this directory, except that liveness is checked
+/// in `core/liveness.rs`.
 pub const PROPERTIES: [&str; 18] = [
     "acknowledged",
     "append_only",
@@ -117,7 +118,7 @@ impl StateBefore {
     /// The current state of a peer.
     pub fn of(raft: &Raft) -> Self {
         let log = raft.log();
-        let configuration = log.configuration_index();
+        let configuration_index = log.configuration_index();
         Self {
             role: raft.role(),
             term: raft.term(),
@@ -125,12 +126,15 @@ impl StateBefore {
             base: log.base(),
             last: log.last(),
             commit: log.commit(),
-            configuration: (configuration, log.term(configuration).unwrap_or(0)),
+            configuration: (
+                configuration_index,
+                log.term(configuration_index).unwrap_or(0),
+            ),
         }
     }
 }
 
-/// The cause of a step.
+/// The kind of input that caused a step.
 #[derive(Clone, Debug)]
 pub enum CauseKind {
     /// Time passed.
@@ -139,7 +143,7 @@ pub enum CauseKind {
     Message,
     /// A TimeoutNow message, which demands an election.
     TimeoutNow,
-    /// A message of another cluster or epoch, or for another peer.
+    /// A message for another peer, or from another cluster or epoch (a generation of the cluster).
     Foreign,
     /// A proposal with this many payloads.
     Propose(usize),
@@ -149,14 +153,14 @@ pub enum CauseKind {
     Other,
 }
 
-/// The cause of a step, and which entries it can have written.
+/// The cause of a step, and the part of the log that the step can have written.
 #[derive(Clone, Debug)]
 pub struct Cause {
     /// The kind of cause.
     pub kind: CauseKind,
     /// The sender, if the cause was a message.
     pub from: Option<PeerId>,
-    /// Only entries after this index can have been written; `None` means only new entries at the end of the log.
+    /// The step can have written only entries after this index. `None` means that it can only have appended entries.
     pub writes_after: Option<Index>,
 }
 
@@ -171,7 +175,7 @@ impl Cause {
     }
 }
 
-/// A step of one peer, as checkers see it.
+/// A step is one input to one peer, with its results. This is what checkers see of it.
 pub struct Step<'a> {
     /// The peer.
     pub peer: PeerId,
@@ -208,8 +212,8 @@ impl Step<'_> {
     }
 }
 
-/// Whether the peers for which `has_agreed` is true are a quorum. This does not use the core's own function, which is
-/// under test.
+/// Whether the peers for which `has_agreed` is true are a quorum. The core has its own function for this, but a checker
+/// must not rely on the code that it tests.
 pub fn is_quorum(configuration: &Configuration, has_agreed: impl Fn(PeerId) -> bool) -> bool {
     let has_majority = |voters: &BTreeSet<PeerId>| {
         2 * voters.iter().filter(|id| has_agreed(**id)).count() > voters.len()

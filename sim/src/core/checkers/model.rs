@@ -1,4 +1,5 @@
-//! [`Model`]: a simple version of the store, made of plain maps. The real store's answers are compared with it.
+//! [`Model`]: a simple version of the store, made of plain maps. Checkers compare the real store's answers with the
+//! model's answers.
 
 use std::collections::BTreeMap;
 
@@ -38,6 +39,7 @@ pub struct Model {
     pub rows: BTreeMap<String, Row>,
     /// The global revision.
     pub revision: Revision,
+    /// The outcome of each applied proposal. A repeated proposal gets the same outcome.
     outcomes: BTreeMap<ProposalId, Outcome>,
 }
 
@@ -58,13 +60,14 @@ impl Model {
     }
 
     fn execute(&mut self, transaction: &Transaction) -> (Outcome, Vec<Change>) {
-        for compare in &transaction.compare {
+        // Each comparison requires a key to be at a certain revision. A missing key is at revision 0.
+        for comparison in &transaction.compare {
             let actual = self
                 .rows
-                .get(&compare.key)
+                .get(&comparison.key)
                 .map_or(0, |row| row.mod_revision);
-            if actual != compare.mod_revision {
-                let key = compare.key.clone();
+            if actual != comparison.mod_revision {
+                let key = comparison.key.clone();
                 return (Outcome::Conflict { key, actual }, Vec::new());
             }
         }

@@ -1,6 +1,7 @@
-//! Checks that reads are linearizable (Ongaro's Raft dissertation, section 6.4). A read's index must cover every entry
-//! that any peer had committed before the request. The state that is read must be at least as new. Each read is
-//! answered exactly once.
+//! Checks that reads are linearizable (Ongaro's Raft dissertation, section 6.4). The consensus core answers a read with
+//! a log index. That index must cover every entry that any peer had committed before the request. The peer then serves
+//! the read from its store, which must be at least as new as every store was before the request. Each read is answered
+//! exactly once.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ struct WaitingRead {
     min_revision: Revision,
 }
 
-/// Reads that are not finished.
+/// The checker. It remembers the reads that are not finished. A tag identifies each read.
 #[derive(Debug, Default)]
 pub struct Reads {
     unanswered: BTreeMap<Tag, UnansweredRead>,
@@ -72,8 +73,8 @@ impl Reads {
         Ok(())
     }
 
-    /// Finishes and checks the reads that waited for `peer` to apply an index up to `applied`. `revision` is the
-    /// revision of the peer's store. Returns the number of finished reads.
+    /// Finishes and checks the waiting reads whose index `peer` has now applied. `applied` is the peer's last applied
+    /// index, and `revision` is the revision of its store. Returns the number of finished reads.
     pub fn serve(
         &mut self,
         peer: PeerId,
@@ -147,16 +148,16 @@ mod tests {
 
     #[test]
     fn a_read_index_below_the_commit_index_is_refused() {
-        let stale = checker_with_read().on_answer(9, PEER, Some(4));
-        assert!(violation_text(stale).contains("n1 read at 4, and 5 was committed"));
+        let verdict = checker_with_read().on_answer(9, PEER, Some(4));
+        assert!(violation_text(verdict).contains("n1 read at 4, and 5 was committed"));
     }
 
     #[test]
     fn a_read_of_a_stale_state_is_refused() {
         let mut reads = checker_with_read();
         assert_eq!(reads.on_answer(9, PEER, Some(5)), Ok(()));
-        let stale = reads.serve(PEER, (5, 2)).map(|_| ());
-        assert!(violation_text(stale).contains("serves read 9 at revision 2, and 3 was there"));
+        let verdict = reads.serve(PEER, (5, 2)).map(|_| ());
+        assert!(violation_text(verdict).contains("serves read 9 at revision 2, and 3 was there"));
     }
 
     #[test]

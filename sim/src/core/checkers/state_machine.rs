@@ -1,5 +1,6 @@
-//! State-machine safety: every peer applies the same entries in the same order, each once, and gets the same state as a
-//! simple model. A snapshot contains exactly the state at its index (Ongaro's Raft dissertation, section 3.6.3).
+//! Checks state-machine safety: every peer applies the same entries in the same order, each once, and gets the same
+//! state as a simple model. A snapshot contains exactly the state at its index (Ongaro's Raft dissertation, section
+//! 3.6.3).
 
 use kagero::raft::{BOOTSTRAP_INDEX, Entry, Index, Payload, PeerId, Snapshot};
 use kagero::store::{Applied, Command, Event, HistoryBounds, Outcome, Record, Store};
@@ -11,7 +12,7 @@ use crate::core::peer::StateMachine;
 
 /// The expected result of the entry at one index.
 #[derive(Debug)]
-struct Expected {
+struct ExpectedResult {
     outcome: Option<Outcome>,
     changes: Vec<Change>,
     /// The digest of the store after the entry. It is 0 until the first peer has applied the entry.
@@ -25,8 +26,9 @@ pub struct StateMachineChecker {
     pub model: Model,
     /// Every change, in order.
     pub changes: Vec<Change>,
-    expected: Vec<Expected>,
-    empty_digest: u64,
+    /// One element per log index, from the first index after `BOOTSTRAP_INDEX` on.
+    expected: Vec<ExpectedResult>,
+    empty_store_digest: u64,
 }
 
 impl Default for StateMachineChecker {
@@ -35,12 +37,12 @@ impl Default for StateMachineChecker {
             model: Model::default(),
             changes: Vec::new(),
             expected: Vec::new(),
-            empty_digest: Store::new().view().digest(),
+            empty_store_digest: Store::new().view().digest(),
         }
     }
 }
 
-/// Small bounds for the watch history, so that runs reach them.
+/// Limits for the events that a store keeps for watches. The limits are small, so that runs reach them.
 pub const HISTORY_BOUNDS: HistoryBounds = HistoryBounds {
     events_max: 24,
     bytes_max: 3_000,
@@ -109,12 +111,12 @@ impl StateMachineChecker {
         let Some(Applied { events, .. }) = applied else {
             return Ok(());
         };
-        let is_same = events.len() == expected.changes.len()
+        let matches_model = events.len() == expected.changes.len()
             && events
                 .iter()
                 .zip(&expected.changes)
                 .all(event_equals_change);
-        ensure(is_same, || {
+        ensure(matches_model, || {
             let actual_and_expected = (events, &expected.changes);
             format!("n{}: entry {index} changed {actual_and_expected:?}", peer.0)
         })?;
@@ -157,7 +159,7 @@ impl StateMachineChecker {
         ensure(index <= history.committed_up_to(), || {
             format!("n{} restored {index}, which is not committed", peer.0)
         })?;
-        ensure(store.view().digest() == self.digest(index), || {
+        ensure(store.view().digest() == self.expected_digest(index), || {
             format!("n{} restored another state of {index}", peer.0)
         })?;
         let term = history.committed_at(index).map(|c| c.entry.term);
@@ -173,17 +175,20 @@ impl StateMachineChecker {
     /// Compares a store with the model, row by row.
     pub fn compare(&self, peer: PeerId, store: &Store) -> Verdict {
         let view = store.view();
-        let is_same = view.revision() == self.model.revision
+        let matches_model = view.revision() == self.model.revision
             && view.len() == self.model.rows.len()
             && view.range("").zip(&self.model.rows).all(
                 |((key, record), (model_key, model_row))| {
                     key == model_key && to_row(record) == *model_row
                 },
             );
-        ensure(is_same, || format!("n{}'s store is not the model", peer.0))
+        ensure(matches_model, || {
+            format!("n{}'s store is not the model", peer.0)
+        })
     }
 
-    /// Applies an entry that no peer has applied before to the model, and records the expected result.
+    /// Applies an entry to the model, and records the expected result. Call it only if no peer has applied the entry
+    /// yet.
     fn add_expected(&mut self, entry: &Entry) -> Verdict {
         let command = match &entry.payload {
             Payload::Command(bytes) => {
@@ -201,10 +206,11 @@ impl StateMachineChecker {
         };
         self.changes.extend(changes.iter().cloned());
         let digest = match command {
+            // 0 means unknown. `compare_applied` fills in the digest of the first store that applies the entry.
             Some(_) => 0,
-            None => self.digest(entry.index - 1),
+            None => self.expected_digest(entry.index - 1),
         };
-        self.expected.push(Expected {
+        self.expected.push(ExpectedResult {
             outcome,
             changes,
             digest,
@@ -212,10 +218,10 @@ impl StateMachineChecker {
         Ok(())
     }
 
-    fn digest(&self, index: Index) -> u64 {
+    fn expected_digest(&self, index: Index) -> u64 {
         let offset = index.checked_sub(BOOTSTRAP_INDEX + 1);
         let expected = offset.and_then(|offset| self.expected.get(offset as usize));
-        expected.map_or(self.empty_digest, |expected| expected.digest)
+        expected.map_or(self.empty_store_digest, |expected| expected.digest)
     }
 }
 
@@ -302,16 +308,16 @@ mod tests {
     #[test]
     fn the_same_entries_in_the_same_order_are_accepted() {
         let entries = [put(2, "x"), put(3, "y")];
-        let (mut checker, first, history) = after_applying(&entries);
-        let mut other = empty_machine();
+        let (mut checker, first_machine, history) = after_applying(&entries);
+        let mut second_machine = empty_machine();
         for entry in &entries {
             assert_eq!(
-                apply_on_second_peer(&mut checker, &mut other, entry, &history),
+                apply_on_second_peer(&mut checker, &mut second_machine, entry, &history),
                 Ok(())
             );
         }
-        assert_eq!(checker.compare(PEER, &first.store), Ok(()));
-        assert_eq!(checker.compare(PeerId(2), &other.store), Ok(()));
+        assert_eq!(checker.compare(PEER, &first_machine.store), Ok(()));
+        assert_eq!(checker.compare(PeerId(2), &second_machine.store), Ok(()));
     }
 
     #[test]
@@ -324,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn another_entry_at_an_index_is_refused() {
+    fn applying_a_different_entry_at_the_same_index_is_refused() {
         let (mut checker, _, history) = after_applying(&[put(2, "x")]);
         let verdict =
             apply_on_second_peer(&mut checker, &mut empty_machine(), &put(2, "y"), &history);
@@ -332,26 +338,28 @@ mod tests {
     }
 
     #[test]
-    fn another_outcome_and_another_state_are_refused() {
+    fn a_store_that_differs_from_the_model_is_refused() {
         let (mut checker, _, history) = after_applying(&[put(2, "x"), put(3, "y")]);
         // This store has a row that no other store has.
-        let mut diverged = empty_machine();
+        let mut diverged_machine = empty_machine();
         let Payload::Command(bytes) = put(9, "z").payload else {
             unreachable!("`put` returns an entry with a command")
         };
-        diverged
+        diverged_machine
             .store
             .apply(&Command::decode(&bytes).expect("the test encoded these bytes"));
-        let verdict = apply_on_second_peer(&mut checker, &mut diverged, &put(2, "x"), &history);
+        let verdict =
+            apply_on_second_peer(&mut checker, &mut diverged_machine, &put(2, "x"), &history);
         assert!(violation_text(verdict).contains("entry 2 came to"));
         assert!(
-            violation_text(checker.compare(PEER, &diverged.store)).contains("is not the model")
+            violation_text(checker.compare(PEER, &diverged_machine.store))
+                .contains("is not the model")
         );
         assert!(checker.compare(PEER, &Store::new()).is_err());
     }
 
     #[test]
-    fn a_snapshot_of_another_state_is_refused() {
+    fn a_snapshot_that_does_not_match_its_index_is_refused() {
         let (checker, machine, history) = after_applying(&[put(2, "x"), put(3, "y")]);
         let snapshot = |index| Snapshot {
             index,

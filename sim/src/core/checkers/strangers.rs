@@ -1,5 +1,5 @@
 //! A peer must ignore foreign messages: it must not change its state or answer. A message is foreign if it comes from
-//! another cluster or epoch, or is addressed to another peer.
+//! another cluster or from another epoch (a generation of the cluster), or if it is addressed to another peer.
 
 use kagero::raft::Role;
 
@@ -19,8 +19,8 @@ pub fn check(step: &Step<'_>) -> Verdict {
         && step.written.replaced.is_none()
         && step.ready.restore.is_none();
     // A leader may send messages in any step, because a retransmission may be due.
-    let is_silent = before.role == Role::Leader || step.ready.messages.is_empty();
-    ensure(is_unchanged && is_silent, || {
+    let has_sent_no_answer = before.role == Role::Leader || step.ready.messages.is_empty();
+    ensure(is_unchanged && has_sent_no_answer, || {
         format!("n{} heeded a message that is not for it", step.peer.0)
     })
 }
@@ -46,13 +46,14 @@ mod tests {
     #[test]
     fn changing_state_or_answering_after_a_foreign_message_is_refused() {
         let mut changing_step = foreign_step();
+        // With a different term before the step, the step seems to have changed the term.
         changing_step.before.term = 0;
         assert!(violation_text(check(&changing_step.step())).contains("n1 heeded"));
         let mut answering_step = TestStep::sent(new_voter(1, &[1, 2, 3]), 2, Message::TimeoutNow);
         assert_eq!(
             check(&answering_step.step()),
             Ok(()),
-            "a message of its own cluster may be answered"
+            "a peer may answer a message that is not foreign"
         );
         answering_step.cause.kind = CauseKind::Foreign;
         assert!(violation_text(check(&answering_step.step())).contains("n1 heeded"));

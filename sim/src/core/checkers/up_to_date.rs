@@ -1,5 +1,5 @@
-//! A peer votes only for a candidate whose log is at least as up to date as the peer's own log (Ongaro's Raft
-//! dissertation, section 3.6.1). This rule guarantees that a new leader has all committed entries.
+//! Checks that a peer votes only for a candidate whose log is at least as up to date as the peer's own log (Ongaro's
+//! Raft dissertation, section 3.6.1). This rule guarantees that a new leader has all committed entries.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +7,10 @@ use kagero::raft::{Index, Message, PeerId, Term};
 
 use super::{Step, Verdict, ensure};
 
-/// Last term and last index of each candidate's log when it asked for votes, by candidate and election term.
+/// The checker. It remembers where each candidate's log ended when the candidate asked for votes.
 #[derive(Debug, Default)]
 pub struct UpToDate {
+    /// Maps (candidate, term of the election) to the (term, index) of the candidate's last entry.
     candidate_log_ends: BTreeMap<(PeerId, Term), (Term, Index)>,
 }
 
@@ -51,6 +52,7 @@ mod tests {
 
     /// The peer `id`, whose last entry is of `last_term`, asks n1 for its vote in term 9.
     fn vote_request(id: u64, last_term: Term) -> TestStep {
+        // The checker reads the sender's log, so the fields of the request do not matter.
         let request = Message::Vote {
             last: 0,
             last_term: 0,
@@ -63,7 +65,7 @@ mod tests {
     }
 
     /// The peer n1, whose last entry is of term 3, grants its vote in term 9.
-    fn votes_for(candidate: u64) -> TestStep {
+    fn granted_vote(candidate: u64) -> TestStep {
         let voter = follower(1, &[entry(2, 3, "a")], 1);
         let mut test_step = TestStep::sent(voter, candidate, Message::VoteReply { granted: true });
         test_step.ready.messages[0].term = 9;
@@ -74,16 +76,16 @@ mod tests {
     fn a_vote_for_an_equally_up_to_date_log_is_accepted() {
         let mut checker = UpToDate::default();
         assert_eq!(checker.on_step(&vote_request(2, 3).step()), Ok(()));
-        assert_eq!(checker.on_step(&votes_for(2).step()), Ok(()));
+        assert_eq!(checker.on_step(&granted_vote(2).step()), Ok(()));
     }
 
     #[test]
     fn a_vote_for_an_older_log_or_without_a_request_is_refused() {
         let mut checker = UpToDate::default();
         assert_eq!(checker.on_step(&vote_request(2, 2).step()), Ok(()));
-        let older_log = checker.on_step(&votes_for(2).step());
-        assert!(violation_text(older_log).contains("n1 has (3, 2) and votes for n2"));
-        let without_request = checker.on_step(&votes_for(3).step());
-        assert!(violation_text(without_request).contains("votes for n3, which has None"));
+        let older_log_verdict = checker.on_step(&granted_vote(2).step());
+        assert!(violation_text(older_log_verdict).contains("n1 has (3, 2) and votes for n2"));
+        let no_request_verdict = checker.on_step(&granted_vote(3).step());
+        assert!(violation_text(no_request_verdict).contains("votes for n3, which has None"));
     }
 }

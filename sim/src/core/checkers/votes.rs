@@ -1,5 +1,6 @@
-//! A peer gives at most one vote per term. Its id is never used again after its process has died. The checker detects a
-//! reused id by a term that decreases.
+//! Checks that a peer gives at most one vote per term. A restarted process would forget its vote, so a peer's id must
+//! never be used again after its process has died. If the term of an id decreases, the checker concludes that the id
+//! was reused.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use kagero::raft::{Message, PeerId, Role, Term};
 
 use super::{Step, Verdict, ensure};
 
-/// Every vote so far.
+/// The checker. It remembers every vote so far.
 #[derive(Debug, Default)]
 pub struct Votes {
     /// The candidate that got the vote, by voter and term.
@@ -36,11 +37,11 @@ impl Votes {
         Ok(())
     }
 
-    fn record_vote(&mut self, voter: PeerId, term: Term, to: PeerId) -> Verdict {
-        let first_vote = *self.votes.entry((voter, term)).or_insert(to);
-        ensure(first_vote == to, || {
-            let (voter, first_vote, to) = (voter.0, first_vote.0, to.0);
-            format!("n{voter} voted for n{first_vote} and n{to} in term {term}")
+    fn record_vote(&mut self, voter: PeerId, term: Term, candidate: PeerId) -> Verdict {
+        let first_candidate = *self.votes.entry((voter, term)).or_insert(candidate);
+        ensure(first_candidate == candidate, || {
+            let (voter, first_candidate, candidate) = (voter.0, first_candidate.0, candidate.0);
+            format!("n{voter} voted for n{first_candidate} and n{candidate} in term {term}")
         })
     }
 }
@@ -69,13 +70,13 @@ mod tests {
     #[test]
     fn two_votes_in_a_term_are_refused() {
         let mut checker = Votes::default();
-        let once =
+        let first_verdict =
             checker.on_step(&TestStep::sent(new_voter(1, &[1, 2, 3]), 2, VOTE_GRANTED).step());
-        assert_eq!(once, Ok(()));
-        let twice =
+        assert_eq!(first_verdict, Ok(()));
+        let second_verdict =
             checker.on_step(&TestStep::sent(new_voter(1, &[1, 2, 3]), 3, VOTE_GRANTED).step());
-        assert!(violation_text(twice).contains("voted for n2 and n3 in term 1"));
-        // A leader has voted for itself.
+        assert!(violation_text(second_verdict).contains("voted for n2 and n3 in term 1"));
+        // A leader has already voted for itself, so a vote for another peer is its second vote.
         let mut checker = Votes::default();
         let vote_of_leader =
             checker.on_step(&TestStep::sent(leader(1, &[1, 2, 3]), 3, VOTE_GRANTED).step());
@@ -87,7 +88,7 @@ mod tests {
         let mut checker = Votes::default();
         let before_restart = checker.on_step(&TestStep::of(leader(1, &[1, 2, 3])).step());
         assert_eq!(before_restart, Ok(()));
-        let restarted = checker.on_step(&TestStep::of(new_voter(1, &[1, 2, 3])).step());
-        assert!(violation_text(restarted).contains("was in term 2 and is in 1"));
+        let after_restart = checker.on_step(&TestStep::of(new_voter(1, &[1, 2, 3])).step());
+        assert!(violation_text(after_restart).contains("was in term 2 and is in 1"));
     }
 }

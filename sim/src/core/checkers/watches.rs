@@ -1,6 +1,6 @@
 //! Checks watches that are served from the store's history. A watch gets every change after a revision exactly once, in
-//! order, and in whole transactions. It may get an error instead only if the changes exceed the history's bounds, or
-//! are older than the snapshot with which the history began.
+//! order, and in whole transactions. The store may refuse the watch as "compacted" in only two cases: the changes
+//! exceed the size limits of the history, or they are older than the snapshot with which the history began.
 
 use kagero::raft::PeerId;
 use kagero::store::{Compacted, Event, HistoryBounds, Revision};
@@ -10,9 +10,9 @@ use super::model::{Change, Row};
 use super::state_machine::{HISTORY_BOUNDS, event_equals_change};
 use crate::core::peer::StateMachine;
 
-/// Size of an event without its key and previous value: the `Event` struct and the headers of three allocations.
-/// `store/history.rs` has the same constant. This copy lets the checker detect a store that counts more bytes and
-/// therefore drops events too early.
+/// Size of an event without its key and previous value: the `Event` struct and the headers of three allocations, at 32
+/// bytes each. `store/history.rs` has the same constant. The checker has its own copy, so that it notices if the store
+/// counts too many bytes and therefore drops events too early.
 const EVENT_OVERHEAD_BYTES: usize = size_of::<Event>() + 3 * 32;
 
 /// Checks a watch that asks a peer for the changes after revision `after`. Returns true if the peer served the watch,
@@ -31,12 +31,12 @@ pub fn check(
                 (after + 1..=newest).contains(&change.revision) && change.key.starts_with(prefix)
             };
             let expected: Vec<&Change> = changes.iter().filter(is_selected).collect();
-            let is_same = events.len() == expected.len()
+            let matches_model = events.len() == expected.len()
                 && events
                     .iter()
                     .zip(expected)
                     .all(|(event, change)| event_equals_change((event, change)));
-            ensure(is_same, || {
+            ensure(matches_model, || {
                 format!(
                     "n{}'s watch of {prefix:?} after {after} is not what changed",
                     peer.0
@@ -65,8 +65,8 @@ pub fn check(
     }
 }
 
-/// The revision after which a history must still have every change. The history began at `history_start`. It keeps the
-/// newest whole transactions, as many as its bounds allow.
+/// Computes the oldest revision from which a watch must still be possible. The history began at `history_start`. The
+/// history keeps the newest whole transactions, as many as its bounds allow.
 fn expected_oldest(
     changes: &[&Change],
     history_start: Revision,
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn correct_changes_and_a_justified_error_are_accepted() {
+    fn correct_changes_and_a_necessary_compaction_are_accepted() {
         let (machine, changes) = machine_with_writes(40, HISTORY_BOUNDS);
         assert_eq!(check(PEER, &machine, &changes, (40, "")), Ok(true));
         assert_eq!(check(PEER, &machine, &changes, (37, "a")), Ok(true));
@@ -163,15 +163,15 @@ mod tests {
     }
 
     #[test]
-    fn an_unjustified_error_is_refused() {
+    fn compacting_too_early_is_refused() {
         // `HISTORY_BOUNDS` allow all ten events, of about 250 bytes each. This history keeps only eight.
         let bounds = HistoryBounds {
             events_max: 8,
             ..HISTORY_BOUNDS
         };
         let (machine, changes) = machine_with_writes(10, bounds);
-        let error =
-            check(PEER, &machine, &changes, (1, "")).expect_err("no event had to be dropped");
+        let error = check(PEER, &machine, &changes, (1, ""))
+            .expect_err("dropping events within the bounds should be a violation");
         assert!(
             error.contains("begins at 2, asked 1; within its bounds it is 0"),
             "{error}"
@@ -190,6 +190,7 @@ mod tests {
         };
         assert_eq!(check(PEER, &machine, &changes, (2, "")), Ok(false));
         assert_eq!(check(PEER, &machine, &changes, (3, "")), Ok(true));
+        // A history that began at revision 0 must still have the change after revision 2.
         machine.history_start = 0;
         assert!(check(PEER, &machine, &changes, (2, "")).is_err());
     }

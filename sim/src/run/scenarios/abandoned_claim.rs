@@ -1,7 +1,8 @@
 //! A cluster has only one seed node (a node whose address all nodes are given). The seed node restarts while it is cut
-//! off from the other nodes, which keep running. The seed node finds no cluster, so it loads the newest snapshot and
-//! claims the next epoch in the object store. Before the object store answers, either the old cluster's leader reaches
-//! the seed node, or the seed node's process dies.
+//! off from the other nodes, which keep running. The seed node finds no cluster, so it loads the newest snapshot. Then
+//! it writes a *claim* to the object store, which reserves the next epoch (generation of the cluster) for this node.
+//! Before the object store answers, either the old cluster's leader reaches the seed node, or the seed node's process
+//! dies.
 //!
 //! The seed node must join the running cluster. That cluster must ignore the claim and keep saving snapshots. Every run
 //! checks that no acknowledged write is lost. `src/actors/tests/claims.rs` tests what an operator can do with such a
@@ -26,10 +27,10 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 ];
 
 const MACHINES: usize = 5;
-/// Time between snapshots. It must exceed the time that the seed node takes to wait for a cluster, load a snapshot and
-/// claim an epoch, because the seed node starts over if a newer snapshot appears.
+/// Time between snapshots. The seed node starts over if a newer snapshot appears. This interval must therefore be long
+/// enough for the seed node to wait for a cluster, load a snapshot and claim an epoch.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(30);
-/// One-way latency of the object store, so that the scenario can act before the claim is answered.
+/// One-way latency of the object store, so that the scenario can act before the store confirms the claim.
 const STORE_LATENCY: Duration = Duration::from_millis(300);
 /// Higher latency, for runs in which the leader must reach the seed node before the object store answers. The leader
 /// contacts a machine within two seconds after the machine's network connection is restored.
@@ -77,7 +78,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let revision_at_claim = revisions.max().unwrap_or_default();
     wait_until(
         &world,
-        "the seed to rejoin the running cluster",
+        "the seed node to rejoin the running cluster",
         async || {
             let views = world.cluster_views();
             let soft_state = &views.get(SEED_NODE)?.soft_state;

@@ -1,6 +1,7 @@
 //! The cloud reports which machines are gone. A lost voter is then replaced at once, without waiting for a timeout. If
-//! a majority is lost, the survivor recovers by itself, but only after the cloud has confirmed that every missing
-//! machine has stopped. The survivor must not recover while a missing machine is only cut off.
+//! a majority is lost, the surviving node recovers the cluster by itself, and so begins a new epoch (generation of the
+//! cluster). It may do so only after the cloud has confirmed that every missing machine has stopped, and never while a
+//! missing machine is only cut off.
 //!
 //! The survivor is always the leader, because only the leader is sure to have all acknowledged writes.
 
@@ -14,7 +15,7 @@ pub(super) const MACHINES: usize = 5;
 const POD_COUNT: usize = 6;
 /// Without the cloud's report, a lost voter is replaced only after this timeout.
 const REPLACEMENT_TIMEOUT_MS: u128 = 10_000;
-/// How long a living voter is cut off. A recovery, if it were allowed, would take only a fraction of this time.
+/// How long a living member is cut off. A node that wrongly recovered the cluster would do so well within this time.
 const CUT_OFF_MS: (u64, u64) = (15_000, 40_000);
 /// How long the survivor is alone after it leads again.
 const ALONE_MS: (u64, u64) = (0, 20_000);
@@ -78,7 +79,7 @@ async fn check_voter_replacement(world: &World) -> turmoil::Result {
         .into());
     }
     world.ask_driver(DriverAction::ReturnMachine(lost_machine));
-    // A recovery counts only members, so all five machines must be members again with their current processes.
+    // The recovery in the next phase considers only members, so wait until all five current processes are members.
     wait_until(world, "five living members", async || {
         let views = world.cluster_views();
         let configuration = &views.get(&first_leader)?.soft_state.configuration;
@@ -113,7 +114,7 @@ async fn check_majority_recovery(world: &World) -> turmoil::Result {
         // The epoch is higher than 1 if the object store failed during an earlier attempt. Each attempt uses a new
         // epoch.
         let new_epoch = soft_state.cluster.epoch;
-        (soft_state.leads && new_epoch > 0).then_some(new_epoch)
+        (soft_state.is_leading && new_epoch > 0).then_some(new_epoch)
     })
     .await;
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;

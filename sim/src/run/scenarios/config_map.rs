@@ -11,7 +11,8 @@ use crate::clients::CONFIG_MAPS;
 use crate::world::{DriverAction, World};
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
-/// Time from the change to the loss of the leader. The leader may be lost before or after it has pushed the change.
+/// Time from the ConfigMap's last change to the loss of the leader. The leader may be lost before or after it has
+/// pushed the change.
 const LOSS_DELAY_MS: (u64, u64) = (0, 300);
 /// How long the leader's machine stays away.
 const AWAY_MS: (u64, u64) = (100, 20_000);
@@ -107,7 +108,7 @@ async fn set_colour(api: &Client, colour: &str) -> Result<Value, Box<dyn std::er
     Ok(api.patch(&path, Patch::Merge, &change).await?)
 }
 
-/// The content of a file in a volume, on a machine where only one pod has volumes.
+/// The content of the file `path` in any volume on `machine`. Assumes that only one pod there has volumes.
 fn read_volume_file(world: &World, machine: &str, path: &str) -> Option<String> {
     let volumes = world
         .machine(machine)

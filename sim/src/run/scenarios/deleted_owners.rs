@@ -10,14 +10,14 @@ use super::steps::{
 };
 use super::wait_until;
 use crate::clients::random_client;
-use crate::run::settle::wait_until_complete;
+use crate::run::settle::wait_for_all_members;
 use crate::world::{StormPhase, World};
 
 /// The number of pods of each Deployment.
 const REPLICAS: usize = 4;
 /// The Deployment that stays.
 const KEPT_DEPLOYMENT: &str = "kept";
-/// Time from the start of the faults to a rollout. New faults keep beginning for about a minute.
+/// Time from the start of the faults to a rollout. The storm injects new faults for about a minute.
 const ROLLOUT_DELAY_MS: (u64, u64) = (1_000, 45_000);
 /// Time from the start of a rollout to the deletion.
 const DELETION_DELAY_MS: (u64, u64) = (0, 3_000);
@@ -46,7 +46,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     }
     let replica_sets_before = wait_until(&world, "all pods running", async || {
         all_running(&world, &api, names.len() * REPLICAS).await?;
-        kept_replica_sets(&api).await
+        kept_replica_set_uids(&api).await
     })
     .await;
 
@@ -56,20 +56,20 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         start_rollout_and_delete(&world, "Foreground", DELETED_IN_FOREGROUND)
     );
     wait_until(&world, "the storm's end", async || {
-        (world.storm() == StormPhase::Over).then_some(())
+        (world.storm_phase() == StormPhase::Over).then_some(())
     })
     .await;
-    wait_until_complete(&world).await;
+    wait_for_all_members(&world).await;
     let replica_sets_after = wait_until(&world, "only the kept Deployment", async || {
         let api = world.client(&leader(&world)?);
-        let remaining = leftovers(&api).await?;
+        let remaining = leftover_names(&api).await?;
         if !remaining.is_empty() {
             world.set_waiting_for(&format!("the removal of {}", remaining.join(" ")));
             return None;
         }
         world.set_waiting_for("the kept pods running, and no other containers");
         all_running(&world, &api, REPLICAS).await?;
-        kept_replica_sets(&api).await
+        kept_replica_set_uids(&api).await
     })
     .await;
     if replica_sets_after != replica_sets_before {
@@ -81,9 +81,10 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     Ok(())
 }
 
-/// Begins a rollout of the Deployment that is named after this propagation policy, and then deletes the Deployment.
-/// Because of the rollout, the Deployment has a second ReplicaSet, and controllers create pods during the deletion.
-/// Increments the coverage counter `counter` if the deletion happens during the storm.
+/// Begins a rollout of a Deployment, and then deletes the Deployment with the propagation policy `policy`. The
+/// Deployment's name is `policy` in lower case. Because of the rollout, the Deployment has a second ReplicaSet, and
+/// controllers create pods during the deletion. Increments the coverage counter `counter` if the deletion happens
+/// during the storm.
 async fn start_rollout_and_delete(world: &World, policy: &str, counter: &str) {
     let path = format!("{DEPLOYMENTS}/{}", policy.to_lowercase());
     let containers = json!([{ "name": "web", "image": "kagero.dev/web:2" }]);
@@ -109,11 +110,12 @@ async fn start_rollout_and_delete(world: &World, policy: &str, counter: &str) {
         }
     })
     .await;
-    world.count(counter, u64::from(world.storm() == StormPhase::Active));
+    let is_during_storm = world.storm_phase() == StormPhase::Active;
+    world.count(counter, u64::from(is_during_storm));
 }
 
 /// The names of the Deployments, ReplicaSets and pods that do not belong to the kept Deployment.
-async fn leftovers(api: &Client) -> Option<Vec<String>> {
+async fn leftover_names(api: &Client) -> Option<Vec<String>> {
     let mut names = Vec::new();
     for path in [DEPLOYMENTS, REPLICA_SETS, PODS] {
         let objects = list_items(api, path).await.ok()?;
@@ -124,7 +126,7 @@ async fn leftovers(api: &Client) -> Option<Vec<String>> {
 }
 
 /// The UIDs of the kept Deployment's ReplicaSets.
-async fn kept_replica_sets(api: &Client) -> Option<Vec<String>> {
+async fn kept_replica_set_uids(api: &Client) -> Option<Vec<String>> {
     let replica_sets = list_items(api, REPLICA_SETS).await.ok()?;
     let kept_sets = replica_sets.iter().filter(|set| is_kept(set));
     Some(

@@ -1,5 +1,6 @@
 //! All processes die at the same moment and start again. In some runs their machines are lost too. The new processes
-//! must restore the same cluster, in a later epoch, from the newest undamaged snapshot.
+//! must restore the same cluster from the newest undamaged snapshot. The restore begins a new epoch (generation of the
+//! cluster).
 //!
 //! The cluster describes the restore in a "restore record", which names the snapshot and its revision. Only writes
 //! after that revision may be lost. An object that was deleted before the snapshot must stay deleted. The pods must run
@@ -41,13 +42,14 @@ const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(10);
 /// How much older than `SNAPSHOT_INTERVAL` a snapshot may be. A failed save is repeated after 1, 2 and 4 s, and each
 /// step of a save takes at most 0.2 s.
 const SNAPSHOT_AGE_SLACK: Duration = Duration::from_secs(10);
-/// Maximum time of a restore. The seed nodes wait up to 30 s for each other. They also wait until the nodes that had a
-/// replica have been gone long enough. An attempt to restore sends about ten requests to the object store, and one
-/// request in twenty-five fails. A failed attempt is repeated after some seconds, perhaps several times.
+/// Maximum time of a restore. The seed nodes (the nodes that may form a cluster) wait up to 30 s for each other. They
+/// also wait for a while in case a node with a replica of the old state has survived. An attempt to restore sends about
+/// ten requests to the object store, and one request in twenty-five fails. A failed attempt is repeated after some
+/// seconds, perhaps several times.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The first revision of epoch 1; all revisions of epoch 0 are lower.
 const EPOCH_1_START: Revision = 1 << 40;
-/// The driver injects a fault within this time, at its next step.
+/// The simulation's driver injects a requested fault within this time.
 const INJECTION_DELAY: Duration = Duration::from_millis(50);
 const STATUS_PATH: &str = "/kagero/v1/status";
 
@@ -61,7 +63,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     let manifest = Manifest::new("all.yaml, document 1".to_owned(), object);
     Plan {
         snapshot_interval: Some(SNAPSHOT_INTERVAL),
-        manifests: vec![manifest.expect("a ConfigMap is served")],
+        manifests: vec![manifest.expect("a ConfigMap is a valid manifest")],
         ..Plan::new(seed, MACHINES)
     }
 }
@@ -74,29 +76,29 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         (newest_snapshot(&world)?.1.revision >= deployed_revision).then_some(())
     })
     .await;
-    let damages_snapshot = world.random_range(0..=2) == 0;
-    if damages_snapshot {
+    let should_damage_snapshot = world.random_range(0..=2) == 0;
+    if should_damage_snapshot {
         // Wait for a second snapshot that contains the pods, because the newest one will be damaged.
-        let (_, older) = newest_snapshot(&world).expect("a snapshot was just seen");
+        let (_, old_header) = newest_snapshot(&world).expect("a snapshot was just seen");
         wait_until(&world, "a later snapshot", async || {
-            (newest_snapshot(&world)?.1.revision > older.revision).then_some(())
+            (newest_snapshot(&world)?.1.revision > old_header.revision).then_some(())
         })
         .await;
     }
     world.sleep_random(0..=15_000).await;
-    let containers = world.running_containers();
+    let containers_before = world.running_containers();
     let lost_at = world.elapsed();
-    let loses_machines = world.random_range(0..=1) == 1;
+    let are_machines_lost = world.random_range(0..=1) == 1;
     world.record_disaster();
-    kill_all_processes(&world, loses_machines);
+    kill_all_processes(&world, are_machines_lost);
     // Wait until the driver has killed all processes. The wait is too short for a new cluster to form.
     tokio::time::sleep(INJECTION_DELAY).await;
     let snapshots = snapshot_headers(&world);
-    let damaged_snapshot = newest_snapshot(&world).filter(|_| damages_snapshot);
+    let damaged_snapshot = newest_snapshot(&world).filter(|_| should_damage_snapshot);
     if let Some((name, _)) = &damaged_snapshot {
         world.bucket().damage(name);
     }
-    let all_back_at = return_lost_machines(&world, loses_machines).await;
+    let all_back_at = return_lost_machines(&world, are_machines_lost).await;
     let record = wait_for_restore(&world).await;
     let served_at = world.elapsed();
     let revision = record["revision"]
@@ -124,18 +126,18 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     })
     .await;
     check_unchanged_objects(&world, &list_items(&api, CONFIG_MAPS).await?, revision)?;
-    if !loses_machines && world.running_containers() != containers {
+    if !are_machines_lost && world.running_containers() != containers_before {
         return Err("the surviving containers changed".into());
     }
-    count_coverage(&world, loses_machines, damages_snapshot);
+    count_coverage(&world, are_machines_lost, should_damage_snapshot);
     Ok(())
 }
 
-fn count_coverage(world: &World, loses_machines: bool, damages_snapshot: bool) {
+fn count_coverage(world: &World, are_machines_lost: bool, should_damage_snapshot: bool) {
     world.count(RESTORED, 1);
-    world.count(RESTORED_OLDER_SNAPSHOT, u64::from(damages_snapshot));
-    world.count(RESTORED_ON_NEW_MACHINES, u64::from(loses_machines));
-    world.count(RESTORED_WITH_CONTAINERS, u64::from(!loses_machines));
+    world.count(RESTORED_OLDER_SNAPSHOT, u64::from(should_damage_snapshot));
+    world.count(RESTORED_ON_NEW_MACHINES, u64::from(are_machines_lost));
+    world.count(RESTORED_WITH_CONTAINERS, u64::from(!are_machines_lost));
 }
 
 /// Headers of all readable snapshots, by name.
@@ -154,10 +156,10 @@ pub(super) fn newest_snapshot(world: &World) -> Option<(String, Header)> {
     snapshots.max_by_key(|(_, header)| header.name())
 }
 
-fn kill_all_processes(world: &World, loses_machines: bool) {
+fn kill_all_processes(world: &World, are_machines_lost: bool) {
     let machines: Vec<String> = world.machines().map(str::to_owned).collect();
     for name in machines {
-        world.ask_driver(if loses_machines {
+        world.ask_driver(if are_machines_lost {
             DriverAction::LoseMachine(name)
         } else {
             DriverAction::RestartProcess(name)
@@ -166,8 +168,8 @@ fn kill_all_processes(world: &World, loses_machines: bool) {
 }
 
 /// Brings all lost machines back in random order. Returns the time at which all machines were back.
-async fn return_lost_machines(world: &World, loses_machines: bool) -> Duration {
-    if loses_machines {
+async fn return_lost_machines(world: &World, are_machines_lost: bool) -> Duration {
+    if are_machines_lost {
         world.sleep_random(1_000..=20_000).await;
         let mut machines: Vec<String> = world.machines().map(str::to_owned).collect();
         while !machines.is_empty() {
@@ -187,7 +189,7 @@ pub(super) async fn wait_for_restore(world: &World) -> Value {
     let started_at = world.elapsed();
     let record = wait_until(world, "the restored cluster", async || {
         let leader = leader(world)?;
-        // The epoch is usually 1. It is higher if the object store saved a claim but reported an error.
+        // The new epoch is usually 1. It is higher if an earlier attempt reserved epoch 1 and then got an error.
         if world.cluster_views()[&leader].soft_state.cluster.epoch == 0 {
             return None;
         }
@@ -205,8 +207,8 @@ pub(super) async fn wait_for_restore(world: &World) -> Value {
     record
 }
 
-/// How old the restored snapshot was when everything was lost. Machines' clocks show simulated time, so the age is
-/// exact.
+/// How old the restored snapshot was when everything was lost. The age is exact, because all clocks are correct in this
+/// scenario.
 fn snapshot_age(
     record: &Value,
     snapshots: &BTreeMap<String, Header>,
@@ -236,6 +238,7 @@ fn check_restore_record(
             "the restored state is {age:?} old, more than {age_max:?}: {record}"
         ));
     }
+    // `skipped` has a line for each snapshot that the restore could not use.
     let skipped = record["skipped"]
         .as_array()
         .map(Vec::as_slice)
@@ -260,6 +263,7 @@ fn check_unchanged_objects(
     revision: Revision,
 ) -> Result<(), String> {
     let applied_history = world.applied_history();
+    // A gap is a range of revisions whose changes the simulation did not record.
     if applied_history
         .gaps()
         .iter()

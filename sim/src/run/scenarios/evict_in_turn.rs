@@ -1,8 +1,8 @@
 //! The cluster has ten machines and three voters. Every 20 s the machine of a random voter vanishes (it is "evicted" by
-//! the cloud). This voter may be the leader. By then the previously lost voter has been replaced, so the quorum is
-//! never lost. The machines return later, as standbys or workers.
+//! the cloud). This voter may be the leader. Each lost voter is replaced before the next one vanishes, so the quorum is
+//! never lost. The machines return later, but do not vote at first.
 //!
-//! In [`play_noticed`], the cloud announces each loss in advance. The machine must stop leading and voting before it
+//! In [`play_announced`], the cloud announces each loss in advance. The machine must stop leading and voting before it
 //! vanishes, and there must be no outage.
 
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     evict_voters(world, is_announced).await
 }
 
-pub(super) async fn play_noticed(world: World) -> turmoil::Result {
+pub(super) async fn play_announced(world: World) -> turmoil::Result {
     let is_announced = true;
     evict_voters(world, is_announced).await
 }
@@ -47,7 +47,7 @@ pub(super) async fn play_noticed(world: World) -> turmoil::Result {
 async fn evict_voters(world: World, is_announced: bool) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
     deploy(&world, &world.client(&first_leader), POD_COUNT).await?;
-    for turn in 1..=EVICTIONS {
+    for eviction_number in 1..=EVICTIONS {
         let next_eviction_at = tokio::time::Instant::now() + EVICTION_INTERVAL;
         let current_leader = wait_until(&world, "a leader", async || leader(&world)).await;
         let voters = voter_machines(&world, &current_leader)?;
@@ -55,13 +55,17 @@ async fn evict_voters(world: World, is_announced: bool) -> turmoil::Result {
             .expect("a small index fits into usize");
         let lost_machine = voters[index].clone();
         if !keeps_majority_without(&world, &lost_machine) {
-            return Err(
-                format!("eviction {turn}, of {lost_machine}, would destroy the quorum").into(),
-            );
+            return Err(format!(
+                "eviction {eviction_number}, of {lost_machine}, would destroy the quorum"
+            )
+            .into());
         }
-        let pre_votes_before = world.raft_events("pre_vote");
+        let pre_votes_before = world.raft_event_count("pre_vote");
         if is_announced {
-            world.ask_driver(DriverAction::Announce(lost_machine.clone(), NOTICE_PERIOD));
+            world.ask_driver(DriverAction::AnnounceTermination(
+                lost_machine.clone(),
+                NOTICE_PERIOD,
+            ));
             tokio::time::sleep(NOTICE_PERIOD).await;
             let leader = leader(&world).ok_or("no leader at the deadline")?;
             if voter_machines(&world, &leader)?.contains(&lost_machine) {
@@ -71,12 +75,13 @@ async fn evict_voters(world: World, is_announced: bool) -> turmoil::Result {
         world.ask_driver(DriverAction::LoseMachine(lost_machine.clone()));
         tokio::task::spawn_local(return_machine_later(world.clone(), lost_machine.clone()));
         tokio::time::sleep(FAILOVER_TIMEOUT).await;
-        if is_announced && world.raft_events("pre_vote") != pre_votes_before {
+        if is_announced && world.raft_event_count("pre_vote") != pre_votes_before {
             return Err(format!("the announced loss of {lost_machine} caused an election").into());
         }
         let new_leader = leader(&world).filter(|new_leader| *new_leader != lost_machine);
-        let new_leader = new_leader
-            .ok_or_else(|| format!("no leader {FAILOVER_TIMEOUT:?} after eviction {turn}"))?;
+        let new_leader = new_leader.ok_or_else(|| {
+            format!("no leader {FAILOVER_TIMEOUT:?} after eviction {eviction_number}")
+        })?;
         world
             .client(&new_leader)
             .get("/api/v1/namespaces/default")

@@ -6,8 +6,8 @@ use super::wait_until;
 use crate::world::{DriverAction, World};
 
 const POD_COUNT: usize = 6;
-/// How long the machine stays away. After a short absence its pods may still be bound to the machine. After a long
-/// absence the pods have been replaced.
+/// How long the machine stays away. After a short absence, the machine may still have its pods. After a long absence,
+/// pods on other machines have replaced them.
 const AWAY_MS: (u64, u64) = (100, 30_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {

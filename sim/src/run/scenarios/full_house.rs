@@ -19,7 +19,7 @@ use super::steps::{DEPLOYMENTS, PODS, is_ready, is_running, leader, pods, wait_f
 use super::wait_until;
 use crate::checkers::budgets;
 use crate::clients::random_client;
-use crate::run::settle::wait_until_complete;
+use crate::run::settle::wait_for_all_members;
 use crate::world::faults::draw::{ScheduleShape, draw};
 use crate::world::{Plan, StormPhase, World};
 
@@ -39,17 +39,17 @@ const STORM_EVICTION_INTERVAL_MS: (u64, u64) = (0, 1_000);
 /// At first the budget is strict: it allows only one unavailable pod. It stays strict for this long after the important
 /// pods are created, so that the scheduler has to violate the budget.
 const STRICT_BUDGET_FOR: Duration = Duration::from_secs(5);
-/// How many evictions the relaxed budget allows while all machines work.
-const STORM_DISRUPTIONS: usize = 2;
-/// How long to wait for evictions that are still in flight. It exceeds the 10 s for which a node keeps working on a
-/// write, even after the client has disconnected.
+/// During the storm the budget is relaxed. It then allows this many evictions, provided that all machines are healthy.
+const RELAXED_BUDGET_DISRUPTIONS: usize = 2;
+/// How long to wait for evictions that are still in flight. A node keeps working on a write for up to 10 s, even after
+/// the client has disconnected.
 const LATE_EVICTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the running pods must stay the same at the end. It exceeds any back-off of the scheduler.
 const STABLE_FOR: Duration = Duration::from_secs(30);
 /// How often the pods are counted.
 const POLL_INTERVAL_MS: u64 = 200;
-/// Time limit of a run. Forming the cluster and the evictions take at most 20 s each, the faults at most 90 s. Then the
-/// cluster has a minute to regain all members, and the pods another minute to run.
+/// Time limit of a run. Forming the cluster takes at most 20 s, the first evictions take 20 s, and the faults at most
+/// 90 s. Then the cluster has a minute to regain all members, and the pods have another minute to start.
 const RUN_TIMEOUT: Duration = Duration::from_secs(420);
 
 const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
@@ -94,55 +94,61 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let api = world.client(&first_leader);
     let machines = world.plan().machine_count;
     // The pods with the lower priority fill all machines.
-    let (low_count, high_count) = (PODS_PER_MACHINE * machines, machines);
-    for (path, object) in policy_objects(low_count, low_count + high_count + SPARE_PODS) {
+    let (low_priority_count, important_count) = (PODS_PER_MACHINE * machines, machines);
+    for (path, object) in policy_objects(
+        low_priority_count,
+        low_priority_count + important_count + SPARE_PODS,
+    ) {
         api.post(path, &object).await?;
     }
-    api.post(DEPLOYMENTS, &deployment("many", low_count, ""))
+    api.post(DEPLOYMENTS, &deployment("many", low_priority_count, ""))
         .await?;
     wait_until(&world, "full machines", async || {
-        let ready = count_pods(&api, "many", is_ready).await?;
-        (ready == low_count).then_some(())
+        let ready_count = count_pods(&api, "many", is_ready).await?;
+        (ready_count == low_priority_count).then_some(())
     })
     .await;
     let quota_checker = tokio::task::spawn_local(keep_checking_quota(
         world.clone(),
-        low_count + high_count + SPARE_PODS,
+        low_priority_count + important_count + SPARE_PODS,
     ));
     let calm_phase = tokio::time::sleep(EVICTION_PHASE);
     evict_during(
         &world,
         EVICTION_INTERVAL_MS,
-        Some(low_count - 1),
+        Some(low_priority_count - 1),
         calm_phase,
     )
     .await;
 
     world.start_faults();
-    let storm = preempt_in_storm(&world, low_count, high_count);
+    let storm = preempt_in_storm(&world, low_priority_count, important_count);
     evict_during(&world, STORM_EVICTION_INTERVAL_MS, None, storm).await;
-    wait_until_complete(&world).await;
+    wait_for_all_members(&world).await;
     // An eviction that is still in flight would look like a preemption.
     tokio::time::sleep(LATE_EVICTION_TIMEOUT).await;
-    check_preemption_ends(&world, low_count, high_count).await;
+    check_preemption_ends(&world, low_priority_count, important_count).await;
     quota_checker.abort();
     Ok(())
 }
 
 /// Creates the important pods, relaxes the budget, and waits for the end of the faults.
-async fn preempt_in_storm(world: &World, low_count: usize, high_count: usize) {
+async fn preempt_in_storm(world: &World, low_priority_count: usize, important_count: usize) {
     wait_until(world, "more important pods", async || {
         let (api, _) = random_client(world);
         // If an earlier response was lost, the Deployment already exists.
         let _ = api
-            .post(DEPLOYMENTS, &deployment("few", high_count, "important"))
+            .post(
+                DEPLOYMENTS,
+                &deployment("few", important_count, "important"),
+            )
             .await;
         api.get(&format!("{DEPLOYMENTS}/few")).await.ok()
     })
     .await;
     tokio::time::sleep(STRICT_BUDGET_FOR).await;
     // The important pods leave so little room that the strict budget would refuse every eviction.
-    let min_available = low_count - high_count - STORM_DISRUPTIONS;
+    let min_available = low_priority_count - important_count - RELAXED_BUDGET_DISRUPTIONS;
     let budget_patch = json!({ "spec": { "minAvailable": min_available } });
     let path = format!("{BUDGETS}/many");
     wait_until(world, "a relaxed budget", async || {
@@ -151,21 +157,21 @@ async fn preempt_in_storm(world: &World, low_count: usize, high_count: usize) {
     })
     .await;
     wait_until(world, "the storm's end", async || {
-        (world.storm() == StormPhase::Over).then_some(())
+        (world.storm_phase() == StormPhase::Over).then_some(())
     })
     .await;
 }
 
 /// Waits until the machines are full again, and reports a violation if the running pods change after that.
-async fn check_preemption_ends(world: &World, low_count: usize, high_count: usize) {
+async fn check_preemption_ends(world: &World, low_priority_count: usize, important_count: usize) {
     let uids_before = wait_until(
         world,
         "all important pods running, and low-priority pods in the remaining room",
         async || {
             let api = world.client(&leader(world)?);
-            let all_important_run = count_pods(&api, "few", is_running).await? == high_count;
+            let all_important_run = count_pods(&api, "few", is_running).await? == important_count;
             let are_machines_full =
-                count_pods(&api, "many", is_running).await? == low_count - high_count;
+                count_pods(&api, "many", is_running).await? == low_priority_count - important_count;
             (all_important_run && are_machines_full).then_some(running_pod_uids(&api).await?)
         },
     )
@@ -184,15 +190,16 @@ async fn check_preemption_ends(world: &World, low_count: usize, high_count: usiz
     .await;
 }
 
-/// Three users evict pods at the same time, until `phase` is done.
+/// Makes three users evict pods at the same time, until the future `phase` completes. See [`keep_evicting`] for the
+/// other arguments.
 async fn evict_during(
     world: &World,
     interval_ms: (u64, u64),
-    ready_min: Option<usize>,
+    ready_pods_min: Option<usize>,
     phase: impl Future<Output = ()>,
 ) {
     let spawn_user =
-        || tokio::task::spawn_local(keep_evicting(world.clone(), interval_ms, ready_min));
+        || tokio::task::spawn_local(keep_evicting(world.clone(), interval_ms, ready_pods_min));
     let tasks: Vec<JoinHandle<()>> = std::iter::repeat_with(spawn_user).take(3).collect();
     phase.await;
     for task in tasks {
@@ -200,30 +207,30 @@ async fn evict_during(
     }
 }
 
-/// Evicts random ready low-priority pods through random nodes. Reports a violation if fewer than `ready_min` pods are
-/// ready. Pass `None` if faults or preemption may remove pods too.
-async fn keep_evicting(world: World, interval_ms: (u64, u64), ready_min: Option<usize>) {
+/// Repeatedly picks a low-priority pod that is ready, and evicts it through a random node. Reports a violation if fewer
+/// than `ready_pods_min` pods are ready. Pass `None` for that limit if faults or preemption may remove pods too.
+async fn keep_evicting(world: World, interval_ms: (u64, u64), ready_pods_min: Option<usize>) {
     loop {
         world.sleep_random(interval_ms.0..=interval_ms.1).await;
         let (api, _) = random_client(&world);
-        let Ok(mut ready) = pods(&api).await else {
+        let Ok(mut ready_pods) = pods(&api).await else {
             continue;
         };
-        ready.retain(|pod| pod["metadata"]["labels"]["app"] == "many" && is_ready(pod));
-        if let Some(ready_min) = ready_min
-            && ready.len() < ready_min
+        ready_pods.retain(|pod| pod["metadata"]["labels"]["app"] == "many" && is_ready(pod));
+        if let Some(ready_pods_min) = ready_pods_min
+            && ready_pods.len() < ready_pods_min
         {
             world.report_violation(format!(
-                "evictions left {} pods of {ready_min}",
-                ready.len()
+                "evictions left {} pods of {ready_pods_min}",
+                ready_pods.len()
             ));
         }
-        let Some(last_index) = ready.len().checked_sub(1) else {
+        let Some(last_index) = ready_pods.len().checked_sub(1) else {
             continue;
         };
         let index = usize::try_from(world.random_range(0..=last_index as u64))
             .expect("a small index fits into usize");
-        let name = ready[index]["metadata"]["name"]
+        let name = ready_pods[index]["metadata"]["name"]
             .as_str()
             .expect("every pod has a name")
             .to_owned();
@@ -231,7 +238,7 @@ async fn keep_evicting(world: World, interval_ms: (u64, u64), ready_min: Option<
             json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": name } });
         let path = format!("{PODS}/{name}/eviction");
         let counter = match api.post(&path, &eviction).await {
-            Ok(_) if world.storm() == StormPhase::Active => EVICTED_IN_STORM,
+            Ok(_) if world.storm_phase() == StormPhase::Active => EVICTED_IN_STORM,
             Ok(_) => EVICTED,
             Err(_) => EVICTION_REFUSED,
         };
@@ -294,12 +301,12 @@ async fn running_pod_uids(api: &Client) -> Option<Vec<String>> {
 
 /// A PodDisruptionBudget for the low-priority pods, a ResourceQuota for all pods, and a PriorityClass, each with its
 /// API path.
-fn policy_objects(low_count: usize, quota: usize) -> [(&'static str, Value); 3] {
+fn policy_objects(low_priority_count: usize, quota: usize) -> [(&'static str, Value); 3] {
     let budget = json!({
         "apiVersion": "policy/v1",
         "kind": "PodDisruptionBudget",
         "metadata": { "name": "many" },
-        "spec": { "minAvailable": low_count - 1, "selector": { "matchLabels": { "app": "many" } } },
+        "spec": { "minAvailable": low_priority_count - 1, "selector": { "matchLabels": { "app": "many" } } },
     });
     let quota = json!({
         "apiVersion": "v1",
@@ -307,7 +314,7 @@ fn policy_objects(low_count: usize, quota: usize) -> [(&'static str, Value); 3] 
         "metadata": { "name": "all" },
         "spec": { "hard": { "pods": quota.to_string() } },
     });
-    let priority = json!({
+    let priority_class = json!({
         "apiVersion": "scheduling.k8s.io/v1",
         "kind": "PriorityClass",
         "metadata": { "name": "important" },
@@ -316,11 +323,11 @@ fn policy_objects(low_count: usize, quota: usize) -> [(&'static str, Value); 3] 
     [
         (BUDGETS, budget),
         ("/api/v1/namespaces/default/resourcequotas", quota),
-        ("/apis/scheduling.k8s.io/v1/priorityclasses", priority),
+        ("/apis/scheduling.k8s.io/v1/priorityclasses", priority_class),
     ]
 }
 
-fn deployment(name: &str, replicas: usize, priority: &str) -> Value {
+fn deployment(name: &str, replicas: usize, priority_class: &str) -> Value {
     let resources = json!({ "requests": { "cpu": CPU_REQUEST } });
     let container = json!({ "name": "web", "image": "kagero.dev/web:1", "command": ["serve"], "resources": resources });
     json!({
@@ -332,7 +339,7 @@ fn deployment(name: &str, replicas: usize, priority: &str) -> Value {
             "selector": { "matchLabels": { "app": name } },
             "template": {
                 "metadata": { "labels": { "app": name } },
-                "spec": { "priorityClassName": priority, "containers": [container] },
+                "spec": { "priorityClassName": priority_class, "containers": [container] },
             },
         },
     })

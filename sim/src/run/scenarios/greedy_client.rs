@@ -19,10 +19,10 @@ const POD_COUNT: usize = 3;
 const GREEDY_TASKS: usize = 3;
 /// How long the greedy client continues.
 const GREEDY_DURATION: Duration = Duration::from_secs(5);
-/// Pause between two requests of the ordinary client.
+/// Pause between two requests of the ordinary client, which runs beside the greedy one.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
-/// How many in a thousand of the ordinary client's requests must succeed.
-const SERVED_PER_MILLE: u64 = 999;
+/// Of every 1,000 requests of the ordinary client, at least this many must succeed.
+const SERVED_PER_THOUSAND_MIN: u64 = 999;
 /// Number of watches that each greedy task opens and never reads.
 const UNREAD_WATCHES: usize = 20;
 /// Size of a large object, just below the limit (1 MiB of data).
@@ -37,8 +37,8 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "greedy: long patch",
     "greedy: selector",
     "greedy: doubled variables",
-    "greedy: whole collection",
-    "greedy: selected by all",
+    "greedy: whole collection", // A request deleted a collection of ConfigMaps.
+    "greedy: selected by all",  // A Service selected a pod by all of the pod's 100 labels.
     "greedy: unread watch",
     "greedy: definition",
     "greedy: slow policy",
@@ -67,7 +67,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         }
         tokio::time::sleep(REQUEST_INTERVAL).await;
     }
-    if served_count * 1_000 < sent_count * SERVED_PER_MILLE {
+    if served_count * 1_000 < sent_count * SERVED_PER_THOUSAND_MIN {
         return Err(
             format!("of {sent_count} ordinary requests only {served_count} succeeded").into(),
         );
@@ -153,7 +153,10 @@ async fn send_greedy_requests(world: World, number: usize, ends_at: Instant) {
             variant => create_and_delete_expensive_objects(&client, &name, variant).await,
         };
         world.count(counter, 1);
-        let outcome = ["greedy: refused", "greedy: done"][usize::from(answer.is_ok())];
+        let outcome = match answer {
+            Ok(_) => "greedy: done",
+            Err(_) => "greedy: refused",
+        };
         world.count(outcome, 1);
         if answer.is_err_and(|error| error.code().is_some_and(|code| code == 500)) {
             world.report_violation(format!("{counter}: an internal error"));
@@ -217,14 +220,14 @@ async fn create_and_delete_expensive_objects(
             )
         }
         _ => {
-            let ten_numbers = "[0,1,2,3,4,5,6,7,8,9]";
+            let cel_list_of_ten = "[0,1,2,3,4,5,6,7,8,9]";
             // Three nested loops, so the CEL expression makes 1,000 iterations.
-            let rule = (0..3).fold("true".to_owned(), |rule, n| {
-                format!("{ten_numbers}.all(a{n}, {rule})")
+            let expression = (0..3).fold("true".to_owned(), |expression, n| {
+                format!("{cel_list_of_ten}.all(a{n}, {expression})")
             });
             let rules = json!([{ "apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"], "resources": ["*"] }]);
             let policy = json!({ "metadata": { "name": name }, "spec": { "failurePolicy": "Ignore",
-                "matchConstraints": { "resourceRules": rules }, "validations": [{ "expression": rule }] } });
+                "matchConstraints": { "resourceRules": rules }, "validations": [{ "expression": expression }] } });
             let binding = json!({ "metadata": { "name": name },
                 "spec": { "policyName": name, "validationActions": ["Warn"] } });
             let objects = vec![

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::steps::{PODS, is_running, leader, pods, wait_for_cluster};
 use super::{POLL_INTERVAL_MS, wait_until};
 use crate::clients::random_client;
-use crate::run::settle::wait_until_complete;
+use crate::run::settle::wait_for_all_members;
 use crate::world::{DriverAction, StormPhase, World};
 
 const PODS_LOST: &str = "job: pods lost with their machine";
@@ -39,10 +39,10 @@ pub(super) const STORM_REQUIRED_COVERAGE: &[&str] = &[
 
 const JOBS: &str = "/apis/batch/v1/namespaces/default/jobs";
 /// The annotation that says how often a pod's index had failed before the pod was created.
-const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
-const INDEXES: usize = 9;
+const INDEX_FAILURES_ANNOTATION: &str = "batch.kubernetes.io/job-index-failure-count";
+const INDEX_COUNT: usize = 9;
 /// Every third index fails on every attempt.
-const FAILING_EVERY: usize = 3;
+const FAILING_INDEX_STEP: usize = 3;
 /// How often the Job tries an index before the index counts as failed.
 const ATTEMPTS: usize = 2;
 /// The number of machine losses in [`play`].
@@ -51,7 +51,7 @@ const LOSSES: usize = 3;
 const LOSS_DELAY_MS: (u64, u64) = (500, 8_000);
 /// How long a lost machine stays away.
 const DOWNTIME_MS: (u64, u64) = (2_000, 30_000);
-/// The pause between two rounds in which the simulated programs may exit.
+/// The pause between two passes of [`run_programs`]. In each pass, one simulated program per machine may exit.
 const EXIT_INTERVAL_MS: (u64, u64) = (200, 1_500);
 /// `EXIT_INTERVAL_MS` during faults. A program then runs for 24 s on average, so the Job lasts as long as the faults.
 const STORM_EXIT_INTERVAL_MS: (u64, u64) = (2_000, 10_000);
@@ -59,7 +59,7 @@ const STORM_EXIT_INTERVAL_MS: (u64, u64) = (2_000, 10_000);
 const EVICTION_INTERVAL_MS: (u64, u64) = (1_000, 6_000);
 
 /// For each index, how often its program ran to its end.
-type ExitCounts = Rc<[Cell<usize>; INDEXES]>;
+type ExitCounts = Rc<[Cell<usize>; INDEX_COUNT]>;
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
@@ -79,7 +79,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         world.sleep_random(DOWNTIME_MS.0..=DOWNTIME_MS.1).await;
         world.ask_driver(DriverAction::ReturnMachine(lost_machine));
     }
-    let status = wait_for_end(&world).await;
+    let status = wait_for_job_end(&world).await;
     programs.abort();
     check_results(&status, &exit_counts)?;
     delete_job(&world).await;
@@ -96,8 +96,8 @@ pub(super) async fn play_storm(world: World) -> turmoil::Result {
     let evicting_user = tokio::task::spawn_local(keep_evicting(world.clone()));
     count_lost_pods_until_storm_ends(&world).await;
     evicting_user.abort();
-    wait_until_complete(&world).await;
-    let status = wait_for_end(&world).await;
+    wait_for_all_members(&world).await;
+    let status = wait_for_job_end(&world).await;
     programs.abort();
     check_results(&status, &exit_counts)?;
     delete_job(&world).await;
@@ -105,7 +105,7 @@ pub(super) async fn play_storm(world: World) -> turmoil::Result {
 }
 
 /// Waits until the Job has ended; returns its status.
-async fn wait_for_end(world: &World) -> Value {
+async fn wait_for_job_end(world: &World) -> Value {
     wait_until(world, "the end of the Job", async || {
         let api = world.client(&leader(world)?);
         let job = api.get(&format!("{JOBS}/work")).await.ok()?;
@@ -118,14 +118,15 @@ async fn wait_for_end(world: &World) -> Value {
     .await
 }
 
-/// Checks the final status. A disruption (an eviction or a lost machine) must not use up a retry. Otherwise `failed`
-/// would be too high, or the program of a failing index would have run too few times. A program may run more often than
-/// the Job counts: a result can vanish with its machine, and the failure of an evicted pod is ignored.
+/// Checks the final status. A disruption (an eviction or a lost machine) must not use up a retry. Otherwise
+/// `status.failed` would be too high, or the program of a failing index would have run too few times. It is not an
+/// error if a program ran more often than the Job's status shows: a result can vanish with its machine, and the failure
+/// of an evicted pod is ignored.
 fn check_results(status: &Value, exit_counts: &ExitCounts) -> Result<(), String> {
-    let failing_count = INDEXES / FAILING_EVERY;
+    let failing_count = INDEX_COUNT / FAILING_INDEX_STEP;
     let fields = ["completedIndexes", "failedIndexes", "succeeded", "failed"];
     let results = json!(fields.map(|field| status[field].clone()));
-    let (succeeded, failed) = (INDEXES - failing_count, ATTEMPTS * failing_count);
+    let (succeeded, failed) = (INDEX_COUNT - failing_count, ATTEMPTS * failing_count);
     let expected = json!(["1-2,4-5,7-8", "0,3,6", succeeded, failed]);
     if results != expected {
         return Err(format!("the Job ended with {results}, not {expected}"));
@@ -156,13 +157,13 @@ async fn delete_job(world: &World) {
 
 /// Counts the running pods that vanish with their machines, until the storm is over.
 async fn count_lost_pods_until_storm_ends(world: &World) {
-    let boot_and_pod_count = |name: &str| {
+    let boot_id_and_pod_count = |name: &str| {
         let machine = world.machine(name);
         (machine.boot_id(name), machine.running_pods().len() as u64)
     };
     world.set_waiting_for("the storm's end");
-    while world.storm() != StormPhase::Over {
-        let before: Vec<(String, u64)> = world.machines().map(boot_and_pod_count).collect();
+    while world.storm_phase() != StormPhase::Over {
+        let before: Vec<(String, u64)> = world.machines().map(boot_id_and_pod_count).collect();
         tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
         for (name, (boot_id, running)) in world.machines().zip(before) {
             if world.machine(name).boot_id(name) != boot_id {
@@ -198,7 +199,7 @@ async fn keep_evicting(world: World) {
         });
         let path = format!("{PODS}/{name}/eviction");
         if api.post(&path, &eviction).await.is_ok() {
-            let is_retry = metadata["annotations"][INDEX_FAILURES] == "1";
+            let is_retry = metadata["annotations"][INDEX_FAILURES_ANNOTATION] == "1";
             world.count(EVICTED, 1);
             world.count(RETRY_EVICTED, u64::from(is_retry));
         }
@@ -209,16 +210,16 @@ async fn keep_evicting(world: World) {
 /// pod's index.
 async fn run_programs(world: World, exit_counts: ExitCounts) {
     loop {
-        let interval_ms = match world.storm() {
+        let interval_ms = match world.storm_phase() {
             StormPhase::Requested | StormPhase::Active => STORM_EXIT_INTERVAL_MS,
             StormPhase::NotStarted | StormPhase::Over => EXIT_INTERVAL_MS,
         };
         world.sleep_random(interval_ms.0..=interval_ms.1).await;
         for name in world.machines() {
             let machine = world.machine(name);
-            let now = machine.clock().wall();
+            let now = machine.clock().wall_time();
             let running = machine.running_containers();
-            // Each of the first four containers exits with a probability of 1/4.
+            // Pick one of four positions at random. If a container is at that position, it exits.
             let position = world.random_range(0..=3);
             let Some(id) =
                 running.get(usize::try_from(position).expect("a small index fits into usize"))
@@ -241,7 +242,7 @@ fn index_of(pod: &str) -> usize {
 }
 
 fn should_fail(index: usize) -> bool {
-    index.is_multiple_of(FAILING_EVERY)
+    index.is_multiple_of(FAILING_INDEX_STEP)
 }
 
 fn job() -> Value {
@@ -252,8 +253,8 @@ fn job() -> Value {
         "metadata": { "name": "work" },
         "spec": {
             "completionMode": "Indexed",
-            "completions": INDEXES,
-            "parallelism": INDEXES,
+            "completions": INDEX_COUNT,
+            "parallelism": INDEX_COUNT,
             "backoffLimitPerIndex": ATTEMPTS - 1,
             "template": { "spec": { "restartPolicy": "Never", "containers": [container] } },
         },

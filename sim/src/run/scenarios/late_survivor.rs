@@ -1,6 +1,6 @@
-//! A standby registers after the newest snapshot was taken; then the processes of all other nodes die at once. All seed
-//! nodes (the nodes that may form a new cluster) restart empty. The standby still has the log. The snapshot does not
-//! mention the standby, but the object store also has a list of nodes, and that list does.
+//! A standby (a Raft learner) joins the cluster after the newest snapshot was taken; then the processes of all other
+//! nodes die at once. All seed nodes (the nodes that may form a new cluster) restart with no state. The standby still
+//! has the Raft log. The snapshot does not mention the standby, but a separate list of nodes in the object store does.
 //!
 //! While the standby lives, no cluster may form without it. In the end, either the operator recovers the cluster from
 //! the standby's log (`kagero recover`), or the standby's machine is lost and the cluster restores the snapshot.
@@ -29,13 +29,13 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 ];
 
 const MACHINES: usize = 4;
-/// Snapshot interval: long enough that no snapshot is taken between the registration and the loss.
+/// Snapshot interval: long enough that no snapshot is taken after the standby joins and before the others die.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(45);
-/// The standby that registers after the snapshot.
+/// The standby that joins after the snapshot.
 const LATE_NODE: &str = "n4";
 /// How long the standby stays alone. Seed nodes that wrongly ignored the standby would form a cluster in this time.
 const ALONE_MS: (u64, u64) = (10_000, 25_000);
-/// The first revision of epoch 1.
+/// The first revision of epoch 1. An epoch is a generation of the cluster; each recovery or restore begins a new one.
 const EPOCH_1_START: Revision = 1 << 40;
 
 pub(super) fn plan(seed: u64) -> Plan {
@@ -62,7 +62,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         (has_replica && text.contains(&id)).then_some(())
     })
     .await;
-    let registered_after_snapshot =
+    let joined_after_snapshot =
         newest_snapshot(&world).map(|(name, _)| name) == Some(first_snapshot);
     for name in world.other_machines(LATE_NODE) {
         world.ask_driver(DriverAction::RestartProcess(name));
@@ -70,7 +70,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.record_disaster();
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;
     let claims = world.bucket().names("generations/");
-    // Only the claim of epoch 0 may exist.
+    // A node that forms a cluster first writes a claim to its epoch. Only the claim to epoch 0 may exist.
     if claims.len() != 1 {
         return Err(format!("a cluster was formed without the survivor: {claims:?}").into());
     }
@@ -89,7 +89,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     } else {
         recover_from_standby(&world).await?;
     }
-    if registered_after_snapshot {
+    if joined_after_snapshot {
         let counter = if loses_standby {
             STANDBY_LOST
         } else {
@@ -100,15 +100,15 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     Ok(())
 }
 
-/// The operator recovers the cluster from the standby's log. The other nodes run new processes, which proves that their
-/// old processes are dead.
+/// The operator recovers the cluster from the standby's log. The operator need not declare any node dead: the other
+/// nodes run new processes, which proves that their old processes are dead.
 async fn recover_from_standby(world: &World) -> turmoil::Result {
     // The object store sometimes fails while the epoch is claimed, so the operator tries again.
     wait_until(world, "a recovery", async || {
         recover_as_operator(world, LATE_NODE, &[]).await.ok()
     })
     .await;
-    let last_kept_revision = wait_until(world, "the epoch's record", async || {
+    let last_kept_revision = wait_until(world, "the record of the recovery", async || {
         initial_states::last_kept_revision(&world.applied_history())
     })
     .await?;

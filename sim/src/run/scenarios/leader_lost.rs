@@ -8,8 +8,8 @@ use crate::world::{DriverAction, World};
 const POD_COUNT: usize = 6;
 /// Time from the Deployment's creation to the loss of the leader.
 const LOSS_DELAY_MS: (u64, u64) = (0, 6_000);
-/// How long the machine stays away. The minimum is shorter than an election. The maximum is longer than the time after
-/// which the machine's pods are replaced.
+/// How long the machine stays away. The minimum is shorter than an election. The maximum is long enough for the cluster
+/// to replace the machine's pods.
 const DOWNTIME_MS: (u64, u64) = (100, 30_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {

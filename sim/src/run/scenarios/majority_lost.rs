@@ -1,7 +1,8 @@
-//! Both followers vanish at once, or one vanishes and the other is cut off but declared dead. The cluster serves no
-//! requests, and refuses a recovery without proof that the followers are dead. When an operator declares both dead, a
-//! new epoch begins from the leader's log. None of the survivor's containers may stop. The other machines must join the
-//! new epoch when they return, whether they run a new process or still their old one.
+//! In a cluster of three nodes, both followers vanish at once, or one vanishes and the other is cut off. The cluster
+//! then serves no requests, and refuses a recovery without proof that the followers are dead. When an operator declares
+//! both dead, the surviving node begins a new epoch (generation of the cluster) from its log. None of the survivor's
+//! containers may stop. The other machines must join the new epoch when they return, whether they run a new process or
+//! still their old one.
 //!
 //! The survivor is always the leader: every run checks that all acknowledged writes are kept, and only the leader is
 //! sure to have them all. `tests/e2e_recover.rs` shows with real processes
@@ -32,8 +33,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let containers_before = world.machine(&survivor).running_containers();
     let others = world.other_machines(&survivor);
     // At most one of the machines declared dead may be alive. Two living machines would form a majority of the old
-    // epoch as soon as they reach each other, and the writes that they acknowledge would be lost because of the
-    // operator's false declaration.
+    // epoch as soon as they reach each other. They would then acknowledge writes that the new epoch does not have.
     let is_first_only_cut_off = world.random_range(0..=1) == 1;
     lose_machines(&world, &others, is_first_only_cut_off);
     wait_until(&world, "a refused recovery", async || {
@@ -45,7 +45,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     wait_until(&world, "the survivor leads a new epoch", async || {
         let views = world.cluster_views();
         let soft_state = &views.get(&survivor)?.soft_state;
-        (soft_state.leads && soft_state.cluster.epoch == 1).then_some(())
+        (soft_state.is_leading && soft_state.cluster.epoch == 1).then_some(())
     })
     .await;
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;

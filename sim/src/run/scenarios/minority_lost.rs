@@ -1,6 +1,6 @@
 //! Nine machines in three zones, with five voters. One zone vanishes at once, with one or two of the voters; later two
-//! more voters vanish. The remaining voters always have a quorum. Standbys replace the dead voters until no standby is
-//! left.
+//! more voters vanish. The remaining voters always have a quorum. Standbys (Raft learners) replace the dead voters
+//! until no standby is left.
 
 use std::collections::BTreeMap;
 
@@ -49,12 +49,12 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     wait_for_voter_count(&world, VOTERS).await;
 
     world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
-    let voters = voters(&world).await;
+    let voters = voter_machines(&world).await;
     let (first_voter, second_voter) = pick_two(&world, &voters);
     lose_and_wait_for_leader(&world, &[first_voter.clone(), second_voter.clone()]).await;
     lost_machines.extend([first_voter, second_voter]);
     // The four remaining machines all vote. One dead voter stays in the configuration, because removing it gains
-    // nothing: with five voters or with four, the cluster survives one more loss.
+    // nothing: whether the configuration has five voters or four, the cluster survives exactly one more loss.
     wait_for_voter_count(&world, MACHINES - lost_machines.len()).await;
 
     for name in lost_machines {
@@ -71,13 +71,13 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 
 /// Makes the machines in `lost_machines` vanish at once, and waits for a living leader.
 async fn lose_and_wait_for_leader(world: &World, lost_machines: &[String]) {
-    let (old_voters, old_leader) = (voters(world).await, leader(world));
-    let lost_voters = lost_machines
+    let (old_voters, old_leader) = (voter_machines(world).await, leader(world));
+    let lost_voter_count = lost_machines
         .iter()
         .filter(|name| old_voters.contains(name))
         .count();
-    let changes_before = joint_changes(world);
-    world.count(TWO_VOTERS_LOST, u64::from(lost_voters > 1));
+    let changes_before = joint_change_count(world);
+    world.count(TWO_VOTERS_LOST, u64::from(lost_voter_count > 1));
     world.count(
         LEADER_LOST,
         u64::from(old_leader.is_some_and(|old_leader| lost_machines.contains(&old_leader))),
@@ -95,7 +95,7 @@ async fn lose_and_wait_for_leader(world: &World, lost_machines: &[String]) {
         leader(world).filter(|leader| !lost_machines.contains(leader))
     })
     .await;
-    if lost_voters > 1 {
+    if lost_voter_count > 1 {
         let remaining = world
             .machines()
             .filter(|name| world.is_running(name))
@@ -103,21 +103,21 @@ async fn lose_and_wait_for_leader(world: &World, lost_machines: &[String]) {
         wait_for_voter_count(world, remaining.min(VOTERS)).await;
         world.count(
             TWO_REPLACED_AT_ONCE,
-            u64::from(joint_changes(world) == changes_before + 1),
+            u64::from(joint_change_count(world) == changes_before + 1),
         );
     }
 }
 
 /// The number of membership changes so far that used a joint configuration.
-fn joint_changes(world: &World) -> u64 {
+fn joint_change_count(world: &World) -> u64 {
     world.coverage().of("membership: joint change")
 }
 
 /// The machines of the living voters.
-async fn voters(world: &World) -> Vec<String> {
+async fn voter_machines(world: &World) -> Vec<String> {
     wait_until(world, "a leader", async || {
-        let (living, _) = living_voters(world, &leader(world)?)?;
-        Some(living)
+        let (living_machines, _) = living_voters(world, &leader(world)?)?;
+        Some(living_machines)
     })
     .await
 }
@@ -126,8 +126,8 @@ async fn voters(world: &World) -> Vec<String> {
 async fn wait_for_voter_count(world: &World, wanted: usize) {
     let description = format!("{wanted} living voters");
     wait_until(world, &description, async || {
-        let (living, _) = living_voters(world, &leader(world)?)?;
-        (living.len() == wanted).then_some(())
+        let (living_machines, _) = living_voters(world, &leader(world)?)?;
+        (living_machines.len() == wanted).then_some(())
     })
     .await;
 }
@@ -135,15 +135,15 @@ async fn wait_for_voter_count(world: &World, wanted: usize) {
 /// Waits until five voters are alive and are spread over the zones, so that the quorum survives the loss of any zone.
 async fn wait_for_spread_voters(world: &World) {
     wait_until(world, "voters in all zones", async || {
-        let (living, voter_count) = living_voters(world, &leader(world)?)?;
+        let (living_machines, voter_count) = living_voters(world, &leader(world)?)?;
         let mut voters_per_zone: BTreeMap<_, usize> = BTreeMap::new();
-        for name in &living {
+        for name in &living_machines {
             *voters_per_zone.entry(world.plan().zone(name)).or_default() += 1;
         }
         let zone_voters_max = voters_per_zone.values().max();
         let is_spread =
             voters_per_zone.len() == ZONES && zone_voters_max <= Some(&VOTERS_IN_A_ZONE_MAX);
-        (is_spread && living.len() == VOTERS && voter_count == VOTERS).then_some(())
+        (is_spread && living_machines.len() == VOTERS && voter_count == VOTERS).then_some(())
     })
     .await;
 }

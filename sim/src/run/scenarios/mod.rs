@@ -3,7 +3,9 @@
 //! A scenario injects faults and checks its own expectations. The module `checkers` checks what must always be true,
 //! and `settle.rs` checks what must be true at the end of every run.
 //!
-//! A *storm* is a minute of random faults. A *notice* is the cloud's announcement that it will terminate a machine.
+//! A *storm* is a minute of random faults. A *notice* is the cloud's announcement that it will terminate a machine. An
+//! *epoch* is a generation of the cluster; each recovery or restore begins a new one. A *standby* is a Raft learner,
+//! and a *worker* is a node that is not a Raft member. A *unique pod* must never run on two machines at once.
 
 mod abandoned_claim;
 mod cloud_tells;
@@ -53,7 +55,7 @@ pub struct Scenario {
     plan: fn(u64) -> Plan,
     /// Coverage counters that must not be zero after a batch of at least [`FULL_COVERAGE_SEEDS_MIN`] runs. They count
     /// the scenario's faults, and the code paths that the scenario is meant to reach. The `raft` and `membership`
-    /// counters start at the first fault, or at the start of the fault schedule.
+    /// counters ignore all events before the first fault, or before the start of the storm.
     pub required_coverage: &'static [&'static str],
     /// The scenario's own steps.
     play: fn(World) -> LocalBoxFuture<'static, turmoil::Result>,
@@ -120,7 +122,7 @@ pub const ALL: &[Scenario] = &[
     scenario!(
         process_restarts,
         3,
-        "each node's process dies and starts again; its containers are adopted",
+        "each node's process dies; the next process adopts the running containers",
         &[
             "fault: restart",
             "raft: election_won",
@@ -130,7 +132,7 @@ pub const ALL: &[Scenario] = &[
     scenario!(
         ten_nodes,
         10,
-        "3 voters, 2 standbys, 5 workers; a standby takes a lost voter's place; workers answer",
+        "3 voters, 2 standbys, 5 workers; a standby replaces a lost voter; workers serve the API",
         &["fault: lose", "membership: joint change"]
     ),
     scenario!(
@@ -183,7 +185,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "majority_lost",
-        description: "both followers are lost, or one is only cut off; an operator recovers the cluster; they join it",
+        description: "both followers are lost, or one is only cut off; after an operator's recovery, they rejoin",
         plan: |seed| Plan::new(seed, 3),
         required_coverage: &[
             "fault: lose",
@@ -211,7 +213,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "spot_day",
-        description: "a day of three Spot machines: each is evicted about once, and the cluster starts it again",
+        description: "a day of three Spot machines: each is evicted about once, and the cluster restarts the machine",
         plan: spot_day::plan,
         required_coverage: &[
             "fault: lose",
@@ -240,7 +242,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "abandoned_claim",
-        description: "the only seed node restarts while cut off, and claims an epoch; the claim must have no effect",
+        description: "the only seed node restarts while cut off, and reserves a new epoch; this must have no effect",
         plan: abandoned_claim::plan,
         required_coverage: abandoned_claim::REQUIRED_COVERAGE,
         play: |world| Box::pin(abandoned_claim::play(world)),
@@ -268,7 +270,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "tls_storm",
-        description: "a minute of faults with real TLS, workers that lie, and a user and a worker who are revoked",
+        description: "a storm with real TLS; workers forge reports; a user and a worker are revoked",
         plan: tls_storm::plan,
         required_coverage: tls_storm::REQUIRED_COVERAGE,
         play: |world| Box::pin(tls_storm::play(world)),
@@ -341,7 +343,7 @@ pub const ALL: &[Scenario] = &[
             "raft: election_won",
             "membership: joint change",
         ],
-        play: |world| Box::pin(evict_in_turn::play_noticed(world)),
+        play: |world| Box::pin(evict_in_turn::play_announced(world)),
     },
 ];
 

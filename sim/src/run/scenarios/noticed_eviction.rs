@@ -15,15 +15,15 @@ use super::wait_until;
 use crate::measure::figures::Figure;
 use crate::world::{DriverAction, World};
 
-/// Three voters, two standbys and a worker.
+/// Three voters, two standbys (Raft learners), and one node that only runs pods.
 pub(super) const MACHINES: usize = 6;
 const POD_COUNT: usize = 8;
 const NOTICE_PERIOD: Duration = Duration::from_secs(30);
-/// Maximum time from the moment that the leader's process learns of the notice until another leader serves.
+/// Once the leader has received the notice, another node must lead within this time.
 const LEADER_TRANSFER_TIME_MAX: Duration = Duration::from_millis(100);
-/// Maximum time from the moment that the leader's process learns of the notice until all pods run on other machines.
+/// Once the leader has received the notice, all pods must run on other machines within this time.
 const REPLACEMENT_TIME_MAX: Duration = Duration::from_secs(1);
-/// A step of the simulation.
+/// The length of one step of the simulation.
 const STEP: Duration = Duration::from_millis(5);
 /// How often the pods are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -44,7 +44,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     deploy(&world, &api, POD_COUNT).await?;
     world.sleep_random(0..=3_000).await;
 
-    let pre_votes_before = world.raft_events("pre_vote");
+    let pre_votes_before = world.raft_event_count("pre_vote");
     let old_pod_ips: BTreeSet<_> = world
         .machine(&evicted_machine)
         .addresses()
@@ -52,7 +52,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         .collect();
     let announced_at = world.elapsed();
     let deadline = announced_at + NOTICE_PERIOD;
-    world.ask_driver(DriverAction::Announce(
+    world.ask_driver(DriverAction::AnnounceTermination(
         evicted_machine.clone(),
         NOTICE_PERIOD,
     ));
@@ -80,7 +80,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     )
     .await?;
     if leader(&world).as_ref() != Some(&new_leader)
-        || world.raft_events("pre_vote") != pre_votes_before
+        || world.raft_event_count("pre_vote") != pre_votes_before
     {
         return Err(format!("an election after the leadership transfer to {new_leader}").into());
     }

@@ -1,5 +1,5 @@
 //! The nodes' processes die and start again, one after the other. Each new process must adopt the running containers,
-//! so the containers' ids stay the same. It must also become a voter, with a new Raft id.
+//! so the containers' ids stay the same. The new process must also become a voter, with a new Raft id.
 
 use super::steps::{all_running, deploy, leader, member_roles, wait_for_cluster};
 use super::wait_until;
@@ -19,7 +19,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         let name = &machines[(first_index + offset) % machines.len()];
         let old_id = world.cluster_views()[name].soft_state.id.to_string();
         world.ask_driver(DriverAction::RestartProcess(name.clone()));
-        wait_until(&world, "the new incarnation votes", async || {
+        wait_until(&world, "the new process to be a voter", async || {
             let views = world.cluster_views();
             let new_id = views.get(name)?.soft_state.id.to_string();
             let roles = member_roles(&world.client(&leader(&world)?)).await?;

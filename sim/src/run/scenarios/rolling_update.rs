@@ -1,5 +1,6 @@
-//! A Deployment gets another image while a follower's machine vanishes. The number of pods that are not ready may not
-//! exceed `maxUnavailable` plus the pods of the lost machine. The number of extra pods may not exceed `maxSurge`.
+//! A Deployment is updated to a new image, and a follower's machine vanishes during the rollout. The number of pods
+//! that are not ready may not exceed `maxUnavailable` plus the pods of the lost machine. The number of extra pods may
+//! not exceed `maxSurge`.
 
 use kagero::cli::client::{Client, Patch};
 use serde_json::{Value, json};
@@ -63,14 +64,15 @@ fn has_new_image(pod: &Value) -> bool {
     pod["spec"]["containers"][0]["image"] == NEW_IMAGE
 }
 
-/// Checks the number of pods until the scenario ends.
+/// Keeps checking that enough pods are ready and that the ReplicaSets do not want too many pods. Up to `lost_pods_max`
+/// pods may be missing because their machine is lost.
 async fn check_pod_counts(world: World, api: Client, lost_pods_max: usize) {
     loop {
         if let Ok(pods) = pods(&api).await {
-            let ready = pods.iter().filter(|pod| is_ready(pod)).count();
-            if ready + MAX_UNAVAILABLE + lost_pods_max < POD_COUNT {
+            let ready_count = pods.iter().filter(|pod| is_ready(pod)).count();
+            if ready_count + MAX_UNAVAILABLE + lost_pods_max < POD_COUNT {
                 world.report_violation(format!(
-                    "only {ready} of {POD_COUNT} pods are ready in a rollout"
+                    "only {ready_count} of {POD_COUNT} pods are ready in a rollout"
                 ));
             }
         }

@@ -1,8 +1,8 @@
 //! A Service keeps forwarding to its pods while a follower's machine vanishes and returns. Then its Deployment is
-//! scaled to one pod, whose machine the cloud terminates after a notice. Every request must still succeed within three
-//! attempts. Finally the Deployment is scaled to zero, and the Service must have no endpoints. During the whole run,
-//! `checkers/services` and `checkers/policies` verify that no node keeps wrong forwarding or NetworkPolicy rules for
-//! long.
+//! scaled to one pod. The cloud announces the termination of that pod's machine, and terminates it 30 s later. Every
+//! request must still succeed within three attempts. Finally the Deployment is scaled to zero, and the Service must
+//! have no endpoints. During the whole run, `checkers/services` and `checkers/policies` verify that no node keeps wrong
+//! forwarding or NetworkPolicy rules for long.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const SERVICES: &str = "/api/v1/namespaces/default/services";
 const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
 /// How long the follower's machine stays away.
 const DOWNTIME_MS: (u64, u64) = (5_000, 40_000);
-/// Time from the cloud's notice to the termination of the machine.
+/// Time from the cloud's announcement (the notice) to the termination of the machine.
 const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 /// How long requests continue after the machine is gone.
 const OBSERVATION_TIME: Duration = Duration::from_secs(5);
@@ -71,16 +71,16 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     scale(&world, &world.client(&leader), 0).await
 }
 
-async fn scale(world: &World, api: &Client, pods: usize) -> turmoil::Result {
-    let scale_patch = json!({ "spec": { "replicas": pods } });
+async fn scale(world: &World, api: &Client, pod_count: usize) -> turmoil::Result {
+    let scale_patch = json!({ "spec": { "replicas": pod_count } });
     let deployment_path = format!("{DEPLOYMENTS}/web");
     api.patch(&deployment_path, Patch::Strategic, &scale_patch)
         .await?;
     wait_until(world, "the surplus pods to be removed", async || {
-        all_running(world, api, pods).await
+        all_running(world, api, pod_count).await
     })
     .await;
-    wait_for_endpoints(world, pods).await;
+    wait_for_endpoints(world, pod_count).await;
     Ok(())
 }
 
@@ -89,7 +89,7 @@ async fn scale(world: &World, api: &Client, pods: usize) -> turmoil::Result {
 async fn evict_machine_of_only_pod(world: &World) -> turmoil::Result {
     let has_pod = |name: &&str| !world.machine(name).running_pods().is_empty();
     let evicted_machine = world.machines().find(has_pod).ok_or("no pod runs")?;
-    world.ask_driver(DriverAction::Announce(
+    world.ask_driver(DriverAction::AnnounceTermination(
         evicted_machine.to_owned(),
         NOTICE_PERIOD,
     ));
@@ -129,15 +129,15 @@ async fn send_requests(world: &World, nodes: &[String], duration: Duration) -> t
 /// Whether a connection from a node to the Service would be answered, no matter which endpoint the node picks.
 fn is_answered(world: &World, node: &str) -> bool {
     let endpoints = world.machine(node).endpoints();
-    let is_serving = |pod| {
+    let is_serving = |pod_ip| {
         world
             .machines()
-            .any(|name| world.machine(name).has_running_pod_at(pod))
+            .any(|name| world.machine(name).has_running_pod_at(pod_ip))
     };
     !endpoints.is_empty()
         && endpoints
             .into_iter()
-            .all(|pod| is_serving(pod) && has_route(world, node, pod))
+            .all(|pod_ip| is_serving(pod_ip) && has_route(world, node, pod_ip))
 }
 
 /// Creates a NetworkPolicy that lets only nodes connect to pods, and waits until all machines have it.
@@ -170,11 +170,11 @@ pub(super) async fn create_service(api: &Client) -> turmoil::Result {
     Ok(())
 }
 
-/// Waits until every machine sends connections to exactly `pods` pods.
-async fn wait_for_endpoints(world: &World, pods: usize) {
+/// Waits until every machine sends connections to exactly `pod_count` pods.
+async fn wait_for_endpoints(world: &World, pod_count: usize) {
     wait_until(world, "the Service on all machines", async || {
         let mut machines = world.machines();
-        let is_complete = machines.all(|name| world.machine(name).endpoints().len() == pods);
+        let is_complete = machines.all(|name| world.machine(name).endpoints().len() == pod_count);
         is_complete.then_some(())
     })
     .await;

@@ -1,6 +1,6 @@
 //! Simulates a day or a month of a cluster of three Spot machines. The cloud evicts each machine once a day on average,
-//! and gives a notice 30 s ahead. Evictions are independent, so sometimes a second machine is evicted before the first
-//! is back. The cluster itself starts the machines again.
+//! and announces each eviction 30 s ahead. Evictions are independent, so sometimes a second machine is evicted before
+//! the first is back. The cluster itself starts the machines again.
 //!
 //! Hours in which nothing happens are skipped, and count as available time. `sim run` prints three downtimes in
 //! milliseconds: the time without a leader, the total downtime of all pods, and the total downtime of all machines.
@@ -26,7 +26,7 @@ const BOOT_MS: (u64, u64) = (20_000, 90_000);
 /// How often to check for a leader and for running pods.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time without a leader per day. It corresponds to an availability of 99.9 %.
-const OUTAGE_MAX: Duration = Duration::from_millis(86_400);
+const DAILY_OUTAGE_MAX: Duration = Duration::from_millis(86_400);
 
 pub(super) fn plan(seed: u64) -> Plan {
     let pool_size = PoolSize {
@@ -52,7 +52,7 @@ pub(super) async fn play_days(world: World, days: u32) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
     deploy(&world, &world.client(&first_leader), POD_COUNT).await?;
     let downtime_meter = tokio::task::spawn_local(measure_downtime(world.clone()));
-    // This time includes the skipped hours.
+    // Unlike the simulation's clock, `scenario_time` includes the skipped hours.
     let mut scenario_time = Duration::ZERO;
     loop {
         let delay = draw_eviction_delay(&world);
@@ -72,7 +72,7 @@ pub(super) async fn play_days(world: World, days: u32) -> turmoil::Result {
     downtime_meter.abort();
     world.count("spot: days", days.into());
     let outage = Duration::from_millis(world.coverage().of("spot: ms without a leader"));
-    if outage > days * OUTAGE_MAX {
+    if outage > days * DAILY_OUTAGE_MAX {
         return Err(format!("{outage:?} without a leader in {days} days").into());
     }
     Ok(())
@@ -94,15 +94,15 @@ async fn wait_for_next_eviction(world: &World, delay: Duration) {
 
 /// Whether all machines are back and vote, and all pods run.
 fn is_fully_recovered(world: &World) -> bool {
-    let is_staying = |name| world.is_running(name) && !world.cloud().is_announced(name);
-    if !world.machines().all(is_staying) || running_pods(world) < POD_COUNT {
+    let is_up_without_notice = |name| world.is_running(name) && !world.cloud().is_announced(name);
+    if !world.machines().all(is_up_without_notice) || running_pod_count(world) < POD_COUNT {
         return false;
     }
     let voters = leader(world).and_then(|leader| living_voters(world, &leader));
     voters.is_some_and(|(living, total)| (living.len(), total) == (MACHINES, MACHINES))
 }
 
-fn running_pods(world: &World) -> usize {
+fn running_pod_count(world: &World) -> usize {
     let machines = world.machines();
     let running = machines.map(|name| world.machine(name).running_pods().len());
     running.sum()
@@ -110,14 +110,17 @@ fn running_pods(world: &World) -> usize {
 
 /// The time until the next eviction of any machine, drawn from an exponential distribution.
 fn draw_eviction_delay(world: &World) -> Duration {
-    const STEPS: u64 = 1_000_000;
-    let uniform_sample = world.random_range(1..=STEPS) as f64 / STEPS as f64;
+    const RESOLUTION: u64 = 1_000_000;
+    let uniform_sample = world.random_range(1..=RESOLUTION) as f64 / RESOLUTION as f64;
     DAY.mul_f64(-uniform_sample.ln() / MACHINES as f64)
 }
 
 /// Evicts a machine, and brings it back when the cluster has asked the cloud to start it.
 async fn evict(world: World, name: String) {
-    world.ask_driver(DriverAction::Announce(name.clone(), NOTICE_PERIOD));
+    world.ask_driver(DriverAction::AnnounceTermination(
+        name.clone(),
+        NOTICE_PERIOD,
+    ));
     sleep(NOTICE_PERIOD).await;
     world.ask_driver(DriverAction::LoseMachine(name.clone()));
     wait_until(&world, "a request to start the machine", async || {
@@ -139,7 +142,7 @@ async fn measure_downtime(world: World) {
         if leader(&world).is_none() {
             world.count("spot: ms without a leader", elapsed_ms);
         }
-        let missing_pods = POD_COUNT.saturating_sub(running_pods(&world)) as u64;
+        let missing_pods = POD_COUNT.saturating_sub(running_pod_count(&world)) as u64;
         world.count("spot: ms that pods did not run", missing_pods * elapsed_ms);
         let stopped_machines = world.machines().filter(|name| !world.is_running(name));
         world.count(

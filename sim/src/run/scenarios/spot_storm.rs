@@ -20,8 +20,8 @@ use crate::world::{Plan, StormPhase, World};
 const POD_COUNT: usize = 6;
 /// Minimum and maximum number of machines.
 const MACHINES: (u64, u64) = (5, 10);
-/// Time limit of a run. Forming the cluster takes at most 20 s. The faults take a minute, and at most half a minute
-/// more to end. Then the cluster has a minute to regain all members, and the pods another minute to run.
+/// Time limit of a run. Forming the cluster takes at most 20 s. Faults are injected for a minute, and the last one ends
+/// at most 30 s later. Then the cluster has a minute to regain all members, and the pods have another minute to start.
 const TIME_LIMIT: Duration = Duration::from_secs(300);
 /// An arbitrary number that is mixed into the seed, so that [`maybe_shrink_limits`] gets its own random numbers.
 const LIMITS_SEED_SALT: u64 = 0xb0d5_5a11;
@@ -34,8 +34,8 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "fault: lose",
     "fault: restart",
     "fault: cut-off",
-    "fault: mute",
-    "fault: deaf",
+    "fault: mute", // A machine's outgoing messages are dropped.
+    "fault: deaf", // A machine's incoming messages are dropped.
     "fault: slow",
     "fault: pause",
     "fault: skew",
@@ -45,6 +45,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "split: with the leader in the majority",
     "link: of the leader",
     "link: of others",
+    // A pattern says how a fault hits a group of machines (see `world/faults`).
     "pattern: single",
     "pattern: together",
     "pattern: swizzle",
@@ -58,7 +59,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "membership: joint change",
     "membership: promotion",
     "watch: 410 Gone",
-    "watch: 410 from a floor of history",
+    "watch: 410 from a floor of history", // The size limit of the history caused the 410.
     "raft: compacted",
     "raft: laggard_restored",
     "plan: small bounds",
@@ -66,7 +67,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "client: conflict",
 ];
 
-/// Like [`REQUIRED_COVERAGE`], for a batch with termination notices.
+/// Like [`REQUIRED_COVERAGE`], for a batch in which the cloud announces terminations with a "notice".
 pub(super) const NOTICES_REQUIRED_COVERAGE: &[&str] = &[
     "fault: notice",
     "fault: lose",
@@ -75,7 +76,7 @@ pub(super) const NOTICES_REQUIRED_COVERAGE: &[&str] = &[
     "notice: to standby",
     "notice: to worker",
     "notice: 0 s",
-    "notice: 0 s, heard",
+    "notice: 0 s, heard", // The node received the notice although it came with no lead time.
     "notice: 30 s",
     "notice: 120 s",
     "notice: taken away as worker",
@@ -132,7 +133,7 @@ fn storm_plan(seed: u64, shape: fn(u8) -> ScheduleShape, time_limit: Duration) -
 
 /// For half of the seeds, makes the Raft log and the watch history so small that the thousand writes of a storm
 /// overflow them many times. The other seeds use the default limits. The limits come from a separate random generator,
-/// so the seed's other random choices do not change.
+/// so they do not affect the run's other random choices.
 fn maybe_shrink_limits(plan: Plan) -> Plan {
     let mut rng = StdRng::seed_from_u64(plan.seed ^ LIMITS_SEED_SALT);
     if rng.random::<bool>() {
@@ -167,7 +168,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     deploy(&world, &api, POD_COUNT).await?;
     world.start_faults();
     wait_until(&world, "the storm's end", async || {
-        (world.storm() == StormPhase::Over).then_some(())
+        (world.storm_phase() == StormPhase::Over).then_some(())
     })
     .await;
     wait_until(&world, "all pods running again", async || {

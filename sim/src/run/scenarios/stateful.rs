@@ -8,7 +8,7 @@ use super::wait_until;
 use crate::clients::random_client;
 use crate::world::World;
 
-/// Number of unique pods that the StatefulSet keeps.
+/// The number of replicas of the StatefulSet.
 pub const UNIQUE_PODS: usize = 4;
 const STATEFUL_SETS: &str = "/apis/apps/v1/namespaces/default/statefulsets";
 
@@ -23,11 +23,11 @@ pub async fn create_stateful_set(world: &World) {
     .await;
 }
 
-/// Waits until each unique pod runs exactly once, and exactly `other_pods` ordinary pods run.
-pub async fn wait_for_all_pods(world: &World, other_pods: usize) {
+/// Waits until each unique pod runs exactly once, and exactly `ordinary_pods` ordinary pods run.
+pub async fn wait_for_all_pods(world: &World, ordinary_pods: usize) {
     wait_until(world, "all pods running, each once", async || {
         let leader = leader(world)?;
-        all_running(world, &world.client(&leader), UNIQUE_PODS + other_pods).await
+        all_running(world, &world.client(&leader), UNIQUE_PODS + ordinary_pods).await
     })
     .await;
 }
@@ -41,7 +41,7 @@ pub fn random_pod_name(world: &World) -> String {
 pub async fn delete_random_pod(world: &World) {
     let name = random_pod_name(world);
     let (api, _) = random_client(world);
-    // It does not matter whether the pod existed.
+    // Errors are ignored, because the pod may not exist at this moment.
     if api.delete(&format!("{PODS}/{name}")).await.is_ok() {
         world.trace_line(&format!("the user deletes {name}"));
         world.count("client: unique pod deleted", 1);

@@ -21,7 +21,7 @@ pub const PODS: &str = "/api/v1/namespaces/default/pods";
 pub fn leader(world: &World) -> Option<String> {
     let mut leaders = Vec::new();
     world.for_each_cluster_view(|name, view, _| {
-        if view.soft_state.leads {
+        if view.soft_state.is_leading {
             leaders.push(name.to_owned());
         }
     });
@@ -32,8 +32,8 @@ pub fn leader(world: &World) -> Option<String> {
 pub fn living_voters(world: &World, node: &str) -> Option<(Vec<String>, usize)> {
     let views = world.cluster_views();
     let voters = &views.get(node)?.soft_state.configuration.voters;
-    let living = world.incarnations().into_iter();
-    let living = living.filter(|(_, id)| voters.contains(id));
+    let raft_ids = world.incarnations().into_iter();
+    let living = raft_ids.filter(|(_, id)| voters.contains(id));
     Some((living.map(|(name, _)| name).collect(), voters.len()))
 }
 
@@ -73,12 +73,12 @@ pub fn bring_machines_back(world: &World, machines: &[String], is_first_only_cut
     }
 }
 
-/// Timeout for requests about a recovery, which may wait for several members that never answer.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for recovery requests, which may wait for several members that never answer.
+const RECOVERY_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Sends a request about the recovery of a lost majority to this node.
+/// Posts `request` to the endpoint of `node` that recovers the cluster from the loss of a majority.
 pub async fn request_recovery(world: &World, node: &str, request: Value) -> Result<Value, String> {
-    let client = world.client(node).with_timeout(REQUEST_TIMEOUT);
+    let client = world.client(node).with_timeout(RECOVERY_REQUEST_TIMEOUT);
     let answer = client.post("/kagero/v1/recovery", &request).await;
     answer.map_err(|error| error.to_string())
 }
@@ -133,7 +133,7 @@ pub const MAX_UNAVAILABLE: usize = 1;
 /// `maxSurge` of [`deployment`].
 pub const MAX_SURGE: usize = 1;
 
-/// Creates the Deployment and waits until all its pods run.
+/// Creates the Deployment `web` and waits until all its pods run.
 pub async fn deploy(world: &World, api: &Client, replicas: usize) -> turmoil::Result {
     api.post(DEPLOYMENTS, &deployment(replicas)).await?;
     wait_until(world, "all pods running", async || {
@@ -184,7 +184,7 @@ pub async fn ready_nodes(api: &Client) -> Vec<String> {
     ready.filter_map(name).collect()
 }
 
-/// The role of each member, by its Raft identity.
+/// The role of each member, by the member's Raft id. The API calls that id `incarnation`.
 pub async fn member_roles(api: &Client) -> Option<BTreeMap<String, String>> {
     let text = |member: &Value, field: &str| member[field].as_str().map(str::to_owned);
     let members = members(api).await?;
@@ -205,7 +205,7 @@ async fn members(api: &Client) -> Option<Vec<Value>> {
     status["members"].as_array().cloned()
 }
 
-/// Whether this condition of an object is true.
+/// Whether `object` has a condition of this type with the status `True`.
 pub fn has_condition(object: &Value, condition_type: &str) -> bool {
     let conditions = object["status"]["conditions"].as_array();
     conditions.is_some_and(|conditions| {

@@ -1,12 +1,12 @@
-//! Ten machines: three voters, two standbys, and five workers, which have no replica but still answer API requests. A
-//! voter's machine vanishes, and a standby replaces it.
+//! Ten machines: three voters, two standbys (Raft learners), and five workers. A worker has no replica of the cluster's
+//! state, but still answers API requests. A voter's machine vanishes, and a standby replaces it.
 
 use super::steps::{deploy, leader, list_items, nodes_in_role, pods, wait_for_cluster};
 use super::wait_until;
 use crate::world::{DriverAction, World};
 
 const POD_COUNT: usize = 20;
-/// How long the machine stays away after its replacement.
+/// How long the machine stays away after a standby has replaced it.
 const DOWNTIME_MS: (u64, u64) = (20_000, 40_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {

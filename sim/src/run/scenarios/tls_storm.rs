@@ -1,9 +1,10 @@
 //! A storm (a minute of random faults), with real TLS on every connection. Five machines have the cluster's secret. The
-//! other two are workers that have only a join token. They keep sending forged statuses for the pods of other nodes.
+//! other two are workers that have only a join token. These workers keep sending forged statuses for the pods of other
+//! nodes.
 //!
 //! A user is revoked before the faults. Within 5 s the user's watches must end, and no node may serve the user again,
-//! not even a node that starts empty. After the faults a worker is revoked. Within 5 s the worker's Node must be gone,
-//! and the worker must not be able to join again.
+//! not even a node that has just restarted without any state. After the faults a worker is revoked. Within 5 s the
+//! worker's Node must be gone, and the worker must not be able to join again.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -41,7 +42,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
-        tls_workers: Some(WORKERS),
+        tls_worker_count: Some(WORKERS),
         time_limit: Duration::from_secs(360),
         client_pause_factor: 3,
         schedule: draw(seed, &ScheduleShape::storm(MACHINES)),
@@ -61,7 +62,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     }
     world.start_faults();
     let api = wait_until(&world, "all pods running after the storm", async || {
-        let leader = leader(&world).filter(|_| world.storm() == StormPhase::Over)?;
+        let leader = leader(&world).filter(|_| world.storm_phase() == StormPhase::Over)?;
         let api = world.client(&leader);
         all_running(&world, &api, POD_COUNT).await.map(|()| api)
     })
@@ -73,13 +74,13 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     Ok(())
 }
 
-/// Opens a watch as a user on every node, then revokes the user. Returns the user's clients.
+/// Opens a watch on every node as the user `alice`, revokes her, and checks that the watches end. Returns her clients.
 async fn revoke_user(world: &World, api: &Client) -> turmoil::Result<Vec<Client>> {
-    let group = "rbac.authorization.k8s.io";
+    let rbac_group = "rbac.authorization.k8s.io";
     let binding = json!({
         "metadata": { "name": "alice" },
-        "roleRef": { "apiGroup": group, "kind": "ClusterRole", "name": "view" },
-        "subjects": [{ "apiGroup": group, "kind": "User", "name": "alice" }],
+        "roleRef": { "apiGroup": rbac_group, "kind": "ClusterRole", "name": "view" },
+        "subjects": [{ "apiGroup": rbac_group, "kind": "User", "name": "alice" }],
     });
     api.post(BINDINGS, &binding).await?;
     let alice_network =
@@ -118,7 +119,8 @@ async fn is_open(mut watch: WatchStream) -> bool {
     }
 }
 
-/// Keeps sending a list request as the revoked user. A node answers this request by itself, even without a leader.
+/// Keeps sending a list request as the revoked user. Because of `resourceVersion=0`, a node needs no leader to answer
+/// it.
 async fn retry_as_revoked_user(world: World, client: Client) {
     loop {
         match client.get(&format!("{PODS}?resourceVersion=0")).await {

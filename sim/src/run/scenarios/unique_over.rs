@@ -1,7 +1,12 @@
-//! Tests unique pods across a change of epochs. In half of the runs a majority is lost and an operator recovers the
-//! cluster; one of the machines that the operator declares dead may only be cut off, and still run. In the other half
-//! all processes with a replica die at once, and the cluster restores a snapshot. Some pods may have moved to other
-//! nodes since that snapshot. A worker that may still run some of the pods is cut off.
+//! Tests that unique pods (pods that must never run twice at the same time) are safe when a new epoch (generation of
+//! the cluster) begins.
+//!
+//! In half of the runs a majority is lost, and an operator recovers the cluster. Sometimes a machine that the operator
+//! declares dead is only cut off, and still runs.
+//!
+//! In the other half, all processes with a replica of the state die at once, and the cluster restores a snapshot. Some
+//! pods may have moved to other nodes since that snapshot. One worker (a node without a replica) is cut off, and keeps
+//! running its pods.
 //!
 //! `checkers/unique.rs` checks that no pod ever runs twice; `majority_lost.rs` and `everything_lost.rs` test recovery
 //! and restore themselves. This scenario checks that every unique pod runs again in the end, exactly once.
@@ -43,7 +48,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 
 /// Number of ordinary pods: one for each machine of the larger cluster. Every machine then has the image, and can run a
 /// recreated unique pod.
-const OTHER_PODS: usize = RESTORE_MACHINES;
+const ORDINARY_PODS: usize = RESTORE_MACHINES;
 /// Number of machines in a run with a recovery. All three vote, so the loss of two is the loss of a majority.
 const RECOVERY_MACHINES: usize = 3;
 /// Number of machines in a run with a restore. Two of the seven are workers.
@@ -56,8 +61,9 @@ const TIME_LIMIT: Duration = Duration::from_secs(420);
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(20);
 /// The first revision of epoch 1.
 const EPOCH_1_START: Revision = 1 << 40;
-/// Time before the operator acts, and before the lost machines return. The time may be shorter or longer than a unique
-/// pod's lease. It may also be shorter or longer than the leader's wait before it replaces a unique pod.
+/// Time before the operator acts, and before the lost machines return. The range covers times both below and above two
+/// limits: the lease that lets a node run a unique pod, and the time that the leader waits before it replaces such a
+/// pod.
 const ALONE_MS: (u64, u64) = (0, 45_000);
 /// How long a worker stays cut off after the restore.
 const CUT_OFF_MS: (u64, u64) = (0, 30_000);
@@ -84,20 +90,20 @@ pub(super) fn plan(seed: u64) -> Plan {
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
-    deploy(&world, &world.client(&first_leader), OTHER_PODS).await?;
+    deploy(&world, &world.client(&first_leader), ORDINARY_PODS).await?;
     create_stateful_set(&world).await;
-    wait_for_all_pods(&world, OTHER_PODS).await;
+    wait_for_all_pods(&world, ORDINARY_PODS).await;
     if world.plan().snapshot_interval.is_some() {
         lose_everything(&world).await?;
     } else {
         lose_majority(&world).await?;
     }
-    wait_for_all_pods(&world, OTHER_PODS).await;
+    wait_for_all_pods(&world, ORDINARY_PODS).await;
     Ok(())
 }
 
 async fn lose_majority(world: &World) -> turmoil::Result {
-    // Some of the deleted pods may not run again yet when the machines are lost.
+    // When the machines are lost, some of the deleted pods may still be waiting to start again.
     delete_random_pods(world).await;
     let survivor = wait_until(world, "one leader", async || leader(world)).await;
     let others = world.other_machines(&survivor);
@@ -131,7 +137,7 @@ async fn lose_everything(world: &World) -> turmoil::Result {
     .await;
     let old_placements = current_placements(world);
     delete_random_pods(world).await;
-    let has_moved = current_placements(world) != old_placements;
+    let have_pods_moved = current_placements(world) != old_placements;
     let cut_off_worker = cut_off_a_worker(world).await;
     for name in world.other_machines(&cut_off_worker) {
         world.ask_driver(DriverAction::RestartProcess(name));
@@ -148,7 +154,7 @@ async fn lose_everything(world: &World) -> turmoil::Result {
     world.sleep_random(CUT_OFF_MS.0..=CUT_OFF_MS.1).await;
     world.ask_driver(DriverAction::Heal(cut_off_worker));
     world.count(RESTORED, 1);
-    world.count(RESTORED_OLD_PLACEMENTS, u64::from(has_moved));
+    world.count(RESTORED_OLD_PLACEMENTS, u64::from(have_pods_moved));
     Ok(())
 }
 

@@ -1,6 +1,7 @@
-//! Tests unique pods during faults that last up to a minute. A node may run a unique pod only while it holds a lease
-//! from the leader. A node that cannot reach the leader must stop its unique pods when their leases end. The node may
-//! reconnect before or after the leases end. Meanwhile leaders change, processes restart, and a user deletes pods.
+//! Tests unique pods (pods that must never run twice at the same time). Each fault lasts up to a minute. A node may run
+//! a unique pod only while it holds a lease from the leader. A node that cannot reach the leader must stop its unique
+//! pods when their leases end. The node may reconnect before or after the leases end. Meanwhile leaders change,
+//! processes restart, and a user deletes pods.
 //!
 //! `checkers/unique.rs` checks that no unique pod ever runs twice. This scenario checks that a process restart does not
 //! stop a unique pod, and that all unique pods run again in the end.
@@ -14,19 +15,19 @@ use crate::world::faults::draw::{ScheduleShape, draw};
 use crate::world::{DriverAction, Plan, StormPhase, World};
 
 /// Number of ordinary pods. They must keep running even if their node cannot reach a leader.
-const OTHER_PODS: usize = 3;
+const ORDINARY_PODS: usize = 3;
 /// Minimum and maximum number of machines.
 const MACHINES: (u64, u64) = (5, 7);
 /// Longest duration of a fault: twice as long as a leader waits before it replaces a unique pod.
 const LONGEST_FAULT_MS: u64 = 60_000;
-/// Time limit of a run. The cluster must form, and one process restarts. Faults begin for a minute, and the last fault
-/// may take another minute. The leader waits 30 s before it replaces unique pods, and the pods must start. Then the
-/// cluster has a minute to settle.
+/// Time limit of a run. The cluster must form, and one process restarts. New faults are injected for a minute, and the
+/// last fault may last another minute. The leader waits 30 s before it replaces unique pods, and the pods must start.
+/// Then the cluster has a minute to settle.
 const TIME_LIMIT: Duration = Duration::from_secs(420);
 /// Pause between two deletions by the user.
 const DELETE_DELAY_MS: (u64, u64) = (2_000, 20_000);
-/// How long to wait after the restart before the containers are compared. It is longer than any lease that was granted
-/// before the restart.
+/// How long [`check_restart_keeps_containers`] waits after the restart before it compares the containers. It is longer
+/// than any lease that was granted before the restart.
 const OBSERVATION_TIME: Duration = Duration::from_secs(15);
 
 /// Coverage counters that must not be zero after a batch of runs.
@@ -34,8 +35,8 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "fault: lose",
     "fault: restart",
     "fault: cut-off",
-    "fault: mute",
-    "fault: deaf",
+    "fault: mute", // A machine's outgoing messages are dropped.
+    "fault: deaf", // A machine's incoming messages are dropped.
     "fault: slow",
     "fault: pause",
     "fault: skew",
@@ -67,9 +68,9 @@ pub(super) fn plan(seed: u64) -> Plan {
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
-    deploy(&world, &world.client(&first_leader), OTHER_PODS).await?;
+    deploy(&world, &world.client(&first_leader), ORDINARY_PODS).await?;
     create_stateful_set(&world).await;
-    wait_for_all_pods(&world, OTHER_PODS).await;
+    wait_for_all_pods(&world, ORDINARY_PODS).await;
     check_restart_keeps_containers(&world).await?;
 
     world.start_faults();
@@ -78,10 +79,10 @@ pub(super) async fn play(world: World) -> turmoil::Result {
             .sleep_random(DELETE_DELAY_MS.0..=DELETE_DELAY_MS.1)
             .await;
         delete_random_pod(&world).await;
-        (world.storm() == StormPhase::Over).then_some(())
+        (world.storm_phase() == StormPhase::Over).then_some(())
     })
     .await;
-    wait_for_all_pods(&world, OTHER_PODS).await;
+    wait_for_all_pods(&world, ORDINARY_PODS).await;
     Ok(())
 }
 
@@ -103,6 +104,6 @@ async fn check_restart_keeps_containers(world: &World) -> turmoil::Result {
         )
         .into());
     }
-    wait_for_all_pods(world, OTHER_PODS).await;
+    wait_for_all_pods(world, ORDINARY_PODS).await;
     Ok(())
 }

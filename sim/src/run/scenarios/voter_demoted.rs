@@ -1,5 +1,6 @@
-//! Ten machines: a voter is cut off until a standby has replaced it. When the old voter reconnects, it is no longer a
-//! Raft member. It must continue as a worker, which runs pods and answers API requests.
+//! In a cluster of ten machines, a voter is cut off until a standby (a Raft learner) has replaced it. When the old
+//! voter reconnects, it is no longer a Raft member. It must continue as a worker, which runs pods and answers API
+//! requests.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! [`SimClock`]: the clocks of a simulated machine. They show simulated time, which begins at a fixed date, unless a
-//! fault changes their rate, moves them or stops them.
+//! [`SimClock`]: the monotonic clock and the wall clock of a simulated machine. They show simulated time, which begins
+//! at a fixed date, unless a fault changes their rate, moves them or stops them.
 //!
 //! Faults do not affect tokio's timers, which follow simulated time on every machine. They affect only what the program
 //! reads from [`Clock`]. Raft's timeouts and all timestamps use that clock.
@@ -31,7 +31,9 @@ struct ClockState {
     rate_percent: u32,
     /// How far faults have moved the wall clock. Wall time is the start date plus monotonic time plus this offset.
     wall_offset: SignedDuration,
+    /// What the monotonic clock shows while it is stopped; `None` while it runs.
     frozen_reading: Option<Duration>,
+    /// The highest reading so far. The monotonic clock never shows less.
     last_reading: Duration,
 }
 
@@ -66,7 +68,7 @@ impl SimClock {
         state.wall_offset += SignedDuration::from_millis(jump_ms);
     }
 
-    /// Stops the clock, to imitate a process that is not scheduled.
+    /// Stops the clock, to imitate a paused process.
     pub fn freeze(&self, sim_time: Duration) {
         let mut state = self.0.borrow_mut();
         state.frozen_reading = Some(state.reading_at(sim_time));
@@ -104,7 +106,7 @@ impl Clock for SimClock {
         self.read(elapsed())
     }
 
-    fn wall(&self) -> Timestamp {
+    fn wall_time(&self) -> Timestamp {
         self.wall_at(elapsed())
     }
 
@@ -125,12 +127,14 @@ mod tests {
     fn a_skewed_clock_continues_from_its_last_reading() {
         let clock = SimClock::default();
         assert_eq!(clock.read(seconds(10)), seconds(10));
-        clock.skew(seconds(10), 150, 0);
+        let (rate_percent, jump_ms) = (150, 0);
+        clock.skew(seconds(10), rate_percent, jump_ms);
         assert_eq!(clock.read(seconds(20)), seconds(25));
-        clock.skew(seconds(20), 50, -3_000);
+        let (rate_percent, jump_ms) = (50, -3_000);
+        clock.skew(seconds(20), rate_percent, jump_ms);
         assert_eq!(clock.read(seconds(30)), seconds(30));
-        let wall = clock.wall_at(seconds(30)).as_second() - START_UNIX_SECONDS;
-        assert_eq!(wall, 27);
+        let wall_time = clock.wall_at(seconds(30)).as_second() - START_UNIX_SECONDS;
+        assert_eq!(wall_time, 27);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! [`SimCloud`]: a simulated Azure, AWS or Google Cloud, chosen by the seed. Nodes use the product's real cloud
-//! clients, and `fake_clouds` answers as the real services do. The driver tells `SimCloud` which machines are lost or
-//! back.
+//! clients, and `fake_clouds` answers as the real services do. The simulation's driver tells `SimCloud` which machines
+//! are lost or back.
 //!
 //! The metadata services answer at once. The cloud's API answers slowly, and sometimes with an error.
 
@@ -51,6 +51,7 @@ impl SimCloud {
         let running_entry = |name| (name, (Some(POOL), Power::On));
         let state = State {
             machines: machines.into_iter().map(running_entry).collect(),
+            // A machine without a cloud identity cannot call the cloud's API.
             has_no_identity: !reports_state,
             ..State::default()
         };
@@ -68,7 +69,7 @@ impl SimCloud {
 
     /// Announces that `machine` will be terminated at the simulated time `deadline`.
     pub fn announce(&self, machine: &str, deadline: Duration) {
-        self.clear_notice(machine);
+        self.clear_notice_and_start_request(machine);
         let start = Timestamp::from_second(START_UNIX_SECONDS).expect("the start date is valid");
         let mut state = self.0.state.borrow_mut();
         state
@@ -78,18 +79,18 @@ impl SimCloud {
 
     /// Marks a machine as stopped, and removes its termination notice.
     pub fn mark_stopped(&self, machine: &str) {
-        self.clear_notice(machine);
+        self.clear_notice_and_start_request(machine);
         self.set_power(machine, Power::Off);
     }
 
     /// Marks a machine, or its replacement, as running again.
     pub fn mark_running(&self, machine: &str) {
-        self.clear_notice(machine);
+        self.clear_notice_and_start_request(machine);
         self.set_power(machine, Power::On);
     }
 
     /// Forgets the machine's termination notice, and any request to start the machine.
-    fn clear_notice(&self, machine: &str) {
+    fn clear_notice_and_start_request(&self, machine: &str) {
         let mut state = self.0.state.borrow_mut();
         state.terminations.remove(machine);
         state.notified.remove(machine);
@@ -118,7 +119,7 @@ impl SimCloud {
         self.0.notices_received.borrow().get(machine).copied()
     }
 
-    /// Connects a process to the cloud of its machine. Returns the machine's id, too.
+    /// Returns a cloud client for a process on `machine`, and the id that the machine has in the cloud.
     pub async fn connect(
         &self,
         name: &str,
@@ -127,7 +128,7 @@ impl SimCloud {
     ) -> Result<CloudAndMachineId, CloudError> {
         let connection = Rc::new(CloudConnection {
             cloud: self.clone(),
-            name: name.to_owned(),
+            machine_name: name.to_owned(),
             pause_switch: machine.pause_switch().clone(),
             entropy,
         });
@@ -155,7 +156,7 @@ impl SimCloud {
 /// The connection from a machine's process to the cloud.
 struct CloudConnection {
     cloud: SimCloud,
-    name: String,
+    machine_name: String,
     pause_switch: PauseSwitch,
     entropy: Entropy,
 }
@@ -164,16 +165,16 @@ impl CloudConnection {
     async fn send(&self, request: &Request<Bytes>) -> Answer {
         if is_metadata(request) {
             self.pause_switch.wait_while_paused().await;
-            return self.cloud.answer(&self.name, request);
+            return self.cloud.answer(&self.machine_name, request);
         }
         let mut rng = self.entropy.clone();
         self.wait_for_latency(&mut rng).await;
         let answer = if rng.random_range(0..100) < FAILURES_PERCENT {
             refuse(503, "out of order for a moment")
         } else {
-            let is_full = rng.random_range(0..100) < NO_CAPACITY_PERCENT;
-            self.cloud.0.state.borrow_mut().is_full = is_full;
-            self.cloud.answer(&self.name, request)
+            let has_no_capacity = rng.random_range(0..100) < NO_CAPACITY_PERCENT;
+            self.cloud.0.state.borrow_mut().has_no_capacity = has_no_capacity;
+            self.cloud.answer(&self.machine_name, request)
         };
         self.wait_for_latency(&mut rng).await;
         answer

@@ -21,7 +21,7 @@ pub(super) static SECRET: LazyLock<ClusterSecret> = LazyLock::new(|| {
     ClusterSecret::parse(&text).expect("a generated secret is valid")
 });
 
-/// The time after which a machine's supervisor restarts a worker that the cluster rejected.
+/// How long a node waits before it tries to join again. This imitates a supervisor that restarts a rejected process.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 
 /// The identity that clients have by default. A scenario may create other users.
@@ -45,8 +45,8 @@ pub(crate) fn user_network(
         groups,
         names: &[],
         addresses: &[],
-        uses: CertificateUsage::Client,
-        valid: None,
+        usage: CertificateUsage::Client,
+        validity_period: None,
     };
     let credential = authorities.issue(&leaf, SECRET.derive(name));
     let credential = credential.expect("scenarios use only valid user names");
@@ -65,7 +65,7 @@ pub(crate) fn user_network(
 }
 
 /// Enables TLS for the connections of a node that has the secret.
-pub(crate) fn secure_member(env: &mut Env) -> std::io::Result<()> {
+pub(crate) fn enable_tls_with_secret(env: &mut Env) -> std::io::Result<()> {
     let (network, names) = (env.network.clone(), ServerNames::default());
     let tls_network = TlsNetwork::new(
         network,
@@ -78,8 +78,9 @@ pub(crate) fn secure_member(env: &mut Env) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Enables TLS for a node that has a join token. Retries until the cluster accepts the token.
-pub(crate) async fn secure_worker(
+/// Enables TLS for a node that has a join token. Retries until the cluster accepts the token. `seeds` are the addresses
+/// of the nodes to ask.
+pub(crate) async fn enable_tls_with_join_token(
     env: &mut Env,
     node: &str,
     seeds: &[String],
@@ -99,7 +100,7 @@ pub(crate) async fn secure_worker(
         match CertificateRenewer::join(env, token.clone(), join_request.clone(), seeds.to_vec())
             .await
         {
-            Ok(worker) => return worker,
+            Ok(renewer) => return renewer,
             Err(error) => tracing::info!(%error, "the worker starts again"),
         }
         tokio::time::sleep(RESTART_DELAY).await;

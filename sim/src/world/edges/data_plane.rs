@@ -1,5 +1,6 @@
-//! [`FakeDataPlane`]: stores the Services' endpoints, the routes to other machines and the rules of NetworkPolicies in
-//! its [`Machine`]. Like rules in a real kernel, this state outlives a process.
+//! [`FakeDataPlane`]: a machine's simulated packet forwarding. It stores three things in its [`Machine`]: the Services'
+//! endpoints, the routes to other machines, and the rules of NetworkPolicies. Like rules in a real kernel, this state
+//! outlives a process.
 //!
 //! DNS names are not simulated.
 
@@ -53,14 +54,14 @@ impl DataPlane for FakeDataPlane {
 
     async fn update_names(&self, _: NameChanges) {}
 
-    async fn set_routes(&self, machines: MachineRoutes) {
+    async fn set_routes(&self, routes: MachineRoutes) {
         self.machine.pause_switch().wait_while_paused().await;
-        self.machine.with(|contents| contents.routes = machines);
+        self.machine.with(|contents| contents.routes = routes);
     }
 
-    async fn set_policies(&self, pods: Option<PodPolicies>) {
+    async fn set_policies(&self, policies: Option<PodPolicies>) {
         self.machine.pause_switch().wait_while_paused().await;
-        self.machine.with(|contents| contents.policies = pods);
+        self.machine.with(|contents| contents.policies = policies);
         self.policies_loaded.send_replace(true);
     }
 

@@ -1,5 +1,6 @@
-//! [`Forger`]: the network of a compromised worker. Whenever the node sends a heartbeat to its leader, the forger adds
-//! reports that the pods of all other nodes have failed. `checkers/forged.rs` checks that no forged report is stored.
+//! [`Forger`]: the network of a compromised worker (a node that only runs pods). Whenever the node sends a heartbeat to
+//! its leader, the forger adds false reports. They say that the pods of all other nodes have failed.
+//! `checkers/forged.rs` checks that no forged report is stored.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The `reason` field of all forged messages, by which the checker recognises them.
 pub(crate) const FORGED_REASON: &str = "ForgedByAWorker";
-/// The header of the frame that closes a connection. That frame has no body. Any other header is the body's length.
+/// A frame's header normally holds the length of its body. This special header closes the connection, and has no body.
 const CLOSE_HEADER: u32 = u32::MAX;
 /// Size of the buffer between the node and the forger.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -70,7 +71,7 @@ impl Network for Forger {
     }
 }
 
-/// Puts the forger between the node and each accepted connection, because the leader connects to the node.
+/// Inserts the forger into each accepted connection. Heartbeats use such a connection, because the leader opens it.
 struct ForgingListener {
     listener: Box<dyn Listener>,
     victim_pods: ListVictimPods,
@@ -134,7 +135,7 @@ async fn forward_with_forgeries(
 
 /// A forged status and a forged Event for a pod.
 fn forged_messages(pod: &Value) -> [ToLeader; 2] {
-    let text = |field: &str| {
+    let metadata_field = |field: &str| {
         pod["metadata"][field]
             .as_str()
             .unwrap_or_default()
@@ -142,16 +143,16 @@ fn forged_messages(pod: &Value) -> [ToLeader; 2] {
     };
     let status = json!({ "phase": "Failed", "reason": FORGED_REASON });
     let report = PodReport {
-        namespace: text("namespace"),
-        name: text("name"),
-        uid: text("uid"),
+        namespace: metadata_field("namespace"),
+        name: metadata_field("name"),
+        uid: metadata_field("uid"),
         status: status.to_string().into(),
         gone: false,
     };
     let event = PodEvent {
-        namespace: text("namespace"),
-        name: text("name"),
-        uid: text("uid"),
+        namespace: metadata_field("namespace"),
+        name: metadata_field("name"),
+        uid: metadata_field("uid"),
         is_warning: true,
         reason: FORGED_REASON.to_owned(),
         message: FORGED_REASON.to_owned(),

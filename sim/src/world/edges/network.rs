@@ -1,8 +1,7 @@
-//! Simulated TCP between the world's hosts. A host's name is its address.
-//!
-//! Nodes behave as in a cluster with a secret, but without the cost of TLS handshakes: the other side of each
-//! connection counts as a member or an administrator. If real TLS is layered on top (`credentials.rs`), the
-//! certificates determine the identity instead.
+//! Simulated TCP between the world's hosts. A host's name is its address. To save the cost of TLS handshakes, every
+//! connection counts as already authenticated: its other side is treated as a node that knows the cluster's secret, or
+//! as an administrator. If real TLS is layered on top (`credentials.rs`), the certificates determine the identity
+//! instead.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -44,9 +43,10 @@ impl CutLinks {
     }
 }
 
-/// turmoil's network as one host sees it. Connecting over a cut link blocks forever; in reality, connecting to a
-/// vanished machine blocks for minutes. (turmoil itself would return "refused", but only a running machine can refuse.)
-/// While the host is paused, it neither sends nor receives data.
+/// turmoil's network as one host sees it. While the host is paused, it neither sends nor receives data.
+///
+/// An attempt to connect over a cut link blocks forever, much as a real attempt to reach a vanished machine blocks for
+/// minutes. turmoil itself would refuse the connection, which is unrealistic: only a running machine can refuse.
 #[derive(Clone, Debug)]
 pub struct SimNetwork {
     host: String,

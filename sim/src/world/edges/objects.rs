@@ -67,7 +67,7 @@ pub struct SimObjects {
 }
 
 impl SimObjects {
-    /// Creates the view of the bucket for a process that `pause_switch` can pause.
+    /// Creates a process's view of the bucket. Operations wait while `pause_switch` pauses the process.
     pub fn new(bucket: Bucket, pause_switch: PauseSwitch, entropy: Entropy) -> Self {
         Self {
             bucket,
@@ -129,7 +129,7 @@ impl Objects for SimObjects {
         self.perform("write", name, create).await
     }
 
-    async fn read(&self, name: &str, _: u64) -> Result<Option<Bytes>, ObjectsError> {
+    async fn read(&self, name: &str, _bytes_max: u64) -> Result<Option<Bytes>, ObjectsError> {
         let read = |objects: &mut BTreeMap<String, Bytes>| objects.get(name).cloned();
         self.perform("read", name, read).await
     }

@@ -1,8 +1,9 @@
 //! [`PauseSwitch`]: holds back a process's network traffic while the process is paused.
 //!
-//! turmoil cannot pause a single host: it can only run the host or crash it. So a pause is imitated by its
-//! effects: nothing is sent, nothing is read, the clock stands still (`clock.rs`), and afterwards everything arrives at
-//! once. tokio's timers inside the process keep firing, but nothing outside the process can notice them.
+//! The network simulator, turmoil, cannot pause a single host: it can only run the host or crash it. So a pause is
+//! imitated by its effects: nothing is sent, nothing is read, the clock stands still (`clock.rs`), and afterwards
+//! everything arrives at once. tokio's timers inside the process keep firing, but nothing outside the process can
+//! notice them.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -11,10 +12,10 @@ use std::task::{Context, Poll, Waker};
 
 /// Pauses and resumes a process's traffic. A new switch is not paused. Clones share their state.
 #[derive(Clone, Debug, Default)]
-pub struct PauseSwitch(Rc<RefCell<Inner>>);
+pub struct PauseSwitch(Rc<RefCell<SwitchState>>);
 
 #[derive(Debug, Default)]
-struct Inner {
+struct SwitchState {
     is_paused: bool,
     wakers: Vec<Waker>,
 }
@@ -28,9 +29,9 @@ impl PauseSwitch {
     /// Lets traffic pass again, including the traffic that was held back.
     pub fn resume(&self) {
         let wakers = {
-            let mut inner = self.0.borrow_mut();
-            inner.is_paused = false;
-            std::mem::take(&mut inner.wakers)
+            let mut state = self.0.borrow_mut();
+            state.is_paused = false;
+            std::mem::take(&mut state.wakers)
         };
         wakers.into_iter().for_each(Waker::wake);
     }
@@ -42,12 +43,12 @@ impl PauseSwitch {
 
     /// Returns `Ready` if the process is not paused. Otherwise the task is woken when the process resumes.
     pub fn poll_resumed(&self, cx: &Context<'_>) -> Poll<()> {
-        let mut inner = self.0.borrow_mut();
-        if !inner.is_paused {
+        let mut state = self.0.borrow_mut();
+        if !state.is_paused {
             return Poll::Ready(());
         }
-        if !inner.wakers.iter().any(|waker| waker.will_wake(cx.waker())) {
-            inner.wakers.push(cx.waker().clone());
+        if !state.wakers.iter().any(|waker| waker.will_wake(cx.waker())) {
+            state.wakers.push(cx.waker().clone());
         }
         Poll::Pending
     }

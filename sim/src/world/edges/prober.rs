@@ -1,4 +1,4 @@
-//! [`SimProber`]: lets every probe succeed, because simulated containers run no servers.
+//! [`SimProber`]: lets every health probe of a container succeed, because simulated containers run no servers.
 
 use std::time::Duration;
 

@@ -2,9 +2,8 @@
 //! they are stopped.
 //!
 //! While a process is paused, its requests neither start nor make progress, so a request from before the pause may take
-//! effect after the pause. The container engine stands still too, as if the whole machine were paused. A real engine
-//! would keep working while its client is paused. It would finish a request earlier than this fake engine does, never
-//! later.
+//! effect after the pause. A real container engine would keep working during the pause, so it would finish a request
+//! earlier than this runtime does, but never later.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -31,28 +30,31 @@ use crate::world::edges::SimClock;
 use crate::world::machine::Machine;
 
 /// Minimum time to create a sandbox; the maximum is three times this (measured with Docker: 200–225 ms on two cores).
-const SANDBOX_MS: u64 = 80;
+const SANDBOX_START_MS: u64 = 80;
 /// Minimum time to start a container in a ready sandbox; the maximum is three times this (with Docker: 74–88 ms).
-const CONTAINER_MS: u64 = 40;
+const CONTAINER_START_MS: u64 = 40;
 /// Time between SIGTERM and the end of a container.
 const TERMINATE_MS: u64 = 20;
 /// Exit code of a process that SIGTERM ended.
 const SIGTERM_EXIT_CODE: i32 = 143;
 /// Exit code of a process whose sandbox was removed.
 const SIGKILL_EXIT_CODE: i32 = 137;
+/// The MTU that the runtime reports for the pod network.
+const POD_MTU: u32 = 1_464;
 
 /// Runs nothing; records containers in its [`Machine`].
 pub struct FakeRuntime {
     machine: Machine,
     clock: SimClock,
     entropy: Entropy,
-    /// Counts the changes of containers and of the gateway.
+    /// Counts the changes of the containers and of `gateway`.
     change_count: watch::Sender<u64>,
+    /// The node's own address in its pod range; `None` until the node has a range.
     gateway: watch::Sender<Option<Gateway>>,
 }
 
 impl FakeRuntime {
-    /// The runtime of a machine, as one process on it sees it.
+    /// Creates the runtime for one process on `machine`.
     pub fn new(machine: Machine, entropy: Entropy) -> Self {
         let gateway = machine.with(|contents| contents.gateway);
         Self {
@@ -86,7 +88,7 @@ fn as_gateway(address: Ipv4Addr) -> Gateway {
     Gateway {
         address: address.into(),
         second_address: None,
-        mtu: 1_464,
+        mtu: POD_MTU,
     }
 }
 
@@ -155,7 +157,7 @@ impl ContainerRuntime for FakeRuntime {
     }
 
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<StartedSandbox, SandboxError> {
-        self.simulate_latency(SANDBOX_MS).await;
+        self.simulate_latency(SANDBOX_START_MS).await;
         let sandbox = self.machine.with(|contents| {
             let id = contents.new_id("sandbox");
             let address = contents.free_address().filter(|_| !spec.host_network);
@@ -166,7 +168,7 @@ impl ContainerRuntime for FakeRuntime {
                 attempt: spec.attempt,
                 running: true,
                 ips: ips.clone(),
-                created_at: self.clock.wall(),
+                created_at: self.clock.wall_time(),
                 grace_seconds: spec.grace_seconds,
             };
             contents.sandboxes.insert(id.clone(), record);
@@ -183,7 +185,7 @@ impl ContainerRuntime for FakeRuntime {
             let container_ids: Vec<String> = records.map(|record| record.id.clone()).collect();
             for container_id in container_ids {
                 contents.record_stop(&container_id);
-                contents.exit_container(&container_id, SIGKILL_EXIT_CODE, self.clock.wall());
+                contents.exit_container(&container_id, SIGKILL_EXIT_CODE, self.clock.wall_time());
             }
             contents.sandboxes.remove(id);
         });
@@ -191,8 +193,8 @@ impl ContainerRuntime for FakeRuntime {
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError> {
-        self.simulate_latency(CONTAINER_MS).await;
-        let started_at = self.clock.wall();
+        self.simulate_latency(CONTAINER_START_MS).await;
+        let started_at = self.clock.wall_time();
         let id = self.machine.with(|contents| {
             if !contents.sandboxes.contains_key(&spec.sandbox_id) {
                 return Err(StartError::NoSandbox(spec.sandbox_id.clone()));
@@ -225,8 +227,9 @@ impl ContainerRuntime for FakeRuntime {
         self.machine.with(|contents| contents.record_stop(id));
         sleep(Duration::from_millis(TERMINATE_MS).min(grace)).await;
         self.wait_while_paused().await;
-        self.machine
-            .with(|contents| contents.exit_container(id, SIGTERM_EXIT_CODE, self.clock.wall()));
+        self.machine.with(|contents| {
+            contents.exit_container(id, SIGTERM_EXIT_CODE, self.clock.wall_time());
+        });
         self.notify_change();
         Ok(())
     }
@@ -263,10 +266,10 @@ impl ContainerRuntime for FakeRuntime {
 
     async fn open_log(&self, id: &str, _: &LogQuery) -> Result<LogPieces, LogError> {
         self.wait_while_paused().await;
-        let is_known = self
+        let container_exists = self
             .machine
             .with(|contents| contents.containers.contains_key(id));
-        if !is_known {
+        if !container_exists {
             return Err(LogError::NotFound(id.to_owned()));
         }
         let (sender, log) = mpsc::channel(1);
@@ -332,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_before_a_pause_takes_effect_after_it() {
+    fn a_request_that_began_before_a_pause_takes_effect_after_the_pause() {
         let mut sim = turmoil::Builder::new().build();
         sim.client("client", async {
             let machine = Machine::default();
@@ -340,9 +343,9 @@ mod tests {
             let sandbox_count = || machine.with(|contents| contents.sandboxes.len());
             let start_task =
                 spawn_local(async move { runtime.start_sandbox(&sandbox_spec()).await });
-            sleep(Duration::from_millis(SANDBOX_MS / 2)).await;
+            sleep(Duration::from_millis(SANDBOX_START_MS / 2)).await;
             machine.pause_switch().pause();
-            sleep(Duration::from_millis(10 * SANDBOX_MS)).await;
+            sleep(Duration::from_millis(10 * SANDBOX_START_MS)).await;
             assert_eq!(sandbox_count(), 0, "nothing starts during the pause");
             machine.pause_switch().resume();
             start_task.await??;

@@ -1,5 +1,5 @@
-//! [`DriverAction`]: the start or the end of a fault. Only the driver (`run/driver.rs`) can carry out such an action.
-//! Scenarios and schedules ask for these actions.
+//! [`DriverAction`]: the start or the end of a fault. Test scenarios and fault schedules request these actions, and the
+//! driver (the simulation's main loop, in `run/driver.rs`) carries them out.
 //!
 //! Actions have no durations: the code that requests the start of a fault must also request its end.
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 pub enum DriverAction {
     /// The cloud announces that it will terminate the machine after this time. This action is only the announcement;
     /// a later `LoseMachine` removes the machine.
-    Announce(String, Duration),
+    AnnounceTermination(String, Duration),
     /// The machine vanishes: its peers see silence, its containers are gone.
     LoseMachine(String),
     /// The machine comes back empty, and its process starts.
@@ -25,7 +25,7 @@ pub enum DriverAction {
     CutOff(String),
     /// Drops what the machine sends to other machines.
     Mute(String),
-    /// Drops what other machines send to this one.
+    /// Drops what other machines send to the machine.
     Deafen(String),
     /// Ends `CutOff`, `Mute` and `Deafen`.
     Heal(String),
@@ -52,10 +52,10 @@ pub enum DriverAction {
 }
 
 impl DriverAction {
-    /// The fault's name in coverage tables; `None` for an action that ends a fault.
+    /// The name of the counter that counts how often this fault was injected; `None` for an action that ends a fault.
     pub fn counter_name(&self) -> Option<&'static str> {
         Some(match self {
-            Self::Announce(..) => "fault: notice",
+            Self::AnnounceTermination(..) => "fault: notice",
             Self::LoseMachine(_) => "fault: lose",
             Self::RestartProcess(_) => "fault: restart",
             Self::CutOff(_) => "fault: cut-off",

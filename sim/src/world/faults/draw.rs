@@ -12,20 +12,22 @@ use super::{Fault, MachineSet, Pattern, PlannedFault, Schedule, Target};
 /// An arbitrary number that is mixed into the seed, so that the schedule gets other random numbers than the rest of the
 /// simulation.
 const SCHEDULE_SEED_SALT: u64 = 0xfa17_5c4e_d01e_0001;
-/// Gives termination notices their own random numbers, so that the other faults are the same with or without notices.
+/// Gives termination notices (the cloud's warnings before it removes a machine) their own random numbers, so that the
+/// other faults are the same with or without notices.
 const NOTICE_SEED_SALT: u64 = 0xfa17_5c4e_d01e_0002;
-/// Gives network partitions ([`Fault::Split`] and [`Fault::Link`]) their own random numbers.
+/// Gives network partitions ([`Fault::Split`] and [`Fault::CutLink`]) their own random numbers.
 const PARTITION_SEED_SALT: u64 = 0xfa17_5c4e_d01e_0004;
 /// Time between two partitions, minimum and maximum.
 const PARTITION_INTERVAL_MS: (u64, u64) = (3_000, 25_000);
-/// Percentage of partitions that separate two groups; the others separate two machines.
+/// Percentage of partitions that split all machines into two sides; the others cut the link between two machines.
 const SPLITS_PERCENT: u32 = 60;
 /// Time between two termination notices.
 const NOTICE_INTERVAL_MS: (u64, u64) = (3_000, 20_000);
 /// Pairs of a notice period in seconds and its probability in percent. GCP and Azure announce a termination 30 s ahead,
 /// AWS 120 s ahead, and some terminations come without warning.
 const NOTICE_PERIODS: [(u32, u32); 3] = [(30, 60), (120, 20), (0, 20)];
-/// Time between the starts of two groups of faults. It is so short that the groups overlap most of the time.
+/// Time between the starts of two groups of faults. A group is one fault or several related faults. The time is so
+/// short that most groups overlap.
 const GROUP_INTERVAL_MS: (u64, u64) = (200, 6_000);
 /// Duration of a fault. The minimum is shorter than an election. The maximum is longer than the 15 s after which a
 /// silent node's pods are replaced.
@@ -33,11 +35,11 @@ const DURATION_MS: (u64, u64) = (100, 20_000);
 /// Duration of a pause, as in a stop-the-world garbage collection or a live migration.
 const PAUSE_DURATION_MS: (u64, u64) = (50, 8_000);
 /// One-way latency of a slow machine: from an intercontinental latency up to an election timeout.
-const SLOW_MS: (u32, u32) = (20, 400);
+const SLOW_LATENCY_MS: (u32, u32) = (20, 400);
 /// Rates of bad clocks, in percent. The error of a real clock is a thousand times smaller; large errors find more bugs.
 const SKEW_PERCENT: (u32, u32) = (80, 125);
 /// How far a wall clock jumps when an administrator sets it.
-const JUMP_MS: (i32, i32) = (-30_000, 30_000);
+const CLOCK_JUMP_MS: (i32, i32) = (-30_000, 30_000);
 /// Maximum number of machines that vanish, restart or are cut off in one group of faults.
 const MACHINES_PER_GROUP_MAX: usize = 4;
 
@@ -45,36 +47,36 @@ const MACHINES_PER_GROUP_MAX: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScheduleShape {
     /// Number of machines.
-    pub machines: u8,
+    pub machine_count: u8,
     /// Latest start of a fault, in milliseconds.
     pub latest_start_ms: u64,
     /// Whether the schedule contains termination notices.
-    pub notices: bool,
+    pub has_notices: bool,
     /// Longest duration of a fault, in milliseconds.
     pub duration_max_ms: u64,
 }
 
 impl ScheduleShape {
-    /// One minute of faults.
-    pub fn storm(machines: u8) -> Self {
+    /// The parameters of a storm: one minute of random faults.
+    pub fn storm(machine_count: u8) -> Self {
         Self {
-            machines,
+            machine_count,
             latest_start_ms: 60_000,
-            notices: false,
+            has_notices: false,
             duration_max_ms: DURATION_MS.1,
         }
     }
 
-    /// One minute of faults, and termination notices.
-    pub fn storm_with_notices(machines: u8) -> Self {
+    /// The parameters of a storm that also contains termination notices.
+    pub fn storm_with_notices(machine_count: u8) -> Self {
         Self {
-            notices: true,
-            ..Self::storm(machines)
+            has_notices: true,
+            ..Self::storm(machine_count)
         }
     }
 }
 
-/// Draws the schedule of a seed.
+/// Generates the random schedule that belongs to `seed`.
 pub fn draw(seed: u64, shape: &ScheduleShape) -> Schedule {
     let mut generator = Generator {
         rng: StdRng::seed_from_u64(seed ^ SCHEDULE_SEED_SALT),
@@ -86,7 +88,7 @@ pub fn draw(seed: u64, shape: &ScheduleShape) -> Schedule {
         generator.add_group(at_ms);
         at_ms += generator.random_between(GROUP_INTERVAL_MS.0, GROUP_INTERVAL_MS.1);
     }
-    if shape.notices {
+    if shape.has_notices {
         generator.rng = StdRng::seed_from_u64(seed ^ NOTICE_SEED_SALT);
         generator.add_notices();
     }
@@ -120,7 +122,7 @@ impl Generator {
             80..86 => self.add_simultaneous_losses(at_ms),
             86..91 => self.add_staggered_cut_offs(at_ms),
             91..95 => self.add_rolling_upgrade(at_ms),
-            _ => self.add_join_storm(at_ms),
+            _ => self.add_simultaneous_restarts(at_ms),
         }
     }
 
@@ -144,13 +146,13 @@ impl Generator {
     fn add_single_fault(&mut self, at_ms: u64) {
         let duration_ms = self.draw_duration();
         let (fault, duration_ms) = match self.rng.random_range(0..100_u32) {
-            0..25 => (Fault::Lose, duration_ms),
+            0..25 => (Fault::LoseMachine, duration_ms),
             25..40 => (Fault::Restart, 0),
             40..52 => (Fault::CutOff, duration_ms),
             52..60 => (Fault::Mute, duration_ms),
             60..68 => (Fault::Deaf, duration_ms),
             68..78 => {
-                let millis = self.rng.random_range(SLOW_MS.0..=SLOW_MS.1);
+                let millis = self.rng.random_range(SLOW_LATENCY_MS.0..=SLOW_LATENCY_MS.1);
                 (Fault::Slow(millis), duration_ms)
             }
             78..90 => (
@@ -160,7 +162,7 @@ impl Generator {
             _ => {
                 let skew = Fault::Skew {
                     percent: self.rng.random_range(SKEW_PERCENT.0..=SKEW_PERCENT.1),
-                    jump_ms: self.rng.random_range(JUMP_MS.0..=JUMP_MS.1),
+                    jump_ms: self.rng.random_range(CLOCK_JUMP_MS.0..=CLOCK_JUMP_MS.1),
                 };
                 (skew, duration_ms)
             }
@@ -194,14 +196,14 @@ impl Generator {
     fn add_partitions(&mut self) {
         let mut at_ms = self.random_between(0, PARTITION_INTERVAL_MS.1);
         while at_ms < self.shape.latest_start_ms {
-            let mut numbers: Vec<u8> = (1..=self.shape.machines).collect();
+            let mut numbers: Vec<u8> = (1..=self.shape.machine_count).collect();
             numbers.shuffle(&mut self.rng);
             let is_split = self.rng.random_range(0..100) < SPLITS_PERCENT;
             let (fault, count) = if is_split {
                 let count = self.rng.random_range(1..=numbers.len() / 2);
                 (Fault::Split, count)
             } else {
-                (Fault::Link, 2)
+                (Fault::CutLink, 2)
             };
             let machines = numbers[..count]
                 .iter()
@@ -219,7 +221,7 @@ impl Generator {
     }
 
     fn draw_target(&mut self) -> Target {
-        let number = self.rng.random_range(0..self.shape.machines);
+        let number = self.rng.random_range(0..self.shape.machine_count);
         match self.rng.random_range(0..100_u32) {
             0..30 => Target::Leader,
             30..55 => Target::Follower(number),
@@ -229,9 +231,9 @@ impl Generator {
         }
     }
 
-    /// Some machines, in random order.
+    /// Picks between two and [`MACHINES_PER_GROUP_MAX`] machines, in random order.
     fn draw_machines(&mut self) -> Vec<Target> {
-        let mut numbers: Vec<u8> = (1..=self.shape.machines).collect();
+        let mut numbers: Vec<u8> = (1..=self.shape.machine_count).collect();
         numbers.shuffle(&mut self.rng);
         let count_max = MACHINES_PER_GROUP_MAX.min(numbers.len());
         let count = self.rng.random_range(2..=count_max);
@@ -242,7 +244,13 @@ impl Generator {
     fn add_simultaneous_losses(&mut self, at_ms: u64) {
         for target in self.draw_machines() {
             let duration_ms = self.draw_duration();
-            self.add(at_ms, Fault::Lose, target, duration_ms, Pattern::Together);
+            self.add(
+                at_ms,
+                Fault::LoseMachine,
+                target,
+                duration_ms,
+                Pattern::SimultaneousLosses,
+            );
         }
     }
 
@@ -260,16 +268,16 @@ impl Generator {
                 Fault::CutOff,
                 target,
                 duration_ms,
-                Pattern::Swizzle,
+                Pattern::StaggeredCutOffs,
             );
             start_ms += self.random_between(50, 1_500);
         }
     }
 
-    /// Adds a restart for each machine, with the earliest time of each restart. `rolling.rs` decides the order at
+    /// Adds a restart for each machine. The times are lower bounds; `rolling.rs` decides the order of the machines at
     /// run time.
     fn add_rolling_upgrade(&mut self, at_ms: u64) {
-        let mut numbers: Vec<u8> = (1..=self.shape.machines).collect();
+        let mut numbers: Vec<u8> = (1..=self.shape.machine_count).collect();
         numbers.shuffle(&mut self.rng);
         let mut start_ms = at_ms;
         for machine in numbers {
@@ -280,9 +288,15 @@ impl Generator {
     }
 
     /// Restarts several processes at the same moment, so that they all join the cluster at once.
-    fn add_join_storm(&mut self, at_ms: u64) {
+    fn add_simultaneous_restarts(&mut self, at_ms: u64) {
         for target in self.draw_machines() {
-            self.add(at_ms, Fault::Restart, target, 0, Pattern::JoinStorm);
+            self.add(
+                at_ms,
+                Fault::Restart,
+                target,
+                0,
+                Pattern::SimultaneousRestarts,
+            );
         }
     }
 }
@@ -295,7 +309,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_determines_the_schedule_and_all_kinds_are_drawn() {
+    fn a_seed_determines_the_schedule_and_every_kind_of_fault_occurs() {
         let shape = ScheduleShape::storm_with_notices(6);
         assert_eq!(draw(7, &shape), draw(7, &shape));
         assert_ne!(draw(7, &shape), draw(8, &shape));

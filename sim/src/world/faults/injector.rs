@@ -21,23 +21,24 @@ use crate::world::World;
 /// A fault that is still unsafe, or whose target matches no machine, is skipped after this time.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(8);
 /// A machine that is unreachable for longer than this may lose its pods. Pods are replaced after 15 s without a
-/// heartbeat, and the leader needs some seconds to reach the machine again.
+/// heartbeat. This limit is lower, because after a fault the leader needs some seconds to reach the machine again.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(8);
 /// If two faults of a machine are closer together than this, the leader may see them as one long outage.
 const FAULT_GAP_MIN: Duration = Duration::from_secs(10);
 
 /// Minimum time between the end of a machine's fault and a pause. Without it, two pauses in a row could stop a node for
-/// longer than the 11 s that `deploy/README.md` assumes for unique pods.
+/// longer than 11 s. The guarantee that a StatefulSet's pod never runs twice assumes that limit (`deploy/README.md`).
 const PAUSE_GAP_MIN: Duration = Duration::from_secs(1);
 
-/// How often to check whether a machine can be terminated safely, once its notice period is over.
-const EVICT_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A *notice* is the cloud's warning that it will terminate a machine. Once the notice period is over, the injector
+/// checks at this interval whether the termination is safe.
+const TERMINATION_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// For notices of 0 s: the time from the notice to the termination of the machine. The machine's process asks the cloud
 /// every second, so it usually learns of the notice, but too late to act.
 const LATE_NOTICE_MS: (u64, u64) = (50, 1_500);
-/// Is mixed into the seed when a time is drawn from [`LATE_NOTICE_MS`]. Each notice seeds its own generator, so
-/// removing faults from a schedule does not change the times of the remaining notices.
+/// A number that is mixed into the seed when a time is drawn from [`LATE_NOTICE_MS`]. Each notice seeds its own
+/// generator, so removing faults from a schedule does not change the times of the remaining notices.
 const LATE_NOTICE_SEED_SALT: u64 = 0xfa17_5c4e_d01e_0003;
 
 /// The state of a schedule that is being injected.
@@ -71,7 +72,7 @@ struct ActiveFault {
 }
 
 impl Injector {
-    /// Begins a schedule now.
+    /// Creates an injector whose schedule starts at `now`.
     pub fn new(schedule: &Schedule, now: Duration) -> Self {
         Self {
             started_at: now,
@@ -90,7 +91,7 @@ impl Injector {
         have_all_begun && self.active.is_empty()
     }
 
-    /// The next action that is due, if any. Call it again after each action.
+    /// The next action that is due, if any. Call this method again after each action.
     pub fn next(&mut self, now: Duration, world: &World) -> Option<DriverAction> {
         // Forget the notice of a machine that was lost meanwhile because of another fault.
         self.active.retain(|active| {
@@ -100,7 +101,7 @@ impl Injector {
         while let Some(index) = self.active.iter().position(|active| active.ends_at <= now) {
             let ended_fault = self.active.remove(index);
             if matches!(ended_fault.fault, Fault::TerminationNotice(_)) {
-                if let Some(action) = self.evict(ended_fault, now, world) {
+                if let Some(action) = self.terminate_machine(ended_fault, now, world) {
                     return Some(action);
                 }
                 continue;
@@ -118,7 +119,7 @@ impl Injector {
                 self.waiting.push(planned);
             }
         }
-        match self.next_rolling_turn(now, world) {
+        match self.next_upgrade_step(now, world) {
             Some(Turn::Restart(planned, machine)) => {
                 let victims = Victims::one(planned.fault, machine);
                 return Some(self.begin(&planned, victims, now, world));
@@ -153,12 +154,13 @@ impl Injector {
         let mut machines = resolve_target(planned.target, world);
         match planned.fault {
             Fault::Split => self.choose_split_side(machines, world),
-            Fault::Link => self.choose_link(machines, world),
+            Fault::CutLink => self.choose_link(machines, world),
             fault => {
                 let machine = machines.pop().filter(|_| machines.is_empty())?;
                 let last_fault_end = self.fault_ended_at.get(&machine);
-                let has_gap = last_fault_end.is_none_or(|end| *end + PAUSE_GAP_MIN <= now);
-                let is_allowed = fault != Fault::Pause || has_gap;
+                let is_long_after_last_fault =
+                    last_fault_end.is_none_or(|end| *end + PAUSE_GAP_MIN <= now);
+                let is_allowed = fault != Fault::Pause || is_long_after_last_fault;
                 let is_allowed = is_allowed && self.can_inject(fault, &machine, world);
                 is_allowed.then(|| Victims::one(fault, machine))
             }
@@ -166,8 +168,8 @@ impl Injector {
     }
 
     /// Chooses the side of a split that is cut off: `group` or all other machines. That side must not have a majority
-    /// of the voters. It must not contain all seed nodes either: if all seed nodes are empty and reach no other node,
-    /// they bootstrap a new cluster.
+    /// of the voters. It must not contain all seed nodes (the nodes through which the others join) either: if they all
+    /// have no state and reach no other node, they bootstrap a new cluster.
     fn choose_split_side(&self, group: Vec<String>, world: &World) -> Option<Victims> {
         let others = world
             .machines()
@@ -192,8 +194,8 @@ impl Injector {
     /// machine, and also without the second. The first machine of the pair that is not the leader then counts as
     /// impaired.
     fn choose_link(&self, pair: Vec<String>, world: &World) -> Option<Victims> {
-        let can_fail = |name: &String| self.is_safe(std::slice::from_ref(name), world);
-        if pair.len() != 2 || !pair.iter().all(can_fail) {
+        let is_safe_to_lose = |name: &String| self.is_safe(std::slice::from_ref(name), world);
+        if pair.len() != 2 || !pair.iter().all(is_safe_to_lose) {
             return None;
         }
         let leader = leader(world);
@@ -205,7 +207,7 @@ impl Injector {
     }
 
     /// The next restart of a rolling upgrade.
-    fn next_rolling_turn(&mut self, now: Duration, world: &World) -> Option<Turn> {
+    fn next_upgrade_step(&mut self, now: Duration, world: &World) -> Option<Turn> {
         let mut rolling_upgrade = std::mem::take(&mut self.rolling_upgrade);
         let turn = rolling_upgrade.next(now, world, self.upcoming.iter().rev(), |machine| {
             self.can_inject(Fault::Restart, machine, world)
@@ -217,7 +219,7 @@ impl Injector {
     /// Whether `fault` may hit `machine` now. Not used for faults that hit several machines.
     fn can_inject(&self, fault: Fault, machine: &str, world: &World) -> bool {
         let name = machine.to_owned();
-        // A machine may have one fault that can disable a voter, and one fault that cannot.
+        // A machine may have at most two faults at once: one that can disable a voter, and one that cannot.
         let has_similar_fault = if fault.can_disable_voter() {
             self.is_impaired(machine)
         } else {
@@ -240,13 +242,13 @@ impl Injector {
         impaired.any(|name| name == machine)
     }
 
-    /// Whether the voters keep their majority if these machines fail in addition.
+    /// Whether the voters keep their majority if `machines` fail in addition to the impaired machines.
     fn is_safe(&self, machines: &[String], world: &World) -> bool {
         majority_survives(world, machines, |name| self.is_impaired(name))
     }
 
     /// Terminates a machine whose notice period is over. If that is not safe, tries again later.
-    fn evict(
+    fn terminate_machine(
         &mut self,
         notice_fault: ActiveFault,
         now: Duration,
@@ -256,8 +258,8 @@ impl Injector {
             notice_fault.victims.first().to_owned(),
             notice_fault.downtime,
         );
-        if !self.can_inject(Fault::Lose, &machine, world) {
-            let ends_at = now + EVICT_RETRY_DELAY;
+        if !self.can_inject(Fault::LoseMachine, &machine, world) {
+            let ends_at = now + TERMINATION_RETRY_DELAY;
             self.active.push(ActiveFault {
                 ends_at,
                 ..notice_fault
@@ -271,14 +273,14 @@ impl Injector {
             world.count("notice: 0 s, heard", u64::from(was_received));
         }
         world.trace_line_at(now, &format!("{machine} is taken away as {role}"));
-        let victims = || Victims::one(Fault::Lose, machine.clone());
+        let victims = || Victims::one(Fault::LoseMachine, machine.clone());
         self.active.push(ActiveFault {
-            fault: Fault::Lose,
+            fault: Fault::LoseMachine,
             victims: victims(),
             ends_at: now + downtime,
             downtime: Duration::ZERO,
         });
-        Some(start_action(Fault::Lose, &victims()))
+        Some(start_action(Fault::LoseMachine, &victims()))
     }
 
     /// Records `planned` as an active fault, and returns the action that starts it.
@@ -344,7 +346,7 @@ impl Victims {
     }
 }
 
-/// Counts details of a fault in the coverage.
+/// Updates the coverage counters, which record which variants of a fault the run has injected.
 fn count_coverage(fault: Fault, victims: &Victims, world: &World) {
     let leader = leader(world);
     let is_leader = |name: &String| leader.as_ref() == Some(name);
@@ -358,10 +360,10 @@ fn count_coverage(fault: Fault, victims: &Victims, world: &World) {
             world.count("split: with the leader in the minority", 1);
         }
         Fault::Split => world.count("split: with the leader in the majority", 1),
-        Fault::Link if victims.machines.iter().any(is_leader) => {
+        Fault::CutLink if victims.machines.iter().any(is_leader) => {
             world.count("link: of the leader", 1);
         }
-        Fault::Link => world.count("link: of others", 1),
+        Fault::CutLink => world.count("link: of others", 1),
         _ => {}
     }
 }
@@ -393,9 +395,9 @@ fn notice_period(planned: &PlannedFault, seed: u64) -> Option<Duration> {
 fn start_action(fault: Fault, victims: &Victims) -> DriverAction {
     let machine = victims.first().to_owned();
     match fault {
-        Fault::Lose => DriverAction::LoseMachine(machine),
+        Fault::LoseMachine => DriverAction::LoseMachine(machine),
         Fault::TerminationNotice(seconds) => {
-            DriverAction::Announce(machine, Duration::from_secs(seconds.into()))
+            DriverAction::AnnounceTermination(machine, Duration::from_secs(seconds.into()))
         }
         Fault::Restart => DriverAction::RestartProcess(machine),
         Fault::CutOff => DriverAction::CutOff(machine),
@@ -405,14 +407,14 @@ fn start_action(fault: Fault, victims: &Victims) -> DriverAction {
         Fault::Pause => DriverAction::Pause(machine),
         Fault::Skew { percent, jump_ms } => DriverAction::Skew(machine, percent, jump_ms.into()),
         Fault::Split => DriverAction::Split(victims.machines.clone()),
-        Fault::Link => DriverAction::CutLink(machine, victims.last().to_owned()),
+        Fault::CutLink => DriverAction::CutLink(machine, victims.last().to_owned()),
     }
 }
 
 fn end_action(fault: Fault, victims: &Victims) -> DriverAction {
     let machine = victims.first().to_owned();
     match fault {
-        Fault::Lose => DriverAction::ReturnMachine(machine),
+        Fault::LoseMachine => DriverAction::ReturnMachine(machine),
         Fault::Restart => unreachable!("a restart has no duration"),
         Fault::TerminationNotice(_) => unreachable!("a machine is taken away after its notice"),
         Fault::CutOff | Fault::Mute | Fault::Deaf => DriverAction::Heal(machine),
@@ -420,7 +422,7 @@ fn end_action(fault: Fault, victims: &Victims) -> DriverAction {
         Fault::Pause => DriverAction::Resume(machine),
         Fault::Skew { jump_ms, .. } => DriverAction::CorrectClock(machine, -i64::from(jump_ms)),
         Fault::Split => DriverAction::HealSplit(victims.machines.clone()),
-        Fault::Link => DriverAction::HealLink(machine, victims.last().to_owned()),
+        Fault::CutLink => DriverAction::HealLink(machine, victims.last().to_owned()),
     }
 }
 

@@ -12,21 +12,22 @@ use crate::world::{CLIENT_HOST, World};
 /// too.
 #[derive(Debug, Default)]
 pub struct Links {
-    /// Machines that are off the network.
+    /// Machines that have vanished. Nothing reaches them, not even a client.
     pub lost: BTreeSet<String>,
     /// Machines that are cut off from all others, in both directions.
     pub cut_off: BTreeSet<String>,
     /// Machines whose messages reach no other machine.
-    pub mute: BTreeSet<String>,
+    pub cannot_send: BTreeSet<String>,
     /// Machines that receive nothing from other machines.
-    pub deaf: BTreeSet<String>,
+    pub cannot_receive: BTreeSet<String>,
     /// Groups of machines that reach each other, but no other machine.
     pub splits: Vec<BTreeSet<String>>,
     /// Pairs of machines that do not reach each other.
     pub cut_pairs: Vec<BTreeSet<String>>,
     /// One-way latency of each slow machine, in milliseconds.
-    pub slow: BTreeMap<String, u32>,
-    /// The latencies that are set in turmoil now, for each pair of hosts whose link is slow.
+    pub slow_latencies_ms: BTreeMap<String, u32>,
+    /// The latencies that are currently set in turmoil (the network simulator), for each pair of hosts whose link is
+    /// slow.
     applied_latencies: BTreeMap<(String, String), u32>,
 }
 
@@ -35,31 +36,36 @@ impl Links {
         let is_lost = self.lost.contains(from) || self.lost.contains(to);
         let is_dropped = || {
             let is_cut_off = self.cut_off.contains(from) || self.cut_off.contains(to);
-            let splits_them = |group: &BTreeSet<String>| group.contains(from) != group.contains(to);
-            let is_their_link = |pair: &BTreeSet<String>| pair.contains(from) && pair.contains(to);
+            let separates_hosts =
+                |group: &BTreeSet<String>| group.contains(from) != group.contains(to);
+            let has_both_hosts = |pair: &BTreeSet<String>| pair.contains(from) && pair.contains(to);
             is_cut_off
-                || self.mute.contains(from)
-                || self.deaf.contains(to)
-                || self.splits.iter().any(splits_them)
-                || self.cut_pairs.iter().any(is_their_link)
+                || self.cannot_send.contains(from)
+                || self.cannot_receive.contains(to)
+                || self.splits.iter().any(separates_hosts)
+                || self.cut_pairs.iter().any(has_both_hosts)
         };
         is_lost || (from != CLIENT_HOST && to != CLIENT_HOST && is_dropped())
     }
 
-    /// Applies an action that changes the network; the driver itself updates `lost`.
+    /// Applies an action that changes the network. The caller must update the field `lost` itself.
     pub fn apply(&mut self, action: &DriverAction) {
         match action {
             DriverAction::CutOff(name) => {
                 self.cut_off.insert(name.clone());
             }
             DriverAction::Mute(name) => {
-                self.mute.insert(name.clone());
+                self.cannot_send.insert(name.clone());
             }
             DriverAction::Deafen(name) => {
-                self.deaf.insert(name.clone());
+                self.cannot_receive.insert(name.clone());
             }
             DriverAction::Heal(name) => {
-                for machines in [&mut self.cut_off, &mut self.mute, &mut self.deaf] {
+                for machines in [
+                    &mut self.cut_off,
+                    &mut self.cannot_send,
+                    &mut self.cannot_receive,
+                ] {
                     machines.remove(name);
                 }
             }
@@ -72,16 +78,16 @@ impl Links {
                 end_one_fault(&mut self.cut_pairs, &[one.clone(), other.clone()]);
             }
             DriverAction::Slow(name, 0) => {
-                self.slow.remove(name);
+                self.slow_latencies_ms.remove(name);
             }
             DriverAction::Slow(name, latency_ms) => {
-                self.slow.insert(name.clone(), *latency_ms);
+                self.slow_latencies_ms.insert(name.clone(), *latency_ms);
             }
             DriverAction::LoseMachine(_)
             | DriverAction::ReturnMachine(_)
             | DriverAction::RestartProcess(_)
             | DriverAction::StartNextProcess(_)
-            | DriverAction::Announce(..)
+            | DriverAction::AnnounceTermination(..)
             | DriverAction::Pause(_)
             | DriverAction::Resume(_)
             | DriverAction::Skew(..)
@@ -90,7 +96,10 @@ impl Links {
     }
 
     fn latency(&self, one: &str, other: &str) -> Option<u32> {
-        self.slow.get(one).max(self.slow.get(other)).copied()
+        self.slow_latencies_ms
+            .get(one)
+            .max(self.slow_latencies_ms.get(other))
+            .copied()
     }
 
     /// Updates turmoil's links to match the active faults.
@@ -118,18 +127,19 @@ impl Links {
 
     fn sync_latency(&mut self, sim: &turmoil::Sim<'_>, one: &str, other: &str) {
         let pair = (one.to_owned(), other.to_owned());
-        let wanted = self.latency(one, other);
-        if self.applied_latencies.get(&pair).copied() == wanted {
+        let wanted_latency = self.latency(one, other);
+        if self.applied_latencies.get(&pair).copied() == wanted_latency {
             return;
         }
         let millis = Duration::from_millis;
-        if let Some(latency) = wanted {
+        if let Some(latency) = wanted_latency {
             self.applied_latencies.insert(pair, latency);
             sim.set_link_latency(one, other, millis(latency.into()));
         } else {
             self.applied_latencies.remove(&pair);
-            sim.set_link_latency(one, other, millis(LATENCY_MS.0));
-            sim.set_link_max_message_latency(one, other, millis(LATENCY_MS.1));
+            let (normal_min_ms, normal_max_ms) = LATENCY_MS;
+            sim.set_link_latency(one, other, millis(normal_min_ms));
+            sim.set_link_max_message_latency(one, other, millis(normal_max_ms));
         }
     }
 }
@@ -173,10 +183,10 @@ mod tests {
     }
 
     #[test]
-    fn mute_and_deaf_machines_are_cut_in_one_direction() {
+    fn a_machine_that_cannot_send_or_cannot_receive_is_cut_in_one_direction() {
         let mut links = Links::default();
-        links.mute.insert("n1".to_owned());
-        links.deaf.insert("n2".to_owned());
+        links.cannot_send.insert("n1".to_owned());
+        links.cannot_receive.insert("n2".to_owned());
         assert!(links.is_cut("n1", "n3") && !links.is_cut("n3", "n1"));
         assert!(links.is_cut("n3", "n2") && !links.is_cut("n2", "n3"));
         links.lost.insert("n3".to_owned());

@@ -19,7 +19,7 @@ pub use text::ParseError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     /// The machine vanishes with its containers, and later comes back empty.
-    Lose,
+    LoseMachine,
     /// The machine's cloud announces its termination this many seconds ahead, and then the machine vanishes for the
     /// fault's duration.
     TerminationNotice(u32),
@@ -46,7 +46,7 @@ pub enum Fault {
     /// The machines form two groups, and no message passes between the groups.
     Split,
     /// Two machines cannot exchange messages; both still reach all others.
-    Link,
+    CutLink,
 }
 
 /// The machine that a fault hits.
@@ -54,11 +54,11 @@ pub enum Fault {
 pub enum Target {
     /// The leader at that time.
     Leader,
-    /// One of the voters that do not lead, by number (modulo how many there are).
+    /// A voter other than the leader. The number is an index into these voters, modulo their count.
     Follower(u8),
-    /// One of the members that do not vote, by number (modulo how many there are).
+    /// A member that does not vote. The number is an index, as for `Follower`.
     Learner(u8),
-    /// One of the machines without a replica, by number (modulo how many there are).
+    /// A machine without a replica of the cluster's state. The number is an index, as for `Follower`.
     Worker(u8),
     /// The machine with this number: 1 for `n1`, and so on.
     Machine(u8),
@@ -71,7 +71,7 @@ pub enum Target {
 pub struct MachineSet(u32);
 
 impl MachineSet {
-    /// The largest machine number. A world never has more machines than this.
+    /// The largest machine number. A simulation never has more machines than this.
     pub const NUMBER_MAX: u8 = 31;
 
     /// Adds a machine.
@@ -93,19 +93,20 @@ impl MachineSet {
     }
 }
 
-/// How a fault is combined with other faults. The pattern appears in printed schedules and in coverage counters.
+/// How a fault is combined with other faults. The pattern appears in printed schedules, and in the coverage tables that
+/// count what a run has injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pattern {
     /// A single fault.
     Single,
     /// Several machines vanish at the same moment.
-    Together,
-    /// Machines are cut off one by one and reconnected in another order. The name comes from FoundationDB's simulator.
-    Swizzle,
+    SimultaneousLosses,
+    /// Machines are cut off one by one and reconnected in another order. FoundationDB's simulator calls this "swizzle".
+    StaggeredCutOffs,
     /// All processes restart, one after the other (`rolling.rs`).
     Rolling,
     /// Several processes restart at the same moment, and join the cluster at once.
-    JoinStorm,
+    SimultaneousRestarts,
 }
 
 /// One fault of a schedule.
@@ -115,7 +116,7 @@ pub struct PlannedFault {
     pub at_ms: u64,
     /// What happens.
     pub fault: Fault,
-    /// The machine or role that it hits.
+    /// The machine or role that the fault hits.
     pub target: Target,
     /// Duration in milliseconds; 0 if the fault has none.
     pub duration_ms: u64,
@@ -134,7 +135,7 @@ impl Schedule {
         Self(faults)
     }
 
-    /// Its faults.
+    /// The faults, ordered by time.
     pub fn faults(&self) -> &[PlannedFault] {
         &self.0
     }
@@ -144,7 +145,7 @@ impl Schedule {
         self.0.len()
     }
 
-    /// Whether it has no faults.
+    /// Whether the schedule has no faults.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -159,10 +160,10 @@ impl Schedule {
 }
 
 impl Fault {
-    /// Name in coverage tables and in text, without parameters.
+    /// The name in coverage tables and printed schedules, without the fault's parameters.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Lose => "lose",
+            Self::LoseMachine => "lose",
             Self::TerminationNotice(_) => "notice",
             Self::Restart => "restart",
             Self::CutOff => "cut-off",
@@ -172,7 +173,7 @@ impl Fault {
             Self::Pause => "pause",
             Self::Skew { .. } => "skew",
             Self::Split => "split",
-            Self::Link => "link",
+            Self::CutLink => "link",
         }
     }
 
@@ -186,20 +187,20 @@ impl Pattern {
     /// All patterns.
     pub const ALL: [Self; 5] = [
         Self::Single,
-        Self::Together,
-        Self::Swizzle,
+        Self::SimultaneousLosses,
+        Self::StaggeredCutOffs,
         Self::Rolling,
-        Self::JoinStorm,
+        Self::SimultaneousRestarts,
     ];
 
-    /// Name in coverage tables and in text.
+    /// The name in coverage tables and printed schedules.
     pub fn name(self) -> &'static str {
         match self {
             Self::Single => "single",
-            Self::Together => "together",
-            Self::Swizzle => "swizzle",
+            Self::SimultaneousLosses => "together",
+            Self::StaggeredCutOffs => "swizzle",
             Self::Rolling => "rolling",
-            Self::JoinStorm => "join-storm",
+            Self::SimultaneousRestarts => "join-storm",
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Decides which machines may fail now while a majority of the voters keeps working. The faults of a random schedule
 //! are injected only if they pass this check.
 //!
-//! The check is pessimistic: a fault is allowed only if every configuration that may still become valid keeps a
-//! majority. A configuration is valid as soon as it is in a leader's log. The previous configuration becomes valid
-//! again if that leader is lost before it has replicated the new one. So the check reads the configurations of all
-//! living replicas of the newest term.
+//! The check is pessimistic: a fault is allowed only if a majority remains in every Raft configuration that may still
+//! take effect. A configuration takes effect as soon as it is in a leader's log. The previous configuration takes
+//! effect again if that leader is lost before it has replicated the new one. So the check reads the configurations of
+//! all living replicas of the newest term.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,8 @@ pub fn majority_survives(
     has_working_majority(&replicas, &working_ids)
 }
 
-/// Like [`majority_survives`] for one machine, but ignores all active faults except lost machines.
+/// Like [`majority_survives`] for one machine, but treats all other running machines as working, even if they have a
+/// fault.
 pub fn keeps_majority_without(world: &World, machine: &str) -> bool {
     majority_survives(world, &[machine.to_owned()], |_| false)
 }
@@ -93,7 +94,10 @@ mod tests {
     }
 
     /// Calls `has_working_majority` for replicas that are given as pairs of term and configuration.
-    fn has_majority(configurations: &[(Term, &Configuration)], working_ids: &[u64]) -> bool {
+    fn has_majority_for_pairs(
+        configurations: &[(Term, &Configuration)],
+        working_ids: &[u64],
+    ) -> bool {
         let replicas: Vec<Replica<'_>> = configurations
             .iter()
             .map(|(term, configuration)| Replica {
@@ -107,10 +111,10 @@ mod tests {
     #[test]
     fn two_of_three_are_a_majority_and_one_is_not() {
         let three_voters = configuration(&[1, 2, 3], &[]);
-        assert!(has_majority(&[(1, &three_voters)], &[1, 2, 9]));
-        assert!(!has_majority(&[(1, &three_voters)], &[1, 8, 9]));
+        assert!(has_majority_for_pairs(&[(1, &three_voters)], &[1, 2, 9]));
+        assert!(!has_majority_for_pairs(&[(1, &three_voters)], &[1, 8, 9]));
         assert!(
-            !has_majority(&[], &[1, 2, 3]),
+            !has_majority_for_pairs(&[], &[1, 2, 3]),
             "without a replica, no majority is known"
         );
     }
@@ -118,17 +122,20 @@ mod tests {
     #[test]
     fn both_halves_of_a_joint_configuration_count() {
         let joint = configuration(&[1, 2, 4], &[1, 2, 3]);
-        assert!(has_majority(&[(1, &joint)], &[1, 2]));
-        assert!(!has_majority(&[(1, &joint)], &[2, 4]));
+        assert!(has_majority_for_pairs(&[(1, &joint)], &[1, 2]));
+        assert!(!has_majority_for_pairs(&[(1, &joint)], &[2, 4]));
     }
 
     #[test]
     fn an_older_configuration_of_the_newest_term_needs_a_majority_too() {
         let joint = configuration(&[1, 2, 4], &[1, 2, 3]);
-        let new = configuration(&[1, 2, 4], &[]);
-        assert!(!has_majority(&[(5, &new), (5, &joint)], &[2, 4]));
+        let new_voters = configuration(&[1, 2, 4], &[]);
+        assert!(!has_majority_for_pairs(
+            &[(5, &new_voters), (5, &joint)],
+            &[2, 4]
+        ));
         assert!(
-            has_majority(&[(5, &new), (4, &joint)], &[2, 4]),
+            has_majority_for_pairs(&[(5, &new_voters), (4, &joint)], &[2, 4]),
             "older terms are ignored"
         );
     }

@@ -11,9 +11,9 @@ use crate::world::World;
 /// A machine's role. The order of the variants is the order in which a rolling upgrade restarts machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Has no replica.
+    /// Has no replica of the cluster's state, and only runs pods.
     Worker,
-    /// Has a replica and does not vote.
+    /// Has a replica and does not vote (a Raft learner).
     Standby,
     /// Votes.
     Voter,
@@ -39,6 +39,7 @@ pub fn role(machine: &str, world: &World) -> Option<Role> {
     if leader == machine {
         return Some(Role::Leader);
     }
+    // `incarnations` maps each machine to the Raft id of its running process.
     let id = world.incarnations().get(machine).copied();
     Some(match id {
         Some(id) if configuration.is_voter(id) => Role::Voter,
@@ -64,16 +65,16 @@ fn leader_and_configuration(world: &World) -> Option<(String, Arc<Configuration>
     Some((leader, configuration?))
 }
 
-/// Resolves a target to the machines that currently match it; there may be none.
+/// Resolves a fault's target to the machines that currently match it; there may be none.
 pub fn resolve_target(target: Target, world: &World) -> Vec<String> {
-    let by_number = |number: u8| {
+    let machine_with_number = |number: u8| {
         let mut machines = world.machines();
         let machine = machines.find(|name| *name == format!("n{number}"));
         machine.map(str::to_owned)
     };
     match target {
-        Target::Machine(number) => by_number(number).into_iter().collect(),
-        Target::Machines(group) => group.numbers().filter_map(by_number).collect(),
+        Target::Machine(number) => machine_with_number(number).into_iter().collect(),
+        Target::Machines(group) => group.numbers().filter_map(machine_with_number).collect(),
         _ => machine_in_role(target, world).into_iter().collect(),
     }
 }

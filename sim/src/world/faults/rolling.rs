@@ -1,10 +1,11 @@
-//! [`RollingUpgrade`]: a rolling upgrade, which restarts workers first, then standbys, then voters, and the leader
-//! last. Before each restart, it waits until the previous machine is Ready again.
+//! [`RollingUpgrade`]: simulates a rolling upgrade. It restarts workers (nodes without a replica) first, then standbys
+//! (Raft learners), then voters, and the leader last. Before each restart, it waits until the previous machine is Ready
+//! again.
 //!
-//! A schedule describes an upgrade as one restart per machine. These restarts say which machines take part, and the
-//! earliest time of each turn (the restart of one machine). The order is decided here at run time, because roles change
-//! during the upgrade. Machines with the same role keep the schedule's order. The wait for a machine has a timeout,
-//! because another fault may hit the machine. The upgrade does not really change the version of the program.
+//! A schedule describes an upgrade as one restart per machine. Each such restart is a *turn*. The schedule determines
+//! which machines take part, and the earliest time of each turn. The order is decided here at run time, because roles
+//! change during the upgrade. Machines with the same role keep the schedule's order. The wait for a machine has a
+//! timeout, because another fault may hit the machine. The upgrade does not really change the version of the program.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -34,10 +35,10 @@ pub struct RollingUpgrade {
     /// Machines that have not restarted yet, in the schedule's order.
     remaining_machines: Vec<String>,
     last_restart: Option<LastRestart>,
-    /// Whether the previous machine of this upgrade was Ready again before the upgrade continued.
+    /// Whether the previous machine became Ready again before [`READY_TIMEOUT`].
     was_previous_ready: bool,
     /// When the wait for the previous machine ended.
-    unblocked_at: Duration,
+    wait_ended_at: Duration,
 }
 
 /// The machine that restarted last.
@@ -59,7 +60,7 @@ pub enum Turn {
 }
 
 /// The machine that a fault restarts, if the fault is part of a rolling upgrade.
-fn upgraded_machine(planned: &PlannedFault) -> Option<String> {
+fn machine_to_upgrade(planned: &PlannedFault) -> Option<String> {
     match (planned.fault, planned.pattern, planned.target) {
         (Fault::Restart, Pattern::Rolling, Target::Machine(number)) => Some(format!("n{number}")),
         _ => None,
@@ -74,22 +75,22 @@ impl RollingUpgrade {
 
     /// Queues a due fault if it is a restart of a rolling upgrade. Returns whether the fault was queued.
     pub fn try_enqueue(&mut self, now: Duration, planned: &PlannedFault) -> bool {
-        let is_upgrade = upgraded_machine(planned).is_some();
+        let is_upgrade = machine_to_upgrade(planned).is_some();
         if is_upgrade {
             self.due_turns.push_back((now, *planned));
         }
         is_upgrade
     }
 
-    /// Begins an upgrade: collects the machines of the due restarts and the later restarts. Stops at the first machine
-    /// that appears twice, because its second restart belongs to the next upgrade.
+    /// Begins an upgrade: collects the machines of the due restarts and the later restarts. Stops when a machine
+    /// appears for the second time, because that restart belongs to the next upgrade.
     fn begin_upgrade<'a>(&mut self, upcoming_faults: impl Iterator<Item = &'a PlannedFault>) {
-        let mut seen = BTreeSet::new();
+        let mut seen_machines = BTreeSet::new();
         let due_turns = self.due_turns.iter();
-        let due_turns = due_turns.filter_map(|(_, planned)| upgraded_machine(planned));
-        let machines = due_turns.chain(upcoming_faults.filter_map(upgraded_machine));
+        let due_turns = due_turns.filter_map(|(_, planned)| machine_to_upgrade(planned));
+        let machines = due_turns.chain(upcoming_faults.filter_map(machine_to_upgrade));
         self.remaining_machines = machines
-            .take_while(|machine| seen.insert(machine.clone()))
+            .take_while(|machine| seen_machines.insert(machine.clone()))
             .collect();
     }
 
@@ -128,11 +129,11 @@ impl RollingUpgrade {
                 });
                 Some(Turn::Restart(planned, machine))
             }
-            candidate if now >= due_at.max(self.unblocked_at) + SKIP_TIMEOUT => {
+            candidate if now >= due_at.max(self.wait_ended_at) + SKIP_TIMEOUT => {
                 self.remaining_machines
                     .remove(candidate.map_or(0, |(index, _)| index));
                 self.due_turns.pop_front();
-                self.unblocked_at = now;
+                self.wait_ended_at = now;
                 Some(Turn::Skipped(planned))
             }
             _ => None,
@@ -153,7 +154,7 @@ impl RollingUpgrade {
             u64::from(!self.was_previous_ready),
         );
         self.last_restart = None;
-        self.unblocked_at = now;
+        self.wait_ended_at = now;
         true
     }
 }
@@ -167,18 +168,19 @@ fn is_ready_again(last_restart: &LastRestart, world: &World) -> bool {
     else {
         return false;
     };
-    let mut ready = false;
+    let mut is_ready = false;
     world.for_each_cluster_view(|name, view, _| {
         // A Node has no namespace, so the middle part of its key is empty.
         let key = format!("nodes//{}", last_restart.machine);
         let record = view.view.get(&key).filter(|_| name == leader);
         let node = record.and_then(|record| serde_json::from_slice::<Value>(&record.value).ok());
-        ready |= node.is_some_and(|node| {
+        is_ready |= node.is_some_and(|node| {
+            // This annotation holds the Raft id of the process that registered the Node.
             let registered_id = &node["metadata"]["annotations"][INCARNATION];
             *registered_id == id.to_string() && has_condition(&node, "Ready")
         });
     });
-    ready
+    is_ready
 }
 
 /// Position and role of the machine that restarts next; `None` if none is left, or if there is no leader.

@@ -1,8 +1,8 @@
 //! Prints and parses fault schedules, so that they can be given on the command line.
 //!
 //! A fault is written as `START_MS KIND TARGET DURATION_MS PATTERN`. For example, `12340 lose leader 8200 single`
-//! means: after 12,340 ms, the leader's machine vanishes for 8,200 ms, and this fault is not part of a group of faults.
-//! Faults are separated by `;` or line ends.
+//! means: after 12,340 ms, the leader's machine vanishes for 8,200 ms, and the pattern `single` says that no other
+//! fault belongs to this one. Faults are separated by `;` or line ends.
 
 use std::fmt;
 use std::str::FromStr;
@@ -76,7 +76,7 @@ fn parse_fault(text: &str) -> Option<Fault> {
     let name = words.next()?;
     let mut next_number = || words.next()?.parse::<i32>().ok();
     let fault = match name {
-        "lose" => Fault::Lose,
+        "lose" => Fault::LoseMachine,
         "notice" => Fault::TerminationNotice(next_number()?.try_into().ok()?),
         "restart" => Fault::Restart,
         "cut-off" => Fault::CutOff,
@@ -89,13 +89,14 @@ fn parse_fault(text: &str) -> Option<Fault> {
             jump_ms: next_number()?,
         },
         "split" => Fault::Split,
-        "link" => Fault::Link,
+        "link" => Fault::CutLink,
         _ => return None,
     };
     Some(fault)
 }
 
 fn parse_target(text: &str) -> Option<Target> {
+    // `leader` has no number, so the default of 0 is only a placeholder.
     let (name, number) = text.split_once(':').unwrap_or((text, "0"));
     if name == "machines" {
         return Some(Target::Machines(parse_machine_set(number)?));
@@ -111,6 +112,7 @@ fn parse_target(text: &str) -> Option<Target> {
     }
 }
 
+/// Parses machine numbers such as `1+3`.
 fn parse_machine_set(text: &str) -> Option<MachineSet> {
     text.split('+')
         .try_fold(MachineSet::default(), |machines, number| {

@@ -1,8 +1,8 @@
 //! Sends transactions to the leader. Each is committed at most once, even if the leader changes meanwhile.
 //!
 //! A leader may commit a transaction and then die, or transfer its leadership, before it answers. So each transaction
-//! has an id, and the node that planned the write sends the transactions again, with the same ids, until the write's
-//! deadline. Two rules keep a transaction from being executed twice:
+//! has an id, and the node that planned the write (turned it into transactions) sends the transactions again, with the
+//! same ids, until the write's deadline. Two rules keep a transaction from being executed twice:
 //!
 //! - A leader proposes a transaction only in the term named in the request. If a leader does not respond, the request
 //!   is only retried with the leader of a later term. Once the later leader has applied an entry of its own term, every
@@ -31,9 +31,9 @@ use crate::store::{Operation, Outcome, ProposalId, Revision, Transaction};
 
 /// The first sequence number in the ids of the transactions that a node sends to the leader. The Raft peer numbers its
 /// own proposals from 1, so the two ranges do not overlap.
-const FIRST_PLANNED_SEQUENCE: u64 = 1 << 63;
-/// The approximate size limit for the transactions in one call, in bytes. A call with a single transaction may be
-/// larger (an object has 1.5 MiB at most).
+const FIRST_SEQUENCE_NUMBER: u64 = 1 << 63;
+/// The approximate size limit for the transactions in one call (RPC) to the leader, in bytes. A call with a single
+/// transaction may be larger (an object has 1.5 MiB at most).
 const CALL_BYTES_MAX: usize = 2 << 20;
 /// How long to wait for a new leader after the old leader did not respond. This is long enough for several elections.
 /// The wait needs a limit, because no election happens if only this node's connection to the leader was lost.
@@ -50,10 +50,9 @@ pub(in crate::actors) struct ProposalIds {
 }
 
 impl ProposalIds {
-    /// Creates the id generator of an incarnation (one run of a node's process). Each incarnation must have only one
-    /// generator.
+    /// Creates the id generator of the process whose Raft id is `origin`. Each process must have only one generator.
     pub(in crate::actors) fn new(origin: PeerId) -> Self {
-        let next = Rc::new(Cell::new(FIRST_PLANNED_SEQUENCE));
+        let next = Rc::new(Cell::new(FIRST_SEQUENCE_NUMBER));
         Self { origin, next }
     }
 
@@ -78,8 +77,8 @@ impl From<Commit> for Propose {
 }
 
 impl LeaderClient {
-    /// Commits transactions that were planned on the state of revision `planned_at`. If this returns `Err`, the error
-    /// applies to all transactions.
+    /// Commits transactions that were planned on the state of revision `planned_at`. A returned `Err` applies to all
+    /// transactions.
     pub(super) async fn commit(
         &mut self,
         transactions: Vec<Transaction>,
@@ -91,7 +90,7 @@ impl LeaderClient {
             .map(|t| (self.proposal_ids.next_id(), t));
         let mut commit = Commit {
             term: 0, // Set for each call, when the leader is known.
-            time_ms: self.clock.wall().as_millisecond(),
+            time_ms: self.clock.wall_time().as_millisecond(),
             retry_planned_at: None,
             transactions: with_ids.collect(),
         };
@@ -152,7 +151,7 @@ impl LeaderClient {
                 }
             };
             match attempt {
-                Attempt::Done(Ok(outcomes)) => match call_result(&outcomes) {
+                Attempt::Done(Ok(outcomes)) => match classify_outcomes(&outcomes) {
                     CallResult::Decided => return Ok(outcomes),
                     CallResult::NoneExecuted if Instant::now() >= deadline => {
                         return Err(give_up_error());
@@ -180,8 +179,8 @@ impl LeaderClient {
     /// Proposes the transactions on this node.
     async fn propose(&self, commit: Commit, deadline: Instant) -> Outcomes {
         let count = commit.transactions.len();
-        let proposed = self.peer.send(Propose::from(commit));
-        match timeout_at(deadline, proposed).await {
+        let proposal = self.peer.send(Propose::from(commit));
+        match timeout_at(deadline, proposal).await {
             Ok(Ok(outcomes)) => outcomes,
             Ok(Err(_)) | Err(_) => vec![Err(ProposeError::Unknown); count],
         }
@@ -223,7 +222,7 @@ enum CallResult {
     Unknown,
 }
 
-fn call_result(outcomes: &Outcomes) -> CallResult {
+fn classify_outcomes(outcomes: &Outcomes) -> CallResult {
     let is_not_leader = |outcome: &Result<Outcome, ProposeError>| {
         matches!(
             outcome,
@@ -280,7 +279,7 @@ fn transaction_bytes(transaction: &Transaction) -> usize {
 mod tests {
     use super::*;
 
-    fn put(bytes: usize) -> Transaction {
+    fn put_transaction(bytes: usize) -> Transaction {
         let value = vec![b'x'; bytes].into();
         Transaction {
             compare: Vec::new(),
@@ -292,11 +291,13 @@ mod tests {
     }
 
     #[test]
-    fn transactions_are_split_into_calls_that_fit_into_a_frame() {
+    fn transactions_are_split_into_calls_of_limited_size() {
         let ids = ProposalIds::new(PeerId(7));
         // Returns the number of transactions in each call.
         let split = |sizes: &[usize]| {
-            let transactions = sizes.iter().map(|bytes| (ids.next_id(), put(*bytes)));
+            let transactions = sizes
+                .iter()
+                .map(|bytes| (ids.next_id(), put_transaction(*bytes)));
             let calls = split_into_calls(transactions.collect());
             calls.iter().map(Vec::len).collect::<Vec<_>>()
         };
@@ -317,19 +318,19 @@ mod tests {
         let overloaded = || Err(ProposeError::Rejected(Rejected::Overloaded));
         let unknown = || Err(ProposeError::Unknown);
         assert!(matches!(
-            call_result(&vec![committed(), overloaded()]),
+            classify_outcomes(&vec![committed(), overloaded()]),
             CallResult::Decided
         ));
         assert!(matches!(
-            call_result(&vec![not_leader(), not_leader()]),
+            classify_outcomes(&vec![not_leader(), not_leader()]),
             CallResult::NoneExecuted
         ));
         assert!(matches!(
-            call_result(&vec![not_leader(), committed()]),
+            classify_outcomes(&vec![not_leader(), committed()]),
             CallResult::Unknown
         ));
         assert!(matches!(
-            call_result(&vec![committed(), unknown()]),
+            classify_outcomes(&vec![committed(), unknown()]),
             CallResult::Unknown
         ));
     }

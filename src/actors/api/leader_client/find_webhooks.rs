@@ -1,4 +1,5 @@
-//! Plans a write only to find out which webhooks must be asked about it.
+//! Finds out which webhooks must be called for a write. To do so, it plans the write (computes its changes to the
+//! store), but commits nothing.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use crate::store::View;
 
 impl LeaderClient {
     /// Returns the webhook calls (questions) that the write still needs, and the state on which the write was planned.
-    pub(in crate::actors) async fn consult(
+    pub(in crate::actors) async fn find_webhook_calls(
         self,
         GetWebhookCalls(request, consistency): GetWebhookCalls,
     ) -> Result<(Vec<Question>, View), Status> {
@@ -19,9 +20,9 @@ impl LeaderClient {
             Consistency::Linearizable => self.clone().read_linearizable().await?,
             Consistency::AtLeast(revision) => self.clone().read_at_least(revision).await?,
         };
-        let (now, mut entropy) = (self.clock.wall(), self.entropy.fork());
+        let (now, mut entropy) = (self.clock.wall_time(), self.entropy.fork());
         let pod_security = self.pod_security;
-        // The number of bytes that planning reads decides whether the job runs on another thread.
+        // If planning has to read many bytes, `workers` runs the job on another thread.
         let bytes = work_bytes(&view, &request);
         let (job_view, request) = (view.clone(), Arc::clone(&request));
         let job = move || {

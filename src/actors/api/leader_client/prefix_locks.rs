@@ -1,8 +1,11 @@
-//! [`PrefixLocks`]: lets a node plan only one write at a time for each kind that has a limit on all its objects.
+//! [`PrefixLocks`]: makes the writes of some kinds run one at a time on this node. These kinds have a limit that
+//! applies to all their objects together (`resource/plan/kind_limits.rs`). A kind is identified by the prefix of its
+//! store keys.
 //!
-//! A transaction cannot require that no other object was added. So writes that are planned on the same state could
-//! exceed the limits of `resource/plan/kind_limits.rs` a thousand times. With these locks, only the writes of different
-//! nodes miss each other, and each node adds about one object too many.
+//! Each write is checked against the limit on a copy of the state, and its transaction cannot require that no other
+//! object was added since. So a thousand concurrent writes could all pass the check, and together far exceed the limit.
+//! With these locks, only writes on different nodes run concurrently, so each node adds at most about one object too
+//! many.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,7 +15,8 @@ use tokio::sync::Mutex;
 
 use crate::store::Revision;
 
-/// Holds the revision of the last write under the lock. The next write must be planned on a state that has it.
+/// The mutex stores the revision of the last write that held it. The next write must be checked on a state that has
+/// reached this revision.
 type Lock = Mutex<Revision>;
 
 /// The locks that writes hold or wait for, by key prefix. Clones share the locks.

@@ -25,9 +25,9 @@ use crate::resource::plan::{EXPENSIVE_WORK_BYTES, charged_namespace, plan_again,
 use crate::resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
 use crate::store::{Outcome, Revision, View};
 
-/// The maximum number of consecutive planning rounds in which none of the requests is written. Such a round ends in
-/// conflicts. The cluster as a whole still makes progress, because each conflict means that a competing write
-/// succeeded.
+/// The maximum number of consecutive planning rounds in which no request is written because all transactions conflict
+/// with other writes. The cluster as a whole still makes progress in such a round, because each conflict means that a
+/// competing write succeeded.
 const PLAN_ROUNDS_MAX: usize = 64;
 /// About how long planning takes for each byte that it reads: 1 ms for [`LONG_BYTES_MIN`] bytes.
 const PLANNING_TIME_PER_BYTE: Duration = Duration::from_nanos(30);
@@ -49,14 +49,14 @@ type Replies = [Option<Result<Reply, Status>>];
 struct PlannedRequests {
     /// Requests that need a write.
     writes: Vec<(usize, Plan)>,
-    /// Requests that can be answered from the state, without a write.
+    /// Requests that need no write, each with its reply or error.
     answers: Vec<(usize, Result<PlannedReply, Status>)>,
     /// The namespaces in which a planned write changes the usage of a ResourceQuota. A second such write in the same
     /// namespace is planned in the next round.
     charged_namespaces: BTreeSet<String>,
 }
 
-/// What must happen before the requests that conflicted with other writes are planned again.
+/// A summary of the conflicts of one round. It tells which state the next round needs.
 #[derive(Default)]
 struct Conflicts {
     /// This node must have reached this revision before the requests are planned again.
@@ -81,12 +81,14 @@ impl LeaderClient {
         mut self,
         requests: Vec<Request>,
     ) -> Vec<Result<Reply, Status>> {
-        // A client sends one request at a time. Only Kagero's own components send more, and they have no limits.
+        // Some kinds have a limit on all their objects together, so their writes take a lock. Checking the first
+        // request is enough: only Kagero's own components send several, and the limits do not apply to them.
         let Some(prefix) = requests.first().and_then(limited_prefix) else {
             return self.write(requests.into(), Committer::AnyLeader, 0).await;
         };
         let lock = self.prefix_locks.get(prefix);
-        // The write has its own deadline. If it ended early, the next write would not know its outcome.
+        // This timeout covers only the wait for the lock. The write below must not be cancelled, because the next
+        // holder of the lock needs its revision.
         let Ok(mut last_revision) = timeout_at(deadline_in(SUBMIT_TIMEOUT_MS), lock.lock()).await
         else {
             let error =
@@ -101,9 +103,9 @@ impl LeaderClient {
         replies
     }
 
-    /// Estimates how long this thread will plan the first request. A large request is planned on another thread, so it
-    /// counts only with the part that its transaction may cost here.
-    pub(in crate::actors) fn planning_time_here(&self, requests: &[Request]) -> Duration {
+    /// Estimates how long this thread will plan the first request. A large request is planned on another thread, so its
+    /// estimate is a small constant for handling the resulting transaction.
+    pub(in crate::actors) fn estimate_planning_time(&self, requests: &[Request]) -> Duration {
         let cluster_view = self.cluster_view.borrow();
         let first = cluster_view.as_ref().zip(requests.first());
         let bytes = match first.map_or(0, |(state, request)| work_bytes(&state.view, request)) {
@@ -122,7 +124,7 @@ impl LeaderClient {
         let term_if_leading = |cluster_view: &ClusterView| {
             cluster_view
                 .soft_state
-                .leads
+                .is_leading
                 .then_some(cluster_view.soft_state.term)
         };
         let term = self
@@ -148,9 +150,9 @@ impl LeaderClient {
     ) -> Vec<Result<Reply, Status>> {
         let deadline = deadline_in(SUBMIT_TIMEOUT_MS);
         let mut replies = vec![None; requests.len()];
-        let written =
+        let write_future =
             self.write_in_rounds(&requests, committer, min_revision, deadline, &mut replies);
-        let fallback_error = match written.await {
+        let fallback_error = match write_future.await {
             Ok(()) => Status::unavailable("the object changes too fast to be written; try again"),
             Err(status) => status,
         };
@@ -185,7 +187,7 @@ impl LeaderClient {
             let planned = self
                 .plan((committer, deadline), &view, requests, start, replies)
                 .await?;
-            fill_invalid_replies(&planned.answers, replies);
+            fill_replies_of_invalid_requests(&planned.answers, replies);
             let conflicts = self
                 .commit_plans(
                     planned.writes,
@@ -209,11 +211,11 @@ impl LeaderClient {
                 min_revision = newest.revision();
                 fill_replies(answers, min_revision, replies);
             }
-            let finished = replies.iter().flatten();
-            if finished.clone().count() == replies.len() {
+            let finished_replies = replies.iter().flatten();
+            if finished_replies.clone().count() == replies.len() {
                 return Ok(());
             }
-            let written_revision = finished.flatten().map(|reply| reply.revision).max();
+            let written_revision = finished_replies.flatten().map(|reply| reply.revision).max();
             if written_revision > Some(min_revision) {
                 // Some requests were written, and the others had to wait for them. Restart the round count.
                 (rounds, min_revision) = (0, written_revision.unwrap_or(min_revision));
@@ -242,7 +244,7 @@ impl LeaderClient {
         let can_commit = |cluster_view: &ClusterView| match committer {
             Committer::AnyLeader => true,
             Committer::ThisNode(term) => {
-                cluster_view.soft_state.leads && cluster_view.soft_state.term == term
+                cluster_view.soft_state.is_leading && cluster_view.soft_state.term == term
             }
         };
         let can_stop_waiting = |cluster_view: &Option<ClusterView>| match cluster_view {
@@ -298,7 +300,7 @@ impl LeaderClient {
             split_into_groups(unanswered.map(|index| (index, work_bytes(view, &requests[index]))))
         {
             let (view, requests) = (view.clone(), requests.clone());
-            let (now, mut entropy) = (self.clock.wall(), self.entropy.fork());
+            let (now, mut entropy) = (self.clock.wall_time(), self.entropy.fork());
             let pod_security = self.pod_security;
             let already_charged = take(&mut charged_namespaces);
             let job = move || {
@@ -335,7 +337,7 @@ impl LeaderClient {
             let planned_group = match committer {
                 Committer::AnyLeader => {
                     let planned = timeout_at(deadline, self.workers.run(bytes, job));
-                    planned.await.map_err(|_| busy_error())??
+                    planned.await.map_err(|_| node_busy_error())??
                 }
                 // An exception: deleting a collection may read a whole namespace, so it runs on a worker thread.
                 Committer::ThisNode(_) if bytes >= EXPENSIVE_WORK_BYTES => {
@@ -424,13 +426,16 @@ fn split_into_groups(requests: impl Iterator<Item = (usize, usize)>) -> Vec<(Vec
     groups
 }
 
-fn busy_error() -> Status {
+fn node_busy_error() -> Status {
     Status::too_many_requests("this node is busy with other large requests", 1)
 }
 
 /// Fills in the replies of requests that are invalid regardless of the state (400, 405, 415), and of requests that made
 /// the planner panic (500).
-fn fill_invalid_replies(answers: &[(usize, Result<PlannedReply, Status>)], replies: &mut Replies) {
+fn fill_replies_of_invalid_requests(
+    answers: &[(usize, Result<PlannedReply, Status>)],
+    replies: &mut Replies,
+) {
     for (index, answer) in answers {
         if let Err(status) = answer
             && matches!(status.code, 400 | 405 | 415 | 500)

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use super::*;
 use crate::actors::api::leader_only::LeaderOnly;
-use crate::actors::protocol::dial::{AcceptedConnection, greet};
+use crate::actors::protocol::dial::{AcceptedConnection, receive_hello};
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
 use crate::actors::raft::peer::{SoftState, StartRaft};
 use crate::actors::testing::host::{contact, env, peer_address};
@@ -56,7 +56,7 @@ fn published(members: &[u16], leader: Option<u64>) -> Published {
             term: 1,
             leader: leader.map(PeerId),
             configuration: Arc::new(configuration),
-            leads: false,
+            is_leading: false,
         },
     }
 }
@@ -125,7 +125,7 @@ async fn a_watcher_that_is_too_many_bytes_behind_is_dropped() {
         }]);
         service.send(publication).await.unwrap();
     };
-    let (mut reading_watch, mut stuck_watch, mut quiet_watch) = (
+    let (mut reading_watch, mut stuck_watch, mut unaffected_watch) = (
         watch("configmaps/").await,
         watch("secrets/").await,
         watch("pods/").await,
@@ -144,7 +144,7 @@ async fn a_watcher_that_is_too_many_bytes_behind_is_dropped() {
         stuck_watch.recv().await.is_none(),
         "the watch should be closed"
     );
-    let received = quiet_watch.try_recv();
+    let received = unaffected_watch.try_recv();
     assert_eq!(received, Err(mpsc::error::TryRecvError::Empty));
 }
 
@@ -167,20 +167,20 @@ async fn a_write_fails_at_its_deadline_if_the_known_leader_is_unreachable() {
 }
 
 /// A node that lost leadership without noticing may have a stale state. So it may reject an invalid request (400), but
-/// it must not report that an object does not exist (503 instead of 404).
+/// it must not report that an object does not exist (it answers 503, not 404).
 #[actix::test]
 async fn an_unconfirmed_leader_does_not_answer_from_its_own_state() {
     tokio::time::pause();
     let (service, _) = service(&TestNet::default());
-    let mut leading = published(&[1, 2], Some(1));
-    leading.soft_state.leads = true;
-    service.send(leading).await.unwrap();
-    let mut delete_absent = create_request();
-    delete_absent.name = Some("none".into());
-    delete_absent.verb = Verb::Delete(Deletion::default());
-    let mut invalid = create_request();
-    invalid.verb = Verb::Create(serde_json::json!([]));
-    let submitted = service.send(Submit(vec![delete_absent, invalid]));
+    let mut leader_state = published(&[1, 2], Some(1));
+    leader_state.soft_state.is_leading = true;
+    service.send(leader_state).await.unwrap();
+    let mut delete_missing_object = create_request();
+    delete_missing_object.name = Some("none".into());
+    delete_missing_object.verb = Verb::Delete(Deletion::default());
+    let mut invalid_request = create_request();
+    invalid_request.verb = Verb::Create(serde_json::json!([]));
+    let submitted = service.send(Submit(vec![delete_missing_object, invalid_request]));
     let replies = timeout(Duration::from_secs(60), submitted).await;
     let codes = replies
         .expect("the write should end in time")
@@ -193,7 +193,7 @@ async fn an_unconfirmed_leader_does_not_answer_from_its_own_state() {
 /// Accepts a node's connection. Returns the connection, the id of the first call on it, and that call.
 async fn accept_call(leader: &mut Box<dyn Listener>) -> (AcceptedConnection, u64, Call) {
     let stream = leader.accept().await.unwrap().0;
-    let mut node = greet(stream).await.unwrap();
+    let mut node = receive_hello(stream).await.unwrap();
     match node.inbox.next().await {
         Some(Ok(FromDialler::Call { id, call })) => (node, id, call),
         other => panic!("{other:?}"),
@@ -250,9 +250,9 @@ async fn an_unanswered_transaction_is_sent_to_the_next_leader_with_the_same_id()
     assert_eq!(created["metadata"]["resourceVersion"], "7");
 }
 
-/// Planned on the same state, the two writes could together exceed the limit for all PriorityClasses.
+/// All PriorityClasses share one limit. Two writes that are checked on the same state could together exceed it.
 #[actix::test]
-async fn a_write_of_a_limited_kind_waits_until_the_state_has_the_previous_write() {
+async fn writes_that_share_a_limit_wait_until_the_previous_write_is_applied() {
     tokio::time::pause();
     let net = TestNet::default();
     let mut leader = net.network().listen(&contact(2).address).await.unwrap();
@@ -283,9 +283,9 @@ async fn invalid_request_never_reaches_the_leader() {
     let mut leader = net.network().listen(&contact(2).address).await.unwrap();
     let (service, _) = service(&net);
     service.send(published(&[1, 2], Some(2))).await.unwrap();
-    let mut invalid = create_request();
-    invalid.verb = Verb::Create(serde_json::json!([]));
-    let replies = service.send(Submit(vec![invalid])).await.unwrap();
+    let mut invalid_request = create_request();
+    invalid_request.verb = Verb::Create(serde_json::json!([]));
+    let replies = service.send(Submit(vec![invalid_request])).await.unwrap();
     assert_eq!(replies[0].as_ref().unwrap_err().code, 400);
     let connection = timeout(Duration::from_secs(30), leader.accept()).await;
     assert!(connection.is_err());
@@ -300,7 +300,7 @@ impl Clock for JumpingClock {
         Duration::from_millis(20) * self.0.get()
     }
 
-    fn wall(&self) -> jiff::Timestamp {
+    fn wall_time(&self) -> jiff::Timestamp {
         jiff::Timestamp::UNIX_EPOCH
     }
 
@@ -333,15 +333,15 @@ async fn other_actors_run_between_the_requests_of_many_clients() {
         ..env(&net, 1)
     };
     let rpc_client = RpcClient::new(net.network()).start();
-    let (publisher, _known) = watch::channel(None);
+    let (publisher, _cluster_view) = watch::channel(None);
     let service =
         StoreService::new(PeerId(1), publisher, silent_peer(), rpc_client, &env, 3).start();
     service.send(published(&[1, 2], Some(2))).await.unwrap();
-    let invalid = Request {
+    let invalid_request = Request {
         verb: Verb::Create(serde_json::json!([])),
         ..create_request()
     };
-    let writes = (0..CLIENTS).map(|_| service.send(Submit(vec![invalid.clone()])));
+    let writes = (0..CLIENTS).map(|_| service.send(Submit(vec![invalid_request.clone()])));
     let writes = async {
         for replies in join_all(writes).await {
             assert_eq!(replies.unwrap()[0].as_ref().unwrap_err().code, 400);
@@ -391,16 +391,16 @@ async fn deleting_a_collection_needs_an_up_to_date_state() {
     let mut publication = published(&[1, 2], Some(2));
     publication.view = store.view();
     service.send(publication).await.unwrap();
-    let mut collection = create_request();
-    collection.resource = ResourceName::new("", "v1", "configmaps");
-    collection.namespace = Some("default".into());
-    collection.verb = Verb::DeleteCollection {
+    let mut delete_request = create_request();
+    delete_request.resource = ResourceName::new("", "v1", "configmaps");
+    delete_request.namespace = Some("default".into());
+    delete_request.verb = Verb::DeleteCollection {
         label_selector: String::new(),
         field_selector: String::new(),
         deletion: Deletion::default(),
     };
     // No leader confirms that this state is the newest.
-    let replies = service.send(Submit(vec![collection])).await.unwrap();
+    let replies = service.send(Submit(vec![delete_request])).await.unwrap();
     assert_eq!(replies[0].as_ref().unwrap_err().code, 503);
     let connection = timeout(Duration::from_secs(1), leader.accept()).await;
     assert!(connection.is_err(), "the leader should not be contacted");
@@ -411,14 +411,14 @@ async fn a_write_fails_with_the_leaders_name_if_the_leader_runs_an_older_version
     tokio::time::pause();
     let (service, _) = service(&TestNet::default());
     let mut publication = published(&[1, 2], Some(2));
-    let old_version = crate::actors::protocol::wire::Contact {
+    let old_version_contact = crate::actors::protocol::wire::Contact {
         supports_commit: false,
         ..contact(2)
     };
     let configuration = Arc::make_mut(&mut publication.soft_state.configuration);
     configuration
         .contacts
-        .insert(PeerId(2), old_version.encode());
+        .insert(PeerId(2), old_version_contact.encode());
     service.send(publication).await.unwrap();
     let replies = service.send(Submit(vec![create_request()])).await.unwrap();
     let error = replies[0].as_ref().unwrap_err();
@@ -465,8 +465,8 @@ fn identity(number: u16, leader: u16, members: &[u16]) -> Identity {
     }
 }
 
-/// Node 1 knows the members 2 and 3, which have been replaced. Node 2 refers it to the new leader, node 4. All members
-/// report the same API address, so only their ids distinguish them.
+/// Node 1 knows only the members 2 and 3, which have been replaced. Node 2 refers node 1 to the new leader, node 4. All
+/// members report the same API address, so only their ids distinguish them.
 #[actix::test]
 async fn a_node_learns_of_its_removal_from_the_leader_that_other_nodes_report() {
     tokio::time::pause();
@@ -526,7 +526,7 @@ async fn a_followers_answer_does_not_prove_a_removal() {
     assert!(cluster_view.borrow().is_some());
 }
 
-/// A removal from the previous epoch does not apply to the current epoch.
+/// A removal from the previous epoch (generation of the cluster) does not apply to the current epoch.
 #[actix::test]
 async fn a_late_removal_does_not_affect_the_next_epoch() {
     let (service, cluster_view) = service(&TestNet::default());
@@ -551,9 +551,9 @@ async fn a_late_removal_does_not_affect_the_next_epoch() {
 
 #[test]
 fn every_change_of_leadership_is_logged_once() {
-    let soft_state = |leader, role, leads| SoftState {
+    let soft_state = |leader, role, is_leading| SoftState {
         role,
-        leads,
+        is_leading,
         ..published(&[1, 2, 3], leader).soft_state
     };
     let steps = [

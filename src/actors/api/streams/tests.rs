@@ -17,17 +17,20 @@ async fn connect_client_and_command() -> (Exec, Command) {
     let mut listener = network.listen("[::1]:1").await.unwrap();
     let (outbox, mut inbox) = frames::open(network.connect("[::1]:1").await.unwrap());
     let (pod_outbox, mut pod_inbox) = frames::open(listener.accept().await.unwrap().0);
-    let (stdin, inputs) = mpsc::channel(1);
-    let (size, sizes) = watch::channel(TerminalSize::default());
-    let (outputs, output) = mpsc::channel(1);
+    let (stdin, stdin_receiver) = mpsc::channel(1);
+    let (size, size_receiver) = watch::channel(TerminalSize::default());
+    let (output_sender, output) = mpsc::channel(1);
     let exec = Exec {
         stdin: Some(stdin),
         size: Some(size),
         output,
     };
     tokio::task::spawn_local(async move {
-        if let Some(ended) = PodEnd::new(exec).pump(&pod_outbox, &mut pod_inbox).await {
-            let last_frame = FromListener::Stream(FromPod::Output(ended));
+        if let Some(final_output) = PodEnd::new(exec)
+            .relay_until_end(&pod_outbox, &mut pod_inbox)
+            .await
+        {
+            let last_frame = FromListener::Stream(FromPod::Output(final_output));
             pod_outbox.send_when_ready(&last_frame).await.unwrap();
         }
     });
@@ -42,12 +45,12 @@ async fn connect_client_and_command() -> (Exec, Command) {
         "{first_frame:?}"
     );
     let command = Command {
-        stdin: inputs,
-        size: sizes,
-        output: outputs,
+        stdin: stdin_receiver,
+        size: size_receiver,
+        output: output_sender,
     };
     let (has_stdin, has_terminal) = (true, true);
-    (relay(outbox, inbox, has_stdin, has_terminal), command)
+    (start_relay(outbox, inbox, has_stdin, has_terminal), command)
 }
 
 fn chunk(number: usize) -> Bytes {
@@ -56,31 +59,31 @@ fn chunk(number: usize) -> Bytes {
 
 #[actix::test]
 async fn all_chunks_arrive_in_order_even_if_client_and_command_are_slow() {
-    const CHUNKS: usize = 100;
+    const CHUNK_COUNT: usize = 100;
     tokio::time::pause();
     let (mut client, mut command) = connect_client_and_command().await;
     let stdin = client.stdin.take().unwrap();
     tokio::task::spawn_local(async move {
-        for number in 0..CHUNKS {
+        for number in 0..CHUNK_COUNT {
             stdin.send(chunk(number)).await.unwrap();
         }
     });
     tokio::task::spawn_local(async move {
         tokio::time::sleep(Duration::from_secs(3_600)).await;
-        for number in 0..CHUNKS {
+        for number in 0..CHUNK_COUNT {
             assert_eq!(command.stdin.recv().await, Some(chunk(number)));
         }
         // The client has closed its input, and still receives the output.
         assert_eq!(command.stdin.recv().await, None);
-        for number in 0..CHUNKS {
+        for number in 0..CHUNK_COUNT {
             let output = ExecOutput::Stderr(chunk(number));
             command.output.send(output).await.unwrap();
         }
-        let ended = ExecOutput::Ended(Ok(7));
-        command.output.send(ended).await.unwrap();
+        let final_output = ExecOutput::Ended(Ok(7));
+        command.output.send(final_output).await.unwrap();
     });
     tokio::time::sleep(Duration::from_secs(7_200)).await;
-    for number in 0..CHUNKS {
+    for number in 0..CHUNK_COUNT {
         let output = client.output.recv().await;
         assert_eq!(output, Some(ExecOutput::Stderr(chunk(number))));
     }
@@ -99,10 +102,10 @@ async fn the_stream_ends_on_one_side_when_the_other_side_disconnects() {
 
     let (mut client, command) = connect_client_and_command().await;
     drop(command);
-    let ended = client.output.recv().await;
+    let final_output = client.output.recv().await;
     assert!(
-        matches!(ended, Some(ExecOutput::Ended(Err(_)))),
-        "{ended:?}"
+        matches!(final_output, Some(ExecOutput::Ended(Err(_)))),
+        "{final_output:?}"
     );
 }
 

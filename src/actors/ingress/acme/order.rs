@@ -18,8 +18,8 @@ use crate::actors::protocol::messages::Submit;
 use crate::resource::{ObjectKey, ResourceName, Status};
 use crate::store::View;
 
-/// How long to wait for all nodes to receive a token before the ACME server may request it. The nodes normally need
-/// only milliseconds.
+/// The ACME server checks a host by sending a token to any node, which must know the matching response. This is how
+/// long to wait for the responses to reach all nodes. They normally need only milliseconds.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
 /// How to poll the ACME server for the status of an order.
 const POLLING: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(60));
@@ -59,12 +59,14 @@ pub(super) async fn order(
     let account = load_or_create_account(options, view, submit).await?;
     let names: Vec<Identifier> = hosts.iter().cloned().map(Identifier::Dns).collect();
     let mut order = account.new_order(&NewOrder::new(&names)).await?;
-    let mut tokens = Map::new();
-    let challenge_result = solve_challenges(&mut order, &mut tokens, submit).await;
-    if !tokens.is_empty() {
-        // Remove the tokens again (in a merge patch, null removes a key). If the write fails, an unused token remains,
-        // which is harmless.
-        let removals = tokens.into_iter().map(|(token, _)| (token, Value::Null));
+    let mut responses_by_token = Map::new();
+    let challenge_result = solve_challenges(&mut order, &mut responses_by_token, submit).await;
+    if !responses_by_token.is_empty() {
+        // Remove the published tokens from their ConfigMap (in a merge patch, null removes a key). If the write fails,
+        // an unused token remains, which is harmless.
+        let removals = responses_by_token
+            .into_iter()
+            .map(|(token, _)| (token, Value::Null));
         let _ = publish_tokens(removals.collect(), submit).await;
     }
     challenge_result?;
@@ -74,10 +76,10 @@ pub(super) async fn order(
 }
 
 /// Answers the server's challenge for each host, and waits for the result. Adds each published token and its response
-/// to `tokens`, so that the caller can remove them later.
+/// to `responses_by_token`, so that the caller can remove them later.
 async fn solve_challenges(
     order: &mut Order,
-    tokens: &mut Map<String, Value>,
+    responses_by_token: &mut Map<String, Value>,
     submit: &Recipient<Submit>,
 ) -> Result<(), OrderError> {
     let mut authorizations = order.authorizations();
@@ -90,10 +92,10 @@ async fn solve_challenges(
         let challenge = authorization.challenge(ChallengeType::Http01);
         let challenge = challenge.ok_or(OrderError::NoHttpChallenge(name))?;
         let response = challenge.key_authorization().as_str().to_owned();
-        tokens.insert(challenge.token.clone(), response.into());
+        responses_by_token.insert(challenge.token.clone(), response.into());
     }
-    if !tokens.is_empty() {
-        publish_tokens(tokens.clone(), submit)
+    if !responses_by_token.is_empty() {
+        publish_tokens(responses_by_token.clone(), submit)
             .await
             .map_err(OrderError::Store)?;
         sleep(PROPAGATION_DELAY).await;
@@ -136,15 +138,19 @@ async fn solve_challenges(
 
 /// Writes tokens and their responses to the ConfigMap that all nodes read.
 async fn publish_tokens(
-    tokens: Map<String, Value>,
+    responses_by_token: Map<String, Value>,
     submit: &Recipient<Submit>,
 ) -> Result<(), Status> {
     let key = ObjectKey::new(NAMESPACE, CHALLENGES_CONFIG_MAP);
-    let written = write(submit, patch("configmaps", &key, json!({ "data": tokens }))).await;
+    let written = write(
+        submit,
+        patch("configmaps", &key, json!({ "data": responses_by_token })),
+    )
+    .await;
     match written {
         Err(status) if status.code == 404 => {
             let config_map = json!({
-                "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": CHALLENGES_CONFIG_MAP}, "data": tokens,
+                "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": CHALLENGES_CONFIG_MAP}, "data": responses_by_token,
             });
             let config_maps = ResourceName::new("", "v1", "configmaps");
             write(submit, WRITER.create(config_maps, NAMESPACE, config_map)).await
@@ -164,9 +170,9 @@ async fn load_or_create_account(
         data: std::collections::BTreeMap<String, ByteString>,
     }
     let record = view.get(&format!("secrets/{NAMESPACE}/{ACCOUNT_SECRET}"));
-    let stored: Option<AccountSecret> =
+    let stored_secret: Option<AccountSecret> =
         record.and_then(|record| serde_json::from_slice(&record.value).ok());
-    let field = |name: &str| Some(stored.as_ref()?.data.get(name)?.0.as_slice());
+    let field = |name: &str| Some(stored_secret.as_ref()?.data.get(name)?.0.as_slice());
     if field("server") == Some(options.server.as_bytes())
         && let Some(credentials) = field("credentials")
         && let Ok(credentials) = serde_json::from_slice::<AccountCredentials>(credentials)

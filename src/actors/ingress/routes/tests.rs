@@ -16,9 +16,9 @@ impl ObjectLookup for FakeServices {
         self.1.clone()
     }
 
-    fn users(&self, _: &str, passwords: &BasicAuthSettings) -> UsersResult {
+    fn users(&self, _: &str, basic_auth: &BasicAuthSettings) -> UsersResult {
         Users::parse("r", "").map(Arc::new).and_then(|users| {
-            let exists = passwords.secret == "users";
+            let exists = basic_auth.secret == "users";
             exists
                 .then_some(users)
                 .ok_or_else(|| "no such Secret".to_owned())
@@ -26,7 +26,7 @@ impl ObjectLookup for FakeServices {
     }
 }
 
-/// A Service `web_service` whose port 80 is named `http`. `endpoints` are its addresses, each with its conditions.
+/// A Service `web` whose port 80 is named `http`. `endpoints` are its addresses, each with its conditions.
 fn web_service(endpoints: &[(&str, Value)]) -> FakeServices {
     let ports = json!([{"name": "http", "port": 80, "targetPort": 8080}]);
     let service = json!({"metadata": {"name": "web"}, "spec": {"ports": ports}});
@@ -46,8 +46,8 @@ fn web_service(endpoints: &[(&str, Value)]) -> FakeServices {
 }
 
 /// Builds the rules of Ingresses with these specs. A spec's extra key `annotations` holds the Ingress's annotations.
-fn rules_of(ingresses: &[Value], services: &FakeServices) -> Vec<Rule> {
-    let typed: Vec<(ObjectKey, Arc<Ingress>)> = ingresses
+fn rules_from_specs(specs: &[Value], services: &FakeServices) -> Vec<Rule> {
+    let ingresses: Vec<(ObjectKey, Arc<Ingress>)> = specs
         .iter()
         .enumerate()
         .map(|(index, spec)| {
@@ -61,13 +61,16 @@ fn rules_of(ingresses: &[Value], services: &FakeServices) -> Vec<Rule> {
         })
         .collect();
     rules(
-        typed.iter().map(|(key, object)| (key, object)).collect(),
+        ingresses
+            .iter()
+            .map(|(key, object)| (key, object))
+            .collect(),
         services,
     )
 }
 
 fn rules(ingresses: Vec<(&ObjectKey, &Arc<Ingress>)>, services: &dyn ObjectLookup) -> Vec<Rule> {
-    let mut rules = Rules::new(services);
+    let mut rules = RulesBuilder::new(services);
     for (key, object) in oldest_first(ingresses) {
         rules.add(key, object);
     }
@@ -104,7 +107,7 @@ fn requests_go_to_ready_endpoints_or_else_to_terminating_ones() {
             .into_iter()
             .map(|(ip, c)| (ip, c.clone()))
             .collect();
-        let rules = rules_of(std::slice::from_ref(&spec), &web_service(&endpoints));
+        let rules = rules_from_specs(std::slice::from_ref(&spec), &web_service(&endpoints));
         assert_eq!(*rules[0].route.endpoints, expected);
     }
 }
@@ -113,14 +116,14 @@ fn requests_go_to_ready_endpoints_or_else_to_terminating_ones() {
 fn paths_to_one_service_share_its_endpoints() {
     let path = |path: &str| json!({"path": path, "pathType": "Prefix", "backend": backend_to("web", json!({"number": 80}))});
     let spec = json!({"rules": [{"http": {"paths": [path("/a"), path("/b")]}}]});
-    let rules = rules_of(&[spec], &web_service(&[("10.0.0.1", json!({}))]));
+    let rules = rules_from_specs(&[spec], &web_service(&[("10.0.0.1", json!({}))]));
     let [a, b] = &rules[..] else { panic!() };
     assert_eq!(a.route.endpoints.len(), 1);
     assert!(Arc::ptr_eq(&a.route.endpoints, &b.route.endpoints));
 }
 
 #[test]
-fn a_route_is_closed_with_a_reason_if_its_service_or_port_is_missing() {
+fn a_route_refuses_requests_with_a_reason_if_its_service_or_port_is_missing() {
     let services = web_service(&[]);
     for (backend, reason) in [
         (backend_to("web", json!({"number": 80})), None),
@@ -137,7 +140,7 @@ fn a_route_is_closed_with_a_reason_if_its_service_or_port_is_missing() {
             Some("not a Service"),
         ),
     ] {
-        let rules = rules_of(&[json!({ "defaultBackend": backend })], &services);
+        let rules = rules_from_specs(&[json!({ "defaultBackend": backend })], &services);
         let closed = rules[0].route.closed_reason.as_deref();
         assert_eq!(closed.is_some(), reason.is_some());
         assert!(
@@ -150,11 +153,11 @@ fn a_route_is_closed_with_a_reason_if_its_service_or_port_is_missing() {
 }
 
 #[test]
-fn paths_are_patterns_only_if_annotations_say_so() {
+fn paths_are_regular_expressions_only_if_an_annotation_asks_for_it() {
     let match_of = |path: &str, annotations: Value| {
         let path = json!({"path": path, "pathType": "Prefix", "backend": backend_to("web", json!({"number": 80}))});
         let spec = json!({"annotations": annotations, "rules": [{"host": "A.b", "http": {"paths": [path]}}]});
-        let rule = rules_of(&[spec], &web_service(&[])).remove(0);
+        let rule = rules_from_specs(&[spec], &web_service(&[])).remove(0);
         assert_eq!(rule.host, "a.b");
         (rule.path, rule.rewrite)
     };
@@ -189,7 +192,7 @@ fn tls_is_required_only_if_an_annotation_asks_for_it() {
         let rules = json!([{"host": "a", "http": paths}, {"host": "b", "http": paths}]);
         let annotations = json!({format!("nginx.ingress.kubernetes.io/{name}"): "true"});
         let spec = json!({"annotations": annotations, "tls": [{"hosts": hosts}], "rules": rules});
-        let rules = rules_of(&[spec], &web_service(&[]));
+        let rules = rules_from_specs(&[spec], &web_service(&[]));
         rules
             .iter()
             .map(|rule| rule.route.needs_tls)
@@ -225,12 +228,12 @@ fn an_external_name_service_may_point_outside_or_inside_the_cluster() {
             self.1.slices(key)
         }
 
-        fn users(&self, namespace: &str, passwords: &BasicAuthSettings) -> UsersResult {
-            self.1.users(namespace, passwords)
+        fn users(&self, namespace: &str, basic_auth: &BasicAuthSettings) -> UsersResult {
+            self.1.users(namespace, basic_auth)
         }
     }
 
-    // Returns the route's endpoints, its protocol, whether it is closed, and the number of Services that it uses.
+    // Returns the route's endpoints, its protocol, whether it refuses all requests, and the number of Services used.
     let route_of = |name, port: i32| {
         let services = AliasServices(name, web_service(&[("10.0.0.1", json!({"ready": true}))]));
         let spec = json!({"defaultBackend": backend_to("alias", json!({"number": port}))});
@@ -270,7 +273,7 @@ fn an_external_name_service_may_point_outside_or_inside_the_cluster() {
 
 #[test]
 fn authentication_applies_to_every_path_of_an_ingress() {
-    // Returns whether the routes have basic authentication and external authentication, and why they are closed.
+    // Returns whether the routes have basic authentication and external authentication, and their `closed_reason`.
     let protection_with = |annotations: &[(&str, &str)]| {
         let nginx = |(name, value): &(&str, &str)| {
             (format!("nginx.ingress.kubernetes.io/{name}"), json!(value))
@@ -279,7 +282,7 @@ fn authentication_applies_to_every_path_of_an_ingress() {
         let backend = backend_to("web", json!({"number": 80}));
         let paths = json!({"paths": [{"pathType": "Prefix", "path": "/", "backend": backend}]});
         let spec = json!({"annotations": annotations, "rules": [{"http": paths}], "defaultBackend": backend});
-        let rules = rules_of(&[spec], &web_service(&[]));
+        let rules = rules_from_specs(&[spec], &web_service(&[]));
         assert!(rules.len() > 1);
         let protection_of = |rule: &Rule| {
             let route = &rule.route;
@@ -313,7 +316,7 @@ fn authentication_applies_to_every_path_of_an_ingress() {
 }
 
 #[test]
-fn a_port_gets_few_endpoints_after_the_limit_for_all_ports_is_reached() {
+fn a_port_keeps_a_minimum_of_endpoints_when_the_endpoint_budget_is_used_up() {
     let addresses: Vec<String> = (1..=100).map(|last| format!("10.0.0.{last}")).collect();
     let endpoints: Vec<_> = addresses
         .iter()
@@ -322,11 +325,13 @@ fn a_port_gets_few_endpoints_after_the_limit_for_all_ports_is_reached() {
     let services = web_service(&endpoints);
     let spec = json!({"defaultBackend": backend_to("web", json!({"number": 80}))});
     let ingress: Ingress = serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
-    for (budget, expected, remaining) in [(130, 100, 30), (30, 30, 0), (0, PORT_ENDPOINTS_MIN, 0)] {
-        let mut rules = Rules::new(&services);
+    for (budget, endpoint_count, remaining_budget) in
+        [(130, 100, 30), (30, 30, 0), (0, PORT_ENDPOINTS_MIN, 0)]
+    {
+        let mut rules = RulesBuilder::new(&services);
         rules.endpoint_budget.set(budget);
         rules.add(&ObjectKey::new("default", "i"), &ingress);
-        assert_eq!(rules.endpoint_budget.get(), remaining);
-        assert_eq!(rules.into_rules()[0].route.endpoints.len(), expected);
+        assert_eq!(rules.endpoint_budget.get(), remaining_budget);
+        assert_eq!(rules.into_rules()[0].route.endpoints.len(), endpoint_count);
     }
 }

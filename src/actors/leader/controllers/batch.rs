@@ -9,12 +9,14 @@ use crate::control::Outcome;
 use crate::control::replica_set::failure_condition_patch;
 use crate::resource::{Cache, Reply, Request, Status, Verb};
 
-/// The writes that the reconciliation of one key adds to a `Submit` message.
+/// Describes the writes of one reconciliation of one key. The requests themselves are in [`Batch::requests`].
 pub(super) struct KeyWrites {
+    /// The key, its controller, and how long the reconciliation took.
     pub(super) work: KeyWork,
     /// The number of requests in the `Submit` that belong to this key.
     pub(super) request_count: usize,
-    /// Events, each with the index of a request of this key. An Event is written only if its request succeeds.
+    /// Requests that create Events. Each is paired with the index of the write that the Event reports, counted among
+    /// this key's requests. The Event is created only if that write succeeds.
     pub(super) events: Vec<(usize, Request)>,
     pub(super) requeue_after: Option<Duration>,
     /// Whether the controller had more writes than fit into one `Submit`.
@@ -29,8 +31,8 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Adds the requests of an outcome, truncated to the size limit of one `Submit`. If these requests are to be sent
-    /// with this batch, the caller must push the returned value onto `keys`.
+    /// Appends the requests of a reconciliation's outcome, up to the size limit of one `Submit`. The caller must then
+    /// either push the returned value onto `keys`, or take the requests out of the batch again.
     pub(super) fn add(&mut self, work: KeyWork, outcome: Outcome) -> KeyWrites {
         let mut writes = KeyWrites {
             work,
@@ -67,9 +69,9 @@ impl Batch {
     }
 }
 
-/// Returns the Events to write after these replies. If a write was rejected, also returns a patch that records the
-/// failure as a condition of the reconciled object, such as a ReplicaSet. Hundreds of writes may be rejected for the
-/// same reason, so only the first rejection is reported.
+/// Returns the Events to create, given the replies to one key's writes. `events` is [`KeyWrites::events`]. If a write
+/// was rejected, also returns a patch that adds a failure condition to the reconciled object, such as a ReplicaSet.
+/// Hundreds of writes may be rejected for the same reason, so only the first rejection is reported.
 pub(super) fn events_of_replies(
     events: Vec<(usize, Request)>,
     replies: &[Result<Reply, Status>],
@@ -83,7 +85,7 @@ pub(super) fn events_of_replies(
             Some(Err(status)) if rejection.is_none() && is_content_rejection(status) => {
                 rejection = Some(status);
                 condition_patch = failure_condition_patch(cache, &event, status, now);
-                events_to_write.extend(failed_event(event, status));
+                events_to_write.extend(to_failure_event(event, status));
             }
             _ => {}
         }
@@ -91,15 +93,15 @@ pub(super) fn events_of_replies(
     (events_to_write, condition_patch)
 }
 
-/// Whether a write was rejected because of its content. The codes 404 (Not Found), 409 (Conflict) and 429 (Too Many
-/// Requests) depend only on the timing of a write.
+/// Whether a write was rejected because of its content. This excludes 404 (Not Found), 409 (Conflict) and 429 (Too Many
+/// Requests), which depend only on the timing of a write.
 fn is_content_rejection(status: &Status) -> bool {
     (400..500).contains(&status.code) && !matches!(status.code, 404 | 409 | 429)
 }
 
 /// Converts the Event for a successful write into the Event for a rejected write. For example, `SuccessfulCreate`
 /// becomes `FailedCreate`, as in Kubernetes.
-fn failed_event(mut event: Request, status: &Status) -> Option<Request> {
+fn to_failure_event(mut event: Request, status: &Status) -> Option<Request> {
     let Verb::Create(object) = &mut event.verb else {
         return None;
     };

@@ -28,9 +28,9 @@ use crate::resource::{Cache, ObjectKey};
 /// The queue of each controller, in the order of the controllers.
 type Queues = [WorkQueue<ObjectKey>];
 /// The index of the controller that finds an owner's dependents, and the id of that owner.
-type OwnerEntry = (usize, String);
+type ControllerAndOwner = (usize, String);
 /// The index of the controller that may adopt an orphan, and the key of that orphan.
-type OrphanEntry = (usize, ObjectKey);
+type ControllerAndOrphan = (usize, ObjectKey);
 
 /// The changes and searches that have not been mapped to keys yet.
 #[derive(Default)]
@@ -41,13 +41,13 @@ pub(super) struct PendingChanges {
     /// Whether another thread is processing changes right now.
     is_mapping: bool,
     /// The owners whose dependents must be reconciled.
-    owners: WorkQueue<OwnerEntry>,
+    owners: WorkQueue<ControllerAndOwner>,
     /// The owner whose dependents are being queued, and the last dependent that was queued.
-    dependents_search: Option<(OwnerEntry, Option<ObjectKey>)>,
+    dependents_search: Option<(ControllerAndOwner, Option<ObjectKey>)>,
     /// The orphans whose adopters must be found.
-    orphans: WorkQueue<OrphanEntry>,
+    orphans: WorkQueue<ControllerAndOrphan>,
     /// The orphan whose adopters are being searched for, and the key after which the search continues.
-    adopters_search: Option<(OrphanEntry, Option<ObjectKey>)>,
+    adopters_search: Option<(ControllerAndOrphan, Option<ObjectKey>)>,
 }
 
 /// A batch of changes to map to keys on another thread.
@@ -81,7 +81,7 @@ struct ControllerKeys {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct ChangesMapped {
-    /// The host's `leadership_id` when the job began. If the id has changed, this message is ignored.
+    /// Identifies the leadership in which the job began. If that leadership has ended, this message is ignored.
     pub(super) leadership_id: u64,
     pub(super) mapped: MappedKeys,
 }
@@ -94,7 +94,7 @@ fn map_change(
 ) -> Vec<ControllerKeys> {
     let keys_of = |index: usize| {
         let controller = &controllers[index];
-        // An object that makes a controller panic must not crash one leader after another. The panic is logged.
+        // A panic is caught and logged. Otherwise the same object would crash every new leader.
         let keys = catch_panic(|| ControllerKeys {
             controller: index,
             keys: controller.keys_for(change, cache),
@@ -126,7 +126,10 @@ impl MapJob {
 
 /// Whether a change may relax the limits of a namespace, so that writes that were rejected may now succeed.
 fn may_allow_writes(change: &Change) -> bool {
-    matches!(change.prefix.as_str(), "limitranges" | "resourcequotas")
+    matches!(
+        change.kind_prefix.as_str(),
+        "limitranges" | "resourcequotas"
+    )
 }
 
 impl PendingChanges {
@@ -137,12 +140,14 @@ impl PendingChanges {
         let namespaces: BTreeSet<&str> = limit_changes.map(|c| &*c.key.namespace).collect();
         if !namespaces.is_empty() {
             let queues = queues.iter_mut();
-            queues.for_each(|queue| queue.retry(|key| namespaces.contains(&*key.namespace)));
+            queues.for_each(|queue| {
+                queue.retry_failed_now(|key| namespaces.contains(&*key.namespace));
+            });
         }
         self.batches.push_back(changes);
     }
 
-    /// Whether there is nothing to process right now.
+    /// Whether there is nothing to process right now. Batches do not count while another thread is mapping.
     pub(super) fn is_empty(&self) -> bool {
         let has_nothing_to_map = self.batches.is_empty() || self.is_mapping;
         has_nothing_to_map && self.owners.is_empty() && self.orphans.is_empty()
@@ -177,7 +182,8 @@ impl PendingChanges {
         true
     }
 
-    /// Returns the next batch for another thread. The caller must pass the result to [`Self::finish_job`].
+    /// Returns a job that maps the next batch on another thread. The caller must pass the job's result to
+    /// [`Self::finish_job`].
     pub(super) fn take_job(
         &mut self,
         controllers: &Arc<Vec<Box<dyn Controller>>>,
@@ -223,18 +229,22 @@ impl PendingChanges {
         cache: &Cache,
         queues: &mut Queues,
     ) -> bool {
-        // If no search is in progress, start the search for the next owner. `owners` has no delayed items, so the time
-        // argument does not matter.
+        // If no search is in progress, start one for the next owner. `take` expects the current time, but any time will
+        // do, because no owner is ever queued with a delay.
         let new_search = || Some((self.owners.take(Duration::ZERO)?, None));
-        let Some((owner, last)) = self.dependents_search.take().or_else(new_search) else {
+        let Some((owner, previous_key)) = self.dependents_search.take().or_else(new_search) else {
             return false;
         };
         let (index, id) = &owner;
-        let found = catch_panic(|| controllers[*index].dependents(id, cache, last.as_ref()));
+        let found =
+            catch_panic(|| controllers[*index].dependents(id, cache, previous_key.as_ref()));
         let found = found.unwrap_or_default();
+        // One step finds at most `DEPENDENTS_MAX` dependents. If it found that many, there may be more.
         let resume_after = found.last().filter(|_| found.len() >= DEPENDENTS_MAX);
         match resume_after.cloned() {
-            Some(last) => self.dependents_search = Some((owner.clone(), Some(last))),
+            Some(previous_key) => {
+                self.dependents_search = Some((owner.clone(), Some(previous_key)));
+            }
             None => self.owners.done(&owner),
         }
         for key in found {
@@ -250,19 +260,19 @@ impl PendingChanges {
         cache: &Cache,
         queues: &mut Queues,
     ) -> bool {
-        // `orphans` has no delayed items, so the time argument does not matter.
+        // `take` expects the current time, but any time will do, because no orphan is ever queued with a delay.
         let new_search = || Some((self.orphans.take(Duration::ZERO)?, None));
-        let Some((orphan, last)) = self.adopters_search.take().or_else(new_search) else {
+        let Some((orphan, previous_key)) = self.adopters_search.take().or_else(new_search) else {
             return false;
         };
         let (index, key) = &orphan;
-        let found = catch_panic(|| controllers[*index].adopters(key, cache, last.as_ref()));
+        let found = catch_panic(|| controllers[*index].adopters(key, cache, previous_key.as_ref()));
         let found = found.unwrap_or_default();
         for key in found.keys {
             queues[*index].add(key);
         }
         match found.last {
-            Some(last) => self.adopters_search = Some((orphan, Some(last))),
+            Some(previous_key) => self.adopters_search = Some((orphan, Some(previous_key))),
             None => self.orphans.done(&orphan),
         }
         true

@@ -3,8 +3,8 @@
 //! Without a delay, the ReplicaSet would create and lose hundreds of pods every few milliseconds, forever.
 //!
 //! Only the creation of pods is delayed; all other writes of the controller go through. A pod that lived for a few
-//! seconds may be replaced at once, because thousands of pods must be replaced when machines fail. This module does not
-//! know why a pod was deleted, unless its ReplicaSet scaled down.
+//! seconds may be replaced at once, because thousands of pods must be replaced when machines fail. The reason for a
+//! deletion does not matter, with one exception: deletions by a ReplicaSet that scales down are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,7 +25,7 @@ const BACKOFF_INITIAL: Duration = Duration::from_millis(10);
 /// The longest delay. After an operator has fixed the cause, pods are created again within this time.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of doublings. 2^13 times `BACKOFF_INITIAL` already exceeds `BACKOFF_MAX`.
-const FAILURES_COUNTED_MAX: u32 = 13;
+const DOUBLINGS_MAX: u32 = 13;
 /// An owner that has created no pods for this long is forgotten.
 const OWNER_TTL: Duration = Duration::from_secs(180);
 
@@ -48,8 +48,8 @@ struct OwnerBackoff {
     created_at: Duration,
     /// How many pods of that group were lost within [`SHORT_LIVED_AGE`].
     lost_count: usize,
-    /// The number of consecutive times that the owner lost most of its new pods.
-    failures: u32,
+    /// How often the next delay is doubled: the number of consecutive times that the owner lost most of its new pods.
+    doublings: u32,
     /// The owner creates no pods before this time.
     blocked_until: Duration,
 }
@@ -62,15 +62,18 @@ impl OwnerBackoff {
 }
 
 impl PodChurn {
-    /// Counts the young pods that were deleted or have failed between the old cache and the new cache.
-    pub(super) fn count_lost_pods(
+    /// Adds each pod that was lost in `changes` to its owner's `lost_count`. `old` and `new` are the caches before and
+    /// after these changes.
+    pub(super) fn record_lost_pods(
         &mut self,
         changes: &[Change],
         old: &Cache,
         new: &Cache,
         now: Timestamp,
     ) {
-        let pods = changes.iter().filter(|change| change.prefix == Pod::PREFIX);
+        let pods = changes
+            .iter()
+            .filter(|change| change.kind_prefix == Pod::KIND_PREFIX);
         for change in pods {
             if self.scaled_down_pods.remove(&change.key) {
                 continue;
@@ -97,7 +100,8 @@ impl PodChurn {
         }
     }
 
-    /// Removes pod creations from an outcome if most of the owner's previous new pods were deleted at once.
+    /// Removes the pod creations from a reconciliation's outcome if the owner lost most of the pods that it created
+    /// last time. Also remembers the pods that the outcome deletes to scale down.
     pub(super) fn delay_pod_creations(&mut self, outcome: &mut Outcome, now: Duration) {
         self.scaled_down_pods
             .extend(outcome.writes.iter().filter_map(scaled_down_pod));
@@ -107,7 +111,7 @@ impl PodChurn {
         let count = 1 + owners.count();
         self.prune(now);
         let backoff = self.owners.entry(owner.to_owned()).or_default();
-        if let Some(wait) = backoff.try_create_pods(count, now) {
+        if let Some(wait) = backoff.wait_before_creating(count, now) {
             let is_other_write = |write: &Write| owner_of_new_pod(write).is_none();
             outcome.writes.retain(is_other_write);
             outcome.requeue_within(wait);
@@ -128,21 +132,21 @@ impl PodChurn {
 }
 
 impl OwnerBackoff {
-    /// Records that the owner creates `count` pods now, and returns `None`. If the owner must wait first, returns the
-    /// remaining time instead.
-    fn try_create_pods(&mut self, count: usize, now: Duration) -> Option<Duration> {
+    /// Returns how long the owner must still wait before it creates pods. If it need not wait, records that it creates
+    /// `count` pods now, and returns `None`.
+    fn wait_before_creating(&mut self, count: usize, now: Duration) -> Option<Duration> {
         let mostly_lost = self.lost_count > 0 && 2 * self.lost_count >= self.created_count;
         if mostly_lost && !self.is_backing_off() {
             self.blocked_until =
-                now + (BACKOFF_INITIAL * 2_u32.pow(self.failures)).min(BACKOFF_MAX);
-            self.failures = (self.failures + 1).min(FAILURES_COUNTED_MAX);
+                now + (BACKOFF_INITIAL * 2_u32.pow(self.doublings)).min(BACKOFF_MAX);
+            self.doublings = (self.doublings + 1).min(DOUBLINGS_MAX);
         }
         let wait = self.blocked_until.saturating_sub(now);
         if !wait.is_zero() {
             return Some(wait);
         }
         if !self.is_backing_off() && now >= self.created_at + SHORT_LIVED_AGE {
-            self.failures = 0;
+            self.doublings = 0;
         }
         (self.created_count, self.created_at, self.lost_count) = (count, now, 0);
         None
@@ -165,7 +169,7 @@ fn is_young(pod: &Pod, now: Timestamp) -> bool {
     Duration::try_from(age).unwrap_or_default() < SHORT_LIVED_AGE
 }
 
-/// The UID of the owner, if a write creates a pod.
+/// If the write creates a pod, returns the UID of the pod's owner.
 fn owner_of_new_pod(write: &Write) -> Option<&str> {
     let Verb::Create(object) = &write.request.verb else {
         return None;
@@ -197,7 +201,7 @@ mod tests {
     ) -> usize {
         let (mut now, mut rounds) = (backoff.created_at.max(backoff.blocked_until), 0);
         while now < end {
-            if let Some(wait) = backoff.try_create_pods(created_count, now) {
+            if let Some(wait) = backoff.wait_before_creating(created_count, now) {
                 now += wait;
             } else {
                 rounds += 1;
@@ -231,12 +235,12 @@ mod tests {
         let mut backoff = OwnerBackoff::default();
         count_rounds(&mut backoff, 1, 1, ms(60_000));
         let now = backoff.blocked_until.max(backoff.created_at) + ms(100_000);
-        assert_eq!(backoff.try_create_pods(1, now), None);
+        assert_eq!(backoff.wait_before_creating(1, now), None);
         backoff.lost_count = 0;
-        assert_eq!(backoff.try_create_pods(1, now + SHORT_LIVED_AGE), None);
+        assert_eq!(backoff.wait_before_creating(1, now + SHORT_LIVED_AGE), None);
         backoff.lost_count = 1;
         let soon = now + SHORT_LIVED_AGE + ms(5);
-        assert_eq!(backoff.try_create_pods(1, soon), Some(BACKOFF_INITIAL));
+        assert_eq!(backoff.wait_before_creating(1, soon), Some(BACKOFF_INITIAL));
     }
 
     /// If succeeded pods counted as lost, a Job with short tasks would be delayed more after each task.
@@ -251,7 +255,7 @@ mod tests {
             let old = world.cache.clone();
             world.merge("pods/default/a", json!({"status": {"phase": phase}}));
             let change = Change {
-                prefix: "pods".into(),
+                kind_prefix: "pods".into(),
                 key: ObjectKey::new("default", "a"),
                 uid: String::new(),
                 owners: vec![Owner {
@@ -266,7 +270,7 @@ mod tests {
             };
             let mut churn = PodChurn::default();
             churn.owners.insert("u".into(), OwnerBackoff::default());
-            churn.count_lost_pods(std::slice::from_ref(&change), &old, &world.cache, world.now);
+            churn.record_lost_pods(std::slice::from_ref(&change), &old, &world.cache, world.now);
             assert_eq!(churn.owners["u"].lost_count, lost_count, "{phase}");
         }
     }
@@ -282,7 +286,7 @@ mod tests {
         world.remove("pods/default/a");
         let key = ObjectKey::new("default", "a");
         let change = Change {
-            prefix: "pods".into(),
+            kind_prefix: "pods".into(),
             key: key.clone(),
             uid: String::new(),
             owners: vec![Owner {
@@ -309,7 +313,7 @@ mod tests {
                 churn.delay_pod_creations(&mut outcome, Duration::ZERO);
             }
             let changes = std::slice::from_ref(&change);
-            churn.count_lost_pods(changes, &old, &world.cache, world.now);
+            churn.record_lost_pods(changes, &old, &world.cache, world.now);
             assert_eq!(churn.owners["u"].lost_count, usize::from(!is_scaled_down));
         }
     }

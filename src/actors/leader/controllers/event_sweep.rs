@@ -1,4 +1,5 @@
-//! Deletes expired Events. [`EventTtl`](crate::control::EventTtl) decides which ones.
+//! Deletes expired Events. One pass that deletes them is called a *sweep*. [`EventTtl`](crate::control::EventTtl)
+//! decides which Events have expired.
 
 use std::time::Duration;
 
@@ -7,15 +8,16 @@ use actix::prelude::*;
 use super::ControllerHost;
 use crate::actors::protocol::messages::Submit;
 
-/// How often expired Events are deleted (a sweep). Events expire after an hour.
+/// The usual time between two sweeps. Events expire after an hour.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// Pause before the next sweep if there may be more expired Events, so that other writes get their turn.
+/// The shorter time until the next sweep if more expired Events may be left. Other writes can run during this pause.
 pub(super) const SWEEP_DELAY: Duration = Duration::from_millis(100);
 
 /// The store has answered the requests that delete expired Events.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct EventsSwept {
+    /// Identifies the leadership in which the sweep began. If that leadership has ended, this message is ignored.
     leadership_id: u64,
 }
 
@@ -29,7 +31,7 @@ impl ControllerHost {
             return;
         }
         leading.next_sweep = now + SWEEP_INTERVAL;
-        let deletes = leading.events.sweep(self.clock.wall());
+        let deletes = leading.event_ttl.sweep(self.clock.wall_time());
         if deletes.is_empty() {
             return;
         }

@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use crate::resource::ObjectKey;
 
-/// A key is paused for this factor times its reconcile time, so one key uses at most a tenth of the thread's time. A
-/// ReplicaSet with ten thousand pods needs this limit: each change of a pod costs a few milliseconds.
+/// The pause of a key is its reconcile time multiplied by this factor, so one key uses at most a tenth of the thread's
+/// time. A ReplicaSet with ten thousand pods needs this limit: each change of a pod costs a few milliseconds.
 const RECONCILE_PAUSE_FACTOR: u32 = 10;
-/// The number of writes in one reconciliation that counts as a burst.
+/// A reconciliation with at least this many writes is a *burst*.
 const BURST_WRITES: usize = 200;
-/// After a burst, the time that the writes took to reach the cache is multiplied by this factor to get the pause. If
+/// A burst's writes take some time to reach the cache. The pause after the burst is this many times as long. If
 /// several keys have bursts, their pauses add up. The pauses leave time for the work that the writes cause (Events,
 /// scheduling, messages to nodes), which takes several times longer than the writes themselves.
 const BURST_PAUSE_FACTOR: u32 = 12;
-/// The number of write cycles after which a key is throttled. A *write cycle* is a reconciliation with at least one
-/// write. Even large tasks need fewer cycles, such as deleting a namespace with half a million objects, or creating a
-/// quarter of a million pods for a ReplicaSet.
+/// A *write cycle* is a reconciliation with at least one write. A key is throttled after this many write cycles in
+/// quick succession. Even large tasks, such as deleting a namespace with half a million objects or creating a quarter
+/// of a million pods, stay below this limit.
 const CYCLES_MAX: u32 = 500;
 /// A throttled key may write once per interval. Without this limit, two controllers that undo each other's work, or a
 /// controller and a client, would write at full speed forever.
@@ -41,7 +41,7 @@ pub(super) struct KeyWork {
     /// How long the reconciler took.
     pub(super) reconcile_time: Duration,
     /// The number of writes that the reconciler asked for.
-    pub(super) writes: usize,
+    pub(super) write_count: usize,
 }
 
 /// The paused keys, ordered by the end of their pause.
@@ -54,41 +54,42 @@ pub(super) struct Pacer {
     throttle: WriteThrottle,
 }
 
-/// Limits how often each key writes. A key is identified together with the index of its controller.
+/// Limits how often each key writes. If several controllers reconcile the same key, each has its own limit.
 #[derive(Default)]
 struct WriteThrottle {
-    /// For each key, a deadline that every write cycle moves forward by [`CYCLE_INTERVAL`]. A key is throttled while
-    /// its deadline is more than [`CYCLES_MAX`] intervals ahead. A deadline in the past has expired.
-    deadlines: BTreeMap<(usize, ObjectKey), Duration>,
-    /// When `deadlines` has this many entries, the expired entries are removed.
+    /// A leaky bucket for each controller index and key, stored as the time at which the bucket will be empty. Every
+    /// write cycle adds one [`CYCLE_INTERVAL`] to that time. The key is throttled while that time is more than
+    /// [`CYCLES_MAX`] intervals ahead. An entry whose time is in the past has expired.
+    bucket_empty_at: BTreeMap<(usize, ObjectKey), Duration>,
+    /// When `bucket_empty_at` has this many entries, the expired entries are removed.
     prune_threshold: usize,
 }
 
 impl WriteThrottle {
-    /// Counts one more write cycle of a key. Returns the earliest time for the key's next cycle.
-    fn count_cycle(&mut self, work: &KeyWork, now: Duration) -> Duration {
-        if self.deadlines.len() >= self.prune_threshold {
-            self.deadlines.retain(|_, deadline| *deadline > now);
-            self.prune_threshold = PRUNE_THRESHOLD_MIN.max(2 * self.deadlines.len());
+    /// Records one more write cycle of a key. Returns the earliest time for the key's next cycle.
+    fn record_cycle(&mut self, work: &KeyWork, now: Duration) -> Duration {
+        if self.bucket_empty_at.len() >= self.prune_threshold {
+            self.bucket_empty_at.retain(|_, empty_at| *empty_at > now);
+            self.prune_threshold = PRUNE_THRESHOLD_MIN.max(2 * self.bucket_empty_at.len());
         }
         let id = (work.controller, work.key.clone());
-        let deadline = self.deadlines.entry(id).or_default();
-        *deadline = CYCLE_INTERVAL + (*deadline).max(now);
-        deadline.saturating_sub(CYCLE_INTERVAL * CYCLES_MAX)
+        let empty_at = self.bucket_empty_at.entry(id).or_default();
+        *empty_at = CYCLE_INTERVAL + (*empty_at).max(now);
+        empty_at.saturating_sub(CYCLE_INTERVAL * CYCLES_MAX)
     }
 }
 
 impl Pacer {
-    /// If the work was expensive, pauses its key and returns `None`. Otherwise returns the work to the caller.
+    /// If the work was expensive, pauses its key and returns `None`. Otherwise returns `work` unchanged.
     pub(super) fn pause_if_expensive(&mut self, work: KeyWork, now: Duration) -> Option<KeyWork> {
         let mut until = now + (work.reconcile_time * RECONCILE_PAUSE_FACTOR).min(PAUSE_MAX);
-        if work.writes >= BURST_WRITES {
+        if work.write_count >= BURST_WRITES {
             let pause = now.saturating_sub(work.began) * BURST_PAUSE_FACTOR;
             self.next_burst = self.next_burst.max(now) + pause.min(PAUSE_MAX);
             until = until.max(self.next_burst);
         }
-        if work.writes > 0 {
-            until = until.max(self.throttle.count_cycle(&work, now));
+        if work.write_count > 0 {
+            until = until.max(self.throttle.record_cycle(&work, now));
         }
         if until < now + PAUSE_MIN {
             return Some(work);
@@ -118,13 +119,13 @@ mod tests {
         Duration::from_millis(n)
     }
 
-    fn work(name: &str, began: Duration, reconcile_time: Duration, writes: usize) -> KeyWork {
+    fn work(name: &str, began: Duration, reconcile_time: Duration, write_count: usize) -> KeyWork {
         KeyWork {
             controller: 0,
             key: ObjectKey::new("default", name),
             began,
             reconcile_time,
-            writes,
+            write_count,
         }
     }
 
@@ -150,7 +151,8 @@ mod tests {
         );
         assert_eq!(pacer.next_due(), Some(ms(88)));
         assert!(pacer.pop_due(ms(87)).is_none());
-        assert_eq!(pacer.pop_due(ms(88)).unwrap().1.name, "a");
+        let (_, key) = pacer.pop_due(ms(88)).unwrap();
+        assert_eq!(key.name, "a");
     }
 
     #[test]
@@ -165,7 +167,8 @@ mod tests {
                 .is_none()
             {
                 now = pacer.next_due().unwrap();
-                assert_eq!(pacer.pop_due(now).unwrap().1.name, "a");
+                let (_, key) = pacer.pop_due(now).unwrap();
+                assert_eq!(key.name, "a");
             }
         }
         // The first 500 cycles are not throttled. After that, 300 intervals fit into one minute.
@@ -189,7 +192,7 @@ mod tests {
         for n in 0..100_000 {
             pacer.pause_if_expensive(work(&format!("k{n}"), ms(n), ms(0), 1), ms(n));
         }
-        assert!(pacer.throttle.deadlines.len() <= PRUNE_THRESHOLD_MIN);
+        assert!(pacer.throttle.bucket_empty_at.len() <= PRUNE_THRESHOLD_MIN);
     }
 
     #[test]
@@ -203,7 +206,7 @@ mod tests {
             );
         }
         let due: Vec<_> = pacer.paused.iter().map(|(until, ..)| *until).collect();
-        // Each burst took 20 ms, so each adds a pause of 240 ms.
+        // Each burst took 20 ms, so each adds a pause of 12 * 20 ms = 240 ms.
         assert_eq!(due, [ms(260), ms(500), ms(740)]);
     }
 }

@@ -1,9 +1,11 @@
-//! Reconciles keys (namespaces and names of objects) outside of Raft's thread. The keys of one job are a *round*.
+//! Reconciles keys (namespaces and names of objects) outside of Raft's thread. One job on the other thread reconciles
+//! several keys, and is called a *round*.
 //!
 //! One ReplicaSet may be compared with a hundred thousand pods, which takes seconds. If Raft's thread were blocked for
 //! seconds, the leader would lose its leadership. The next leader would then be blocked by the same key.
 //!
-//! A small cluster uses another thread too, because a few large objects can make one key just as slow.
+//! The other thread is used even in a small cluster, because a few large objects can make a reconciliation just as
+//! slow.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,8 +22,7 @@ use crate::resource::{Cache, ObjectKey};
 
 /// The time after which a round starts no further key, so that the writes for the earlier keys are not delayed.
 const ROUND_BUDGET: Duration = Duration::from_millis(5);
-/// Finding the keys that a change affects takes some time for each object in the cache. That time is about the time
-/// needed to parse this many bytes.
+/// The cost of scanning one cached object, for [`scan_cost_bytes`]. It takes about as long as parsing this many bytes.
 pub(super) const BYTES_PER_OBJECT: usize = 16;
 
 /// A round: several keys that are reconciled one after another in one job.
@@ -31,7 +32,7 @@ pub(super) struct Round {
     /// The keys, each with the index of its controller.
     pub(super) keys: VecDeque<(usize, ObjectKey)>,
     /// The wall-clock time at which the round was started.
-    pub(super) wall: jiff::Timestamp,
+    pub(super) wall_time: jiff::Timestamp,
     /// The seed for the controllers' random numbers.
     pub(super) seed: u64,
 }
@@ -50,15 +51,15 @@ pub(super) struct Reconciled {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct RoundEnded {
-    /// The host's `leadership_id` when the round began. If the id has changed, this message is ignored.
+    /// Identifies the leadership in which the round began. If that leadership has ended, this message is ignored.
     pub(super) leadership_id: u64,
-    pub(super) done: Vec<Reconciled>,
+    pub(super) results: Vec<Reconciled>,
     /// Keys that did not fit into the time budget.
     pub(super) leftover_keys: VecDeque<(usize, ObjectKey)>,
 }
 
-/// Estimates the cost of scanning a cache, as a number of bytes to parse. This unit is used by
-/// [`WorkerThreads::run`](crate::env::worker_threads::WorkerThreads::run).
+/// Estimates the cost of scanning the cache for the keys that a change affects. The result is in bytes, because
+/// [`WorkerThreads::run`](crate::env::worker_threads::WorkerThreads::run) measures work in bytes to parse.
 pub(super) fn scan_cost_bytes(cache: &Cache) -> usize {
     cache.len() * BYTES_PER_OBJECT
 }
@@ -68,16 +69,17 @@ impl Round {
     pub(super) fn run(mut self) -> (Vec<Reconciled>, VecDeque<(usize, ObjectKey)>) {
         let mut entropy = StdRng::seed_from_u64(self.seed);
         let began = Instant::now();
-        let mut done = Vec::new();
+        let mut results = Vec::new();
         while let Some((controller, key)) = self.keys.pop_front() {
             let key_began = Instant::now();
             let reconciler = &self.controllers[controller];
-            // An object that makes its controller panic must not crash one leader after another.
-            let outcome =
-                catch_panic(|| reconciler.reconcile(&self.cache, &key, self.wall, &mut entropy))
-                    .map_err(|error| error.to_string())
-                    .and_then(|outcome| outcome.map_err(|error| error.to_string()));
-            done.push(Reconciled {
+            // A panic is caught, because otherwise the same object would crash every new leader.
+            let outcome = catch_panic(|| {
+                reconciler.reconcile(&self.cache, &key, self.wall_time, &mut entropy)
+            })
+            .map_err(|error| error.to_string())
+            .and_then(|outcome| outcome.map_err(|error| error.to_string()));
+            results.push(Reconciled {
                 controller,
                 key,
                 outcome,
@@ -87,6 +89,6 @@ impl Round {
                 break;
             }
         }
-        (done, self.keys)
+        (results, self.keys)
     }
 }

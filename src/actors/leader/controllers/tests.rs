@@ -1,4 +1,8 @@
-//! Tests of the controller host with a real store: what it submits, when it waits, and how it handles failed writes.
+//! Tests of `ControllerHost`, the actor that runs the controllers: what it submits, when it waits, and how it handles
+//! failed writes. A *key* is the namespace and name of an object that a controller reconciles.
+//!
+//! `LeaderHandle` is a test leader with a real store. Its method `wait_for(prefix, count, predicate)` waits until
+//! exactly `count` objects match.
 
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
@@ -26,10 +30,10 @@ fn start_host(
     leader: &LeaderHandle,
     controllers: Vec<Box<dyn Controller>>,
 ) -> Addr<ControllerHost> {
-    new_host(leader, controllers).start()
+    unstarted_host(leader, controllers).start()
 }
 
-fn new_host(leader: &LeaderHandle, controllers: Vec<Box<dyn Controller>>) -> ControllerHost {
+fn unstarted_host(leader: &LeaderHandle, controllers: Vec<Box<dyn Controller>>) -> ControllerHost {
     let submit = leader.0.clone().recipient();
     let clock = Rc::new(FixedDateClock(SystemClock::new()));
     ControllerHost::new(controllers, submit, clock, Entropy::from_seed(1))
@@ -43,7 +47,7 @@ impl Clock for FixedDateClock {
         self.0.now()
     }
 
-    fn wall(&self) -> jiff::Timestamp {
+    fn wall_time(&self) -> jiff::Timestamp {
         "2026-01-01T00:00:00Z".parse().unwrap()
     }
 
@@ -56,6 +60,7 @@ fn replica_set_controller() -> Vec<Box<dyn Controller>> {
     vec![Box::new(ReplicaSets)]
 }
 
+/// Starts a leader that has the ReplicaSet `web` with 3 replicas, and no pods yet.
 async fn leader_with_replica_set() -> LeaderHandle {
     let leader = LeaderHandle::start();
     leader
@@ -94,7 +99,7 @@ async fn a_new_leader_reconciles_existing_objects_and_writes_events() {
 }
 
 #[actix::test]
-async fn a_key_waits_until_the_cache_shows_its_own_writes() {
+async fn a_controller_waits_until_the_cache_shows_its_writes() {
     let leader = leader_with_replica_set().await;
     leader.withhold_changes(true).await;
     // The leader refuses the second request, so one pod is not created. The ReplicaSet is then due for a retry while
@@ -115,6 +120,7 @@ async fn a_key_waits_until_the_cache_shows_its_own_writes() {
     leader
         .wait_for("replicasets.apps/", 1, |set| set["status"]["replicas"] == 3)
         .await;
+    // `create_count` includes the refused request.
     assert_eq!(leader.create_count("pods").await, 4);
 }
 
@@ -230,7 +236,7 @@ async fn replies_from_an_earlier_leadership_are_dropped() {
         .await;
     leader.wait_for("pods/", 3, |_| true).await;
     leader.re_elect().await;
-    // The replies to the first leadership's writes arrive in the second one.
+    // The replies to the writes from before the election arrive only now.
     leader.hold_replies(false).await;
     leader
         .wait_for("replicasets.apps/", 1, |set| set["status"]["replicas"] == 3)
@@ -341,9 +347,7 @@ async fn a_pod_without_an_owner_is_adopted() {
     leader.wait_for("pods/", 3, |_| true).await;
 }
 
-/// There are more dependents than one search step finds. The ConfigMap `zz` has an owner that never existed. Its name
-/// sorts last, so when `zz` is gone, the leader has finished checking all objects. After that, only deleting `owner`
-/// can trigger more work.
+/// The leader searches for the dependents of a deleted owner in steps of `DEPENDENTS_MAX`. This test needs three steps.
 #[actix::test]
 async fn many_dependents_are_deleted_with_their_owner() {
     let leader = leader_with_replica_set().await;
@@ -362,6 +366,8 @@ async fn many_dependents_are_deleted_with_their_owner() {
         let dependent = config_map(format!("owner-{index}"), Some(&uid));
         leader.create("configmaps", dependent).await;
     }
+    // A new leader checks all objects in the order of their names, and deletes `zz` because its owner never existed.
+    // The test waits for that, so that this initial check cannot be what deletes the dependents.
     let last = config_map("zz".into(), Some(&json!("never")));
     leader.create("configmaps", last).await;
     leader
@@ -384,8 +390,8 @@ async fn many_dependents_are_deleted_with_their_owner() {
         .await;
 }
 
-/// A controller that records on which threads it is called. It maps no change to a key, so it reconciles only the
-/// Leases that exist when the leadership begins.
+/// A controller that records on which threads it is called. `keys_for` never returns a key, so the controller
+/// reconciles only the Leases that exist when the leadership begins.
 #[derive(Clone, Default)]
 struct ThreadRecorder(Arc<Mutex<Vec<ThreadId>>>);
 
@@ -399,7 +405,7 @@ impl Controller for ThreadRecorder {
         Vec::new()
     }
 
-    fn prefix(&self) -> &'static str {
+    fn kind_prefix(&self) -> &'static str {
         "leases.coordination.k8s.io"
     }
 
@@ -426,7 +432,7 @@ async fn in_a_small_cluster_keys_are_reconciled_on_another_thread() {
     leader.create("leases.coordination.k8s.io", lease).await;
     let recorder = ThreadRecorder::default();
     let controllers: Vec<Box<dyn Controller>> = vec![Box::new(recorder.clone())];
-    let host = new_host(&leader, controllers).with_workers(WorkerThreads::with_threads());
+    let host = unstarted_host(&leader, controllers).with_workers(WorkerThreads::with_threads());
     leader.connect(&host.start()).await;
     while recorder.0.lock().unwrap().is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -434,7 +440,8 @@ async fn in_a_small_cluster_keys_are_reconciled_on_another_thread() {
     assert_ne!(recorder.0.lock().unwrap()[0], thread::current().id());
 }
 
-/// Regression test: with 3,000 Services of a hundred labels each, mapping one pod to keys blocked Raft for a second.
+/// Regression test: with 3,000 Services of a hundred labels each, finding the keys that one pod's change affects
+/// blocked Raft for a second.
 #[actix::test]
 async fn in_a_large_cluster_changes_are_mapped_on_another_thread() {
     let leader = LeaderHandle::start();
@@ -444,8 +451,9 @@ async fn in_a_large_cluster_changes_are_mapped_on_another_thread() {
         .await;
     let recorder = ThreadRecorder::default();
     let controllers: Vec<Box<dyn Controller>> = vec![Box::new(recorder.clone())];
-    let host = new_host(&leader, controllers).with_workers(WorkerThreads::with_threads());
+    let host = unstarted_host(&leader, controllers).with_workers(WorkerThreads::with_threads());
     leader.connect(&host.start()).await;
+    // Creates a ConfigMap, and returns the thread on which `keys_for` was called for that change.
     let mapping_thread = async |name: String| {
         recorder.0.lock().unwrap().clear();
         leader.create("configmaps", config_map(name)).await;

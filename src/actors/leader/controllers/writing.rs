@@ -1,8 +1,10 @@
 //! Submits the controllers' writes. Writes that are made on behalf of a user go through the admission webhooks.
 //!
 //! A pod that a ReplicaSet creates is admitted as if the user had created it. Only that ReplicaSet waits for the
-//! webhooks; the writes for all other keys (reconciled objects) are submitted meanwhile. Status updates and Events skip
-//! admission, because no user requested them.
+//! webhooks; all other writes are submitted meanwhile. Status updates and Events skip admission, because no user
+//! requested them.
+//!
+//! A *key* is the namespace and name of an object that a controller reconciles.
 
 use std::mem::{Discriminant, discriminant};
 
@@ -33,7 +35,7 @@ const CONCURRENT_WRITES_MAX: usize = 8;
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// Each key may use this many bytes even if [`BACKLOG_BYTES_MAX`] is reached, so that a slow webhook does not stop
 /// other keys.
-const KEY_BYTES_MIN: usize = BACKLOG_BYTES_MAX / BACKLOG_KEYS_MAX;
+const GUARANTEED_BYTES_PER_KEY: usize = BACKLOG_BYTES_MAX / BACKLOG_KEYS_MAX;
 
 /// Counts the writes that wait for webhooks.
 #[derive(Default)]
@@ -58,7 +60,7 @@ impl AdmissionBacklog {
                 }
                 _ => 0,
             };
-            if bytes + request_bytes > free_bytes.max(KEY_BYTES_MIN) {
+            if bytes + request_bytes > free_bytes.max(GUARANTEED_BYTES_PER_KEY) {
                 break;
             }
             count += 1;
@@ -90,7 +92,7 @@ pub(super) struct AdmissionClient {
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Submitted {
-    /// The host's `leadership_id` when the writes were sent. If the id has changed, this message is ignored.
+    /// Identifies the leadership in which the writes were sent. If that leadership has ended, this message is ignored.
     leadership_id: u64,
     keys: Vec<KeyWrites>,
     replies: Vec<Result<Reply, Status>>,
@@ -103,14 +105,18 @@ struct Admitted {
     /// See [`Submitted::leadership_id`].
     leadership_id: u64,
     writes: KeyWrites,
-    /// The result of [`AdmissionBacklog::add`] for these writes.
+    /// The size of these writes, as counted by [`AdmissionBacklog::add`].
     bytes: usize,
     replies: Vec<Result<Reply, Status>>,
 }
 
 impl AdmissionClient {
-    /// Returns a view of the store if a webhook applies to any of these writes.
-    fn view_if_needed(&self, requests: &[Request], lookup: &mut WebhookLookup) -> Option<View> {
+    /// If a webhook applies to any of these writes, returns the view of the store in which the webhook was found.
+    fn view_if_webhook_applies(
+        &self,
+        requests: &[Request],
+        lookup: &mut WebhookLookup,
+    ) -> Option<View> {
         let cluster_view = self.cluster_view.borrow();
         let view = &cluster_view.as_ref()?.view;
         let is_needed = requests
@@ -138,8 +144,8 @@ impl AdmissionClient {
             replies.extend(positions.into_iter().zip(direct_replies));
         }
         let with_webhooks = stream::iter(with_webhooks).map(async |(index, request)| {
-            // The second argument limits how many writes of clients run at once. That limit does not apply to
-            // controllers, so this closure always succeeds.
+            // API clients use the second argument to wait for their concurrency limit. Controllers have no such limit,
+            // so they pass a closure that succeeds at once.
             let reply = self.admission.write(request, async || Ok(())).await;
             (index, reply)
         });
@@ -201,9 +207,9 @@ impl ControllerHost {
         Self { admission, ..self }
     }
 
-    /// If a webhook applies to the writes of one key, takes their requests from the end of `batch` and sends them
-    /// through admission. Otherwise returns the writes to the caller.
-    fn admit_if_needed(
+    /// If a webhook applies to the writes of one key, takes their requests from the end of `batch`, sends them through
+    /// admission, and returns `None`. Otherwise returns `writes` unchanged.
+    fn divert_to_webhooks(
         &mut self,
         mut writes: KeyWrites,
         batch: &mut Batch,
@@ -212,7 +218,7 @@ impl ControllerHost {
     ) -> Option<KeyWrites> {
         let start = batch.requests.len() - writes.request_count;
         let client_and_view = self.admission.as_ref().and_then(|client| {
-            let view = client.view_if_needed(&batch.requests[start..], lookup)?;
+            let view = client.view_if_webhook_applies(&batch.requests[start..], lookup)?;
             Some((client.clone(), view))
         });
         let (Some((client, view)), Some(leading)) = (client_and_view, &mut self.leading) else {
@@ -273,14 +279,14 @@ impl Handler<RoundEnded> for ControllerHost {
         let Some(leading) = self.state_if_current(message.leadership_id) else {
             return;
         };
-        leading.reconciling = false;
+        leading.is_round_running = false;
         leading.leftover_keys = message.leftover_keys;
         let (mut batch, mut lookup) = (Batch::default(), WebhookLookup::default());
-        for reconciled in message.done {
+        for reconciled in message.results {
             let Some(writes) = self.on_reconciled(reconciled, &mut batch) else {
                 continue;
             };
-            let Some(writes) = self.admit_if_needed(writes, &mut batch, &mut lookup, ctx) else {
+            let Some(writes) = self.divert_to_webhooks(writes, &mut batch, &mut lookup, ctx) else {
                 continue;
             };
             batch.keys.push(writes);
@@ -343,7 +349,8 @@ mod tests {
             admission_backlog.add(&mut requests).unwrap();
             counts.push(requests.len());
         }
-        // The first key adds all its requests. The last key adds only the two that fit into `KEY_BYTES_MIN`.
+        // The first key adds all 160 requests. The backlog is full for the last key, which adds only the two requests
+        // that fit into `GUARANTEED_BYTES_PER_KEY`.
         assert_eq!((counts[0], counts[9]), (160, 2));
         assert!(admission_backlog.bytes < 2 * BACKLOG_BYTES_MAX);
     }

@@ -1,4 +1,4 @@
-//! Counts the cluster's pods and nodes for the dashboards, a few thousand pods at a time.
+//! Counts the cluster's pods and nodes for the dashboards, in batches, so that other work is not delayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +16,7 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 const PODS_PER_BATCH_MAX: usize = 10_000;
 const PHASES: [&str; 5] = ["pending", "running", "succeeded", "failed", "unknown"];
 
-/// A count in progress.
+/// The progress of one count of all pods.
 #[derive(Default)]
 pub(super) struct PodCounter {
     /// The last pod that was counted.
@@ -25,8 +25,9 @@ pub(super) struct PodCounter {
 }
 
 impl Dispatcher {
-    /// Continues the count, and updates the metrics once every pod has been counted.
-    pub(super) fn count_batch(&mut self) {
+    /// Counts the next batch of pods, and updates the pod metrics once every pod has been counted. The node metrics are
+    /// updated in every call.
+    pub(super) fn count_pods(&mut self) {
         let Some(leading) = &self.leading else {
             self.pod_counter = PodCounter::default();
             return;
@@ -46,7 +47,8 @@ impl Dispatcher {
         gauges
             .with_label_values(&["false"])
             .set(unready_nodes.len() as i64);
-        if !self.pod_counter.advance(&leading.cache, &ready_names) {
+        let is_complete = self.pod_counter.advance(&leading.cache, &ready_names);
+        if !is_complete {
             return;
         }
         let pods_by_phase = std::mem::take(&mut self.pod_counter).pods_by_phase;

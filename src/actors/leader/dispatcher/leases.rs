@@ -1,10 +1,10 @@
 //! [`Leases`] tracks, on the leader, the nodes' leases for unique pods. A *unique* pod must never run on two machines
-//! at once, so a node runs it only while the node holds a lease. This table decides which node may get a lease. It also
+//! at once, so a node runs it only while the node holds a lease. `Leases` decides which node may get a lease. It also
 //! decides when the unique pods of a silent node may be *released*: deleted without asking the node.
 //!
-//! This module does no I/O. It only knows the leases granted since this node became the leader. Earlier leaders granted
-//! their leases before this leader was elected. To be safe, those leases are treated as granted when this table was
-//! created.
+//! This module does no I/O. It only knows the leases granted since this node became the leader. An earlier leader may
+//! have granted a lease until just before the election. To be safe, every node is treated as if it had received a lease
+//! when this node became the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(super) struct Leases {
 
 #[derive(Default)]
 struct NodeLease {
-    /// When the last lease was granted, and the `home` of its holder (see [`Leases::grant`]).
+    /// When the last lease was granted, and the location of its holder: the machine's boot id and address.
     last_grant: Option<(Duration, String)>,
     /// The number of deletions of the node's pods whose outcome is not known yet.
     releases_in_flight: usize,
@@ -37,7 +37,7 @@ pub(super) struct Grant {
 }
 
 impl Leases {
-    /// Creates an empty table for a node that leads from now on.
+    /// Creates the state for a node that has just become the leader.
     pub(super) fn new(now: Duration) -> Self {
         let nodes = BTreeMap::new();
         Self {
@@ -46,34 +46,35 @@ impl Leases {
         }
     }
 
-    /// Grants a node a lease. `home` identifies the node's machine by its boot id and its address. `sent_revision` is
+    /// Grants a node a lease. `location` is the boot id and the address of the node's machine. `sent_revision` is
     /// the revision up to which the node has been sent changes.
     ///
-    /// Returns `None` while an earlier process with the same name but another `home` may still hold a lease. Also
-    /// returns `None` until the node has been sent the release of its pods.
+    /// Returns `None` while an earlier process with the same node name but at another location may still hold a lease.
+    /// Also returns `None` until the node has been sent the release of its pods.
     pub(super) fn grant(
         &mut self,
         node: &str,
-        home: &str,
+        location: &str,
         sent_revision: Revision,
         now: Duration,
     ) -> Option<Grant> {
         let lease = self.nodes.entry(node.to_owned()).or_default();
-        let other_holder = lease
+        let grant_elsewhere = lease
             .last_grant
             .as_ref()
-            .filter(|(_, last_home)| last_home != home);
-        let must_wait = other_holder
+            .filter(|(_, last_location)| last_location != location);
+        let must_wait = grant_elsewhere
             .is_some_and(|(granted_at, _)| now.saturating_sub(*granted_at) <= DELETION_DELAY);
         if must_wait || lease.releases_in_flight > 0 || lease.release_revision > sent_revision {
             return None;
         }
-        lease.last_grant = Some((now, home.to_owned()));
+        lease.last_grant = Some((now, location.to_owned()));
         let may_start = now.saturating_sub(self.leader_since) > DELETION_DELAY;
         Some(Grant { may_start })
     }
 
-    /// Begins to release a pod of a node. If the node's lease may still be valid, returns the time left to wait.
+    /// Begins to release a pod of a node. The node's lease may be valid for up to [`DELETION_DELAY`] after it was
+    /// granted. During that time, the call fails with the time left to wait.
     pub(super) fn begin_release(&mut self, node: &str, now: Duration) -> Result<(), Duration> {
         let last_grant = self
             .nodes
@@ -118,7 +119,7 @@ mod tests {
     #[test]
     fn a_new_leader_waits_before_it_allows_starts_or_releases() {
         let mut leases = Leases::new(ONE_HOUR);
-        assert_eq!(leases.grant("n1", "home", 0, ONE_HOUR), MAY_ONLY_KEEP_PODS);
+        assert_eq!(leases.grant("n1", "host", 0, ONE_HOUR), MAY_ONLY_KEEP_PODS);
         assert_eq!(
             leases.begin_release("n2", ONE_HOUR + DELETION_DELAY),
             Err(ms(0))
@@ -128,11 +129,11 @@ mod tests {
             Ok(())
         );
         assert_eq!(
-            leases.grant("n1", "home", 0, ONE_HOUR + DELETION_DELAY),
+            leases.grant("n1", "host", 0, ONE_HOUR + DELETION_DELAY),
             MAY_ONLY_KEEP_PODS
         );
         assert_eq!(
-            leases.grant("n1", "home", 0, ONE_HOUR + DELETION_DELAY + ms(1)),
+            leases.grant("n1", "host", 0, ONE_HOUR + DELETION_DELAY + ms(1)),
             MAY_START_PODS
         );
     }
@@ -140,7 +141,7 @@ mod tests {
     #[test]
     fn the_delay_before_a_release_starts_at_the_nodes_last_lease() {
         let mut leases = Leases::new(ms(0));
-        assert_eq!(leases.grant("n1", "home", 0, ONE_HOUR), MAY_START_PODS);
+        assert_eq!(leases.grant("n1", "host", 0, ONE_HOUR), MAY_START_PODS);
         let later = ONE_HOUR + ms(4_000);
         assert_eq!(
             leases.begin_release("n1", later),
@@ -157,11 +158,13 @@ mod tests {
         let mut leases = Leases::new(ms(0));
         leases.begin_release("n1", ONE_HOUR).unwrap();
         leases.begin_release("n1", ONE_HOUR).unwrap();
+        // The two pods are deleted at the revisions 7 and 6. At first, one deletion is still in flight.
         leases.end_release("n1", 7);
-        assert_eq!(leases.grant("n1", "home", 9, ONE_HOUR), None);
+        assert_eq!(leases.grant("n1", "host", 9, ONE_HOUR), None);
         leases.end_release("n1", 6);
-        assert_eq!(leases.grant("n1", "home", 6, ONE_HOUR), None);
-        assert_eq!(leases.grant("n1", "home", 7, ONE_HOUR), MAY_START_PODS);
+        // Both deletions have ended, but the node gets no lease until it has been sent revision 7.
+        assert_eq!(leases.grant("n1", "host", 6, ONE_HOUR), None);
+        assert_eq!(leases.grant("n1", "host", 7, ONE_HOUR), MAY_START_PODS);
     }
 
     #[test]

@@ -64,8 +64,8 @@ impl Readers {
     }
 }
 
-/// For one node: the version of each object that was last sent to it. An update that waits for the node's session to
-/// open counts as sent.
+/// For one node: the version of each object that was last sent to it. An update counts as sent even if the connection
+/// to the node is not open yet.
 #[derive(Debug, Default)]
 pub(super) struct SentObjects(BTreeMap<ReadTarget, String>);
 
@@ -103,8 +103,8 @@ impl SentObjects {
     }
 }
 
-/// An object's version, if the object exists. This function runs for each change of a pod, so it copies no object. The
-/// version of a claim combines the versions of its volume and of the volume's login Secret.
+/// An object's version, if the object exists. This function runs for each change of a pod, so it copies no object. For
+/// a PersistentVolumeClaim, the result combines the versions of the bound volume and of the volume's login Secret.
 fn object_version(cache: &Cache, target: &ReadTarget) -> Option<String> {
     match target {
         ReadTarget::ConfigMap(key) => Some(version_and_json::<ConfigMap>(cache, key)?.0),
@@ -113,7 +113,7 @@ fn object_version(cache: &Cache, target: &ReadTarget) -> Option<String> {
         ReadTarget::Claim(key) => {
             let volume = bound_volume(cache, key)?;
             let version = volume.metadata.resource_version.clone().unwrap_or_default();
-            Some(match login_version_and_json(cache, volume) {
+            Some(match login_secret_version_and_json(cache, volume) {
                 Some((secret_version, _)) => format!("{version} {secret_version}"),
                 None => version,
             })
@@ -121,28 +121,31 @@ fn object_version(cache: &Cache, target: &ReadTarget) -> Option<String> {
     }
 }
 
-/// An object's JSON, if the object exists. For a claim, this is the JSON of the bound volume, with only the fields that
-/// a node needs to mount the volume.
+/// An object's JSON, if the object exists. For a PersistentVolumeClaim, this is the JSON of the bound volume, with only
+/// the fields that a node needs to mount the volume.
 fn object_json(cache: &Cache, target: &ReadTarget) -> Option<Bytes> {
     match target {
         ReadTarget::ConfigMap(key) => Some(version_and_json::<ConfigMap>(cache, key)?.1),
         ReadTarget::Secret(key) => Some(version_and_json::<Secret>(cache, key)?.1),
         ReadTarget::NodeGenerated(_) => None,
         ReadTarget::Claim(key) => {
-            let stored = bound_volume(cache, key)?;
-            let spec = stored.spec.as_ref().map(|spec| PersistentVolumeSpec {
-                csi: spec.csi.clone(),
-                host_path: spec.host_path.clone(),
-                local: spec.local.clone(),
-                mount_options: spec.mount_options.clone(),
-                nfs: spec.nfs.clone(),
-                ..PersistentVolumeSpec::default()
-            });
+            let stored_volume = bound_volume(cache, key)?;
+            let spec = stored_volume
+                .spec
+                .as_ref()
+                .map(|spec| PersistentVolumeSpec {
+                    csi: spec.csi.clone(),
+                    host_path: spec.host_path.clone(),
+                    local: spec.local.clone(),
+                    mount_options: spec.mount_options.clone(),
+                    nfs: spec.nfs.clone(),
+                    ..PersistentVolumeSpec::default()
+                });
             let mut volume = PersistentVolume {
                 spec,
                 ..PersistentVolume::default()
             };
-            if let Some((_, json)) = login_version_and_json(cache, stored) {
+            if let Some((_, json)) = login_secret_version_and_json(cache, stored_volume) {
                 add_credentials(&mut volume, &json);
             }
             let json = serde_json::to_vec(&volume).expect("a volume serialises into memory");
@@ -152,7 +155,10 @@ fn object_json(cache: &Cache, target: &ReadTarget) -> Option<Bytes> {
 }
 
 /// The version and the JSON of a volume's login Secret.
-fn login_version_and_json(cache: &Cache, volume: &PersistentVolume) -> Option<(String, Bytes)> {
+fn login_secret_version_and_json(
+    cache: &Cache,
+    volume: &PersistentVolume,
+) -> Option<(String, Bytes)> {
     let found = version_and_json::<Secret>(cache, &login_secret(volume)?);
     found.filter(|(_, json)| json.len() <= LOGIN_SECRET_BYTES_MAX)
 }
@@ -173,7 +179,7 @@ fn add_credentials(volume: &mut PersistentVolume, secret: &Bytes) {
             continue;
         }
         if let Ok(value) = String::from_utf8(value.0) {
-            // Secrets often end with a newline. Trim the value, as the CSI driver does.
+            // The values in a Secret often end with a newline. Trim the value, as the CSI driver does.
             attributes.insert(
                 format!("{LOGIN_ATTRIBUTE_PREFIX}{name}"),
                 value.trim().to_owned(),
@@ -182,7 +188,7 @@ fn add_credentials(volume: &mut PersistentVolume, secret: &Bytes) {
     }
 }
 
-/// The claims whose volumes need this Secret.
+/// The PersistentVolumeClaims whose volumes have this Secret as their login Secret.
 pub(super) fn claims_needing_secret(cache: &Cache, secret: &ObjectKey) -> Vec<ReadTarget> {
     let volumes = cache.list::<PersistentVolume>().map(|(_, volume)| volume);
     let matching = volumes.filter(|volume| login_secret(volume).as_ref() == Some(secret));
@@ -250,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_sent_as_its_volume_once_both_are_bound() {
+    fn the_volume_of_a_bound_claim_is_sent_with_its_credentials() {
         let mut world = World::new();
         let target = ReadTarget::Claim(ObjectKey::new("default", "data"));
         let modes = json!(["ReadWriteOnce"]);

@@ -1,5 +1,5 @@
-//! Keeps one session for each registered node. A node is *registered* if its Node object has the Raft id and the
-//! address of the node's process. Only nodes whose Node object has changed are checked.
+//! Keeps one session (the leader's connection to a node) for each registered node. A node is *registered* if its Node
+//! object has the Raft id and the address of the node's process. Only nodes whose Node object has changed are checked.
 //!
 //! A new leader has thousands of sessions to open. It opens them in batches, and yields to other work between batches.
 
@@ -12,7 +12,9 @@ use super::readers::SentObjects;
 use super::{Dispatcher, is_stored_as_ready};
 use crate::actors::leader::node_status::Machine;
 use crate::actors::leader::session::readiness::StoredReadinessChanged;
-use crate::actors::leader::session::{CloseSession, NodeSession, SessionDependencies, Target};
+use crate::actors::leader::session::{
+    CloseSession, NodeSession, SessionDependencies, SessionTarget,
+};
 use crate::actors::protocol::registration::read_registration;
 use crate::actors::protocol::wire::Contact;
 use crate::raft::PeerId;
@@ -30,8 +32,8 @@ pub(super) struct SessionHandle {
     /// The Raft id of the node's process.
     pub(super) id: PeerId,
     address: String,
-    pod_range: Option<String>,
-    /// Whether the Node object was ready when the session was last told about it.
+    node_pod_cidrs: Option<String>,
+    /// Whether the Node object is ready. This is the value that the session received last.
     ready: bool,
     /// The ConfigMaps, Secrets and volumes that were sent to the node.
     pub(super) sent_objects: SentObjects,
@@ -63,7 +65,8 @@ impl Dispatcher {
         }
     }
 
-    /// Makes sure that there is a session with the node's registered process. Closes a session with any other process.
+    /// Opens a session with the process that the Node object names. If the existing session has another Raft id,
+    /// address or pod range, closes that session first.
     fn update_session(&mut self, name: String, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;
@@ -73,13 +76,13 @@ impl Dispatcher {
         };
         let node = leading.cache.get::<Node>(&ObjectKey::new("", &name));
         let registration = node.and_then(|node| read_registration(node));
-        let pod_range = node.and_then(|node| pod_ranges(node));
+        let node_pod_cidrs = node.and_then(|node| pod_cidrs_of(node));
         let ready = is_stored_as_ready(&leading.cache, &name);
         if let Some(handle) = leading.sessions.get_mut(&name) {
             let matches_session = |(id, contact): &(PeerId, Contact)| {
                 *id == handle.id
                     && contact.address == handle.address
-                    && pod_range == handle.pod_range
+                    && node_pod_cidrs == handle.node_pod_cidrs
             };
             if registration.as_ref().is_some_and(matches_session) {
                 if std::mem::replace(&mut handle.ready, ready) != ready {
@@ -94,32 +97,32 @@ impl Dispatcher {
             return;
         };
         let address = contact.address;
-        let target = Target {
+        let target = SessionTarget {
             name: name.clone(),
             id,
             address: address.clone(),
             token: contact.token,
-            pod_range: pod_range.clone(),
-            pod_cidr: contact.pod_cidr,
+            node_pod_cidrs: node_pod_cidrs.clone(),
+            cluster_pod_cidrs: contact.pod_cidr,
             machine: Machine {
                 id: contact.machine_id,
-                boot: contact.boot_id,
+                boot_id: contact.boot_id,
             },
             cluster,
             term: leading.term,
-            leader: leading.leader_address.clone(),
+            leader_address: leading.leader_address.clone(),
             ready,
             terminates_at: node
                 .and_then(|node| termination_notice_of(node))
-                .map(|e| e.deadline),
+                .map(|notice| notice.deadline),
         };
         let deps = SessionDependencies {
             network: self.network.clone(),
             clock: self.clock.clone(),
             entropy: self.entropy.clone(),
             submit: self.submit.clone(),
-            ready: ctx.address().recipient(),
-            replies: ctx.address().recipient(),
+            on_ready: ctx.address().recipient(),
+            on_reply: ctx.address().recipient(),
             last_contact: self.last_contact.clone(),
             metrics: self.metrics.clone(),
         };
@@ -127,7 +130,7 @@ impl Dispatcher {
             session: NodeSession::new(target, deps).start(),
             id,
             address,
-            pod_range,
+            node_pod_cidrs,
             ready,
             sent_objects: SentObjects::default(),
         };
@@ -136,7 +139,7 @@ impl Dispatcher {
 }
 
 /// The address ranges of a node's pods, separated by commas.
-fn pod_ranges(node: &Node) -> Option<String> {
+fn pod_cidrs_of(node: &Node) -> Option<String> {
     let spec = node.spec.as_ref()?;
     let joined = spec.pod_cidrs.as_ref().map(|cidrs| cidrs.join(","));
     joined.or_else(|| spec.pod_cidr.clone())

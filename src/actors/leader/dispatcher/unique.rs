@@ -1,10 +1,12 @@
-//! The leader's handling of unique pods, which must never run on two machines at once. The dispatcher acknowledges the
-//! nodes' replies to polls, and each acknowledgement grants a lease. The dispatcher also prevents controllers from
-//! deleting a unique pod while the pod's node may still be running it (`protocol/lease.rs`).
+//! The leader's handling of unique pods, which must never run on two machines at once. A node may run such pods only
+//! while it holds a *lease*. The leader polls each node regularly, and the dispatcher acknowledges the node's reply by
+//! granting a lease. The dispatcher also prevents controllers from deleting a unique pod while the pod's node may still
+//! be running it (`protocol/lease.rs`).
 //!
-//! Controllers write through this actor, which delays a forced deletion until the deletion is safe. Such a deletion is
-//! called a *release*. A client's deletion with `--force --grace-period=0` does not pass through here, because with
-//! these flags the client confirms that the pod is gone.
+//! Controllers send their writes through the dispatcher. It rejects the forced deletion of a unique pod until the
+//! node's lease has expired. After that, the forced deletion is allowed, and is called a *release*. A client's deletion
+//! with `--force --grace-period=0` does not pass through here, because with these flags the client confirms that the
+//! pod is gone.
 
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use crate::actors::leader::session::notifications::NodeReplied;
 use crate::actors::leader::session::{Assign, GrantLease};
 use crate::actors::protocol::errors::{stopping, too_early_to_delete};
 use crate::actors::protocol::messages::Submit;
-use crate::actors::protocol::node_messages::{WireAssignment, WireMap};
+use crate::actors::protocol::node_messages::{WireMap, WirePod};
 use crate::actors::raft::peer::ReadIndex;
 use crate::raft::Term;
 use crate::resource::cache::pods::{is_unique, node_name};
@@ -63,8 +65,8 @@ impl LeaderState {
     }
 
     /// Whether it is certain that no node has run this pod before. That is the case if this leader bound the pod in
-    /// this term, in the cluster's first epoch. No writes are lost in the first epoch, so no forgotten pod can have the
-    /// same name.
+    /// this term, and the cluster has never been recovered (its epoch is 0). A recovery can lose writes, so a pod with
+    /// the same name might still be running without being in the store.
     fn has_never_run(&self, pod: &Pod) -> bool {
         let uid = pod.metadata.uid.as_ref();
         self.cluster.is_some_and(|cluster| cluster.epoch == 0)
@@ -72,9 +74,9 @@ impl LeaderState {
     }
 
     /// Builds the assignment that a node receives for a pod.
-    pub(super) fn assignment(&self, pod: &Pod) -> WireAssignment {
+    pub(super) fn assignment(&self, pod: &Pod) -> WirePod {
         let json = serde_json::to_vec(pod).expect("API objects have only string keys");
-        WireAssignment {
+        WirePod {
             uid: pod.metadata.uid.clone().unwrap_or_default(),
             pod: json.into(),
             never_ran: self.has_never_run(pod),
@@ -90,7 +92,7 @@ impl LeaderState {
         node: &str,
         full: bool,
         maps: Vec<WireMap>,
-        upsert: Vec<WireAssignment>,
+        upsert: Vec<WirePod>,
         remove: Vec<String>,
     ) {
         // A node without a session receives all its pods when its session opens.
@@ -149,7 +151,7 @@ impl Dispatcher {
         let confirmation = async move {
             let timeout_duration = Duration::from_millis(CONFIRM_TIMEOUT_MS);
             let answer = tokio::time::timeout(timeout_duration, read_index).await;
-            // The three results are those of the timeout, of the mailbox, and of the quorum read.
+            // The three nested `Ok`s mean: no timeout, the Raft actor answered, and a quorum confirmed the leader.
             let is_leader = matches!(answer, Ok(Ok(Ok(_))));
             me.do_send(LeadershipChecked {
                 term,
@@ -205,7 +207,7 @@ impl Handler<LeadershipChecked> for Dispatcher {
             for NodeReplied {
                 name,
                 id,
-                home,
+                location,
                 number,
             } in checked.replies
             {
@@ -213,9 +215,9 @@ impl Handler<LeadershipChecked> for Dispatcher {
                 else {
                     continue;
                 };
-                // All changes in this cache have been sent to the node, so they arrive before the acknowledgement.
+                // All changes up to the cache's revision have been sent to the node, so they arrive before the lease.
                 let sent_revision = leading.cache.revision();
-                if let Some(grant) = leading.leases.grant(&name, &home, sent_revision, now) {
+                if let Some(grant) = leading.leases.grant(&name, &location, sent_revision, now) {
                     let start = grant.may_start;
                     handle.session.do_send(GrantLease { number, start });
                 }
@@ -283,21 +285,23 @@ impl Handler<ReleaseFinished> for Dispatcher {
         let Some(leading) = self.leading.as_mut().filter(is_same_term) else {
             return;
         };
-        let cached = leading.cache.get::<Pod>(&release.pod);
+        let cached_pod = leading.cache.get::<Pod>(&release.pod);
         let is_same_pod = |pod: &Pod| match &release.request.verb {
             Verb::Delete(deletion) => deletion.precondition.uid == pod.metadata.uid,
             _ => false,
         };
         match result {
             Ok(reply) => leading.leases.end_release(&release.node, reply.revision),
-            // The pod was already gone, but the cache still contains it. Check the cache again later.
+            // The store says that the pod is already gone, but the cache still contains it. Check the cache again
+            // later.
             Err(status)
                 if matches!(status.code, 404 | 409)
-                    && cached.is_some_and(|pod| is_same_pod(pod)) =>
+                    && cached_pod.is_some_and(|pod| is_same_pod(pod)) =>
             {
                 let result = Err(status);
                 ctx.notify_later(ReleaseFinished { release, result }, RELEASE_RETRY_DELAY);
             }
+            // The store has rejected the deletion, so the outcome is known.
             Err(status) if (400..500).contains(&status.code) => {
                 leading
                     .leases

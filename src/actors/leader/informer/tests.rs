@@ -1,4 +1,4 @@
-//! Tests of the messages that readers receive, including while a large state is still being read.
+//! Tests of the messages that the informer sends to its *readers*, the actors that use its cache.
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
@@ -19,20 +19,20 @@ enum ReaderMessage {
 }
 
 /// A reader that forwards its messages to the test.
-struct Reader(mpsc::UnboundedSender<ReaderMessage>);
+struct ForwardingReader(mpsc::UnboundedSender<ReaderMessage>);
 
-impl Reader {
+impl ForwardingReader {
     fn start() -> (CacheReader, mpsc::UnboundedReceiver<ReaderMessage>) {
         let (sender, received) = mpsc::unbounded_channel();
         (CacheReader::of(&Self(sender).start()), received)
     }
 }
 
-impl Actor for Reader {
+impl Actor for ForwardingReader {
     type Context = Context<Self>;
 }
 
-impl Handler<CacheGrew> for Reader {
+impl Handler<CacheGrew> for ForwardingReader {
     type Result = ();
     fn handle(&mut self, message: CacheGrew, _: &mut Self::Context) {
         assert_eq!(message.cache.revision(), message.view.revision());
@@ -42,14 +42,14 @@ impl Handler<CacheGrew> for Reader {
     }
 }
 
-impl Handler<CacheCompleted> for Reader {
+impl Handler<CacheCompleted> for ForwardingReader {
     type Result = ();
     fn handle(&mut self, CacheCompleted { cache, .. }: CacheCompleted, _: &mut Self::Context) {
         self.0.send(ReaderMessage::Completed(cache)).unwrap();
     }
 }
 
-impl Handler<CacheChanged> for Reader {
+impl Handler<CacheChanged> for ForwardingReader {
     type Result = ();
     fn handle(&mut self, message: CacheChanged, _: &mut Self::Context) {
         let received = ReaderMessage::Changed(message.cache, message.changes.len());
@@ -57,13 +57,14 @@ impl Handler<CacheChanged> for Reader {
     }
 }
 
-impl Handler<CacheEnded> for Reader {
+impl Handler<CacheEnded> for ForwardingReader {
     type Result = ();
     fn handle(&mut self, _: CacheEnded, _: &mut Self::Context) {
         self.0.send(ReaderMessage::Ended).unwrap();
     }
 }
 
+/// Applies an operation to the store. Returns the message that tells the informer about it.
 fn apply(store: &mut Store, operation: Operation) -> Applied {
     let id = ProposalId {
         origin: 1,
@@ -107,15 +108,15 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
         r#"{"metadata":{"name":"a"}}"#,
     );
     let ((reader, mut received), (other_reader, mut other_received)) =
-        (Reader::start(), Reader::start());
+        (ForwardingReader::start(), ForwardingReader::start());
     let informer = Informer::new(vec![reader, other_reader], WorkerThreads::none()).start();
 
-    let before_leading = put(
+    let change_before_leading = put(
         &mut store,
         "configmaps/default/b",
         r#"{"metadata":{"name":"b"}}"#,
     );
-    informer.send(before_leading).await.unwrap();
+    informer.send(change_before_leading).await.unwrap();
     let view = store.view();
     informer.send(BecameLeader { term: 1, view }).await.unwrap();
     let mut first_caches = Vec::new();
@@ -133,14 +134,14 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
     let object = first_caches[0].get::<Partial<ConfigMap>>(&key).unwrap();
     assert!(Arc::ptr_eq(object, first_caches[1].get(&key).unwrap()));
 
-    let config_map_c = put(
+    let new_object_change = put(
         &mut store,
         "configmaps/default/c",
         r#"{"metadata":{"name":"c"}}"#,
     );
-    informer.send(config_map_c).await.unwrap();
-    let unreadable = put(&mut store, "configmaps/default/d", r#"{"metadata":1}"#);
-    informer.send(unreadable).await.unwrap();
+    informer.send(new_object_change).await.unwrap();
+    let unreadable_object_change = put(&mut store, "configmaps/default/d", r#"{"metadata":1}"#);
+    informer.send(unreadable_object_change).await.unwrap();
     informer.send(LostLeadership).await.unwrap();
     let Some(ReaderMessage::Changed(cache, 1)) = received.recv().await else {
         panic!("expected one change");
@@ -172,12 +173,12 @@ async fn a_large_state_is_read_in_batches_while_it_changes() {
             r#"{"metadata":{"name":"m"}}"#,
         );
     }
-    let (reader, mut received) = Reader::start();
+    let (reader, mut received) = ForwardingReader::start();
     let informer = Informer::new(vec![reader], WorkerThreads::none()).start();
     let view = store.view();
     informer.send(BecameLeader { term: 1, view }).await.unwrap();
-    // Delete one object that was already read, and one that was not. Then create an object of a kind that is read
-    // later.
+    // Delete one object that the informer has already read, and one that it has not. Then create a Namespace, a kind
+    // that the informer reads after the ConfigMaps.
     for name in ["0000", "1999"] {
         let key = format!("configmaps/default/{name}");
         let deletion = apply(&mut store, Operation::Delete { key });
@@ -216,7 +217,7 @@ async fn filling_the_cache_stops_when_leadership_is_lost() {
             r#"{"metadata":{"name":"m"}}"#,
         );
     }
-    let (reader, mut received) = Reader::start();
+    let (reader, mut received) = ForwardingReader::start();
     let informer = Informer::new(vec![reader], WorkerThreads::none()).start();
     for term in [1, 2] {
         let view = store.view();
@@ -244,11 +245,11 @@ async fn readers_of_an_idle_cluster_receive_a_cache_without_decoded_pods() {
             r#"{"metadata":{}}"#,
         );
     }
-    let (reader, mut received) = Reader::start();
+    let (reader, mut received) = ForwardingReader::start();
     let informer = Informer::new(vec![reader], WorkerThreads::none()).start();
     let view = store.view();
     informer.send(BecameLeader { term: 1, view }).await.unwrap();
-    let cache_without_decoded_pods = async {
+    let pod_count_once_none_is_decoded = async {
         loop {
             if let ReaderMessage::Changed(cache, 0) = received.recv().await.unwrap()
                 && cache.decoded_pod_count() == 0
@@ -257,7 +258,10 @@ async fn readers_of_an_idle_cluster_receive_a_cache_without_decoded_pods() {
             }
         }
     };
-    let pods =
-        tokio::time::timeout(3 * PodRelease::SWEEP_INTERVAL, cache_without_decoded_pods).await;
-    assert_eq!(pods, Ok(1_200));
+    let pod_count = tokio::time::timeout(
+        3 * PodRelease::SWEEP_INTERVAL,
+        pod_count_once_none_is_decoded,
+    )
+    .await;
+    assert_eq!(pod_count, Ok(1_200));
 }

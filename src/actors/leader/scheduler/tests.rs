@@ -33,6 +33,7 @@ async fn leader_with_nodes(nodes: &[&'static str]) -> LeaderHandle {
     leader
 }
 
+/// Creates a pod that requests `cpu` CPUs. All these pods belong to the same ReplicaSet.
 async fn add_pod(leader: &LeaderHandle, name: &str, cpu: &str) {
     let owner = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "u", "controller": true}]);
     let metadata = json!({"name": name, "namespace": "default", "ownerReferences": owner});
@@ -113,7 +114,7 @@ async fn a_gated_pod_is_bound_only_after_its_gate_is_removed() {
         },
     });
     leader.create("pods", gated).await;
-    // When this later pod is bound, the scheduler has seen the gated one.
+    // The scheduler sees pods in order. So once the pod `later` is bound, the scheduler has also seen the gated pod.
     add_pod(&leader, "later", "1").await;
     let pods = leader.wait_for("pods/", 1, is_bound).await;
     assert!(!is_bound(&pods[0]));
@@ -121,7 +122,8 @@ async fn a_gated_pod_is_bound_only_after_its_gate_is_removed() {
         pods[0]["status"]["conditions"][0]["reason"],
         "SchedulingGated"
     );
-    // The API would refuse to bind a gated pod, so count the attempts. A binding is a create request for a pod.
+    // The API would refuse to bind a gated pod, so also check that the scheduler did not try. Each binding counts as a
+    // create request for pods, and only `later` should have caused one.
     assert_eq!(leader.create_count("pods").await, 1);
 
     let remove_gate = json!({"spec": {"schedulingGates": null}});
@@ -131,10 +133,10 @@ async fn a_gated_pod_is_bound_only_after_its_gate_is_removed() {
     assert_eq!(pods[0]["status"]["conditions"][0]["status"], "True");
 }
 
-/// When the cluster lost its majority, it may have lost the binding of the pod `old`. A node may still run this pod
-/// without having reported it yet.
+/// A new epoch begins when the cluster recovers from the loss of its majority. The binding of the pod `old` may have
+/// been lost then. So the scheduler must wait until the nodes have reported whether they run this pod.
 #[actix::test]
-async fn unbound_pods_of_a_recovered_epoch_wait_for_the_nodes_reports() {
+async fn after_a_recovery_older_unbound_pods_are_scheduled_only_after_a_delay() {
     let leader = leader_with_nodes(&["n1"]).await;
     add_pod(&leader, "old", "1").await;
     leader.begin_epoch().await;
@@ -148,7 +150,7 @@ async fn unbound_pods_of_a_recovered_epoch_wait_for_the_nodes_reports() {
             .map(|pod| pod["metadata"]["name"].clone());
         bound.collect::<Vec<_>>()
     };
-    // `RECOVERY_HOLD_MS` passes between the two checks.
+    // The scheduler waits 12 s (`RECOVERY_WAIT_MS`). The first check is before that time, and the second is after it.
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(bound_pods().await, ["young"]);
     tokio::time::sleep(Duration::from_secs(4)).await;
@@ -232,7 +234,7 @@ async fn a_critical_pod_preempts_a_pod_with_a_lower_priority() {
     assert_eq!(disruption["reason"], "PreemptionByScheduler");
     let is_nominated = |pod: &Value| pod["status"]["nominatedNodeName"] == "n1";
     leader.wait_for("pods/", 1, is_nominated).await;
-    // The node reports that the evicted pod has ended.
+    // Act as the node, and report that the evicted pod has ended.
     let writer = Writer {
         user: "system:kagero:node-link",
     };

@@ -1,6 +1,6 @@
-//! [`AddressFilter`] checks the IP addresses that a worker reports for itself and its pods. Other nodes send traffic to
-//! these addresses. Without the check, a worker could make a member's Ingress proxy query the member's own cloud
-//! metadata service and return the response.
+//! [`AddressFilter`] checks the IP addresses that a *worker* (an untrusted node that only runs pods) reports for itself
+//! and its pods. Other nodes send traffic to these addresses. Without the check, a worker could report the address of
+//! the cloud's metadata service. Another node's Ingress proxy would then query that service and return the response.
 //!
 //! This module does no I/O. The check does not stop a worker from reporting the address of another machine, because the
 //! leader cannot verify which machine owns an address.
@@ -42,14 +42,14 @@ struct PodIp {
     ip: String,
 }
 
-/// Returns the IP address in `ip_of:port`. Returns `None` if the host is a DNS name other than `localhost`.
+/// Returns the IP address in `host:port`. Returns `None` if the host is a DNS name other than `localhost`.
 fn ip_of(address: &str) -> Option<IpAddr> {
     let address = address.replace("localhost:", "127.0.0.1:");
     address.parse::<SocketAddr>().ok().map(|socket| socket.ip())
 }
 
 impl AddressFilter {
-    /// `address` is the worker's `ip_of:port`. `own_cidrs` lists the address ranges of the worker's pods, and
+    /// `address` is the worker's `host:port`. `own_cidrs` lists the address ranges of the worker's pods, and
     /// `all_cidrs` lists the ranges of all pods. Both lists are separated by commas.
     pub(super) fn new(address: &str, own_cidrs: Option<&str>, all_cidrs: Option<&str>) -> Self {
         let parse_ranges = |text: Option<&str>| -> Vec<Range> {
@@ -63,9 +63,10 @@ impl AddressFilter {
         }
     }
 
-    /// Allows a worker to have a loopback address only if the leader's address is a loopback address too. Otherwise,
-    /// reaching the worker on loopback proves nothing, because a NodePort forwards from loopback to other machines.
-    pub(super) fn with_leader(mut self, leader: &str) -> Self {
+    /// Takes the leader's own address into account. If the worker was dialled on loopback, that address stays allowed
+    /// only if the leader is on loopback too. In other clusters, the connection may have gone through a NodePort, which
+    /// forwards from loopback to other machines.
+    pub(super) fn with_leader_address(mut self, leader: &str) -> Self {
         let is_leader_local = ip_of(leader).is_some_and(|leader| !is_remote_address(leader));
         self.dialled_ip = self
             .dialled_ip
@@ -73,8 +74,9 @@ impl AddressFilter {
         self
     }
 
-    /// Whether the worker or one of its pods can have this address. Allowed are the dialled address, the worker's pod
-    /// ranges, and any remote address (not loopback, link-local or similar) outside the ranges of all pods.
+    /// Whether the worker or one of its pods can have this address. The address must be the dialled address, or be in
+    /// the worker's pod ranges, or be a remote address (not loopback, link-local or similar) outside the ranges of all
+    /// pods.
     pub(super) fn is_allowed(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let is_dialled = |ip: IpAddr| ip == address || (ip.is_loopback() && address.is_loopback());
@@ -99,7 +101,8 @@ impl AddressFilter {
     }
 
     /// Removes all IP addresses from a pod's status if any of them is not allowed. The rest of the status is kept,
-    /// because an honest worker may report a pod with an address from the range that the worker had before a recovery.
+    /// because the worker may be honest: its pod range can change when the cluster is recovered, while an old pod keeps
+    /// its address.
     pub(super) fn sanitize_pod_status(&self, status: &mut Bytes) {
         let is_allowed =
             |text: &String| text.is_empty() || text.parse().is_ok_and(|ip| self.is_allowed(ip));
@@ -131,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn local_addresses_and_addresses_of_other_nodes_pods_are_removed() {
+    fn a_pod_address_is_removed_if_it_is_local_or_belongs_to_another_node() {
         let addresses =
             AddressFilter::new("10.0.0.9:7443", Some("10.42.9.0/24"), Some("10.42.0.0/16"));
         for (address, is_kept) in [
@@ -174,7 +177,8 @@ mod tests {
     #[test]
     fn loopback_is_allowed_only_if_the_leader_is_on_loopback() {
         let allows_loopback = |leader: &str| {
-            let addresses = AddressFilter::new("127.0.0.1:30080", None, None).with_leader(leader);
+            let addresses =
+                AddressFilter::new("127.0.0.1:30080", None, None).with_leader_address(leader);
             addresses.is_allowed(IpAddr::from([127_u8, 0, 0, 1]))
         };
         assert!(allows_loopback("127.0.0.1:7443"));

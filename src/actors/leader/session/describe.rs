@@ -16,20 +16,22 @@ impl NodeSession {
         ctx: &mut Context<Self>,
     ) {
         let name = &self.target.name;
+        // `wall_ms` is the time on the node's clock. Comparing it with the leader's clock detects clock skew.
         if let Some(reported_ms) = description.wall_ms {
-            let now = self.deps.clock.wall();
+            let now = self.deps.clock.wall_time();
             self.clock_skew
                 .compare(name, reported_ms, now, &self.deps.metrics);
         }
         let mut status = node_status(name, &self.target.machine, description, &self.clock_skew);
         let is_ready = description.problem.is_none();
+        // `readiness.written` says whether the node was ready in the status that this session last wrote.
         if self.readiness.written == is_ready && self.last_status.as_ref() == Some(&status) {
             return;
         }
         let previous = self.last_status.replace(status.clone());
         set_condition_times(&mut status, previous.as_ref(), &json!(self.now_text()));
         if self.readiness.written != is_ready {
-            // The first condition is `Ready`.
+            // `set_condition_times` leaves the transition time of `Ready`, the first condition, to the caller.
             status["conditions"][0]["lastTransitionTime"] = json!(self.now_text());
         }
         self.readiness.written = is_ready;

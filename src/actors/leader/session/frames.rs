@@ -1,16 +1,17 @@
-//! Turns the leader's messages to a node into frames. An assignment is split into parts of a bounded size.
+//! Turns the leader's messages to a node into frames. An *assignment* (the pods that the node must run, and the objects
+//! that they read) is split into parts of a bounded size.
 
 use tokio::sync::mpsc;
 
-use crate::actors::protocol::node_messages::{WireAssignment, WireMap};
+use crate::actors::protocol::node_messages::{WireMap, WirePod};
 use crate::actors::protocol::wire::{FromDialler, ToNode};
 use crate::env::frames::{Outbox, SendError};
 
 /// The size of one part of an assignment, in bytes. This is far below the size limit of a frame, so that heartbeats
 /// never wait long behind a part.
 pub(super) const PART_BYTES: usize = 1 << 20;
-/// The node is polled after this many frames of an assignment. Otherwise the node could count as silent while it is
-/// still reading a large assignment.
+/// A `Poll` is inserted after this many frames of an assignment, and the node answers each `Poll`. Otherwise the node
+/// could count as silent while it is still reading a large assignment.
 pub(super) const FRAMES_BETWEEN_POLLS: usize = 8;
 
 /// Sends the leader's messages over the connection, as fast as the connection accepts them.
@@ -37,20 +38,23 @@ pub(super) async fn send_frames(
     }
 }
 
-/// Splits an assignment into frames of about [`PART_BYTES`]. The parameters are the fields of `Assign`. The node
-/// applies the whole assignment when the last frame arrives.
+/// Splits an assignment into frames of about [`PART_BYTES`]. The node applies the whole assignment when the last frame
+/// arrives.
+///
+/// `upsert` has the new or changed pods, or all pods of the node if `full` is true. `remove` has the UIDs of the pods
+/// to remove. `maps` has the objects that the pods read, such as ConfigMaps and Secrets.
 pub(super) fn split_into_frames(
     full: bool,
     maps: Vec<WireMap>,
-    upsert: Vec<WireAssignment>,
+    upsert: Vec<WirePod>,
     remove: Vec<String>,
 ) -> Vec<ToNode> {
     let maps = split_by_size(maps, WireMap::bytes)
         .into_iter()
         .map(ToNode::Maps);
-    let mut pods = split_by_size(upsert, |assignment| assignment.pod.len());
-    let last_part = pods.pop().unwrap_or_default();
-    let parts = maps.chain(pods.into_iter().map(ToNode::AssignPart));
+    let mut pod_parts = split_by_size(upsert, |assignment| assignment.pod.len());
+    let last_part = pod_parts.pop().unwrap_or_default();
+    let parts = maps.chain(pod_parts.into_iter().map(ToNode::AssignPart));
     let mut frames = Vec::new();
     for (index, part) in parts.enumerate() {
         if index % FRAMES_BETWEEN_POLLS == FRAMES_BETWEEN_POLLS - 1 {

@@ -1,5 +1,5 @@
-//! [`WorkerGuard`] checks the messages of a worker, because an attacker may control the worker. A worker may report
-//! only on the pods that the leader has sent to it.
+//! [`WorkerGuard`] checks the messages of a *worker*: a node that only runs pods and is not a Raft member. An attacker
+//! may control a worker, so a worker may report only on the pods that the leader has sent to it.
 //!
 //! Messages of members are not checked: members have the cluster's secret, and could write everything themselves.
 
@@ -9,16 +9,17 @@ use kagero_trust::Seals;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::Target;
+use super::SessionTarget;
 use super::addresses::AddressFilter;
-use crate::actors::protocol::node_messages::{HeldPod, NodeDescription, WireAssignment};
+use crate::actors::protocol::node_messages::{HeldPod, NodeDescription, WirePod};
 use crate::actors::protocol::wire::ToLeader;
 use crate::env::network::{Network, PeerRole};
 use crate::resource::ObjectKey;
 
 /// The size limit of a pod's status. A pod with the maximum of 256 containers needs about 200 KB.
 const STATUS_BYTES_MAX: usize = 256 << 10;
-/// The size limit of all pods that a worker reports from an earlier epoch. The leader decodes them all at once.
+/// The size limit of all *held* pods of a worker: the pods that it still runs from an earlier epoch (generation of the
+/// cluster). The leader decodes them all at once.
 const HELD_BYTES_MAX: usize = 16 << 20;
 /// The size limit of pod updates queued for a worker. Above the limit, reconnecting and resending all pods is cheaper.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
@@ -41,7 +42,7 @@ const CONDITIONS: [&str; 7] = [
     "Ready",
 ];
 /// The longest name of a container, in bytes.
-const NAME_BYTES_MAX: usize = 63;
+const CONTAINER_NAME_BYTES_MAX: usize = 63;
 
 /// Validates one worker's messages on one connection.
 pub(super) struct WorkerGuard {
@@ -53,9 +54,9 @@ pub(super) struct WorkerGuard {
     pods: BTreeMap<String, ObjectKey>,
     /// Whether the worker has opened the session.
     is_open: bool,
-    /// The total size of the pods that the worker has reported from an earlier epoch.
+    /// The total size of the held pods that the worker has reported.
     held_bytes: usize,
-    /// The size of the changed pods in each recent assignment, in bytes. The oldest assignment comes first.
+    /// The size of the changed pods in each message that may still be queued, in bytes. The oldest message comes first.
     sent_sizes: VecDeque<usize>,
 }
 
@@ -86,9 +87,9 @@ struct Condition {
     r#type: String,
 }
 
-/// Whether a real agent could have written the lists in this status. A status with thousands of list entries would
+/// Whether an honest worker could have written the lists in this status. A status with thousands of list entries would
 /// cost the leader 200 ms to process.
-fn is_plausible(status: &[u8]) -> bool {
+fn is_plausible_status(status: &[u8]) -> bool {
     let Ok(lists) = serde_json::from_slice::<StatusLists>(status) else {
         return false;
     };
@@ -111,7 +112,7 @@ impl WorkerGuard {
     /// Creates a guard for a worker. Returns `None` for a member.
     pub(super) fn for_worker(
         peer_role: &PeerRole,
-        target: &Target,
+        target: &SessionTarget,
         network: &dyn Network,
     ) -> Option<Self> {
         let PeerRole::Worker(worker) = peer_role else {
@@ -120,10 +121,11 @@ impl WorkerGuard {
         let secret = network
             .secret()
             .expect("a node that authenticated a worker has the secret");
-        let (own_cidrs, all_cidrs) = (target.pod_range.as_deref(), target.pod_cidr.as_deref());
+        let own_cidrs = target.node_pod_cidrs.as_deref();
+        let all_cidrs = target.cluster_pod_cidrs.as_deref();
         Some(Self {
             addresses: AddressFilter::new(&target.address, own_cidrs, all_cidrs)
-                .with_leader(&target.leader),
+                .with_leader_address(&target.leader_address),
             ..Self::new(&worker.node, Seals::new(&secret))
         })
     }
@@ -142,12 +144,7 @@ impl WorkerGuard {
 
     /// Remembers the pods that are sent to the worker, and adds a seal to each pod. If `full` is true, `upsert`
     /// replaces all earlier pods. After a recovery, the seal proves that a leader assigned the pod to this worker.
-    pub(super) fn record_sent(
-        &mut self,
-        full: bool,
-        upsert: &mut [WireAssignment],
-        remove: &[String],
-    ) {
+    pub(super) fn record_sent(&mut self, full: bool, upsert: &mut [WirePod], remove: &[String]) {
         if full {
             self.pods.clear();
         }
@@ -164,9 +161,10 @@ impl WorkerGuard {
     }
 
     /// Records the size of the `changed` pods, and returns whether too many bytes are queued for the worker. `queued`
-    /// is the number of messages in the queue. The limit is needed because each report of a worker causes an update for
-    /// the same worker. So a worker that reports quickly and reads slowly could fill the leader's memory.
-    pub(super) fn is_behind(&mut self, queued: usize, changed: &[WireAssignment]) -> bool {
+    /// is the number of messages in the queue. Each status report changes a pod, and the leader sends the changed pod
+    /// back to the worker. So without a limit, a worker that reports quickly and reads slowly could fill the leader's
+    /// memory.
+    pub(super) fn is_behind(&mut self, queued: usize, changed: &[WirePod]) -> bool {
         let delivered = self.sent_sizes.len().saturating_sub(queued);
         self.sent_sizes.drain(..delivered);
         let bytes: usize = self.sent_sizes.iter().sum();
@@ -184,7 +182,7 @@ impl WorkerGuard {
         self.seals.verify(&held.signature, &self.node, &held.pod)
     }
 
-    /// Adds the size of a pod from an earlier epoch to the total. Returns whether the pod is within the size limits.
+    /// Adds the size of a held pod to `held_bytes`. Returns whether the pod is within the size limits.
     fn add_to_held_bytes(&mut self, held: &HeldPod) -> bool {
         self.held_bytes += held.uid.len() + held.pod.len() + held.status.len();
         self.held_bytes <= HELD_BYTES_MAX && held.status.len() <= STATUS_BYTES_MAX
@@ -196,7 +194,7 @@ impl WorkerGuard {
             let mut names = pod.containers.keys();
             self.pods.contains_key(&pod.uid)
                 && names.len() <= CONTAINERS_MAX
-                && names.all(|name| name.len() <= NAME_BYTES_MAX)
+                && names.all(|name| name.len() <= CONTAINER_NAME_BYTES_MAX)
         });
         usage.truncate(self.pods.len());
         self.addresses.sanitize_node(&mut description.addresses);
@@ -232,7 +230,7 @@ impl WorkerGuard {
             ToLeader::Reports(mut reports) => {
                 reports.retain(|pod| self.is_assigned(&pod.uid, &pod.namespace, &pod.name));
                 reports.retain(|pod| pod.status.len() <= STATUS_BYTES_MAX);
-                reports.retain(|pod| pod.gone || is_plausible(&pod.status));
+                reports.retain(|pod| pod.gone || is_plausible_status(&pod.status));
                 for pod in &mut reports {
                     self.addresses.sanitize_pod_status(&mut pod.status);
                 }
@@ -246,7 +244,8 @@ impl WorkerGuard {
                 self.is_open = true;
                 ToLeader::Opened(self.sanitize(description))
             }
-            // Each `Opened` makes the leader send all pods and Secrets, so a repeated `Opened` is treated as `Alive`.
+            // `Opened` makes the leader send all pods and Secrets, which is expensive. So a repeated `Opened` is
+            // treated as `Alive`, the ordinary reply to a poll.
             ToLeader::Opened(description) | ToLeader::Alive(description) => {
                 ToLeader::Alive(self.sanitize(description))
             }
@@ -293,9 +292,9 @@ mod tests {
         WorkerGuard::new(node, Seals::new(&secret))
     }
 
-    fn assignment(uid: &str, name: &str) -> WireAssignment {
+    fn assignment(uid: &str, name: &str) -> WirePod {
         let pod = json!({ "metadata": { "namespace": "a", "name": name, "uid": uid } });
-        WireAssignment {
+        WirePod {
             uid: uid.to_owned(),
             pod: pod.to_string().into(),
             never_ran: false,
@@ -408,7 +407,7 @@ mod tests {
 
     #[test]
     fn a_worker_that_reads_slowly_is_disconnected() {
-        let large = [WireAssignment {
+        let large = [WirePod {
             pod: vec![0; 1 << 20].into(),
             ..assignment("1", "web")
         }];
@@ -421,8 +420,9 @@ mod tests {
     }
 
     #[test]
-    fn a_status_that_no_agent_would_write_is_rejected() {
-        let is_accepted = |status: serde_json::Value| is_plausible(status.to_string().as_bytes());
+    fn a_status_that_no_honest_worker_would_write_is_rejected() {
+        let is_accepted =
+            |status: serde_json::Value| is_plausible_status(status.to_string().as_bytes());
         assert!(is_accepted(
             json!({"conditions": [{"type": "Ready"}], "containerStatuses": [{}]})
         ));

@@ -1,5 +1,6 @@
-//! Forwards a node's messages to its session. A worker's messages are rate-limited, because an attacker may control the
-//! worker, and the session shares its thread with Raft. `guard.rs` checks the content of the messages.
+//! Forwards a node's messages to its session. The messages of a *worker* (a node that is not a Raft member) are
+//! rate-limited, because an attacker may control the worker, and the session shares its thread with Raft. `guard.rs`
+//! checks the content of the messages.
 
 use std::time::Duration;
 
@@ -12,10 +13,10 @@ use crate::env::frames::Inbox;
 
 /// The rate limit for a worker's messages. Starting a pod causes about five messages.
 const MESSAGES_PER_SECOND: u32 = 250;
-/// A large message counts as one extra message for every `MESSAGE_BYTES` of pod data. With [`MESSAGES_PER_SECOND`],
+/// A large message counts as one extra message for every 4 KiB of pod data. With [`MESSAGES_PER_SECOND`],
 /// this allows 1 MB per second.
-const MESSAGE_BYTES: usize = 4 << 10;
-/// The assumed size of each list entry in a message, in bytes.
+const BYTES_PER_EXTRA_MESSAGE: usize = 4 << 10;
+/// The number of bytes that is counted for each entry (such as a pod or an Event) in a message, on top of its pod data.
 const ENTRY_BYTES: usize = 64;
 
 /// Forwards the node's messages to the session until the connection ends.
@@ -60,28 +61,29 @@ fn message_cost(message: &ToLeader) -> u32 {
         }
         ToLeader::Refused(_) | ToLeader::TerminationNotice(_) => 0,
     };
-    1 + (bytes / MESSAGE_BYTES) as u32
+    1 + (bytes / BYTES_PER_EXTRA_MESSAGE) as u32
 }
 
 /// A rate limiter for messages.
 struct RateLimiter {
     window_start: Instant,
-    messages: u32,
+    message_count: u32,
 }
 
 impl RateLimiter {
     fn new() -> Self {
         Self {
             window_start: Instant::now(),
-            messages: 0,
+            message_count: 0,
         }
     }
 
-    /// Adds `messages` to the count. If the rate limit is reached, waits until the average rate is within the limit.
-    async fn throttle(&mut self, messages: u32) {
-        self.messages += messages;
-        if self.messages >= MESSAGES_PER_SECOND {
-            let min_duration = Duration::from_secs(1) * self.messages / MESSAGES_PER_SECOND;
+    /// Counts `message_count` more messages. If the rate limit is reached, waits until the average rate is within the
+    /// limit.
+    async fn throttle(&mut self, message_count: u32) {
+        self.message_count += message_count;
+        if self.message_count >= MESSAGES_PER_SECOND {
+            let min_duration = Duration::from_secs(1) * self.message_count / MESSAGES_PER_SECOND;
             sleep_until(self.window_start + min_duration).await;
             *self = Self::new();
         }

@@ -9,9 +9,9 @@ use crate::actors::protocol::node_messages::PodEvent;
 use crate::control::{EventSource, Level, event};
 
 impl NodeSession {
-    /// Writes the Events. Skips an Event if its pod has already had too many Events.
+    /// Writes the Events. They are rate-limited for each pod, and Events above the limit are dropped.
     pub(super) fn write_events(&mut self, pod_events: Vec<PodEvent>) {
-        let wall = self.deps.clock.wall();
+        let wall_time = self.deps.clock.wall_time();
         let mut events = Vec::new();
         for pod_event in pod_events.into_iter().take(SUBMIT_REQUESTS_MAX) {
             let meta = ObjectMeta {
@@ -37,7 +37,7 @@ impl NodeSession {
                 level,
                 &pod_event.reason,
                 &pod_event.message,
-                wall,
+                wall_time,
                 entropy,
             ));
         }

@@ -1,4 +1,5 @@
-//! The messages that a session with a node sends to the dispatcher.
+//! The messages that the leader's session with a node sends to the dispatcher, the actor that tells each node which
+//! pods to run.
 
 use actix::prelude::*;
 
@@ -13,7 +14,7 @@ pub(in crate::actors) struct SessionReady {
     pub(in crate::actors) name: String,
     /// The id of the node's current process (its incarnation).
     pub(in crate::actors) id: PeerId,
-    /// The pods that the node still has from an earlier epoch.
+    /// The pods that the node still has from an earlier epoch (the time before the cluster was recovered or restored).
     pub(in crate::actors) held: Vec<HeldPod>,
 }
 
@@ -26,8 +27,8 @@ pub(in crate::actors) struct NodeReplied {
     /// The id of the node's current process (its incarnation).
     pub(in crate::actors) id: PeerId,
     /// Identifies where the process runs, by the machine's boot id and the node's address. A restarted process can find
-    /// the containers of the previous process only if both processes have the same `home`.
-    pub(in crate::actors) home: String,
+    /// the containers of the previous process only if both processes have the same `location`.
+    pub(in crate::actors) location: String,
     /// The sequence number that the node gave the reply.
     pub(in crate::actors) number: u64,
 }

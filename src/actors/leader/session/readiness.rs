@@ -1,7 +1,8 @@
-//! Repairs a Node's Ready condition if the stored value differs from the value that this session wrote.
+//! Repairs a Node's Ready condition if the stored value differs from the value that the leader's session with that node
+//! wrote.
 //!
 //! Another writer may overwrite the condition. For example, the session with the node's previous process may still mark
-//! the node as silent, or a client may edit the Node. Without this repair, a node whose description does not change
+//! the node as silent, or a client may edit the Node. Without this repair, a node whose reported status does not change
 //! would stay not ready forever.
 
 use actix::prelude::*;
@@ -22,8 +23,8 @@ pub(super) struct Readiness {
 pub(crate) struct StoredReadinessChanged(pub(crate) bool);
 
 impl NodeSession {
-    /// If the stored condition differs from the written condition, makes the session write the node's next description
-    /// even if the description is unchanged. Does nothing while a write is pending.
+    /// If the stored condition differs from the written condition, forgets the last status. The session then writes the
+    /// next status that the node reports, even if that status is unchanged. Does nothing while a write is pending.
     pub(super) fn repair_ready_condition(&mut self) {
         let is_idle = !self.is_writing && self.pending_status.is_none();
         if is_idle && self.readiness.written != self.readiness.stored {

@@ -13,7 +13,8 @@ use crate::actors::protocol::registration::announce_termination;
 use crate::resource::Request;
 use crate::resource::cache::nodes::TerminationNotice;
 
-/// Two deadlines count as equal if they differ by less than this tolerance, because message delays shift a deadline.
+/// Two deadlines count as equal if they differ by less than this tolerance. A node reports only the remaining time, so
+/// the computed deadline varies with the delay of the message.
 const DEADLINE_TOLERANCE: SignedDuration = SignedDuration::from_secs(5);
 
 impl NodeSession {
@@ -24,7 +25,7 @@ impl NodeSession {
         remaining_ms: Option<u64>,
         ctx: &mut Context<Self>,
     ) {
-        let now = self.deps.clock.wall();
+        let now = self.deps.clock.wall_time();
         let deadline_after = |ms| now.checked_add(Duration::from_millis(ms));
         let deadline = remaining_ms.map(|ms| deadline_after(ms).unwrap_or(Timestamp::MAX));
         let is_unchanged = match (self.terminates_at, deadline) {
@@ -50,10 +51,10 @@ impl NodeSession {
             announce_termination(&node, notice.as_ref()),
             &self.deps.submit,
         );
-        let writing = write_with_retries(request, submit.clone(), node).into_actor(self);
-        let previous = self.notice_task.replace(ctx.spawn(writing));
-        if let Some(previous) = previous {
-            ctx.cancel_future(previous);
+        let write_task = write_with_retries(request, submit.clone(), node).into_actor(self);
+        let previous_task = self.notice_task.replace(ctx.spawn(write_task));
+        if let Some(previous_task) = previous_task {
+            ctx.cancel_future(previous_task);
         }
     }
 }

@@ -6,7 +6,7 @@ use prometheus::Registry;
 use super::frames::FRAMES_BETWEEN_POLLS;
 use super::*;
 use crate::actors::leader::controllers::ControllerHost;
-use crate::actors::protocol::dial::{AcceptedConnection, greet};
+use crate::actors::protocol::dial::{AcceptedConnection, receive_hello};
 use crate::actors::protocol::node_messages::NodeDescription;
 use crate::actors::protocol::wire::{FromDialler, FromListener};
 use crate::actors::test_leader::LeaderHandle;
@@ -44,18 +44,18 @@ impl Handler<NodeReplied> for DispatcherStub {
     fn handle(&mut self, _: NodeReplied, _: &mut Self::Context) {}
 }
 
-fn target() -> Target {
-    Target {
-        leader: String::new(),
+fn target() -> SessionTarget {
+    SessionTarget {
+        leader_address: String::new(),
         name: "n1".into(),
         id: PeerId(1),
         address: ADDRESS.into(),
         token: None,
-        pod_range: None,
-        pod_cidr: None,
+        node_pod_cidrs: None,
+        cluster_pod_cidrs: None,
         machine: Machine {
             id: "machine".into(),
-            boot: "boot".into(),
+            boot_id: "boot".into(),
         },
         cluster: ClusterId { id: 1, epoch: 0 },
         term: 1,
@@ -71,7 +71,7 @@ async fn start_session(leader: &LeaderHandle) -> (Addr<NodeSession>, Box<dyn Lis
 
 async fn start_session_with(
     leader: &LeaderHandle,
-    target: Target,
+    target: SessionTarget,
 ) -> (Addr<NodeSession>, Box<dyn Listener>) {
     let net = TestNet::default();
     let listener = net.network().listen(ADDRESS).await.unwrap();
@@ -81,8 +81,8 @@ async fn start_session_with(
         clock: Rc::new(SystemClock::new()),
         entropy: Entropy::from_seed(1),
         submit: leader.0.clone().recipient(),
-        ready: stub.clone().recipient(),
-        replies: stub.clone().recipient(),
+        on_ready: stub.clone().recipient(),
+        on_reply: stub.clone().recipient(),
         last_contact: stub.recipient(),
         metrics: ClusterMetrics::new(&Registry::new()).unwrap(),
     };
@@ -90,7 +90,9 @@ async fn start_session_with(
 }
 
 async fn accept(listener: &mut Box<dyn Listener>) -> AcceptedConnection {
-    greet(listener.accept().await.unwrap().0).await.unwrap()
+    receive_hello(listener.accept().await.unwrap().0)
+        .await
+        .unwrap()
 }
 
 /// The next message that is not a poll.
@@ -104,8 +106,9 @@ async fn receive(node: &mut AcceptedConnection) -> ToNode {
     }
 }
 
-fn pod(uid: usize, bytes: usize) -> WireAssignment {
-    WireAssignment {
+/// A pod whose encoded object has a size of `bytes`.
+fn pod(uid: usize, bytes: usize) -> WirePod {
+    WirePod {
         uid: uid.to_string(),
         pod: vec![0; bytes].into(),
         never_ran: false,
@@ -127,12 +130,12 @@ async fn an_unresponsive_connection_is_replaced_before_the_node_counts_as_silent
     assert!(start.elapsed() < Duration::from_millis(SILENCE_NOT_READY_MS));
 }
 
-/// The session expects a worker, but a member answers at that address.
+/// The session expects a worker (a node that joined with a token), but a Raft member answers at the worker's address.
 #[actix::test]
-async fn a_worker_at_a_members_address_is_dialled_less_and_less_often() {
+async fn the_session_dials_less_and_less_often_if_a_member_answers_instead_of_the_worker() {
     tokio::time::pause();
     let leader = LeaderHandle::start();
-    let worker = Target {
+    let worker = SessionTarget {
         token: Some("spot".into()),
         ..target()
     };
@@ -270,7 +273,7 @@ async fn pods_become_ready_again_when_their_node_becomes_ready_again() {
 }
 
 #[actix::test]
-async fn a_nodes_status_has_its_machine_ids_and_condition_times() {
+async fn the_node_status_contains_the_machine_id_the_boot_id_and_recent_timestamps() {
     let leader = LeaderHandle::start();
     leader
         .create("nodes", json!({"metadata": {"name": "n1"}}))
@@ -288,7 +291,7 @@ async fn a_nodes_status_has_its_machine_ids_and_condition_times() {
         let condition = &status["conditions"][0];
         for time in ["lastHeartbeatTime", "lastTransitionTime"] {
             let stamp: jiff::Timestamp = condition[time].as_str().unwrap().parse().unwrap();
-            let age = SystemClock::new().wall().duration_since(stamp);
+            let age = SystemClock::new().wall_time().duration_since(stamp);
             assert!(age.as_secs() < 60, "{condition}");
         }
     }
@@ -314,7 +317,7 @@ async fn a_termination_notice_is_written_once_and_can_be_withdrawn() {
     let first = notice_of(&stored_nodes[0]).unwrap();
     let notice_period = first.deadline.duration_since(first.since);
     assert_eq!(notice_period.as_millis(), 30_000);
-    // The same deadline announced a moment later changes nothing. A deadline in two minutes is written.
+    // The first notice below has nearly the same deadline, so it is ignored. The second notice is written.
     send(&node, ToLeader::TerminationNotice(Some(29_000))).await;
     send(&node, ToLeader::TerminationNotice(Some(120_000))).await;
     let has_moved =
@@ -359,8 +362,8 @@ fn deleted_config_maps_count_towards_the_frame_size() {
     assert_eq!(count, 20_000);
 }
 
-/// Regression test: each pod used to be a separate message, with all objects that it reads. The session with a node
-/// that had many pods overflowed its queue and restarted forever.
+/// Regression test: the session used to queue a separate message for each pod and the objects that the pod reads. If a
+/// node had many pods, the queue overflowed, and the session restarted again and again.
 #[actix::test]
 async fn many_frames_are_queued_as_one_message_with_polls_between_them() {
     tokio::time::pause();
@@ -368,10 +371,10 @@ async fn many_frames_are_queued_as_one_message_with_polls_between_them() {
     let (session, mut listener) = start_session(&leader).await;
     let mut node = accept(&mut listener).await;
     receive(&mut node).await;
-    let large = Bytes::from(vec![0; PART_BYTES / 2 + 1]);
+    let large_object = Bytes::from(vec![0; PART_BYTES / 2 + 1]);
     let map = |n: usize| WireMap {
         target: ReadTarget::ConfigMap(ObjectKey::new("default", n.to_string())),
-        object: Some(large.clone()),
+        object: Some(large_object.clone()),
     };
     session.do_send(Assign {
         full: true,
@@ -408,11 +411,12 @@ async fn a_node_with_clock_skew_stays_ready_and_has_a_clock_skew_condition() {
     let node = accept(&mut listener).await;
     let day_ms = 86_400_000;
     for (ahead_ms, expected) in [(day_ms, "True"), (0, "False"), (-day_ms, "True")] {
-        let mut reported = description(None);
-        reported.wall_ms = Some(SystemClock::new().wall().as_millisecond() + ahead_ms);
+        let mut skewed_description = description(None);
+        skewed_description.wall_ms =
+            Some(SystemClock::new().wall_time().as_millisecond() + ahead_ms);
         // The leader reports a skew only after two measurements.
-        send(&node, ToLeader::Alive(reported.clone())).await;
-        send(&node, ToLeader::Alive(reported)).await;
+        send(&node, ToLeader::Alive(skewed_description.clone())).await;
+        send(&node, ToLeader::Alive(skewed_description)).await;
         let has_condition = move |node: &Value| {
             let conditions = &node["status"]["conditions"];
             (conditions[0]["type"] == "Ready" && conditions[0]["status"] == "True")

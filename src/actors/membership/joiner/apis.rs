@@ -1,9 +1,9 @@
-//! Finds the API addresses and peer addresses of the replicas (the nodes that hold a copy of the cluster's state), for
-//! a node that is not a replica.
+//! A *replica* is a node that holds a copy of the cluster's state. This module lets any other node find the replicas'
+//! API addresses and peer (node-to-node) addresses.
 //!
 //! The leader knows all replicas. So this node asks the leader of its last session and all seeds. Then it asks any
-//! leader that is named in their answers. Asking only the seeds is not enough, because the seeds may have become
-//! workers or may be gone. The result is not cached.
+//! leader that is named in their answers. Asking only the seeds is not enough, because the seeds may be gone, or may no
+//! longer be replicas. The result is not cached.
 
 use std::collections::BTreeSet;
 
@@ -18,17 +18,17 @@ use crate::actors::protocol::wire::Identity;
 /// Returns the replicas' API addresses, taken from the first node that knows any. This node's own address is left out.
 #[derive(Message)]
 #[rtype(result = "Vec<String>")]
-pub struct FindApis;
+pub struct FindApiAddresses;
 
 /// Returns the replicas' peer addresses.
 #[derive(Message)]
 #[rtype(result = "Vec<String>")]
 pub struct FindReplicas;
 
-impl Handler<FindApis> for Joiner {
+impl Handler<FindApiAddresses> for Joiner {
     type Result = ResponseFuture<Vec<String>>;
 
-    fn handle(&mut self, _: FindApis, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: FindApiAddresses, _: &mut Self::Context) -> Self::Result {
         let lookup = self.find_node_that_knows_replicas();
         Box::pin(async move {
             lookup
@@ -66,7 +66,7 @@ impl Joiner {
             };
             let mut answers: FuturesUnordered<_> =
                 first_addresses.iter().cloned().map(query).collect();
-            let mut queried = first_addresses;
+            let mut asked_addresses = first_addresses;
             while let Some(answer) = answers.next().await {
                 let Some(mut identity) = answer else { continue };
                 // Skip this node's own API address. By default, all machines report the same API address, and a
@@ -76,7 +76,7 @@ impl Joiner {
                     return Some(identity);
                 }
                 if let Some(leader) = identity.leader
-                    && queried.insert(leader.clone())
+                    && asked_addresses.insert(leader.clone())
                 {
                     answers.push(query(leader));
                 }

@@ -1,5 +1,5 @@
-//! Bootstraps a cluster, either of this node alone or of all seeds. A cluster of all seeds starts only when a majority
-//! of its voters has accepted it.
+//! Bootstraps a cluster, which consists either of this node alone or of all seeds (the nodes in `--seeds`). A cluster
+//! of all seeds starts only when a majority of its voters has accepted it.
 //!
 //! `joiner.rs` decides when to bootstrap.
 
@@ -10,7 +10,7 @@ use rand::RngCore;
 use tokio::time::Instant;
 
 use super::super::formation::{
-    FormReplies, all_have_answered, ask_to_form, first_configuration, majority,
+    BootstrapReplies, all_have_answered, ask_to_join_new_cluster, first_configuration, majority,
 };
 use super::{Joiner, request_exit};
 use crate::actors::protocol::wire::Identity;
@@ -30,7 +30,7 @@ pub(super) struct BootstrapEnded {
 
 impl Joiner {
     /// Bootstraps a cluster of these seeds. If `seeds` is `None`, the cluster consists of this node alone. If there is
-    /// an archive, the initial state comes from the archive.
+    /// an archive (backups in an object store), the initial state comes from there.
     pub(super) fn begin_bootstrap(
         &mut self,
         seeds: Option<&BTreeMap<String, Identity>>,
@@ -78,15 +78,15 @@ impl Joiner {
     ) {
         let attempt = self.new_cluster.clone();
         let (cluster, configuration) = attempt.unwrap_or_else(|| {
-            // A worker at a seed's address may report a voter's id. Sort the voters last, so that they overwrite such a
-            // worker when the seeds are collected into a map.
+            // An untrusted node that may not vote could falsely report a voter's id. Sort the voters last, so that the
+            // real voter overwrites that node when the seeds are collected into a map by id.
             let mut seeds: Vec<_> = identities.values().collect();
             seeds.sort_by_key(|identity| identity.contact.may_vote);
             let seeds = seeds
                 .into_iter()
                 .map(|identity| (identity.id, identity.contact.clone()));
-            let wanted = self.config.voters_wanted;
-            let configuration = first_configuration(seeds.collect(), wanted);
+            let voters_wanted = self.config.voters_wanted;
+            let configuration = first_configuration(seeds.collect(), voters_wanted);
             let cluster = cluster.unwrap_or_else(|| self.random_cluster_id());
             (cluster, configuration)
         });
@@ -97,7 +97,7 @@ impl Joiner {
         }
         self.new_cluster = Some((cluster, configuration.clone()));
         let own = self.config.id;
-        let requests = self.send_form_requests(identities, cluster, &configuration);
+        let requests = self.send_bootstrap_requests(identities, cluster, &configuration);
         let me = ctx.address();
         let collect_replies = async move {
             let mut accepted = BTreeSet::from([own]);
@@ -114,17 +114,17 @@ impl Joiner {
     }
 
     /// Asks these nodes, except this node, to join a new cluster.
-    fn send_form_requests(
+    fn send_bootstrap_requests(
         &self,
         identities: &BTreeMap<String, Identity>,
         cluster: ClusterId,
         configuration: &Configuration,
-    ) -> impl Future<Output = FormReplies> + use<> {
+    ) -> impl Future<Output = BootstrapReplies> + use<> {
         let own = self.config.id;
         let others = identities.iter().filter(|(_, identity)| identity.id != own);
         let others = others.map(|(address, identity)| (identity.id, address.clone()));
         let (rpc_client, others) = (self.rpc_client.clone(), others.collect());
-        ask_to_form(rpc_client, others, cluster, configuration.clone())
+        ask_to_join_new_cluster(rpc_client, others, cluster, configuration.clone())
     }
 
     /// Forwards the request for a new cluster to the other seeds until a leader connects. The bootstrapping seed may
@@ -138,12 +138,14 @@ impl Joiner {
         let Some((cluster, configuration)) = self.new_cluster.clone() else {
             return;
         };
-        let is_missing = |(_, identity): &(&String, &Identity)| {
+        let has_not_joined = |(_, identity): &(&String, &Identity)| {
             identity.cluster.is_none() && configuration.contacts.contains_key(&identity.id)
         };
-        let missing = identities.iter().filter(is_missing);
-        let missing = missing.map(|(address, identity)| (address.clone(), identity.clone()));
-        let requests = self.send_form_requests(&missing.collect(), cluster, &configuration);
+        let remaining_seeds = identities.iter().filter(has_not_joined);
+        let remaining_seeds =
+            remaining_seeds.map(|(address, identity)| (address.clone(), identity.clone()));
+        let requests =
+            self.send_bootstrap_requests(&remaining_seeds.collect(), cluster, &configuration);
         ctx.spawn(requests.into_actor(self).map(|_, _, _| ()));
         self.exit_if_no_leader_is_possible(identities, &configuration);
     }
@@ -199,8 +201,8 @@ impl Handler<BootstrapEnded> for Joiner {
             self.leader_contact = Some((String::new(), Instant::now()));
             return;
         }
-        // Without a majority, the cluster could not elect a leader, so the next round asks the seeds again. No other
-        // node can finish the bootstrap. The seeds that have accepted stay in the new cluster and wait for the rest.
+        // Without a majority of voters, the cluster could not elect a leader. In that case this node asks the seeds
+        // again later. The seeds that have accepted stay in the new cluster and wait for the other seeds.
         let voters = configuration.voters.intersection(&accepted).count();
         if self.cluster().is_none() && voters >= majority(&configuration) {
             tracing::info!(cluster = %format_args!("{:016x}", cluster.id), voters, "bootstrapped a new cluster");

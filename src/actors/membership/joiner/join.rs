@@ -1,4 +1,4 @@
-//! The joiner's request for admission, and its handling of the response.
+//! Asks the leader to admit this node to the cluster, and handles the response.
 //!
 //! If a later process has taken over this node's name, this process exits, because the cluster considers it dead
 //! (`admission.rs`). Any other rejection may be temporary, so the joiner retries.
@@ -47,12 +47,12 @@ impl Joiner {
             pod_gateway: self.gateway.borrow().map(|gateway| gateway.address),
             ..self.config.contact.clone()
         };
-        // `is_rejoin` says that this process was admitted before. If the seed is in another epoch, ask as a new process
-        // instead. That epoch may have started from a state in which this process was not admitted yet, so an earlier
-        // process may still have the node's name there.
+        // `is_rejoin` says that this process was admitted before. If the node at `address` is in another epoch (the
+        // cluster was recovered or restored), ask as a new process instead. That epoch may have started from an older
+        // state, in which an earlier process still has this node's name.
         let is_rejoin = self.is_admitted && seed_cluster == self.cluster();
         let (rpc_client, me) = (self.rpc_client.clone(), ctx.address());
-        let joining = async move {
+        let join_task = async move {
             let deadline = Instant::now() + Duration::from_millis(ADMIT_TIMEOUT_MS);
             let call = Call::Join {
                 id,
@@ -80,7 +80,7 @@ impl Joiner {
             };
             me.do_send(JoinEnded(result));
         };
-        ctx.spawn(joining.into_actor(self));
+        ctx.spawn(join_task.into_actor(self));
     }
 }
 

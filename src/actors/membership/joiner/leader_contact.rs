@@ -6,8 +6,8 @@ use tokio::time::Instant;
 
 use super::Joiner;
 
-/// A session with a leader has opened or closed. `Some` holds the leader's peer address ("" if unknown), and `None`
-/// means that the session has closed.
+/// A leader's session (connection) with this node has opened or closed. The value is the leader's peer address ("" if
+/// unknown) if the session has opened, and `None` if it has closed.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct SessionChanged(pub Option<String>);

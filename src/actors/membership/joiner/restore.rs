@@ -1,5 +1,6 @@
-//! Bootstraps a cluster from the archive: the joiner loads the newest snapshot, asks all nodes again, claims the next
-//! epoch, and starts that epoch with the snapshot. `restore_plan.rs` decides which nodes are asked.
+//! Bootstraps a cluster from the archive (the backups in an object store). The joiner loads the newest snapshot, and
+//! checks that no other node still has the cluster. Then it claims the next *epoch* (generation of the cluster), and
+//! starts that epoch with the snapshot. `restore_plan.rs` implements these steps.
 //!
 //! A *claim* is an object in the archive that gives an epoch to one process. Only one process can create the claim. So
 //! if two nodes bootstrap at once, only one wins, even if the nodes cannot see each other (because they have different
@@ -27,8 +28,8 @@ use crate::actors::raft::start_epoch::StartEpoch;
 use crate::env::clock::Clock;
 use crate::raft::ClusterId;
 
-/// The delay before retrying the archive after a failure. It is more than a second, because two claims of one process
-/// are distinguished by their time in seconds (`restore_plan.rs`).
+/// The delay before retrying the archive after a failure. The delay must exceed a second, because two claims of the
+/// same process differ only in their timestamps, which are whole seconds.
 const RETRY_DELAY_MS: u64 = 2_000;
 /// How long a loaded snapshot is kept if it cannot be used yet, for example because a seed stopped answering or another
 /// cluster is alive. After this time, the snapshot is dropped and loaded again when needed.
@@ -101,10 +102,11 @@ impl RestoreState {
                 .is_none_or(|retry_at| Instant::now() >= retry_at)
     }
 
-    fn on_failure(&mut self, error: &RestorePlanError, init: bool) {
+    fn on_failure(&mut self, error: &RestorePlanError, has_init_flag: bool) {
         // If another node has won the claim, a node with `--init` must stop trying. Its retry would not check whether
         // the winner's cluster is alive.
-        self.must_not_bootstrap = init && matches!(error, RestorePlanError::ClaimLost { .. });
+        self.must_not_bootstrap =
+            has_init_flag && matches!(error, RestorePlanError::ClaimLost { .. });
         self.retry_at = Some(Instant::now() + Duration::from_millis(RETRY_DELAY_MS));
         let message = error.to_string();
         if self.last_error != message {
@@ -155,8 +157,8 @@ impl Joiner {
         let archive = planner.archive.url();
         tracing::info!(archive, "reading the archive");
         let me = ctx.address();
-        let loading = async move { me.do_send(LoadEnded(planner.load().await)) };
-        ctx.spawn(loading.into_actor(self));
+        let load_task = async move { me.do_send(LoadEnded(planner.load().await)) };
+        ctx.spawn(load_task.into_actor(self));
     }
 
     fn start_survey(&mut self, loaded: LoadedArchive, loaded_at: Instant, ctx: &mut Context<Self>) {
@@ -164,7 +166,7 @@ impl Joiner {
             return;
         };
         let me = ctx.address();
-        let surveying = async move {
+        let survey_task = async move {
             let seeds = planner.survey(&loaded).await;
             me.do_send(SurveyEnded {
                 loaded,
@@ -172,7 +174,7 @@ impl Joiner {
                 seeds,
             });
         };
-        ctx.spawn(surveying.into_actor(self));
+        ctx.spawn(survey_task.into_actor(self));
     }
 
     fn start_claim(
@@ -188,11 +190,11 @@ impl Joiner {
             restore_state.is_claiming = true;
         }
         let me = ctx.address();
-        let claiming = async move {
+        let claim_task = async move {
             let new_epoch = planner.claim(loaded, &seeds).await;
             me.do_send(ClaimEnded { new_epoch, seeds });
         };
-        ctx.spawn(claiming.into_actor(self));
+        ctx.spawn(claim_task.into_actor(self));
     }
 
     fn planner(&self) -> Option<RestorePlanner> {
@@ -206,7 +208,7 @@ impl Joiner {
         })
     }
 
-    /// Begins a later epoch of a cluster, with this node alone.
+    /// Begins the next epoch of the archived cluster, with this node as the only member.
     fn start_epoch(&mut self, start_epoch: StartEpoch) {
         let Some(restore_state) = &self.restore_state else {
             return;
@@ -293,7 +295,7 @@ impl Handler<ClaimEnded> for Joiner {
 
     fn handle(&mut self, ClaimEnded { new_epoch, seeds }: ClaimEnded, ctx: &mut Self::Context) {
         self.is_busy = false;
-        // The epoch starts now or never. If the outcome of the claim is unknown, the attempt is not resumed later.
+        // If this handler does not start the epoch, nothing will start it later, even if the claim was stored.
         if let Some(restore_state) = &mut self.restore_state {
             restore_state.is_claiming = false;
         }

@@ -1,10 +1,11 @@
-//! [`RestorePlanner`] does the slow steps of a restore outside of the joiner's actor. It loads the newest snapshot,
-//! asks the nodes that the archive lists, and claims an epoch.
+//! [`RestorePlanner`] does the slow steps of a restore outside of the joiner's actor. It loads the newest snapshot from
+//! the archive (an object store), asks other nodes whether they have a newer state, and claims the next epoch
+//! (generation of the cluster).
 //!
-//! Loading may take minutes, so it comes first. Then the planner asks the nodes that may hold a newer state, and after
-//! them the seeds. Claiming (reserving the epoch in the archive) comes last, so that a claimed epoch is almost always
-//! started. If the archive cannot be read, the planner fails instead of starting with an empty state, because waiting
-//! loses no data.
+//! Loading may take minutes, so it comes first. Then the planner asks the nodes that the archive lists, and after them
+//! the seeds (the nodes in `--seeds`). Claiming (reserving the epoch in the archive) comes last, so that a claimed
+//! epoch is almost always started. If the archive cannot be read, the planner fails instead of starting with an empty
+//! state, because waiting loses no data.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -34,7 +35,7 @@ use crate::store::Store;
 pub(super) enum NewEpoch {
     /// Epoch 0, because the archive is empty.
     First(ClusterId),
-    /// A later epoch, begun by this node alone; the other seeds join it.
+    /// A later epoch. This node begins it alone, and the other seeds join afterwards.
     Later(Box<StartEpoch>),
 }
 
@@ -100,13 +101,13 @@ impl RestorePlanner {
         if !self.config.contact.may_vote {
             return Err(RestorePlanError::NoVoter);
         }
-        let claims = self.archive.claims().await?;
+        let claims = self.archive.epoch_claims().await?;
         let latest_claim = match claims.latest {
             Some(epoch) => Some(self.archive.claim_of(epoch).await?),
             None => None,
         };
-        let last_valid = claims.valid.last().filter(|_| !self.config.init);
-        if let Some(epoch) = last_valid {
+        let last_valid_epoch = claims.valid.last().filter(|_| !self.config.init);
+        if let Some(epoch) = last_valid_epoch {
             let claim = self.archive.claim_of(*epoch).await?;
             let own = &self.config.contact.address;
             claim.check_may_bootstrap(&self.config.seeds, own)?;
@@ -127,7 +128,7 @@ impl RestorePlanner {
         &self,
         loaded: &LoadedArchive,
     ) -> Result<BTreeMap<String, Identity>, RestorePlanError> {
-        let claims = self.archive.claims().await?;
+        let claims = self.archive.epoch_claims().await?;
         let loaded_epoch = loaded.latest_claim.as_ref().map(|claim| claim.epoch);
         if claims.latest != loaded_epoch
             || self.archive.newest_snapshot_name().await? != loaded.newest_name
@@ -165,8 +166,8 @@ impl RestorePlanner {
         let claim = self.next_claim(&loaded, seeds);
         let stored_claim = self.archive.claim(&claim).await?;
         if stored_claim.claimant == claim.claimant && stored_claim != claim {
-            // The stored claim is from an earlier attempt of this process, which gave up before the archive stored
-            // the claim. Other nodes may have seen the claim, found this node idle, and claimed the next epoch.
+            // The stored claim is from an earlier attempt that this process abandoned. The claim must not be used:
+            // other nodes may have seen that this node was not starting the epoch, and claimed the next one.
             return Err(RestorePlanError::ArchiveChanged);
         }
         if stored_claim.claimant != claim.claimant {
@@ -197,7 +198,8 @@ impl RestorePlanner {
         let config = &self.config;
         let contact = &config.contact;
         let mut seeds: std::collections::BTreeSet<_> = config.seeds.iter().cloned().collect();
-        // A node that claims a later epoch must ask this node too. So add this node's address, unless it is a seed.
+        // Before another node claims a later epoch, it must ask the seeds in this claim. So this node must be one of
+        // them.
         if !identities.values().any(|identity| identity.id == config.id) {
             seeds.insert(contact.address.clone());
         }
@@ -210,7 +212,7 @@ impl RestorePlanner {
             address: contact.address.clone(),
             machine: contact.machine_id.clone(),
             seeds,
-            time: time::text(self.clock.wall()),
+            time: time::text(self.clock.wall_time()),
         }
     }
 
@@ -220,7 +222,8 @@ impl RestorePlanner {
         snapshot: Option<FoundSnapshot>,
     ) -> StartEpoch {
         let url = self.archive.url().to_owned();
-        let record = restore_record::describe(claim, snapshot.as_ref(), &url, self.clock.wall());
+        let record =
+            restore_record::describe(claim, snapshot.as_ref(), &url, self.clock.wall_time());
         tracing::warn!(
             record.epoch,
             record.source,
@@ -228,7 +231,7 @@ impl RestorePlanner {
             record.may_be_lost,
             "beginning an epoch from the archive"
         );
-        let operations = restore_record::writes_to_store(&record, &mut self.entropy);
+        let operations = restore_record::config_map_writes(&record, &mut self.entropy);
         let own_seed = (self.config.id, self.config.contact.clone());
         let empty_state = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM, Store::new());
         let (index, term, store) = snapshot.map_or(empty_state, |snapshot| {
@@ -283,18 +286,24 @@ mod tests {
     #[actix::test]
     async fn the_claim_of_an_abandoned_attempt_starts_no_epoch() {
         let bucket = MemoryObjectStore::default();
-        let earlier = planner(&bucket).next_claim(&empty_archive(), &BTreeMap::new());
+        let abandoned_claim = planner(&bucket).next_claim(&empty_archive(), &BTreeMap::new());
         let time = "2026-11-22T00:00:00Z".to_owned();
         let archive = Archive::new(bucket.as_objects());
-        archive.claim(&Claim { time, ..earlier }).await.unwrap();
+        archive
+            .claim(&Claim {
+                time,
+                ..abandoned_claim
+            })
+            .await
+            .unwrap();
         let retry = planner(&bucket);
         let claimed = retry.claim(empty_archive(), &BTreeMap::new()).await;
         assert!(
             matches!(claimed, Err(RestorePlanError::ArchiveChanged)),
             "{claimed:?}"
         );
-        let with_other_archive = planner(&MemoryObjectStore::default());
-        let claimed = with_other_archive
+        let planner_with_empty_archive = planner(&MemoryObjectStore::default());
+        let claimed = planner_with_empty_archive
             .claim(empty_archive(), &BTreeMap::new())
             .await;
         assert!(matches!(claimed, Ok(NewEpoch::First(_))), "{claimed:?}");

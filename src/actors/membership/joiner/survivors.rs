@@ -1,5 +1,5 @@
-//! Before the cluster is restored from the archive, checks that no node still has the cluster's state. The check asks
-//! the nodes that are listed in the snapshot or in the archive's newest node list.
+//! Checks that no node still has the cluster's state, before the cluster is restored from a snapshot in the archive (an
+//! object store). The check asks all nodes that the snapshot or the archive lists.
 //!
 //! A node that still has the cluster's log, or is in contact with the cluster's leader, is a *survivor*. A survivor may
 //! have writes that are not in the snapshot. In that case the operator must run `kagero recover`, which keeps those

@@ -1,4 +1,5 @@
-//! Tests of how the joiner acts on the seeds' answers, and of a bootstrapping seed that dies midway.
+//! Tests of the joiner, which asks the seeds (the nodes in `--seeds`) for their cluster, and then joins that cluster or
+//! bootstraps a new one.
 
 mod next_action;
 
@@ -6,7 +7,7 @@ use std::collections::BTreeMap;
 
 use actix::prelude::*;
 
-use super::apis::FindApis;
+use super::apis::FindApiAddresses;
 use super::*;
 use crate::actors::membership::formation::first_configuration;
 use crate::actors::protocol::recovery::{MakePromise, Promise};
@@ -22,15 +23,15 @@ fn cluster(id: u64) -> ClusterId {
     ClusterId { id, epoch: 0 }
 }
 
-/// The joiner of node `me`, with all three seeds.
-fn joiner(me: u16) -> Joiner {
-    joiner_on(&TestNet::default(), me)
+/// The joiner of the node with this number. The seeds are nodes 1 to 3.
+fn joiner(node_number: u16) -> Joiner {
+    joiner_on(&TestNet::default(), node_number)
 }
 
-fn joiner_on(net: &TestNet, me: u16) -> Joiner {
+fn joiner_on(net: &TestNet, node_number: u16) -> Joiner {
     let config = JoinerConfig {
-        id: PeerId(me.into()),
-        contact: contact(me),
+        id: PeerId(node_number.into()),
+        contact: contact(node_number),
         seeds: (1..=3).map(|seed| contact(seed).address).collect(),
         init: false,
         voters_wanted: 3,
@@ -65,7 +66,7 @@ fn answers(identities: &[(u16, u64, Option<u64>, bool)]) -> BTreeMap<String, Ide
 }
 
 /// An attempt to bootstrap `OUR_CLUSTER` with all three seeds.
-fn attempt() -> (ClusterId, Configuration) {
+fn bootstrap_attempt() -> (ClusterId, Configuration) {
     let seeds = (1..=3).map(|seed| (PeerId(seed.into()), contact(seed)));
     (
         cluster(OUR_CLUSTER),
@@ -98,7 +99,7 @@ async fn a_node_enters_a_later_epoch_but_not_an_earlier_one() {
     }
 }
 
-/// By default every machine's API has the same address, which leads back to the asking node.
+/// By default every node reports the same API address, so a request to that address would reach the sender itself.
 #[actix::test]
 async fn find_apis_never_returns_the_nodes_own_address() {
     let own = contact(1).api;
@@ -130,11 +131,11 @@ async fn find_apis_never_returns_the_nodes_own_address() {
                 },
             );
         }
-        assert_eq!(joiner.send(FindApis).await.unwrap(), expected);
+        assert_eq!(joiner.send(FindApiAddresses).await.unwrap(), expected);
     }
 }
 
-/// All seeds may be workers or gone, so only the leader knows the API addresses.
+/// If all seeds are gone or are no longer members, only the leader knows the API addresses.
 #[actix::test]
 async fn the_leader_provides_the_api_addresses() {
     let leader = || {
@@ -147,12 +148,12 @@ async fn the_leader_provides_the_api_addresses() {
     };
     let net = TestNet::default();
     let joiner = joiner_on(&net, 1).start();
-    assert_eq!(joiner.send(FindApis).await.unwrap(), [""; 0]);
+    assert_eq!(joiner.send(FindApiAddresses).await.unwrap(), [""; 0]);
     leader().for_each(|seed_identity| serve_identity(&net, seed_identity));
     let session_opened = SessionChanged(Some(contact(5).address));
     joiner.send(session_opened).await.unwrap();
     assert_eq!(
-        joiner.send(FindApis).await.unwrap(),
+        joiner.send(FindApiAddresses).await.unwrap(),
         ["c"],
         "the leader should be found through the last session"
     );
@@ -170,7 +171,7 @@ async fn the_leader_provides_the_api_addresses() {
         );
     }
     assert_eq!(
-        joiner.send(FindApis).await.unwrap(),
+        joiner.send(FindApiAddresses).await.unwrap(),
         ["c"],
         "the leader should be found through a seed"
     );
@@ -196,10 +197,10 @@ async fn init_waits_a_while_for_silent_seeds() {
     tokio::time::pause();
     let mut joiner = joiner(1);
     joiner.config.init = true;
-    let alone = answers(&[(1, 1, None, false)]);
-    assert_eq!(joiner.next_action(&alone), Action::Wait);
+    let only_own_answer = answers(&[(1, 1, None, false)]);
+    assert_eq!(joiner.next_action(&only_own_answer), Action::Wait);
     tokio::time::advance(Duration::from_millis(INIT_TIMEOUT_MS)).await;
-    assert_eq!(joiner.next_action(&alone), Action::BootstrapAlone);
+    assert_eq!(joiner.next_action(&only_own_answer), Action::BootstrapAlone);
     let with_cluster = answers(&[(1, 1, None, false), (2, 2, Some(OTHER_CLUSTER), true)]);
     assert_eq!(joiner.next_action(&with_cluster), join_at(2));
 }
@@ -222,9 +223,9 @@ fn surplus_seeds_and_seeds_that_may_not_vote_are_learners() {
 #[actix::test]
 async fn a_bootstrapping_seed_accepts_no_other_new_cluster() {
     let mut bootstrapper = joiner(1);
-    bootstrapper.new_cluster = Some(attempt());
+    bootstrapper.new_cluster = Some(bootstrap_attempt());
     let bootstrapper = bootstrapper.start();
-    let (_, configuration) = attempt();
+    let (_, configuration) = bootstrap_attempt();
     let bootstrap = |id| Bootstrap {
         cluster: cluster(id),
         configuration: configuration.clone(),
@@ -275,12 +276,12 @@ async fn no_node_bootstraps_after_a_leader_has_contacted_it() {
         (4, 4, Some(OTHER_CLUSTER), true),
     ]);
     assert_eq!(joiner.next_action(&with_leader), join_at(4));
-    // That leader is gone too, and no other was elected.
+    // The leader stops contacting this node, so the old cluster counts as dead after the TTL.
     tokio::time::advance(Duration::from_millis(LEADER_CONTACT_TTL_MS)).await;
     assert_eq!(joiner.next_action(&none_has_cluster), Action::Bootstrap);
 }
 
-/// Regression test: a node looked idle to the other nodes, although it had claimed an epoch and later started it.
+/// Regression test: a node that was about to start a cluster from a backup did not tell the other nodes so.
 #[actix::test]
 async fn no_node_bootstraps_while_another_node_prepares_a_bootstrap() {
     tokio::time::pause();
@@ -306,7 +307,7 @@ async fn no_node_bootstraps_while_another_node_prepares_a_bootstrap() {
         "a node with --init should wait only for a limited time"
     );
     joiner.config.init = false;
-    joiner.new_cluster = Some(attempt());
+    joiner.new_cluster = Some(bootstrap_attempt());
     assert_eq!(
         joiner.next_action(&identities),
         Action::Bootstrap,
@@ -350,7 +351,7 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
         .contacted_by_leader = true;
     let mut bootstrapper = joiner(1);
     assert_eq!(bootstrapper.next_action(&identities), Action::Wait);
-    bootstrapper.new_cluster = Some(attempt());
+    bootstrapper.new_cluster = Some(bootstrap_attempt());
     assert_eq!(
         bootstrapper.next_action(&identities),
         Action::Wait,
@@ -361,7 +362,7 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
     let leader = contact(4).address;
     seed_2.send(FoundByLeader { leader }).await.unwrap();
     let bootstrap = || {
-        let (cluster, configuration) = attempt();
+        let (cluster, configuration) = bootstrap_attempt();
         Bootstrap {
             cluster,
             configuration,
@@ -372,7 +373,7 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
     tokio::time::sleep(Duration::from_millis(LEADER_CONTACT_TTL_MS)).await;
     assert!(
         !seed_2.send(GetJoinState).await.unwrap().contacted_by_leader,
-        "the leader's contact should have expired"
+        "the contact from the leader should have expired"
     );
     assert!(seed_2.send(bootstrap()).await.unwrap().is_ok());
 }
@@ -385,7 +386,7 @@ async fn a_bootstrap_is_abandoned_when_a_seed_knows_a_living_cluster() {
     let bootstrapper = joiner(1);
     let current_cluster = bootstrapper.subscribe();
     let bootstrapper = bootstrapper.start();
-    let (cluster, configuration) = attempt();
+    let (cluster, configuration) = bootstrap_attempt();
     let outcome = |vetoed| bootstrap::BootstrapEnded {
         cluster,
         configuration: configuration.clone(),
@@ -404,42 +405,43 @@ async fn a_bootstrap_is_abandoned_when_a_seed_knows_a_living_cluster() {
     assert_eq!(*current_cluster.borrow(), Some(cluster));
 }
 
-/// Waiting cannot help, because only a new process can join another cluster.
+/// The member must exit instead of waiting, because only a new process can join another cluster.
 #[actix::test]
 async fn a_member_exits_if_its_new_cluster_can_never_elect_a_leader() {
     let exits = |identities: &[(u16, u64, Option<u64>, bool)]| {
         let mut joiner = joiner(1);
         let exit_reason = joiner.exit_reason();
         joiner.cluster.send_replace(Some(cluster(OUR_CLUSTER)));
-        joiner.new_cluster = Some(attempt());
-        joiner.exit_if_no_leader_is_possible(&answers(identities), &attempt().1);
+        joiner.new_cluster = Some(bootstrap_attempt());
+        joiner.exit_if_no_leader_is_possible(&answers(identities), &bootstrap_attempt().1);
         exit_reason.borrow().is_some()
     };
     let own = (1, 1, Some(OUR_CLUSTER), false);
     let (alive, restarted) = ((2, 2, Some(OUR_CLUSTER), false), (2, 22, None, false));
-    let elsewhere = (3, 3, Some(OTHER_CLUSTER), true);
+    let in_other_cluster = (3, 3, Some(OTHER_CLUSTER), true);
     assert!(
-        !exits(&[own, alive, elsewhere]),
+        !exits(&[own, alive, in_other_cluster]),
         "two voters can elect a leader"
     );
     assert!(!exits(&[own, restarted]), "the silent seed may still vote");
-    assert!(exits(&[own, restarted, elsewhere]));
+    assert!(exits(&[own, restarted, in_other_cluster]));
 }
 
-/// The node has promised to join epoch 3, and then learns that epoch 2 has started. It may not join the older epoch.
+/// The node has promised to join epoch 3 (an epoch is a generation of the cluster), and then learns that epoch 2 has
+/// started. It may not join the older epoch.
 #[actix::test]
 async fn node_that_promised_a_later_epoch_exits() {
     let peer = silent_peer();
-    let (first, configuration) = attempt();
+    let (first_epoch, configuration) = bootstrap_attempt();
     let bootstrap = Some(configuration);
-    let cluster = first;
+    let cluster = first_epoch;
     assert!(peer.send(StartRaft { cluster, bootstrap }).await.unwrap());
     let promise = Promise {
         epoch: 3,
         winner: PeerId(2),
     };
     let request = MakePromise {
-        cluster: first.id,
+        cluster: first_epoch.id,
         promise,
         to: None,
     };
@@ -447,10 +449,13 @@ async fn node_that_promised_a_later_epoch_exits() {
     promised.unwrap().unwrap();
     let mut joiner = joiner(1);
     joiner.peer = peer.recipient();
-    joiner.cluster.send_replace(Some(first));
+    joiner.cluster.send_replace(Some(first_epoch));
     let mut exit_reason = joiner.exit_reason();
     let joiner = joiner.start();
-    let epoch = |epoch| ClusterId { epoch, ..first };
+    let epoch = |epoch| ClusterId {
+        epoch,
+        ..first_epoch
+    };
     joiner.send(EnterEpoch(epoch(2))).await.unwrap();
     let exit = tokio::time::timeout(
         Duration::from_secs(5),

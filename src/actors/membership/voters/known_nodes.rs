@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::candidate;
+use super::healthy_candidate;
 use crate::actors::protocol::registration;
 use crate::actors::protocol::wire::Contact;
 use crate::raft::{MemberCandidate, PeerId};
@@ -21,8 +21,8 @@ const DECODES_PER_REFRESH_MAX: usize = 200;
 pub(super) struct KnownNode {
     pub(super) id: PeerId,
     pub(super) contact: Contact,
-    /// The node as a candidate for membership, for `plan_membership`. The field `silent` (how long the node has not
-    /// answered) is always zero here; the caller sets the real value.
+    /// The node as a candidate for Raft membership. `candidate.silent` (how long the node has not answered) is always
+    /// zero here; the membership check fills in the real value.
     pub(super) candidate: MemberCandidate,
     pub(super) ready: bool,
 }
@@ -71,7 +71,7 @@ fn decode_node(record: &Record) -> Option<KnownNode> {
         id,
         candidate: MemberCandidate {
             has_notice: termination_notice_of(&node).is_some(),
-            ..candidate(&contact)
+            ..healthy_candidate(&contact)
         },
         contact,
         ready: is_ready(&node),
@@ -119,6 +119,7 @@ mod tests {
     fn refresh_decodes_nodes_in_batches_and_later_decodes_only_changed_nodes() {
         let mut store = Store::new();
         let operations: Vec<_> = (0..450).map(|id| put_node(&format!("n{id}"), id)).collect();
+        // `begin_epoch` is used here only as a simple way to apply the operations.
         store.begin_epoch(1, &operations);
         let mut nodes = KnownNodes::default();
         let calls_needed = (1..9).find(|_| nodes.refresh(&store.view()));

@@ -1,5 +1,6 @@
-//! [`TokenLimit`] limits how many Nodes can join with one token. A token with the name pattern `*` allows any number of
-//! node names. Without a limit, a stolen token could overload the leader, which keeps a session for each Node.
+//! [`TokenLimit`] limits how many workers (nodes without the cluster's secret) can join with one join token. A token
+//! with the name pattern `*` allows any number of node names. Without a limit, a stolen token could overload the
+//! leader, which keeps a connection to each node.
 //!
 //! This module does no I/O. A worker whose Node object already exists is never refused here, so it can always restart.
 
@@ -17,8 +18,8 @@ const NODES_MAX: usize = 500;
 /// While a reservation exists, it counts as one Node towards the limit of its token.
 pub(super) type Reservation = Rc<()>;
 
-/// Counts the registrations that are not stored yet, by token. Each of these registrations holds a clone of its token's
-/// `Rc`, so the reference count shows how many there are.
+/// Counts, for each token, the workers that are joining but whose Node is not stored yet. Each such worker has a clone
+/// of its token's [`Reservation`], so the reference count gives the number of these workers.
 #[derive(Default)]
 pub(super) struct TokenLimit(BTreeMap<String, Reservation>);
 
@@ -41,18 +42,19 @@ impl TokenLimit {
         let stored_nodes = nodes
             .iter()
             .filter(|node| node.contact.token == contact.token);
-        self.0.retain(|_, entry| Rc::strong_count(entry) > 1);
-        let entry = self.0.entry(token.clone()).or_default();
+        self.0
+            .retain(|_, reservation| Rc::strong_count(reservation) > 1);
+        let reservation = self.0.entry(token.clone()).or_default();
         // The map itself holds one reference.
-        let pending = Rc::strong_count(entry) - 1;
-        if stored_nodes.count() + pending >= NODES_MAX {
+        let joining_count = Rc::strong_count(reservation) - 1;
+        if stored_nodes.count() + joining_count >= NODES_MAX {
             let reason = format!(
                 "the token {token:?} has {NODES_MAX} Nodes, the most that one token may have: remove those of machines that \
                  are gone with `kubectl delete node`, or make a token with another name with `kagero token`"
             );
             return Err(Status::new(403, "Forbidden", reason));
         }
-        Ok(Some(Rc::clone(entry)))
+        Ok(Some(Rc::clone(reservation)))
     }
 }
 

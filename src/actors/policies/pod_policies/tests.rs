@@ -1,20 +1,22 @@
-//! Tests of which connections NetworkPolicies allow, and of the limits on their rules and selectors.
+//! Checks which connections NetworkPolicies allow, and checks the limits on their rules and selectors.
 
 use serde_json::{Value, json};
 
 use super::*;
 
-fn pod(namespace: &str, name: &str, octet: u8, port: u16) -> (ObjectKey, Arc<Pod>) {
+fn pod(namespace: &str, name: &str, last_octet: u8, port: u16) -> (ObjectKey, Arc<Pod>) {
     let pod = json!({
         "metadata": {"labels": {"app": name}},
         "spec": {"nodeName": "n1", "containers": [{"ports": [{"name": "http", "containerPort": port}]}]},
-        "status": {"podIP": format!("10.42.1.{octet}"), "phase": "Running"},
+        "status": {"podIP": format!("10.42.1.{last_octet}"), "phase": "Running"},
     });
     let pod = serde_json::from_value(pod).unwrap();
     (ObjectKey::new(namespace, name), Arc::new(pod))
 }
 
-fn policies_of(spec: Value) -> PodPolicies {
+/// Evaluates one policy in namespace `a` for three pods: `a/db`, `a/web` and `b/web`. Their addresses end in 2, 3 and
+/// 4.
+fn evaluate_policy(spec: Value) -> PodPolicies {
     let spec = serde_json::from_value(spec).unwrap();
     let policy = NetworkPolicy {
         spec: Some(spec),
@@ -38,44 +40,47 @@ fn policies_of(spec: Value) -> PodPolicies {
 }
 
 #[test]
-fn a_namespace_cannot_use_up_the_kernels_rules() {
+fn pods_are_blocked_if_their_namespace_needs_too_many_kernel_rules() {
+    // Returns the number of ingress rules of each of the three pods.
     let allowed = |count: u16| {
         let ports: Vec<Value> = (1..=count).map(|port| json!({"port": port})).collect();
-        let block = |third: u16| json!({"ipBlock": {"cidr": format!("10.9.{third}.0/24")}});
+        let block =
+            |third_octet: u16| json!({"ipBlock": {"cidr": format!("10.9.{third_octet}.0/24")}});
         let from: Vec<Value> = (0..count).map(block).collect();
         let spec = json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{"from": from, "ports": ports}]});
-        let result = policies_of(spec);
+        let result = evaluate_policy(spec);
         [2, 3, 4].map(|last| result[&address(last)].ingress.as_ref().map(BTreeSet::len))
     };
-    // 70 blocks times 70 ports are 4,900 rules, just below `RULES_MAX`. No policy selects the third pod.
+    // 70 blocks times 70 ports are 4,900 rules, just below `KERNEL_RULES_MAX`. No policy selects the third pod.
     assert_eq!(allowed(70), [Some(70), Some(70), None]);
     assert_eq!(allowed(71), [Some(0), Some(0), None]);
 }
 
 #[test]
-fn a_namespace_with_too_many_selectors_is_cut_off() {
+fn pods_are_blocked_if_their_namespace_has_too_many_selectors() {
     let allowed = |count: usize| {
         let from = vec![json!({"podSelector": {}}); count];
         let spec =
             json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{}, {"from": from}]});
-        let result = policies_of(spec);
+        let result = evaluate_policy(spec);
         [2, 3, 4].map(|last| result[&address(last)].ingress.as_ref().map(BTreeSet::len))
     };
+    // Two rules remain: one for all peers, and one for the identical selectors. No policy selects the third pod.
     assert_eq!(allowed(SELECTORS_MAX), [Some(2), Some(2), None]);
     assert_eq!(allowed(SELECTORS_MAX + 1), [Some(0), Some(0), None]);
 }
 
 #[test]
-fn no_more_rules_are_built_for_a_pod_that_will_be_cut_off() {
+fn no_more_allow_rules_are_added_once_the_limit_is_exceeded() {
     let to_port = |port: u16| AllowRule {
         peers: Peers::All,
         ports: tcp([(port, port)]),
     };
-    let (mut all, mut rules) = (BTreeSet::new(), 0);
-    allow(&mut all, &mut rules, [1, 1].into_iter().map(to_port));
-    assert_eq!(rules, 1, "equal rules count once");
-    allow(&mut all, &mut rules, (1..=u16::MAX).map(to_port));
-    assert_eq!(all.len(), RULES_MAX + 1);
+    let (mut rules, mut rule_count) = (BTreeSet::new(), 0);
+    allow(&mut rules, &mut rule_count, [1, 1].into_iter().map(to_port));
+    assert_eq!(rule_count, 1, "equal rules count once");
+    allow(&mut rules, &mut rule_count, (1..=u16::MAX).map(to_port));
+    assert_eq!(rules.len(), KERNEL_RULES_MAX + 1);
 }
 
 fn address(last_octet: u8) -> IpAddr {
@@ -99,7 +104,7 @@ fn tcp<const N: usize>(ranges: [(u16, u16); N]) -> BTreeSet<PortRange> {
 
 #[test]
 fn a_selected_pod_allows_only_what_the_rules_allow() {
-    let policies = policies_of(
+    let policies = evaluate_policy(
         json!({"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Ingress"]}),
     );
     let db = PodPolicy {
@@ -120,7 +125,7 @@ fn peers_are_chosen_by_their_labels_and_those_of_their_namespace() {
     let ingress = |from: Value| {
         let spec = json!({"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Ingress"],
             "ingress": [{"from": from, "ports": [{"port": "http"}, {"port": 1, "endPort": 9}]}]});
-        policies_of(spec)[&address(2)].ingress.clone().unwrap()
+        evaluate_policy(spec)[&address(2)].ingress.clone().unwrap()
     };
     let ports = tcp([(1, 9), (5432, 5432)]);
     let web = json!({"matchLabels": {"app": "web"}});
@@ -147,7 +152,7 @@ fn a_named_port_is_looked_up_in_the_destination_pod() {
     let spec = json!({"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Egress"], "egress": [
         {"to": [{"podSelector": {"matchLabels": {"app": "web"}}, "namespaceSelector": {}}], "ports": [{"port": "http"}]},
     ]});
-    let egress = policies_of(spec)[&address(2)].egress.clone().unwrap();
+    let egress = evaluate_policy(spec)[&address(2)].egress.clone().unwrap();
     let to = |last, port| AllowRule {
         peers: pods([last]),
         ports: tcp([(port, port)]),

@@ -1,7 +1,6 @@
-//! Connects a Raft peer to the archive, which holds the cluster's backups. The peer provides its state for a backup, and
-//! can begin a new epoch from a backup.
-//!
-//! Taking a snapshot is O(1), because the caller encodes the snapshot later. Other actors decide when to back up and to
+//! Connects a Raft peer to the archive, which holds the cluster's backups. The peer provides its state for a backup,
+//! and can begin a new epoch (a generation of the cluster) from a backup. Taking a snapshot is O(1): the snapshot
+//! shares memory with the store, and the caller encodes it later. Other actors decide when to back up and when to
 //! restore.
 
 use std::collections::BTreeMap;

@@ -16,8 +16,8 @@ use crate::store::Outcome;
 /// The maximum size of a batch of proposals, in bytes. One append message can carry this many bytes.
 const PROPOSED_BYTES_MAX: usize = 256 << 10;
 
-/// Passes all waiting inputs to the core. The actor sends this message to itself when the first input starts to wait. So
-/// inputs that arrive together are handled together.
+/// Passes all waiting inputs to the core. The actor sends this message to itself when it queues the first input of a
+/// batch. All inputs that arrive before the message is handled join that batch.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Flush;
@@ -26,7 +26,9 @@ pub(super) struct Flush;
 #[derive(Default)]
 pub(super) struct Proposals {
     pub(super) payloads: Vec<Bytes>,
+    /// The total size of `payloads`.
     pub(super) bytes: usize,
+    /// For each payload, the channel on which its caller waits for the outcome.
     pub(super) answers: Vec<oneshot::Sender<Result<Outcome, ProposeError>>>,
 }
 
@@ -92,9 +94,10 @@ impl RaftPeer {
                 return;
             };
             let ready = member.raft.step(input, now);
-            // If `ready` restores a snapshot, `append` returns the earlier output, which must be handled first.
+            // If `ready` restores a snapshot, it cannot be merged with the earlier output. `append` then returns the
+            // earlier output, which must be handled first.
             if let Some(mut earlier) = combined.append(ready) {
-                // A snapshot for a follower must contain the state after all inputs of this batch.
+                // Postpone any request to make a snapshot, because that snapshot must include all inputs of this batch.
                 combined.snapshot_wanted |= std::mem::take(&mut earlier.snapshot_wanted);
                 self.handle_ready(earlier, /* has_ticked */ false, ctx);
             }

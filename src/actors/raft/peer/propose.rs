@@ -21,8 +21,8 @@ pub struct Propose {
     /// Propose the transactions only if this is the current term. `None` allows any term in which this peer leads.
     pub term: Option<Term>,
     /// Set if the same transactions were sent to an earlier leader, which may have committed them. The value is the
-    /// revision of the state on which they were planned. Known outcomes are returned, and only the transactions that
-    /// were not executed are proposed.
+    /// store revision from which the transactions were computed. A transaction that was already executed is not
+    /// proposed again; its earlier outcome is returned.
     pub retry_planned_at: Option<Revision>,
     /// The transactions. Each succeeds or fails independently. A transaction with an id is executed at most once, even if
     /// it is retried.
@@ -60,8 +60,9 @@ impl Handler<Propose> for RaftPeer {
                 let _ = answer.send(known_result);
                 continue;
             }
-            // Only the leader checks the quota. Any other peer refuses all proposals with `NotLeader`.
-            if let (true, Err(refused)) = (is_leader, self.quota.admit(&view, &transaction)) {
+            // Only the leader enforces the memory quota. Any other peer refuses all proposals later, with `NotLeader`.
+            let quota_check = self.quota.admit(&view, &transaction);
+            if is_leader && let Err(refused) = quota_check {
                 self.metrics.count_refusal(&refused);
                 let _ = answer.send(Err(refused.into()));
                 continue;

@@ -1,5 +1,9 @@
-//! A peer's part in a recovery from a lost majority. The peer reports its Raft state, and promises the next epoch to the
-//! winner (the survivor whose log the epoch starts with). If the peer is the winner, it begins the epoch.
+//! A peer's part in a recovery from a lost majority. A recovery begins a new *epoch* (generation) of the cluster, which
+//! continues the log of one survivor, the *winner*. The peer reports its Raft state, and promises that only the winner
+//! may begin the epoch. If the peer is the winner, it begins the epoch.
+//!
+//! A [`Member`] holds the peer's Raft core and store for one epoch. `self.member` is for the current epoch, and
+//! `self.previous` is for an epoch that the peer has left.
 //!
 //! `crate::raft::recovery` defines the protocol and says why it is safe. The coordinator (`actors/recovery.rs`) decides
 //! whether to recover.
@@ -26,7 +30,7 @@ use crate::store::Revision;
 pub struct GetRaftSummary;
 
 impl RaftPeer {
-    /// Returns the newest [`Member`] that has a state. If no `Member` has a state, returns the newest `Member`.
+    /// Returns the newest [`Member`] that has a copy of the cluster's state. If there is none, returns any `Member`.
     pub(super) fn member_with_state(&self) -> Option<&Member> {
         let has_state = |member: &&Member| member.has_state();
         let current = self.member.as_ref().filter(has_state);
@@ -42,9 +46,11 @@ impl RaftPeer {
     pub(super) fn has_promised_later_epoch(&self, cluster: ClusterId) -> bool {
         let promised = self.promise.map_or(0, |promise| promise.epoch);
         // If the peer is already in a later epoch, the request to join is only a late message, and not an error.
-        let is_not_later = |own: &Member| own.cluster.epoch <= cluster.epoch;
-        let has_promised =
-            self.newest_member().is_some_and(is_not_later) && cluster.epoch < promised;
+        let is_in_same_or_earlier_epoch = |own: &Member| own.cluster.epoch <= cluster.epoch;
+        let has_promised = self
+            .newest_member()
+            .is_some_and(is_in_same_or_earlier_epoch)
+            && cluster.epoch < promised;
         if has_promised {
             tracing::error!(
                 cluster.epoch,
@@ -65,7 +71,7 @@ impl RaftPeer {
     /// Carries the proposal counter and the contacts of the previous epoch over to a new member.
     pub(super) fn carry_over_to(&mut self, member: &mut Member) {
         if let Some(previous) = &self.previous {
-            // The store that the new member will receive remembers the previous epoch's proposals by their numbers.
+            // Sequence numbers must not repeat, because the store still remembers the previous epoch's proposal ids.
             member.last_proposal_sequence = previous.last_proposal_sequence;
             // The new epoch's leader may have sent its contact already. Keep that contact, because it is newer.
             for (id, contact) in previous.contacts.iter() {
@@ -78,7 +84,8 @@ impl RaftPeer {
         self.previous = self.previous.take().filter(Member::has_state);
     }
 
-    /// Ends this peer's part in the current epoch, if it has one: its core receives no more messages.
+    /// Ends this peer's part in the current epoch, if it has one: its core receives no more messages. The peer is then
+    /// *frozen* until it joins a later epoch.
     pub(super) fn freeze(&mut self) {
         self.elections_stopped = false;
         let Some(mut member) = self.member.take() else {
@@ -113,7 +120,7 @@ impl RaftPeer {
             term: previous.raft.status(self.clock.now()).term,
             leader: None,
             configuration: previous.configuration.clone(),
-            leads: false,
+            is_leading: false,
         };
         self.listeners.published.do_send(Published {
             view: previous.store.view(),
@@ -126,23 +133,24 @@ impl RaftPeer {
     fn summary(&self) -> Option<RaftSummary> {
         let now = self.clock.now();
         let (newest, member_with_state) = (self.newest_member()?, self.member_with_state()?);
-        let (status, status_with_state) =
-            (newest.raft.status(now), member_with_state.raft.status(now));
+        let newest_status = newest.raft.status(now);
+        // The log is taken from the member with a state, which may belong to an earlier epoch than `newest`.
+        let log_status = member_with_state.raft.status(now);
         let (term, index) = member_with_state.raft.log_end();
         let epoch = newest.cluster.epoch;
         Some(RaftSummary {
             cluster: newest.cluster,
             promised: self.promise.map_or(epoch, |promise| promise.epoch),
             frozen: self.member.is_none(),
-            hears_leader: self.member.is_some() && status.leader.is_some(),
-            term: status.term.max(status_with_state.term),
+            hears_leader: self.member.is_some() && newest_status.leader.is_some(),
+            term: newest_status.term.max(log_status.term),
             position: Position {
                 epoch: member_with_state.cluster.epoch,
                 term,
                 index,
             },
-            commit: status_with_state.commit,
-            configuration: status_with_state.configuration,
+            commit: log_status.commit,
+            configuration: log_status.configuration,
         })
     }
 
@@ -220,8 +228,8 @@ impl Handler<BeginEpoch> for RaftPeer {
             cluster: begin.cluster,
             term: begin.term,
             configuration: first_configuration(self.id, begin.survivors),
-            record: begin.record,
-            extra_operations: initial_state::initial_state_writes,
+            record_writes: begin.record,
+            compute_extra_writes: initial_state::initial_state_writes,
         };
         let (now, entropy) = (self.clock.now(), self.entropy.fork());
         let config = self.config.clone();

@@ -7,7 +7,8 @@ use actix::prelude::*;
 use super::RaftPeer;
 use crate::raft::ClusterId;
 
-/// Stop standing for election, because this peer is not in the configuration of this epoch's leader.
+/// Stop standing for election, because the leader's configuration no longer contains this peer. The message is ignored
+/// unless the peer is in this cluster and epoch (a generation of the cluster).
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "()")]
 pub struct StopElections(pub ClusterId);
@@ -23,7 +24,7 @@ impl Handler<StopElections> for RaftPeer {
 }
 
 impl RaftPeer {
-    /// Lets the core tick again once there is a leader, or once this peer has left its epoch.
+    /// Allows elections again once this peer knows a leader, or once it has left its epoch.
     pub(super) fn maybe_resume_elections(&mut self) {
         let member = self.member.as_ref();
         self.elections_stopped &= member.is_some_and(|member| member.raft.leader().is_none());
@@ -56,6 +57,7 @@ mod tests {
         });
         let cluster = CLUSTER;
         peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
+        // Whether the peer sends anything within two seconds. Without a leader, it sends only vote requests.
         let requests_votes = async || {
             let before = sent.envelopes.get();
             sleep(Duration::from_secs(2)).await;

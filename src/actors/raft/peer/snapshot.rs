@@ -1,5 +1,5 @@
-//! Creates snapshots for members that need entries which are no longer in the log. Copying the state is O(1). The copy
-//! is then encoded in chunks.
+//! Creates snapshots for members that lag so far behind that the log no longer has their next entries. The state is
+//! copied in O(1). The copy is then encoded in chunks, and other tasks run between the chunks.
 //!
 //! Encoding 100 MB without yielding takes 0.1 s on a fast core, and several times as long on a shared core. If the leader
 //! blocked for that long, the followers would elect another leader, and the next leader would block in the same way.
@@ -39,7 +39,8 @@ struct SnapshotEncoded {
 
 impl RaftPeer {
     /// Encodes the applied state, because the core has asked for a snapshot. A second request during the encoding is
-    /// ignored. The first snapshot serves both requests, because the core keeps all log entries after the first request.
+    /// ignored. The first snapshot serves both requests, because the core keeps all log entries that follow that
+    /// snapshot.
     pub(super) fn make_snapshot(&mut self, ctx: &mut Context<Self>) {
         let is_not_encoding = |member: &&Member| member.encoding_task.is_none();
         let Some(member) = self.member.as_ref().filter(is_not_encoding) else {
@@ -65,7 +66,8 @@ impl RaftPeer {
 impl Handler<SnapshotEncoded> for RaftPeer {
     type Result = ();
 
-    /// Drops the snapshot if another epoch has begun, because the new epoch has a different log.
+    /// Passes the snapshot to the core. Drops the snapshot if a recovery has begun a new epoch (a generation of the
+    /// cluster) in the meantime, because the new epoch has a different log.
     fn handle(&mut self, encoded: SnapshotEncoded, ctx: &mut Self::Context) {
         let SnapshotEncoded {
             cluster,
@@ -98,7 +100,7 @@ mod tests {
     const LEADER: PeerId = PeerId(1);
     const NEWCOMER: PeerId = PeerId(2);
     /// The number of values in the state. Together they fill 80 chunks.
-    const VALUES: usize = 320;
+    const VALUE_COUNT: usize = 320;
     const VALUE_BYTES: usize = 64 << 10;
 
     /// Starts a leader that is the only voter, and fills its store with a large state.
@@ -118,7 +120,7 @@ mod tests {
             }],
             ..Transaction::default()
         };
-        for number in 0..VALUES {
+        for number in 0..VALUE_COUNT {
             let proposal = Propose {
                 time_ms: 0,
                 term: None,
@@ -175,9 +177,10 @@ mod tests {
             replies > 20,
             "the peer answered only {replies} times while encoding"
         );
-        let snapshot_bytes = status(&peer).await.progress[&NEWCOMER].snapshot.unwrap().1;
+        let (_sent_bytes, snapshot_bytes) =
+            status(&peer).await.progress[&NEWCOMER].snapshot.unwrap();
         assert!(
-            snapshot_bytes > (VALUES * VALUE_BYTES) as u64,
+            snapshot_bytes > (VALUE_COUNT * VALUE_BYTES) as u64,
             "{snapshot_bytes} bytes"
         );
     }
@@ -214,7 +217,7 @@ mod tests {
 
     /// The index of a snapshot from another epoch is meaningless in this epoch, and would crash the core.
     #[actix::test]
-    async fn another_epochs_snapshot_is_dropped() {
+    async fn a_snapshot_from_another_epoch_is_dropped() {
         tokio::time::pause();
         let peer = start_leader().await;
         let task = peer.send(RequestSnapshot).await.unwrap();

@@ -10,8 +10,8 @@ use crate::actors::testing::host::contact;
 use crate::actors::testing::peer::recorded_peer;
 use crate::raft::{ClusterId, Configuration, Envelope, Message, PeerId};
 
-/// Whether a leader without requests becomes idle within five seconds. The only other member has the contact `member`.
-/// That member reports every 50 ms that it has the whole log.
+/// Whether a leader that gets no requests becomes idle within five seconds. `member` describes the only other member,
+/// including the features that it supports. That member reports every 50 ms that it has the whole log.
 async fn leader_idles_with(member: Contact) -> bool {
     let (peer, sent) = recorded_peer();
     let (leader_id, member_id) = (PeerId(1), PeerId(2));
@@ -42,7 +42,7 @@ async fn leader_idles_with(member: Contact) -> bool {
         };
         peer.send(EnvelopesReceived(vec![reply])).await.unwrap();
     }
-    sent.has_idled.get()
+    sent.has_sent_idle.get()
 }
 
 #[actix::test]
@@ -50,7 +50,7 @@ async fn a_leader_does_not_idle_while_a_member_runs_an_older_version() {
     tokio::time::pause();
     assert!(
         leader_idles_with(contact(2)).await,
-        "a leader should become idle if all members support that"
+        "a leader should become idle if all members support the `Idle` message"
     );
     let older_version = Contact {
         supports_idle: false,

@@ -1,4 +1,5 @@
-//! Detects that the leader's own process is about to run out of memory, even if the state is within its quota.
+//! Detects that the leader's own process is about to run out of memory. This can happen even if the cluster's state is
+//! within its size limit (the quota).
 //!
 //! The quota counts stored bytes. Decoded objects are larger, by a factor that varies. For example, `{"name":"a"}` in a
 //! pod's volumes takes 12 bytes in the store, and a few thousand bytes when decoded.
@@ -22,7 +23,9 @@ const CHECK_INTERVAL_BYTES: u64 = 64 << 10;
 #[derive(Default)]
 pub(super) struct MemoryMonitor {
     machine: Option<Rc<dyn Machine>>,
+    /// The bytes of memory that the process may use.
     limit: u64,
+    /// The bytes of memory that the process used at the last reading.
     resident: u64,
     /// Bytes written since the memory usage was last read.
     bytes_since_check: u64,
@@ -38,7 +41,7 @@ pub(super) struct MemoryPressure {
 }
 
 impl MemoryMonitor {
-    /// Creates a monitor for a process that may use `limit` bytes. The first write reads the memory usage.
+    /// Creates a monitor for a process that may use `limit` bytes. The memory usage is first read at the first write.
     pub(super) fn new(machine: Rc<dyn Machine>, limit: u64) -> Self {
         Self {
             machine: Some(machine),
@@ -113,8 +116,9 @@ mod tests {
         assert_eq!(
             monitor.record_write(1),
             Ok(()),
-            "while the usage is high, every write reads it again"
+            "while the usage is high, it is read again at every write"
         );
-        assert_eq!(MemoryMonitor::default().record_write(u64::MAX), Ok(()));
+        let mut without_machine = MemoryMonitor::default();
+        assert_eq!(without_machine.record_write(u64::MAX), Ok(()));
     }
 }

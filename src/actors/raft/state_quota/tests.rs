@@ -1,4 +1,5 @@
-//! Tests that fill the state up to the quota, and check which writes are still accepted.
+//! These tests fill the cluster's state up to its quota, and check which writes are still accepted. The *reserve* is
+//! extra space beyond the quota, for writes that keep the cluster running.
 
 use serde_json::json;
 
@@ -16,6 +17,7 @@ fn contact(name: &str, state_quota: u64) -> Bytes {
     Bytes::from(fields.to_string())
 }
 
+/// The quota of a cluster with these members. Each member is a name and its own quota in bytes; 0 means no quota.
 fn quota(members: &[(&str, u64)]) -> StateQuota {
     let contacts = members.iter().map(|(name, bytes)| contact(name, *bytes));
     let mut quota = StateQuota::default();
@@ -75,7 +77,7 @@ impl Cluster {
             transaction,
         };
         let applied = self.store.apply(&command);
-        self.quota.count_events(&applied.events);
+        self.quota.update_event_count(&applied.events);
         Ok(())
     }
 
@@ -88,7 +90,7 @@ impl Cluster {
         (0..100_000).take_while(is_accepted).count()
     }
 
-    fn used(&self) -> u64 {
+    fn used_bytes(&self) -> u64 {
         self.store.view().memory_bytes()
     }
 }
@@ -121,13 +123,13 @@ fn the_state_stays_within_its_quota_and_a_deletion_frees_space() {
     for bytes in [1_000_000, 20_000, 0] {
         let mut cluster = cluster();
         let accepted = cluster.fill("configmaps/a/", bytes);
-        assert!(accepted > 1 && cluster.used() <= QUOTA, "{accepted}");
+        assert!(accepted > 1 && cluster.used_bytes() <= QUOTA, "{accepted}");
         assert!(
-            cluster.used() > QUOTA - (bytes as u64 + 1_000),
+            cluster.used_bytes() > QUOTA - (bytes as u64 + 1_000),
             "{accepted}"
         );
-        let more = || put("configmaps/a/more", object(bytes));
-        let refused = cluster.write(more()).unwrap_err();
+        let one_more_object = || put("configmaps/a/more", object(bytes));
+        let refused = cluster.write(one_more_object()).unwrap_err();
         let status = refused.status();
         assert_eq!(status.code, 507);
         for part in ["full", "node n1", "Delete objects", "--state-quota"] {
@@ -135,7 +137,7 @@ fn the_state_stays_within_its_quota_and_a_deletion_frees_space() {
         }
         let key = "configmaps/a/0".to_owned();
         cluster.write(Operation::Delete { key }).unwrap();
-        cluster.write(more()).unwrap();
+        cluster.write(one_more_object()).unwrap();
     }
 }
 
@@ -158,19 +160,23 @@ fn a_full_state_still_accepts_the_writes_that_keep_the_cluster_running() {
     cluster.write(smaller).unwrap();
 }
 
-/// A client can use the reserve by making existing objects larger. Heartbeats and deletions must still succeed.
+/// A client can use the reserve by making existing objects larger. Node updates and deletions must still succeed.
 #[test]
 fn the_reserve_is_limited_and_keeps_space_for_nodes_and_deletions() {
     let mut cluster = cluster();
     cluster.write(put("nodes/n1", object(100))).unwrap();
-    let objects = cluster.fill("configmaps/a/", 10_000);
-    let larger = |index: usize| put(&format!("configmaps/a/{index}"), object(18_000));
-    let grown = (0..objects).take_while(|index| cluster.write(larger(*index)).is_ok());
-    let grown = grown.count();
-    assert!(0 < grown && grown < objects, "{grown} of {objects}");
-    assert!(cluster.used() <= QUOTA + QUOTA / RESERVE_DIVISOR / 2);
+    let object_count = cluster.fill("configmaps/a/", 10_000);
+    let enlarge_object = |index: usize| put(&format!("configmaps/a/{index}"), object(18_000));
+    let grown_count = (0..object_count)
+        .take_while(|index| cluster.write(enlarge_object(*index)).is_ok())
+        .count();
+    assert!(
+        0 < grown_count && grown_count < object_count,
+        "{grown_count} of {object_count}"
+    );
+    assert!(cluster.used_bytes() <= QUOTA + QUOTA / RESERVE_DIVISOR / 2);
     cluster.write(put("nodes/n1", object(8_000))).unwrap();
-    for index in grown..objects {
+    for index in grown_count..object_count {
         let key = format!("configmaps/a/{index}");
         cluster
             .write(put(&key, terminating_object(10_000)))
@@ -203,7 +209,7 @@ fn the_number_of_events_has_a_separate_limit() {
 }
 
 #[test]
-fn a_snapshot_larger_than_the_nodes_quota_gives_an_error_message() {
+fn a_snapshot_that_exceeds_the_quota_of_its_receiver_gives_an_error_message() {
     let members = [
         (PeerId(1), contact("n1", 1 << 30)),
         (PeerId(2), contact("n2", QUOTA)),
@@ -235,5 +241,6 @@ fn a_worker_can_be_revoked_even_if_the_quota_and_the_reserve_are_full() {
     let mut cluster = cluster();
     cluster.fill("pods/a/", 100_000);
     cluster.fill("nodes//spot-", 1_000);
+    // Revoking a worker node writes the list of revoked credentials.
     cluster.write(put(REVOKED_KEY, object(2_000))).unwrap();
 }

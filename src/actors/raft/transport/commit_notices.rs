@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 use crate::raft::{Envelope, Index, Message, PeerId};
 
-/// How long a notice is delayed. Timers round the delay up to at most 2 ms. A watch on a follower lags by the same time.
+/// How long a notice is delayed. With the rounding of timers, the real delay is at most 2 ms. Watches on a follower see
+/// changes that much later.
 pub(super) const NOTICE_DELAY_MS: u64 = 1;
 
 /// The newest unsent commit notice for each peer.
@@ -33,7 +34,7 @@ impl DelayedNotices {
         if let Some(delayed) = self.delayed.get(&peer)
             && immediate
                 .iter()
-                .any(|envelope| makes_redundant(envelope, delayed))
+                .any(|envelope| makes_notice_redundant(envelope, delayed))
         {
             self.delayed.remove(&peer);
         }
@@ -52,7 +53,7 @@ impl DelayedNotices {
 }
 
 /// Whether `envelope` carries the notice's commit index, or a later one.
-fn makes_redundant(envelope: &Envelope, notice: &Envelope) -> bool {
+fn makes_notice_redundant(envelope: &Envelope, notice: &Envelope) -> bool {
     let commit_index = |envelope: &Envelope| -> Option<Index> {
         match envelope.message {
             Message::Append { commit, .. } => Some(commit),
@@ -116,8 +117,8 @@ mod tests {
     #[test]
     fn a_notice_stays_delayed_after_an_append_with_a_lower_commit_index() {
         let mut notices = DelayedNotices::default();
-        let together = vec![append(4), notice(5)];
-        assert_eq!(notices.delay_notices(PEER, together), [append(4)]);
+        let batch = vec![append(4), notice(5)];
+        assert_eq!(notices.delay_notices(PEER, batch), [append(4)]);
         assert_eq!(notices.take(), BTreeMap::from([(PEER, notice(5))]));
         assert!(notices.is_empty());
     }

@@ -1,8 +1,8 @@
 //! Requests the certificates of this node's pods (`podCertificate`) from the leader. The agent receives the
 //! certificates together with the pods' tokens.
 //!
-//! Unlike tokens, certificates are requested from the leader by all nodes, including members. `worker/renewal.rs`
-//! decides when to ask.
+//! Members of the Raft cluster sign tokens themselves, but every node must ask the leader for certificates.
+//! `worker/renewal.rs` decides when to ask.
 
 use actix::prelude::*;
 
@@ -23,6 +23,7 @@ const REQUESTS_MAX: usize = 16;
 #[rtype(result = "()")]
 pub(super) struct CertificateAnswered {
     uid: Uid,
+    /// Identifies the `podCertificate` source in the pod's projected volumes.
     source_id: u64,
     /// The signer's response; `None` if the call failed.
     verdict: Option<Verdict>,
@@ -39,25 +40,25 @@ impl NodeAgent {
         for (uid, pod) in &mut self.tokens.pods {
             let renewals = pod.certificates.values_mut();
             let renewals = renewals.filter(|renewal| renewal.due().is_some_and(|due| due <= now));
-            let key = pod.data_key.key();
-            due_renewals.extend(renewals.map(|renewal| (uid, key, renewal)));
+            let pod_key = pod.data_key.key();
+            due_renewals.extend(renewals.map(|renewal| (uid, pod_key, renewal)));
         }
         due_renewals.sort_by_key(|(.., renewal)| renewal.due());
-        for (uid, key, renewal) in due_renewals.into_iter().take(REQUESTS_MAX) {
+        for (uid, pod_key, renewal) in due_renewals.into_iter().take(REQUESTS_MAX) {
             let Some(signing_request) = renewal.begin_request(now, &issuer.entropy) else {
                 continue;
             };
             let (uid, source_id, me) = (uid.clone(), renewal.source().id(), ctx.address());
             let pod = PodName {
-                namespace: key.namespace.clone(),
-                name: key.name.clone(),
+                namespace: pod_key.namespace.clone(),
+                name: pod_key.name.clone(),
                 uid: uid.clone(),
             };
-            let stub = signing_request.into();
+            let signing_request = signing_request.into();
             let call = Call::GetPodCertificate(Box::new(PodCertificateCall {
                 pod,
                 source: source_id,
-                stub,
+                stub: signing_request,
             }));
             let response = ask_leader(issuer.leader.clone(), issuer.rpc_client.clone(), call);
             ctx.spawn(actix::fut::wrap_future(async move {
@@ -86,15 +87,15 @@ impl Handler<CertificateAnswered> for NodeAgent {
             return;
         };
         let now = self.clock.since_boot().as_secs() as i64;
-        let has_changed = renewal.on_answered(answer.verdict, now, self.clock.wall());
+        let has_changed = renewal.on_answered(answer.verdict, now, self.clock.wall_time());
         if !has_changed {
             return;
         }
         if let (Some(reason), Some(events)) = (renewal.refusal(), &self.events) {
-            let (key, signer) = (pod.data_key.key(), &renewal.source().signer_name);
+            let (pod_key, signer) = (pod.data_key.key(), &renewal.source().signer_name);
             events.do_send(WritePodEvents(vec![PodEvent {
-                namespace: key.namespace.clone(),
-                name: key.name.clone(),
+                namespace: pod_key.namespace.clone(),
+                name: pod_key.name.clone(),
                 uid: answer.uid,
                 is_warning: true,
                 reason: "FailedMount".to_owned(),
@@ -102,7 +103,7 @@ impl Handler<CertificateAnswered> for NodeAgent {
             }]));
         }
         // Give the agent the certificate only if the pod already has its tokens. Otherwise the pod would start without
-        // tokens.
+        // tokens. `merge_data` combines the tokens and certificates, and returns whether the result has changed.
         if pod.merged_data.is_some() && pod.merge_data() {
             let desired = Desired {
                 leader_term: self.tokens.leader_term,

@@ -1,5 +1,5 @@
 //! Decodes an assignment: the pods that the leader wants this node to run, and the objects that those pods read.
-//! An assignment may have many MB, so decoding runs outside of the node's main thread.
+//! An assignment may be many megabytes in size, so decoding runs outside of the node's main thread.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, Secret};
 use serde::de::DeserializeOwned;
 use tracing::error;
 
-use crate::actors::protocol::node_messages::{WireAssignment, WireMap};
+use crate::actors::protocol::node_messages::{WireMap, WirePod};
 use crate::agent::{Data, DesiredPod, Uid};
 use crate::resource::cache::reads::ReadTarget;
 
@@ -33,14 +33,14 @@ impl DecodedAssignment {
 }
 
 /// How many bytes must be decoded.
-pub(super) fn total_bytes(maps: &[WireMap], pods: &[WireAssignment]) -> usize {
+pub(super) fn total_bytes(maps: &[WireMap], pods: &[WirePod]) -> usize {
     let maps = maps.iter().filter_map(|map| map.object.as_ref());
-    let pods = pods.iter().map(|assignment| &assignment.pod);
+    let pods = pods.iter().map(|wire_pod| &wire_pod.pod);
     maps.chain(pods).map(Bytes::len).sum()
 }
 
 /// Decodes all objects and pods of an assignment.
-pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> DecodedAssignment {
+pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WirePod>) -> DecodedAssignment {
     let mut decoded = DecodedAssignment::default();
     for WireMap { target, object } in maps {
         let data = object.map(|json| decode_data(&target, &json)).transpose();
@@ -50,16 +50,14 @@ pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> Decod
         });
         decoded.maps.push((target, data.map(Arc::new)));
     }
-    for assignment in pods {
-        match serde_json::from_slice(&assignment.pod) {
-            Ok(pod) => decoded
-                .pods
-                .push(DesiredPod::new(pod, assignment.never_ran)),
-            // Skip only this pod, so that the node stays Ready. If the node failed instead, all its pods would be
+    for wire_pod in pods {
+        match serde_json::from_slice(&wire_pod.pod) {
+            Ok(pod) => decoded.pods.push(DesiredPod::new(pod, wire_pod.never_ran)),
+            // Skip only this pod, so that the node stays Ready. If the whole node failed, all its pods would be
             // evicted, and the unreadable pod would then make the next node fail too.
             Err(error) => {
-                error!(uid = assignment.uid, %error, "an assigned pod cannot be read");
-                decoded.unreadable.push(assignment.uid);
+                error!(uid = wire_pod.uid, %error, "an assigned pod cannot be read");
+                decoded.unreadable.push(wire_pod.uid);
             }
         }
     }

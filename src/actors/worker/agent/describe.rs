@@ -9,13 +9,13 @@ use futures::future::OptionFuture;
 use super::{NodeAgent, USAGE_TIMEOUT};
 use crate::actors::protocol::node_messages::{DescribeNode, NodeDescription};
 
-/// Time limit for the engine to report its version.
+/// The time limit for the container engine to report its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between two measurements of usage grows by this much for each running pod, because a measurement reads
 /// several files for each container. With up to 20 pods, usage is measured at every poll.
 const USAGE_INTERVAL_PER_POD: Duration = Duration::from_millis(90);
 /// The longest interval between measurements. Usage is only measured when the leader polls, which happens every 2 s. So
-/// this value results in a measurement every 10 s, as in the kubelet.
+/// with 9 s, the measurement happens at the poll after 10 s. The kubelet also measures every 10 s.
 const USAGE_INTERVAL_MAX: Duration = Duration::from_secs(9);
 
 impl Handler<DescribeNode> for NodeAgent {
@@ -30,25 +30,25 @@ impl Handler<DescribeNode> for NodeAgent {
             disk_bytes: self.agent.disk_bytes(),
             pods_max: node.pods_max,
             addresses: node.addresses.clone(),
-            problem: self.problem.clone(),
+            problem: self.listing_error.clone(),
             active_pods: counts.active,
             running_pods: counts.running,
-            unclaimed_pods: counts.unclaimed,
+            unclaimed_pods: counts.unassigned,
             machine: self.machine.as_ref().and_then(|machine| machine.usage()),
             shortages: self.agent.shortages(self.clock.since_boot()),
             ..NodeDescription::default()
         };
         let now = self.clock.now();
-        let should_measure = now >= self.usage_due;
+        let should_measure = now >= self.next_usage_measurement_at;
         if should_measure {
             let interval = USAGE_INTERVAL_PER_POD.saturating_mul(counts.running as u32);
-            self.usage_due = now + interval.min(USAGE_INTERVAL_MAX);
+            self.next_usage_measurement_at = now + interval.min(USAGE_INTERVAL_MAX);
         }
         let (runtime, clock) = (Rc::clone(&self.runtime), Rc::clone(&self.clock));
         Box::pin(async move {
             let range_result = runtime.use_pod_range(request.pod_range.as_deref()).await;
             if let Err(error) = range_result {
-                // This replaces the error of the last listing, which has the same cause but is less precise.
+                // Listing the containers fails for the same reason, but this error is more precise.
                 description.problem = Some(error.to_string());
             }
             // The version is asked for at each poll, because the answer also shows that the engine works.
@@ -56,7 +56,7 @@ impl Handler<DescribeNode> for NodeAgent {
             let usage =
                 should_measure.then(|| tokio::time::timeout(USAGE_TIMEOUT, runtime.usage()));
             let (version, usage) = futures::join!(version, OptionFuture::from(usage));
-            description.wall_ms = Some(clock.wall().as_millisecond());
+            description.wall_ms = Some(clock.wall_time().as_millisecond());
             // Ignore errors here: an engine that does not report usage can still run pods.
             let usage = usage.and_then(Result::ok).and_then(Result::ok);
             description.usage_missing = usage.is_none();

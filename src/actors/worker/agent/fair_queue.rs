@@ -11,10 +11,10 @@ use crate::agent::{Operation, Uid};
 pub(super) struct FairQueue {
     /// The pods in the order of their next turns.
     order: VecDeque<Uid>,
-    /// The waiting operations of each pod, with their tickets.
+    /// The waiting operations of each pod, each with its ticket (the number that identifies the operation).
     queued: BTreeMap<Uid, VecDeque<(u64, Operation)>>,
     /// For each pod, the number of its operations that are overdue (have taken too long) and are still running.
-    overdue: BTreeMap<Uid, usize>,
+    overdue_counts: BTreeMap<Uid, usize>,
 }
 
 impl FairQueue {
@@ -30,7 +30,7 @@ impl FairQueue {
     /// Returns the next operation. A pod with an overdue operation is skipped until that operation has ended.
     pub(super) fn pop(&mut self) -> Option<QueuedOperation> {
         let mut pods = self.order.iter();
-        let index = pods.position(|uid| !self.overdue.contains_key(uid))?;
+        let index = pods.position(|uid| !self.overdue_counts.contains_key(uid))?;
         let uid = self.order.remove(index)?;
         let pod_queue = self.queued.get_mut(&uid)?;
         let (ticket, operation) = pod_queue.pop_front()?;
@@ -44,15 +44,15 @@ impl FairQueue {
 
     /// Records that an operation of this pod has taken too long and is still running.
     pub(super) fn on_overdue(&mut self, uid: &Uid) {
-        *self.overdue.entry(uid.clone()).or_default() += 1;
+        *self.overdue_counts.entry(uid.clone()).or_default() += 1;
     }
 
     /// Records that an overdue operation of this pod has ended.
     pub(super) fn on_overdue_ended(&mut self, uid: &Uid) {
-        if let Some(count) = self.overdue.get_mut(uid) {
+        if let Some(count) = self.overdue_counts.get_mut(uid) {
             *count -= 1;
             if *count == 0 {
-                self.overdue.remove(uid);
+                self.overdue_counts.remove(uid);
             }
         }
     }

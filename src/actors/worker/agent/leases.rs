@@ -1,7 +1,8 @@
 //! The agent's leases for unique pods. A unique pod, such as a StatefulSet's pod, may run on only one machine at a
 //! time, and must stop when its lease expires. The leader renews the leases, and the agent checks them frequently.
 //!
-//! The leases are saved for the next Kagero process on this machine, so that a restart of the process stops no pod.
+//! The leases are saved for the next Kagero process on this machine, so that the pods keep running when the process
+//! restarts.
 //!
 //! Saved leases are invalid after a reboot, because the containers no longer run and the clock has restarted. If leases
 //! cannot be saved, the next process stops the unique pods that it finds.
@@ -20,11 +21,11 @@ use crate::env::checkpoint::{Checkpoint, NoCheckpoint};
 /// Saves the leases to a [`Checkpoint`], which outlives this process, and remembers the last saved value.
 pub struct LeaseStore {
     checkpoint: Rc<dyn Checkpoint>,
-    /// The id of this boot of the machine.
+    /// The machine's boot id, which changes at every reboot.
     boot: String,
     last_saved: Leases,
-    /// The last write failed. A series of failures is logged only once.
-    has_failed: bool,
+    /// Used to log only the first failure of a series.
+    has_last_write_failed: bool,
 }
 
 /// The content of the checkpoint.
@@ -35,13 +36,13 @@ struct SavedLeases {
 }
 
 impl LeaseStore {
-    /// Creates the lease store for this boot of the machine.
+    /// Creates a lease store. `boot` is the machine's current boot id.
     pub fn new(checkpoint: Rc<dyn Checkpoint>, boot: String) -> Self {
         Self {
             checkpoint,
             boot,
             last_saved: Leases::new(),
-            has_failed: false,
+            has_last_write_failed: false,
         }
     }
 
@@ -50,7 +51,7 @@ impl LeaseStore {
         Self::new(Rc::new(NoCheckpoint), String::new())
     }
 
-    /// The leases that an earlier process saved during this boot.
+    /// The leases that an earlier process has saved since the machine last booted.
     pub(super) fn read(&self) -> Leases {
         let saved = self.checkpoint.get();
         let saved = saved.and_then(|bytes| serde_json::from_slice::<SavedLeases>(&bytes).ok());
@@ -68,11 +69,11 @@ impl LeaseStore {
         let bytes = serde_json::to_vec(&saved).expect("serialising strings and times cannot fail");
         let result = self.checkpoint.put(&bytes);
         if let Err(error) = &result
-            && !self.has_failed
+            && !self.has_last_write_failed
         {
             warn!(%error, "cannot save the leases of unique pods: a restart of this process will stop these pods");
         }
-        self.has_failed = result.is_err();
+        self.has_last_write_failed = result.is_err();
         self.last_saved = saved.leases;
     }
 }
@@ -130,7 +131,7 @@ mod tests {
     use crate::env::checkpoint::MemoryCheckpoint;
 
     #[test]
-    fn the_next_process_of_the_same_boot_reads_what_was_written() {
+    fn saved_leases_survive_a_process_restart_but_not_a_reboot() {
         let checkpoint = Rc::new(MemoryCheckpoint::default());
         let lease_store = |boot: &str| LeaseStore::new(checkpoint.clone(), boot.to_owned());
         let leases = Leases::from([("u".to_owned(), Duration::from_millis(12_345))]);

@@ -23,14 +23,14 @@ impl NodeAgent {
         let (runtime, me) = (Rc::clone(&self.runtime), ctx.address());
         let work = async move {
             let mut measurement = Measurement {
-                resources: machine.supplies(),
+                resources: machine.resource_amounts(),
                 ..Measurement::default()
             };
             let memory = measurement.resources.get(&Resource::Memory);
-            let is_memory_short = memory.is_some_and(|memory| Resource::Memory.is_short(*memory));
+            let is_memory_low = memory.is_some_and(|memory| Resource::Memory.is_short(*memory));
             let usage = async {
-                // Per-container usage is only needed during a shortage, and a node may have hundreds of containers.
-                if !is_memory_short {
+                // Reading the usage of hundreds of containers is expensive, so do it only while memory is low.
+                if !is_memory_low {
                     return Vec::new();
                 }
                 let usage = tokio::time::timeout(USAGE_TIMEOUT, runtime.usage()).await;

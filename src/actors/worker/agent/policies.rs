@@ -1,8 +1,7 @@
 //! Delays the start of pod sandboxes until the NetworkPolicies are enforced on this machine.
 //!
-//! A machine that has just started may get its pods from the leader before it has a copy of the state, which contains
-//! the policies. The delayed ("held") starts wait outside of the operation queue, so that they do not block other
-//! operations.
+//! A machine that has just started may get its pods from the leader before it has received the policies. A delayed
+//! start is called "held". Held starts wait outside of the operation queue, so that they do not block other operations.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,8 +13,8 @@ use super::{NodeAgent, QueuedOperation};
 use crate::agent::{Failure, Input, Operation, Outcome};
 use crate::env::data_plane::DataPlane;
 
-/// Each time this timeout passes, all held starts are reported as failed. The pods' statuses then show why the pods
-/// wait, and the pods can be deleted. The agent retries the failed starts.
+/// Each time this timeout passes, all held starts are reported as failed. This lets the pods' statuses show why the
+/// pods wait, and lets a pod be deleted in the meantime. The agent retries the failed starts.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The sandbox starts that wait for the policies. Each pod has at most one waiting start.

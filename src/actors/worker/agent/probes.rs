@@ -17,34 +17,29 @@ pub(super) const COMMANDS_MAX: usize = 8;
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct ProbeEnded {
-    probing: Box<PlannedProbe>,
+    probe: Box<PlannedProbe>,
     verdict: Verdict,
 }
 
 impl NodeAgent {
-    /// Starts a probe when it is due. A container has at most one probe of each kind.
-    pub(super) fn probe(&self, probing: Box<PlannedProbe>, ctx: &Context<Self>) {
-        let delay = probing.at.saturating_sub(self.clock.since_boot());
+    /// Waits until the probe is due, and then runs it. A container has at most one probe of each kind (startup,
+    /// liveness, readiness).
+    pub(super) fn probe(&self, probe: Box<PlannedProbe>, ctx: &Context<Self>) {
+        let delay = probe.at.saturating_sub(self.clock.since_boot());
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
         let (probe_permits, me) = (Rc::clone(&self.probe_permits), ctx.address());
         tokio::task::spawn_local(async move {
             tokio::time::sleep(delay).await;
-            // The probe's timeout starts only after the permit is acquired, so that a busy node does not fail the
-            // probe.
-            let permit = match probing.check {
+            // The probe's timeout starts only after the permit is acquired, so that waiting for a permit cannot make
+            // the probe fail.
+            let permit = match probe.check {
                 Check::Exec(_) => probe_permits.acquire().await.ok(),
                 _ => None,
             };
-            let running_check = check(
-                &*runtime,
-                &*prober,
-                &probing.id,
-                &probing.check,
-                probing.timeout,
-            );
+            let running_check = check(&*runtime, &*prober, &probe.id, &probe.check, probe.timeout);
             let verdict = running_check.await;
             drop(permit);
-            me.do_send(ProbeEnded { probing, verdict });
+            me.do_send(ProbeEnded { probe, verdict });
         });
     }
 }
@@ -52,8 +47,8 @@ impl NodeAgent {
 impl Handler<ProbeEnded> for NodeAgent {
     type Result = ();
 
-    fn handle(&mut self, ProbeEnded { probing, verdict }: ProbeEnded, ctx: &mut Self::Context) {
-        self.step(Input::Probed { probing, verdict }, ctx);
+    fn handle(&mut self, ProbeEnded { probe, verdict }: ProbeEnded, ctx: &mut Self::Context) {
+        self.step(Input::Probed { probe, verdict }, ctx);
     }
 }
 

@@ -1,5 +1,5 @@
-//! Passes the list of Services to the agent, which adds their addresses to the environment variables of containers that
-//! start later.
+//! Passes the list of Services to the agent. When the agent starts a container, it puts the Services' addresses into
+//! the container's environment variables.
 
 use actix::prelude::*;
 

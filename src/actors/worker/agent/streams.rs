@@ -26,21 +26,23 @@ impl Handler<ReadLog> for NodeAgent {
             .container_id(&request.uid, &request.container, options.previous);
         let (container, pod) = (request.container, request.pod);
         let Some(id) = id else {
-            let kind = if options.previous {
+            let qualifier = if options.previous {
                 "previous terminated "
             } else {
                 ""
             };
             let message = format!(
-                "{kind}container {container:?} in pod {pod:?} not found or waiting to start"
+                "{qualifier}container {container:?} in pod {pod:?} not found or waiting to start"
             );
             return Box::pin(std::future::ready(Err(bad_request(message))));
         };
         let since = options.since_seconds.map(|seconds| {
             let seconds =
                 jiff::SignedDuration::from_secs(i64::try_from(seconds).unwrap_or(i64::MAX));
-            let wall = self.clock.wall();
-            wall.saturating_sub(seconds).unwrap_or(jiff::Timestamp::MIN)
+            let wall_time = self.clock.wall_time();
+            wall_time
+                .saturating_sub(seconds)
+                .unwrap_or(jiff::Timestamp::MIN)
         });
         let query = LogQuery {
             follow: options.follow,
@@ -70,6 +72,7 @@ impl Handler<ConnectStream> for NodeAgent {
         _: &mut Self::Context,
     ) -> Self::Result {
         let (uid, runtime) = (&request.uid, Rc::clone(&self.runtime));
+        let use_previous_instance = false;
         let not_running_error = |what: String| {
             let message = format!("{what} of pod {:?} does not run", request.pod);
             Box::pin(std::future::ready(Err(bad_request(message))))
@@ -87,7 +90,10 @@ impl Handler<ConnectStream> for NodeAgent {
                 stdin,
                 terminal,
             } => {
-                let Some(id) = self.agent.container_id(uid, &container, false) else {
+                let id = self
+                    .agent
+                    .container_id(uid, &container, use_previous_instance);
+                let Some(id) = id else {
                     return not_running_error(format!("container {container:?}"));
                 };
                 let spec = ExecSpec {
@@ -98,7 +104,9 @@ impl Handler<ConnectStream> for NodeAgent {
                 Box::pin(async move { runtime.exec(&id, &spec).await.map_err(exec_error_status) })
             }
             StreamTarget::Attach { container, stdin } => {
-                let id = self.agent.container_id(uid, &container, false);
+                let id = self
+                    .agent
+                    .container_id(uid, &container, use_previous_instance);
                 let definition = self.agent.definition(uid, &container);
                 let Some((id, definition)) = id.zip(definition) else {
                     return not_running_error(format!("container {container:?}"));

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::actors::protocol::lease::LEASE;
-use crate::actors::protocol::node_messages::{DescribeNode, LeasePods, WireAssignment};
+use crate::actors::protocol::node_messages::{DescribeNode, LeasePods, WirePod};
 use crate::actors::testing::runtime::IdleRuntime;
 use crate::agent::{ContainerRecord, ContainerState, Exit, PodRef, SandboxRecord};
 use crate::env::clock::SystemClock;
@@ -27,11 +27,11 @@ impl Handler<PodReports> for ReportSink {
 }
 
 /// Starts an agent whose engine answers after `delay`.
-fn agent(delay: &Rc<Cell<Duration>>) -> Addr<NodeAgent> {
-    agent_with_runtime(IdleRuntime::new(delay.clone()))
+fn start_agent(delay: &Rc<Cell<Duration>>) -> Addr<NodeAgent> {
+    start_agent_with_runtime(IdleRuntime::new(delay.clone()))
 }
 
-fn agent_with_runtime(runtime: IdleRuntime) -> Addr<NodeAgent> {
+fn start_agent_with_runtime(runtime: IdleRuntime) -> Addr<NodeAgent> {
     let info = NodeInfo {
         name: "n1".into(),
         addresses: Vec::new(),
@@ -47,11 +47,11 @@ fn agent_with_runtime(runtime: IdleRuntime) -> Addr<NodeAgent> {
     NodeAgent::new(info, runtime, clock, Entropy::from_seed(1), reports).start()
 }
 
-fn pod(uid: &str, image: serde_json::Value) -> WireAssignment {
+fn pod(uid: &str, image: serde_json::Value) -> WirePod {
     let metadata = serde_json::json!({ "name": uid, "namespace": "default", "uid": uid });
     let spec = serde_json::json!({ "containers": [{ "name": "c", "image": image }] });
     let pod = serde_json::json!({ "metadata": metadata, "spec": spec });
-    WireAssignment {
+    WirePod {
         uid: uid.into(),
         pod: pod.to_string().into(),
         never_ran: false,
@@ -62,7 +62,7 @@ fn pod(uid: &str, image: serde_json::Value) -> WireAssignment {
 #[actix::test]
 async fn an_unreadable_pod_does_not_block_other_pods() {
     tokio::time::pause();
-    let agent = agent(&Rc::default());
+    let agent = start_agent(&Rc::default());
     let active_pods = async || {
         agent
             .send(DescribeNode::default())
@@ -70,7 +70,7 @@ async fn an_unreadable_pod_does_not_block_other_pods() {
             .unwrap()
             .active_pods
     };
-    let assign = |upsert: Vec<WireAssignment>| AssignPods {
+    let assign = |upsert: Vec<WirePod>| AssignPods {
         epoch: 0,
         term: 1,
         full: true,
@@ -86,13 +86,13 @@ async fn an_unreadable_pod_does_not_block_other_pods() {
         .unwrap()
         .unwrap();
     assert_eq!(active_pods().await, 1);
-    let delta = AssignPods {
+    let partial_assignment = AssignPods {
         full: false,
         ..assign(vec![readable_pod("c")])
     };
-    agent.send(delta).await.unwrap().unwrap();
+    agent.send(partial_assignment).await.unwrap().unwrap();
     assert_eq!(active_pods().await, 2);
-    // An earlier, readable version of pod "b" is running. The unreadable update does not stop the pod.
+    // Pod "b" is already running. An update of "b" that cannot be decoded does not stop the pod.
     agent
         .send(assign(vec![unreadable_pod("b"), readable_pod("c")]))
         .await
@@ -111,7 +111,7 @@ async fn an_unreadable_pod_does_not_block_other_pods() {
 async fn a_hanging_listing_times_out_and_is_retried() {
     tokio::time::pause();
     let delay = Rc::new(Cell::new(Duration::from_secs(3_600)));
-    let agent = agent(&delay);
+    let agent = start_agent(&delay);
     tokio::time::sleep(LIST_TIMEOUT + TICK_INTERVAL).await;
     delay.set(Duration::ZERO);
     let problem = agent.send(DescribeNode::default()).await.unwrap().problem;
@@ -124,15 +124,15 @@ async fn a_hanging_listing_times_out_and_is_retried() {
     );
 }
 
-/// The engine is busy with other pods. When the unique pod (a StatefulSet's pod) reaches the front of the queue, its
-/// lease has expired.
+/// The engine is busy with other pods. A unique pod, such as a StatefulSet's pod, must never run on two machines at
+/// once, so it needs a lease. The lease expires before this pod reaches the front of the queue.
 #[actix::test]
 async fn a_unique_pod_does_not_start_if_its_lease_expires_in_the_queue() {
     tokio::time::pause();
     let mut runtime = IdleRuntime::new(Rc::default());
     runtime.sandbox_start_delay = Some(LEASE + Duration::from_secs(1));
     let started_sandboxes = Rc::clone(&runtime.started_sandboxes);
-    let agent = agent_with_runtime(runtime);
+    let agent = start_agent_with_runtime(runtime);
     let ordinary_pods = (0..OPERATIONS_MAX).map(|n| pod(&format!("a{n}"), json!("image")));
     let mut unique = pod("z", json!("image"));
     let mut object: Value = serde_json::from_slice(&unique.pod).unwrap();
@@ -173,7 +173,7 @@ async fn a_node_is_ready_even_if_its_engine_reports_no_usage() {
     tokio::time::pause();
     let mut runtime = IdleRuntime::new(Rc::default());
     runtime.usage_hangs = true;
-    let description = agent_with_runtime(runtime)
+    let description = start_agent_with_runtime(runtime)
         .send(DescribeNode::default())
         .await
         .unwrap();
@@ -187,7 +187,7 @@ async fn pods_with_hanging_sandboxes_do_not_block_other_pods() {
     tokio::time::pause();
     let runtime = IdleRuntime::new(Rc::default());
     let started_sandboxes = Rc::clone(&runtime.started_sandboxes);
-    let agent = agent_with_runtime(runtime);
+    let agent = start_agent_with_runtime(runtime);
     let pods = (0..2 * OPERATIONS_MAX).map(|n| pod(&format!("p{n:02}"), json!("image")));
     let assign = AssignPods {
         epoch: 0,
@@ -244,7 +244,7 @@ async fn the_status_of_a_large_pod_is_computed_quickly() {
         }),
     };
     runtime.inventory.containers = (0..CONTAINERS).map(exited_container).collect();
-    let agent = agent_with_runtime(runtime);
+    let agent = start_agent_with_runtime(runtime);
     let mut large_pod = pod("a", json!("image"));
     let mut object: Value = serde_json::from_slice(&large_pod.pod).unwrap();
     let containers = |kind: &str| {
@@ -275,7 +275,7 @@ async fn a_pod_network_error_appears_in_the_nodes_description() {
     tokio::time::pause();
     let mut runtime = IdleRuntime::new(Rc::default());
     runtime.network_problem = Some("range A overlaps B".to_owned());
-    let description = agent_with_runtime(runtime)
+    let description = start_agent_with_runtime(runtime)
         .send(DescribeNode::default())
         .await;
     let problem = description.unwrap().problem.unwrap();

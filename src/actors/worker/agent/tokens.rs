@@ -1,9 +1,10 @@
 //! [`Tokens`] creates the service account tokens of this node's pods, and looks up the cluster-scoped objects that the
-//! pods read. The agent receives the tokens and the objects in the same form as a Secret from the leader.
+//! pods read, such as ClusterTrustBundles. The agent receives this data in the same form as the Secrets that the leader
+//! sends.
 //!
-//! Each member has the cluster's secret and signs the tokens of its own pods, so a new leader does not have to sign
-//! thousands of tokens at once. A node without a replica of the state requests the tokens from the leader.
-//! Tokens are cached until they must be renewed.
+//! Each Raft member has the cluster's secret and signs the tokens of its own pods, so a new leader does not have to
+//! sign thousands of tokens at once. A worker (a node without a replica of the state) requests the tokens from the
+//! leader. Tokens are cached until they must be renewed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,8 +35,8 @@ use crate::resource::node_reads::{ClusterScopedObjects, PodClusterRefs};
 use crate::resource::pod_certificate::carrier;
 use crate::store::View;
 
-/// How often to check whether tokens are due. A new pod gets its first tokens at the first check after this node has
-/// received the pod's service account.
+/// How often to check whether tokens must be created or renewed. A new pod gets its first tokens at the first check
+/// after this node has received the pod's service account.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The delay before requesting tokens again, if the leader signed them with a cluster secret that is being replaced.
@@ -96,14 +97,14 @@ pub(super) struct PodData {
     /// A request for the tokens is in flight to the leader.
     is_requested: bool,
     /// Which cluster-scoped objects the pod reads.
-    reads: Option<PodClusterRefs>,
-    /// The data that the last lookup of `reads` has found.
+    cluster_refs: Option<PodClusterRefs>,
+    /// The data that the last lookup of `cluster_refs` has found.
     cluster_objects: Option<BTreeMap<String, ByteString>>,
     /// Whether `cluster_objects` must be looked up again.
-    is_outdated: bool,
+    needs_lookup: bool,
     /// The bytes that the last lookup counted towards [`BUNDLE_BYTES_MAX`].
     bundle_bytes: usize,
-    /// The pod's certificates, by the id of their `podCertificate` source. `certificates.rs` requests the certificates.
+    /// The pod's certificates, by the id of their `podCertificate` source. They are requested in `certificates.rs`.
     pub(super) certificates: BTreeMap<u64, Renewal>,
     /// The tokens, certificates and cluster-scoped objects in one map; `None` until the pod has its first tokens.
     pub(super) merged_data: Option<Arc<Data>>,
@@ -129,8 +130,8 @@ impl Tokens {
         }
     }
 
-    /// Adds the tokens and objects of the wanted pods to `desired`.
-    pub(super) fn add_to(&mut self, desired: &mut Desired, now: Timestamp) {
+    /// Adds the pods' tokens and cluster-scoped objects to `desired`, the leader's list of pods for this node.
+    pub(super) fn add_pod_data_to(&mut self, desired: &mut Desired, now: Timestamp) {
         self.leader_term = desired.leader_term;
         self.refresh_objects();
         for uid in &desired.remove {
@@ -146,11 +147,11 @@ impl Tokens {
         };
         for wanted in &desired.upsert {
             let (pod, meta) = (wanted.pod(), &wanted.pod().metadata);
-            let (tokens, reads) = (PodTokens::of(pod), PodClusterRefs::of(pod));
+            let (tokens, cluster_refs) = (PodTokens::of(pod), PodClusterRefs::of(pod));
             let Some(uid) = meta
                 .uid
                 .as_ref()
-                .filter(|_| tokens.is_some() || reads.is_some())
+                .filter(|_| tokens.is_some() || cluster_refs.is_some())
             else {
                 continue;
             };
@@ -162,8 +163,9 @@ impl Tokens {
                     .extend(existing.map(|ended| (ended.data_key, None)));
                 continue;
             }
-            let existing = existing
-                .filter(|existing| existing.wanted_tokens == tokens && existing.reads == reads);
+            let existing = existing.filter(|existing| {
+                existing.wanted_tokens == tokens && existing.cluster_refs == cluster_refs
+            });
             let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
             let mut pod = existing.unwrap_or_else(|| PodData {
                 data_key: ReadTarget::NodeGenerated(ObjectKey::new(
@@ -175,9 +177,9 @@ impl Tokens {
                 renew_at: 0,
                 fingerprint: None,
                 is_requested: false,
-                reads,
+                cluster_refs,
                 cluster_objects: None,
-                is_outdated: true,
+                needs_lookup: true,
                 bundle_bytes: 0,
                 certificates: carrier::sources(pod)
                     .map(|source| (source.id(), Renewal::new(source)))
@@ -216,14 +218,14 @@ impl Tokens {
         let view = replica.or_else(|| issuer.partial_view.borrow().clone());
         if view.is_some_and(|view| self.objects.update(&view)) {
             for pod in self.pods.values_mut() {
-                pod.is_outdated = true;
+                pod.needs_lookup = true;
             }
         }
     }
 
-    /// Renews everything that is due. Returns `None` if nothing has changed.
+    /// Renews the data of all pods where it is due. Returns the changes for the agent; `None` if nothing has changed.
     fn renew(&mut self, now: Timestamp) -> Option<Desired> {
-        if self.pods.values().any(|pod| pod.reads.is_some()) {
+        if self.pods.values().any(|pod| pod.cluster_refs.is_some()) {
             self.refresh_objects();
         }
         self.work = 0;
@@ -263,14 +265,14 @@ impl PodData {
         }
         let mut has_changed = false;
         let other_pods_bytes = all_bundle_bytes.saturating_sub(self.bundle_bytes);
-        if let Some(reads) = self.reads.as_ref().filter(|_| self.is_outdated)
-            && (other_pods_bytes < BUNDLE_BYTES_MAX || !reads.has_bundles())
+        if let Some(cluster_refs) = self.cluster_refs.as_ref().filter(|_| self.needs_lookup)
+            && (other_pods_bytes < BUNDLE_BYTES_MAX || !cluster_refs.has_bundles())
         {
-            let (found, bytes) = objects.find(reads);
-            *work += reads.source_count() * WORK_PER_SOURCE + bytes / BYTES_PER_WORK_UNIT;
+            let (found, bytes) = objects.find(cluster_refs);
+            *work += cluster_refs.source_count() * WORK_PER_SOURCE + bytes / BYTES_PER_WORK_UNIT;
             (self.cluster_objects, self.bundle_bytes) = (Some(found), bytes);
             *all_bundle_bytes = other_pods_bytes + bytes;
-            (self.is_outdated, has_changed) = (false, true);
+            (self.needs_lookup, has_changed) = (false, true);
         }
         let fingerprint = issuer
             .as_ref()
@@ -294,21 +296,21 @@ impl PodData {
 
     /// Merges all of the pod's data into one map. Returns false if the map has not changed.
     pub(super) fn merge_data(&mut self) -> bool {
-        if self.reads.is_some() && self.cluster_objects.is_none() {
+        if self.cluster_refs.is_some() && self.cluster_objects.is_none() {
             // The ClusterTrustBundles have not been looked up yet. Without them, an optional source would become an
             // empty file.
             return false;
         }
         let cluster_objects = self.cluster_objects.iter().flatten();
         let cluster_objects = cluster_objects.map(|(key, value)| (key.clone(), value.clone()));
-        let cluster_objects =
-            cluster_objects.chain(self.certificates.values().flat_map(Renewal::data));
+        let certificates = self.certificates.values().flat_map(Renewal::data);
         let secret = Secret {
             data: Some(
                 self.signed_tokens
                     .clone()
                     .into_iter()
                     .chain(cluster_objects)
+                    .chain(certificates)
                     .collect(),
             ),
             ..Secret::default()
@@ -337,7 +339,7 @@ impl PodData {
             // The cluster has no secret, so there are no tokens to wait for.
             return no_tokens();
         }
-        let claims = {
+        let jwt_claims = {
             let cluster_view = issuer.cluster_view.borrow();
             let view = cluster_view
                 .as_ref()
@@ -345,11 +347,14 @@ impl PodData {
             tokens.claims(view, now, &mut issuer.entropy)?
         };
         let renew_at = now.as_second() + tokens.renewal_seconds();
-        Some((into_file_contents(issuer.signer.sign(claims)?), renew_at))
+        Some((
+            into_file_contents(issuer.signer.sign(jwt_claims)?),
+            renew_at,
+        ))
     }
 }
 
-/// Converts tokens into file contents.
+/// Converts each token from text into the bytes of its file.
 fn into_file_contents(tokens: BTreeMap<String, String>) -> BTreeMap<String, ByteString> {
     let tokens = tokens.into_iter();
     tokens
@@ -357,7 +362,7 @@ fn into_file_contents(tokens: BTreeMap<String, String>) -> BTreeMap<String, Byte
         .collect()
 }
 
-/// Asks the leader for something that a pod needs.
+/// Asks the leader for a pod's tokens or certificate. Returns `None` if there is no leader or the call fails.
 pub(super) async fn ask_leader(
     leader: Recipient<GetCurrentLeader>,
     rpc_client: Addr<RpcClient>,
@@ -382,17 +387,17 @@ pub(super) async fn ask_leader(
 impl NodeAgent {
     /// Renews the pods' tokens and certificates before they expire.
     pub(super) fn renew_tokens(&mut self, ctx: &mut Context<Self>) {
-        if let Some(desired) = self.tokens.renew(self.clock.wall()) {
+        if let Some(desired) = self.tokens.renew(self.clock.wall_time()) {
             self.step(Input::Desired(desired), ctx);
         }
         self.ask_for_tokens(ctx);
         self.ask_for_certificates(ctx);
     }
 
-    /// Asks the leader for the tokens that are due. Does nothing if this node has a replica, and so signs tokens
-    /// itself.
+    /// Asks the leader for the tokens that are due. Does nothing on a node with a replica, because such a node signs
+    /// its own tokens.
     pub(super) fn ask_for_tokens(&mut self, ctx: &mut Context<Self>) {
-        let now = self.clock.wall();
+        let now = self.clock.wall_time();
         let Some(issuer) = &self.tokens.issuer else {
             return;
         };
@@ -438,7 +443,7 @@ impl Handler<TokensAnswered> for NodeAgent {
     type Result = ();
 
     fn handle(&mut self, TokensAnswered { uid, tokens }: TokensAnswered, ctx: &mut Self::Context) {
-        let now = self.clock.wall();
+        let now = self.clock.wall_time();
         let issuer = self.tokens.issuer.as_ref();
         let fingerprint = issuer.and_then(|issuer| issuer.signer.fingerprint());
         let Some(pod) = self.tokens.pods.get_mut(&uid) else {
@@ -489,9 +494,9 @@ mod tests {
             renew_at: i64::MAX,
             fingerprint: Some("old".to_owned()),
             is_requested: false,
-            reads: None,
+            cluster_refs: None,
             cluster_objects: None,
-            is_outdated: true,
+            needs_lookup: true,
             bundle_bytes: 0,
             certificates: BTreeMap::new(),
             merged_data: None,
@@ -502,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn work_beyond_the_limit_waits_for_the_next_check_and_ended_pods_get_nothing() {
+    fn pods_over_the_work_limit_wait_for_the_next_check_and_ended_pods_get_no_data() {
         let source = json!({"clusterTrustBundle": {"name": "b", "path": "p"}});
         let sources = vec![source; WORK_PER_CHECK_MAX / WORK_PER_SOURCE];
         let spec = json!({"containers": [], "volumes": [{"name": "v", "projected": {"sources": sources}}]});
@@ -521,7 +526,7 @@ mod tests {
             pods.map(|pod| pod.merged_data.is_some()).collect()
         };
         let mut tokens = Tokens::default();
-        tokens.add_to(&mut desired, Timestamp::UNIX_EPOCH);
+        tokens.add_pod_data_to(&mut desired, Timestamp::UNIX_EPOCH);
         assert_eq!(has_data(&tokens), [true, false]);
         assert!(tokens.renew(Timestamp::UNIX_EPOCH).is_some());
         assert_eq!(has_data(&tokens), [true, true]);

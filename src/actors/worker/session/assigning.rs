@@ -1,5 +1,5 @@
-//! Passes an assignment (the pods to run) to the agent. Decoding a large assignment takes many seconds. Meanwhile the
-//! leader's polls are answered, and all messages that must be handled after the assignment are queued.
+//! Passes an assignment (the pods to run) to the agent. Decoding a large assignment takes many seconds. During that
+//! time, [`LeaderSession`] answers the leader's polls, and queues all other messages.
 
 use actix::prelude::*;
 
@@ -9,10 +9,11 @@ use crate::actors::protocol::node_messages::{
 };
 use crate::actors::protocol::wire::ToLeader;
 
-/// The maximum number of pod Events in one message. The limit is only reached if many pods fail at once.
+/// The maximum number of pod Events in one message; further Events are dropped. This only happens if many pods fail at
+/// once.
 const POD_EVENTS_MAX: usize = 256;
-/// The maximum number of leader messages that are queued while the agent decodes an assignment. The limit is twice the
-/// number of messages in the largest assignment.
+/// The maximum number of leader messages that are queued while the agent decodes an assignment. A large assignment
+/// arrives in many messages, and this limit leaves room for two assignments of the largest size.
 const QUEUED_MESSAGES_MAX: usize = 4_096;
 
 /// Asks whether this node is drained: all pods that the leader assigned are gone. The answer is false until the leader

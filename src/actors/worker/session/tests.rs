@@ -1,4 +1,7 @@
-//! Tests of a node's session: which leaders the node accepts, and what the node sends to them in which order.
+//! Tests of a node's session with the leader: which leaders the node accepts, and which messages it sends to them.
+//!
+//! An *epoch* is a generation of the cluster; a recovery begins a new one. *Held* pods are pods from an earlier epoch
+//! that the node still has. A *description* is the node's reply to a poll.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -35,13 +38,13 @@ fn session_with_checkpoint(
     delay: &Rc<Cell<Duration>>,
     checkpoint: Rc<dyn Checkpoint>,
 ) -> (Addr<LeaderSession>, Addr<NodeAgent>) {
-    session_with_workers(delay, checkpoint, &WorkerThreads::none())
+    session_with_threads(delay, checkpoint, &WorkerThreads::none())
 }
 
-fn session_with_workers(
+fn session_with_threads(
     delay: &Rc<Cell<Duration>>,
     checkpoint: Rc<dyn Checkpoint>,
-    workers: &WorkerThreads,
+    threads: &WorkerThreads,
 ) -> (Addr<LeaderSession>, Addr<NodeAgent>) {
     let entropy = Entropy::from_seed(1);
     let joiner_config = JoinerConfig {
@@ -69,14 +72,15 @@ fn session_with_workers(
         let (reports, clock) = (ctx.address().recipient(), Rc::new(SystemClock::new()));
         let agent = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
         let lease_store = LeaseStore::new(checkpoint, "boot".to_owned());
-        let agent = agent.with_leases(lease_store).with_workers(workers).start();
+        let agent = agent.with_leases(lease_store).with_workers(threads).start();
         started_agent = Some(agent.clone());
         LeaderSession::new(OWN_ID, clock, agent, joiner)
     });
     (session, started_agent.unwrap())
 }
 
-/// Opens a session as a leader of epoch 0. Returns the session's id, and a receiver for the node's messages.
+/// Opens a session to the node process `to`, as a leader of epoch 0. Returns the session's id, and a receiver for the
+/// node's messages.
 async fn open(
     session: &Addr<LeaderSession>,
     cluster: u64,
@@ -121,19 +125,19 @@ async fn only_the_newest_leader_of_the_nodes_cluster_is_accepted() {
         ("the same leader again", 1, 5, OWN_ID, true),
         ("a newer leader", 1, 6, OWN_ID, true),
     ];
-    for (what, cluster, term, to, is_accepted) in cases {
+    for (case, cluster, term, to, is_accepted) in cases {
         let (_, mut from_node) = open(&session, cluster, term, to).await;
         let answer = from_node.recv().await;
         assert_eq!(
             matches!(answer, Some(ToLeader::Opened(_))),
             is_accepted,
-            "{what}"
+            "{case}"
         );
         if !is_accepted {
-            assert!(matches!(answer, Some(ToLeader::Refused(_))), "{what}");
+            assert!(matches!(answer, Some(ToLeader::Refused(_))), "{case}");
             assert!(
                 from_node.recv().await.is_none(),
-                "{what}: the connection should end"
+                "{case}: the connection should end"
             );
         }
     }
@@ -154,6 +158,7 @@ async fn a_later_epoch_is_accepted_and_an_earlier_epoch_is_refused() {
     }
 }
 
+/// The agent's report about a pod. `gone` means that the pod was deleted and its containers are removed.
 fn report(uid: &str, gone: bool) -> PodReport {
     PodReport {
         namespace: "default".into(),
@@ -164,8 +169,8 @@ fn report(uid: &str, gone: bool) -> PodReport {
     }
 }
 
-fn assignment(uid: &str) -> WireAssignment {
-    WireAssignment {
+fn assignment(uid: &str) -> WirePod {
+    WirePod {
         uid: uid.into(),
         pod: format!("pod {uid}").into(),
         never_ran: false,
@@ -260,7 +265,7 @@ async fn held_pods_are_reported_until_the_later_epoch_sends_an_assignment() {
         assert_eq!(
             held,
             [expected],
-            "only reported, existing pods should be held"
+            "a pod that is gone or has no report should not be held"
         );
     }
     let (session_id, _) = open_and_read_held(&session, 1).await;
@@ -284,6 +289,7 @@ async fn a_refused_assignment_ends_the_session_and_is_not_recorded() {
         remove: Vec::new(),
     };
     agent.send(assign(2)).await.unwrap().unwrap();
+    // The agent has seen term 2, so it refuses the following assignment from term 1.
     let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
     assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
     let AssignPods {
@@ -347,7 +353,7 @@ async fn a_new_session_closes_the_connection_of_the_old_session() {
 }
 
 #[actix::test]
-async fn a_late_description_does_not_overtake_a_later_one() {
+async fn a_delayed_description_does_not_arrive_after_a_newer_one() {
     tokio::time::pause();
     let delay = Rc::new(Cell::new(Duration::ZERO));
     let session = session(&delay);
@@ -410,11 +416,13 @@ async fn every_leader_receives_a_termination_notice_and_its_withdrawal() {
     ));
 }
 
-/// The node's reply may be delayed for longer than a lease lasts. The node must still stop its pods before the leader
-/// starts them on another node, so the node counts the lease from the moment at which it sent the reply.
+/// A lease is a temporary permission to run a StatefulSet's pod. The leader grants it by acknowledging a description,
+/// and that acknowledgement may arrive very late. The node must stop the pod before the leader starts it on another
+/// node. So the node counts the lease from the moment at which it sent the description.
 #[actix::test]
-async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
+async fn a_lease_starts_when_the_description_is_sent_not_when_it_is_acknowledged() {
     tokio::time::pause();
+    // The agent saves each valid lease here.
     let checkpoint = Rc::new(MemoryCheckpoint::default());
     let (session, _) = session_with_checkpoint(&Rc::default(), checkpoint.clone());
     let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
@@ -434,7 +442,7 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     let meta =
         format!(r#"{{"name":"db-0","namespace":"default","uid":"u","ownerReferences":[{owner}]}}"#);
     let pod = format!(r#"{{"metadata":{meta},"spec":{{"containers":[{{"name":"c"}}]}}}}"#);
-    let unique_pod = WireAssignment {
+    let unique_pod = WirePod {
         pod: pod.into(),
         ..assignment("u")
     };
@@ -482,12 +490,12 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     assert!(checkpoint.get().is_some());
 }
 
-/// A leader that receives nothing for 8 s closes the session, and starts the next one with the same assignment. This
-/// test does not use paused time, because another thread decodes the assignment.
+/// Polls must be answered, because a leader that receives nothing for 8 s closes the session and sends the same
+/// assignment again. This test does not use paused time, because another thread decodes the assignment.
 #[actix::test]
 async fn polls_are_answered_but_other_messages_wait_while_an_assignment_is_decoded() {
-    let workers = WorkerThreads::with_threads();
-    let (session, _) = session_with_workers(&Rc::default(), Rc::new(NoCheckpoint), &workers);
+    let threads = WorkerThreads::with_threads();
+    let (session, _) = session_with_threads(&Rc::default(), Rc::new(NoCheckpoint), &threads);
     let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
     assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
     let deliver = async |message| {
@@ -498,7 +506,7 @@ async fn polls_are_answered_but_other_messages_wait_while_an_assignment_is_decod
         session.send(received).await.unwrap();
     };
     let pod = |uid: &str| {
-        WireAssignment {
+        WirePod {
         pod: format!(
             r#"{{"metadata":{{"name":"{uid}","uid":"{uid}"}},"spec":{{"containers":[{{"name":"c"}}]}}}}"#
         )

@@ -1,4 +1,4 @@
-//! Tests how probes are spread over time, which the test scripts do not cover.
+//! Checks that probes are spread over time. The scripts in `agent/testscripts` test the other behaviour of probes.
 
 use serde_json::json;
 
@@ -16,12 +16,19 @@ fn after_a_restart_of_the_agent_the_probes_are_spread_over_their_period() {
             "containerID": format!("fake://{id}"),
         });
         let status: ContainerStatus = serde_json::from_value(status).unwrap();
-        let (now, wall) = (
+        let (now, wall_time) = (
             Duration::from_secs(100),
             Timestamp::from_second(500).unwrap(),
         );
         let status = has_stored_status.then_some(&status);
-        let tracker = ProbeTracker::new(id, &container, status, Timestamp::UNIX_EPOCH, now, wall);
+        let tracker = ProbeTracker::new(
+            id,
+            &container,
+            status,
+            Timestamp::UNIX_EPOCH,
+            now,
+            wall_time,
+        );
         assert_eq!(tracker.is_ready(&container), has_stored_status);
         tracker.states[ProbeKind::Readiness as usize].due
     };

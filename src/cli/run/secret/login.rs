@@ -67,11 +67,11 @@ impl LoginArgs {
         let (Some(url), Some(client_id)) = (&self.oidc_issuer_url, &self.oidc_client_id) else {
             return Ok(None);
         };
-        let authorities = self.oidc_ca_file.as_ref().map(|path| {
+        let ca_certificates = self.oidc_ca_file.as_ref().map(|path| {
             fs::read(path).with_context(|| format!("--oidc-ca-file {}", path.display()))
         });
-        let authorities = authorities.transpose()?.unwrap_or_default();
-        let issuer = Issuer::new(url, &authorities, Rc::new(SystemClock::new()));
+        let ca_certificates = ca_certificates.transpose()?.unwrap_or_default();
+        let issuer = Issuer::new(url, &ca_certificates, Rc::new(SystemClock::new()));
         Ok(Some(Rc::new(Login {
             issuer: issuer
                 .map_err(anyhow::Error::msg)
@@ -89,12 +89,12 @@ impl LoginArgs {
     }
 
     /// The prefix for user names, with the same defaults as in kube-apiserver.
-    fn user_prefix(&self, url: &str) -> String {
+    fn user_prefix(&self, issuer_url: &str) -> String {
         match self.oidc_username_prefix.as_deref() {
             Some("-") => String::new(),
             Some(prefix) => prefix.to_owned(),
             None if self.oidc_username_claim == "email" => String::new(),
-            None => format!("{url}#"),
+            None => format!("{issuer_url}#"),
         }
     }
 }
@@ -124,7 +124,7 @@ mod tests {
         login: LoginArgs,
     }
 
-    fn rules(arguments: &[&str]) -> anyhow::Result<Option<LoginRules>> {
+    fn parse_rules(arguments: &[&str]) -> anyhow::Result<Option<LoginRules>> {
         let required_arguments = [
             "kagero",
             "--oidc-issuer-url=https://a.example/b",
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn user_names_get_a_prefix_unless_they_are_emails_or_the_prefix_is_disabled() {
-        let prefix = |arguments: &[&str]| rules(arguments).unwrap().unwrap().user_prefix;
+        let prefix = |arguments: &[&str]| parse_rules(arguments).unwrap().unwrap().user_prefix;
         assert_eq!(prefix(&[]), "https://a.example/b#");
         assert_eq!(prefix(&["--oidc-username-claim=email"]), "");
         assert_eq!(prefix(&["--oidc-username-prefix=-"]), "");
@@ -149,7 +149,7 @@ mod tests {
             Cli::try_parse_from(["kagero", "--oidc-issuer-url=http://a", "--oidc-client-id=c"]);
         assert!(without_tls.is_err(), "the issuer must use HTTPS");
         assert!(
-            rules(&["--oidc-ca-file=/nowhere"])
+            parse_rules(&["--oidc-ca-file=/nowhere"])
                 .unwrap_err()
                 .to_string()
                 .contains("/nowhere")

@@ -1,8 +1,8 @@
 //! Starts and removes a hundred containers with Kagero and with Docker: `cargo bench -p kagero-containers`.
 //!
-//! With both, each container has the same busybox, the same limits and its own network namespace without an interface.
-//! Eight containers are handled at a time. The benchmark needs root, busybox-static and a Docker engine at its usual
-//! socket.
+//! In both runtimes, each container has the same busybox, the same limits and its own network namespace without an
+//! interface. Eight containers are handled at a time. The benchmark needs root, busybox-static and a Docker engine at
+//! its usual socket.
 
 #![allow(
     clippy::unwrap_used,
@@ -49,7 +49,7 @@ fn time_for_all(work: impl Fn(usize) + Sync) -> Duration {
     start.elapsed()
 }
 
-/// The memory of all processes whose command line contains one of `programs`, each page counted once, in MB.
+/// The memory in MB of all processes whose command line contains one of `programs`. A shared page counts only once.
 fn memory_megabytes(programs: &[&str]) -> f64 {
     let mut kilobytes = 0.0;
     for entry in fs::read_dir("/proc").unwrap() {
@@ -66,9 +66,11 @@ fn memory_megabytes(programs: &[&str]) -> f64 {
     kilobytes / 1_000.0
 }
 
+/// The measurements from starting and removing all containers once.
 struct Round {
     start_time: Duration,
     remove_time: Duration,
+    /// The memory of the runtime's own processes. Kagero has only one: the keeper, the parent of all containers.
     overhead_megabytes: f64,
 }
 

@@ -1,4 +1,4 @@
-//! A test node with one image. The image has two layers: busybox (Debian's `busybox-static`), and one with
+//! A test node with one image. The image's lower layer has busybox (Debian's `busybox-static`). Its upper layer has
 //! `/etc/passwd` and `/etc/group`.
 //!
 //! These tests need root: without it they fail.
@@ -26,8 +26,10 @@ use tempfile::TempDir;
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Node {
+    /// `None` only while the node is being dropped.
     pub containers: Option<Containers>,
     pub settings: Settings,
+    /// The layers of the image, lowest first.
     pub layers: Vec<PathBuf>,
     pub directory: TempDir,
 }
@@ -65,6 +67,7 @@ impl Node {
         Self::with_runtime(None)
     }
 
+    /// `runtime` is the path of an external OCI runtime, such as runc. `None` selects Kagero's own runtime.
     pub fn with_runtime(runtime: Option<&str>) -> Self {
         Self::in_directory(tempfile::tempdir().unwrap(), runtime)
     }

@@ -1,4 +1,5 @@
-//! What happens to a node with a termination notice, and to its pods.
+//! What happens to a node and its pods after a termination notice, which announces that the node's machine will soon be
+//! stopped.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 use crate::control::world::{World, template};
 use crate::control::{Controller, NodeLifecycle, ReplicaSets};
 use crate::resource::ObjectKey;
-use crate::resource::cache::nodes::{EVICTION, INCARNATION, TerminationNotice};
+use crate::resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
 
 const CONTROLLERS: [&dyn Controller; 2] = [&NodeLifecycle, &ReplicaSets];
 
@@ -42,7 +43,7 @@ fn add_notice(world: &mut World, seconds: u64) {
         since: world.now,
         deadline: world.now + Duration::from_secs(seconds),
     };
-    let annotations = json!({EVICTION: notice.encode()});
+    let annotations = json!({TERMINATION_NOTICE: notice.encode()});
     world.patch(
         "nodes//n1",
         json!({"metadata": {"annotations": annotations}}),
@@ -51,7 +52,7 @@ fn add_notice(world: &mut World, seconds: u64) {
 }
 
 fn withdraw_notice(world: &mut World) {
-    let annotations = json!({EVICTION: null});
+    let annotations = json!({TERMINATION_NOTICE: null});
     world.patch(
         "nodes//n1",
         json!({"metadata": {"annotations": annotations}}),
@@ -114,6 +115,7 @@ fn a_cordon_by_an_operator_stays_when_the_notice_is_withdrawn() {
     assert_eq!(taints_and_cordon(&world), (vec![unschedulable], true));
 }
 
+/// An incarnation is one process of a node, from its start to its end.
 #[test]
 fn a_notice_does_not_apply_to_a_later_incarnation() {
     let mut world = world(0);
@@ -128,34 +130,37 @@ fn a_notice_does_not_apply_to_a_later_incarnation() {
 }
 
 #[test]
-fn pods_serve_until_their_replacements_are_ready_and_get_the_remaining_grace() {
+fn a_pod_is_deleted_once_its_replacement_is_ready_and_must_end_before_the_deadline() {
     let mut world = world(2);
-    let old = world.names::<Pod>();
+    let old_pods = world.names::<Pod>();
     add_notice(&mut world, 30);
-    let all = world.names::<Pod>();
-    let new: Vec<&String> = all.iter().filter(|name| !old.contains(name)).collect();
-    assert_eq!(new.len(), 2, "each pod on n1 gets a replacement");
+    let all_pods = world.names::<Pod>();
+    let new_pods: Vec<&String> = all_pods
+        .iter()
+        .filter(|name| !old_pods.contains(name))
+        .collect();
+    assert_eq!(new_pods.len(), 2, "each pod on n1 gets a replacement");
     let grace_periods = |world: &World| {
-        let graces = old
+        let graces = old_pods
             .iter()
             .filter_map(|pod| deletion_grace_period(world, pod));
         graces.collect::<Vec<_>>()
     };
     assert_eq!(
         grace_periods(&world),
-        [0; 0],
+        Vec::<i64>::new(),
         "no pod should be deleted before a replacement is ready"
     );
-    // After 3 s, the grace period is 25 s, because pods must end 2 s before the notice's deadline.
+    // Pods must end 2 s before the deadline. So a pod that is deleted after 3 s gets 30 - 2 - 3 = 25 s to end.
     world.advance_clock(Duration::from_secs(3));
-    world.run_pod(new[0], "n2");
+    world.run_pod(new_pods[0], "n2");
     world.settle(&CONTROLLERS);
     assert_eq!(
         grace_periods(&world),
         [25],
         "one pod is deleted for each ready replacement"
     );
-    world.run_pod(new[1], "n2");
+    world.run_pod(new_pods[1], "n2");
     world.settle(&CONTROLLERS);
     assert_eq!(grace_periods(&world), [25, 25]);
     world.remove_terminating_pods();
@@ -166,7 +171,7 @@ fn pods_serve_until_their_replacements_are_ready_and_get_the_remaining_grace() {
 #[test]
 fn pods_are_deleted_in_time_even_without_ready_replacements() {
     let mut world = world(1);
-    let old = world.names::<Pod>();
+    let old_pods = world.names::<Pod>();
     let meta = json!({"name": "alone", "namespace": "default"});
     let spec =
         json!({"containers": [{"name": "c", "image": "i"}], "terminationGracePeriodSeconds": 10});
@@ -178,11 +183,12 @@ fn pods_are_deleted_in_time_even_without_ready_replacements() {
         let outcome = NodeLifecycle.reconcile(&world.cache, &node, world.now, &mut world.entropy);
         outcome.unwrap().requeue_after
     };
-    // Pods must end after 28 s. The ReplicaSet's pod runs for half of that time, and `alone` needs the last 10 s.
+    // Pods must end within 28 s. The ReplicaSet's pod is deleted after half of that time. The pod `alone` is deleted
+    // after 18 s, because its grace period is 10 s.
     assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(14)));
     world.advance_clock(Duration::from_secs(14));
     world.settle(&CONTROLLERS);
-    assert_eq!(deletion_grace_period(&world, &old[0]), Some(14));
+    assert_eq!(deletion_grace_period(&world, &old_pods[0]), Some(14));
     assert_eq!(deletion_grace_period(&world, "alone"), None);
     assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(4)));
     world.advance_clock(Duration::from_secs(4));

@@ -1,4 +1,5 @@
-//! The requests of [`Aws`] to EC2 Auto Scaling, whose scale sets ("Auto Scaling groups") create and delete machines.
+//! The methods of [`Aws`] that call EC2 Auto Scaling. An Auto Scaling group creates and deletes machines to keep a
+//! desired size. Kagero calls such a group a scale set.
 //!
 //! Sources: docs.aws.amazon.com, "SetDesiredCapacity", "DescribeScalingActivities".
 
@@ -12,7 +13,7 @@ use crate::env::cloud::{CloudError, Machine, POOL_TAG, StartAnswer};
 
 /// The name and version of the Auto Scaling API.
 const SCALING_API: (&str, &str) = ("autoscaling", "2011-01-01");
-/// How many of a scale set's last activities are read.
+/// How many of a scale set's latest [`Activity`] records are read.
 const ACTIVITIES_MAX: &str = "20";
 /// Parts of the messages with which Auto Scaling reports a lack of capacity.
 const NO_CAPACITY_MESSAGES: [&str; 5] = [
@@ -23,7 +24,7 @@ const NO_CAPACITY_MESSAGES: [&str; 5] = [
     "do not have sufficient",
 ];
 
-/// A list in an answer of the API for scale sets.
+/// A list in an XML answer of the Auto Scaling API.
 #[derive(Debug, Deserialize)]
 struct Members<T> {
     #[serde(default = "Vec::new")]
@@ -88,22 +89,22 @@ impl Aws {
     /// The scale sets that match a query.
     async fn describe_groups(&self, query: &[(&str, &str)]) -> Result<Vec<Group>, CloudError> {
         let mut groups = Vec::new();
-        let mut next: Option<String> = None;
+        let mut next_token: Option<String> = None;
         for _ in 0..PAGES_MAX {
-            let token = next.take();
+            let token = next_token.take();
             let page_parameter = token.as_deref().map(|token| ("NextToken", token));
             let query: Vec<_> = query.iter().copied().chain(page_parameter).collect();
             let answer = self
                 .call_api(SCALING_API, "DescribeAutoScalingGroups", &query)
                 .await?;
             if answer.status == StatusCode::FORBIDDEN {
-                break; // not an error: the role may be limited to machines outside scale sets
+                break; // not an error: a cluster without scale sets does not need this permission
             }
             let response: GroupsResponse = parse_xml(&answer.ok_or_error()?.body)?;
             let page = response.describe_auto_scaling_groups_result;
             groups.extend(page.auto_scaling_groups.member);
-            next = page.next_token.filter(|token| !token.is_empty());
-            if next.is_none() {
+            next_token = page.next_token.filter(|token| !token.is_empty());
+            if next_token.is_none() {
                 break;
             }
         }
@@ -127,16 +128,19 @@ impl Aws {
             .filter_map(|group| {
                 let tag = group.tags.member.iter().find(|tag| tag.key == POOL_TAG)?;
                 let name = &group.auto_scaling_group_name;
-                let members = machines
+                let machines_in_set = machines
                     .iter()
                     .filter(|machine| machine.set.as_ref() == Some(name));
-                let machine_type = members.clone().next().map(|machine| machine.size.clone());
+                let machine_type = machines_in_set
+                    .clone()
+                    .next()
+                    .map(|machine| machine.size.clone());
                 Some(ScaleSet {
                     id: name.clone(),
                     name: name.clone(),
                     pool: tag.value.clone(),
                     size: machine_type.unwrap_or_default(),
-                    current: members.count(),
+                    current: machines_in_set.count(),
                     desired: group.desired_capacity,
                     max: group.max_size,
                 })
@@ -147,14 +151,14 @@ impl Aws {
     /// Increases a scale set's size by one.
     pub(super) async fn grow(&self, set: &str) -> Result<StartAnswer, CloudError> {
         let _guard = self.resize_lock.lock().await;
-        let name = ("AutoScalingGroupName", set);
+        let name_parameter = ("AutoScalingGroupName", set);
         let groups = self
             .describe_groups(&[("AutoScalingGroupNames.member.1", set)])
             .await?;
         let group = groups.first();
         let group = group.ok_or_else(|| CloudError(format!("scale set {set} does not exist")))?;
         let capacity = (group.desired_capacity + 1).to_string();
-        let query = [name, ("DesiredCapacity", &capacity)];
+        let query = [name_parameter, ("DesiredCapacity", &capacity)];
         let answer = self
             .call_api(SCALING_API, "SetDesiredCapacity", &query)
             .await?;
@@ -171,7 +175,7 @@ impl Aws {
             .call_api(SCALING_API, "DescribeScalingActivities", &query)
             .await?;
         if answer.status == StatusCode::FORBIDDEN {
-            // Older roles lack this permission. The machine is still created, but the reason for a delay is unknown.
+            // Older IAM roles lack this permission. The set still creates the machine, but a delay cannot be explained.
             tracing::warn!(
                 "the role of this machine cannot ask why a scale set makes no machine; allow it autoscaling:DescribeScalingActivities"
             );

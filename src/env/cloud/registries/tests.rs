@@ -10,7 +10,8 @@ use super::*;
 use crate::env::clock::SystemClock;
 use crate::env::cloud::{Web, aws, azure, gcp};
 
-/// Answers the requests for registry tokens. Passes all other requests to the fake clouds, as the machine `n1`.
+/// Answers the requests for registry tokens. Passes all other requests to the fake clouds, as if the machine `n1` had
+/// sent them.
 fn answer(request: &Request<Bytes>) -> Response<Bytes> {
     let header = |name: &str| request.headers()[name].to_str().unwrap();
     let content = match &*request.uri().to_string() {
@@ -18,7 +19,7 @@ fn answer(request: &Request<Bytes>) -> Response<Bytes> {
             assert!(header("authorization").contains("/ap-south-1/ecr/aws4_request"));
             assert!(
                 header("authorization").contains("x-amz-target"),
-                "the header must be signed"
+                "the signature must cover the header `x-amz-target`"
             );
             assert_eq!(header("content-type"), "application/x-amz-json-1.1");
             // The token is `AWS:ecr` in base64.
@@ -27,12 +28,12 @@ fn answer(request: &Request<Bytes>) -> Response<Bytes> {
         "https://shop.azurecr.io/oauth2/exchange" => {
             assert_eq!(
                 request.body(),
-                "grant_type=access_token&service=shop.azurecr.io&access_token=narrow"
+                "grant_type=access_token&service=shop.azurecr.io&access_token=registry-token"
             );
             json!({"refresh_token": "acr"})
         }
         url if url.ends_with("&resource=https://containerregistry.azure.net") => {
-            json!({"access_token": "narrow", "expires_on": "4000000000"})
+            json!({"access_token": "registry-token", "expires_on": "4000000000"})
         }
         _ => return State::default().answer("n1", request),
     };
@@ -46,7 +47,8 @@ async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
     let aws = aws::Aws::connect(web.clone(), aws::Urls::default(), clock.clone()).await;
     let azure = azure::Azure::connect(web.clone(), azure::Urls::default(), clock).await;
     let gcp = gcp::Gcp::connect(web, gcp::Urls::default()).await;
-    // Each case is (cloud, host of its registry, expected password).
+    // Each case is (cloud, host of its registry, expected password). For Google, the password is the access token,
+    // which is `t0` in the fake cloud.
     let cases: [(&dyn Cloud, _, _); 3] = [
         (&aws.unwrap(), "1.dkr.ecr.ap-south-1.amazonaws.com", "ecr"),
         (&azure.unwrap(), "shop.azurecr.io", "acr"),

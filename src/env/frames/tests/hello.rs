@@ -3,25 +3,25 @@
 use super::*;
 use crate::env::network::BoxStream;
 
-fn streams() -> (BoxStream, DuplexStream) {
-    let (one, other) = duplex(PIPE_BYTES);
-    (Box::new(one), other)
+fn connected_streams() -> (BoxStream, DuplexStream) {
+    let (local, peer) = duplex(PIPE_BYTES);
+    (Box::new(local), peer)
 }
 
-async fn receive(stream: &mut BoxStream) -> Result<String, ConnectionError> {
+async fn read_text_hello(stream: &mut BoxStream) -> Result<String, ConnectionError> {
     read_hello(stream).await
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handshake_reads_no_extra_byte() {
-    let (mut one, other) = streams();
-    let mut other: BoxStream = Box::new(other);
-    write_hello(&mut one, &"it is me").await.unwrap();
-    one.write_all(b"and then").await.unwrap();
-    drop(one);
-    assert_eq!(receive(&mut other).await, Ok("it is me".into()));
+async fn bytes_after_the_handshake_stay_in_the_stream() {
+    let (mut local, peer) = connected_streams();
+    let mut peer: BoxStream = Box::new(peer);
+    write_hello(&mut local, &"it is me").await.unwrap();
+    local.write_all(b"and then").await.unwrap();
+    drop(local);
+    assert_eq!(read_text_hello(&mut peer).await, Ok("it is me".into()));
     let mut rest = String::new();
-    other.read_to_string(&mut rest).await.unwrap();
+    peer.read_to_string(&mut rest).await.unwrap();
     assert_eq!(rest, "and then");
 }
 
@@ -31,34 +31,38 @@ async fn http_and_tls_are_refused_as_the_wrong_protocol() {
         "GET / HTTP/1.1\r\nHost: kagero\r\n\r\n",
         "\x16\x03\x01\x02\x00\x01\x00\x01",
     ] {
-        let (mut one, mut other) = streams();
-        other.write_all(foreign_bytes.as_bytes()).await.unwrap();
-        assert_eq!(receive(&mut one).await, Err(ConnectionError::WrongProtocol));
+        let (mut local, mut peer) = connected_streams();
+        peer.write_all(foreign_bytes.as_bytes()).await.unwrap();
+        assert_eq!(
+            read_text_hello(&mut local).await,
+            Err(ConnectionError::WrongProtocol)
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn handshakes_are_bounded_in_size_and_time() {
-    let (mut one, mut other) = streams();
-    let refused = write_hello(&mut one, &"x".repeat(HELLO_BYTES_MAX)).await;
+    let (mut local, mut peer) = connected_streams();
+    let refused = write_hello(&mut local, &"x".repeat(HELLO_BYTES_MAX)).await;
     assert!(matches!(refused, Err(ConnectionError::TooLarge { .. })));
 
-    write_hello(&mut one, &"").await.unwrap();
-    // 8 bytes of preamble, 4 of header and 1 of body. Reuse the preamble to announce a huge message.
+    write_hello(&mut local, &"").await.unwrap();
+    // The empty message has 13 bytes: an 8-byte preamble, a 4-byte length and a 1-byte body. The peer sends the
+    // preamble back, followed by a huge length.
     let mut written = [0; 13];
-    other.read_exact(&mut written).await.unwrap();
+    peer.read_exact(&mut written).await.unwrap();
     let (preamble, _) = written.split_at(8);
-    other.write_all(preamble).await.unwrap();
-    other.write_all(&u32::MAX.to_be_bytes()).await.unwrap();
-    let refused = receive(&mut one).await;
+    peer.write_all(preamble).await.unwrap();
+    peer.write_all(&u32::MAX.to_be_bytes()).await.unwrap();
+    let refused = read_text_hello(&mut local).await;
     assert!(matches!(refused, Err(ConnectionError::TooLarge { .. })));
 
     let start = Instant::now();
-    let silent = receive(&mut one).await.unwrap_err();
+    let error = read_text_hello(&mut local).await.unwrap_err();
     let hello_timeout = Duration::from_millis(HELLO_MS_MAX);
-    assert_eq!(silent, ConnectionError::Silent(hello_timeout));
+    assert_eq!(error, ConnectionError::Silent(hello_timeout));
     assert_eq!(start.elapsed(), hello_timeout);
 
-    drop(other);
-    assert!(receive(&mut one).await.unwrap_err().is_gone());
+    drop(peer);
+    assert!(read_text_hello(&mut local).await.unwrap_err().is_gone());
 }

@@ -44,8 +44,8 @@ fn example_records() -> DnsRecords {
     records
 }
 
-/// Returns the answer as `dig +short` would print it. If there is no answer, returns the response code, or the name that
-/// would be resolved upstream.
+/// Returns the answer as `dig +short` would print it. If the answer is empty, returns the response code. If the query
+/// leads outside the cluster, returns the number of aliases followed and the name to resolve upstream.
 fn resolve(records: &DnsRecords, name: &str, kind: RecordType) -> String {
     let mut query = Message::new(0, MessageType::Query, OpCode::Query);
     query.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
@@ -70,9 +70,9 @@ fn resolve(records: &DnsRecords, name: &str, kind: RecordType) -> String {
     }
 }
 
-/// Checks the records that the conformance tests `dns-services`, `dns-pod-hostname` and `dns-pod-subdomain` require.
+/// Conformance: `dns-services`, `dns-pod-hostname`, `dns-pod-subdomain`.
 #[test]
-fn dns_services_dns_pod_hostname_and_dns_pod_subdomain() {
+fn names_of_services_and_pods_resolve_as_specified() {
     use RecordType::{A, AAAA, CNAME, PTR, SRV, TXT};
     let records = example_records();
     let cases = [
@@ -148,17 +148,21 @@ fn names_resolve_to_ipv4_and_ipv6_addresses() {
         addresses: vec![[10, 43, 0, 20].into(), ipv6("fd00:43::14")],
         ports: Vec::new(),
     };
-    let named = endpoint(2, Some("db-0"));
-    let named_ipv6 = DnsEndpoint {
+    let named_ipv4_endpoint = endpoint(2, Some("db-0"));
+    let named_ipv6_endpoint = DnsEndpoint {
         address: ipv6("fd00:42::2"),
-        ..named.clone()
+        ..named_ipv4_endpoint.clone()
     };
-    let unnamed = DnsEndpoint {
+    let unnamed_endpoint = DnsEndpoint {
         address: ipv6("fd00:42::3"),
         hostname: None,
         ports: Vec::new(),
     };
-    let db = DnsService::Headless(vec![named, named_ipv6, unnamed]);
+    let db = DnsService::Headless(vec![
+        named_ipv4_endpoint,
+        named_ipv6_endpoint,
+        unnamed_endpoint,
+    ]);
     records.set(&ServiceName::new("default", "web"), Some(web));
     records.set(&ServiceName::new("default", "db"), Some(db));
     let reverse_name = |text| Name::from(ipv6(text)).to_string();

@@ -1,4 +1,4 @@
-//! The rules of the PodSecurity levels, one function each, up to the Kubernetes version that Kagero serves.
+//! The rules of the PodSecurity levels, as of the Kubernetes version that Kagero serves. Each rule is one function.
 //!
 //! Kubernetes exempts Windows pods (`os.name`) from some rules, because its Linux nodes refuse to run such pods.
 //! Kagero's nodes ignore `os.name`, so here all rules apply to all pods.
@@ -11,7 +11,8 @@ use super::Level;
 use crate::resource::cache::pods::METADATA_SERVICE_ANNOTATION;
 use crate::resource::version::KUBERNETES_MINOR;
 
-// 1.34 forbids hosts in probes, 1.35 relaxes some rules for pods with `hostUsers: false`, and 1.37 allows more sysctls.
+// Update the rules when Kagero moves to a later Kubernetes version: 1.34 forbids the field `host` in probes, 1.35
+// relaxes some rules for pods with `hostUsers: false`, and 1.37 allows more sysctls.
 const _: () = assert!(KUBERNETES_MINOR == 33, "later versions have more rules");
 
 /// The reason and the details of a violation, or `None` if the pod meets the rule.
@@ -94,8 +95,8 @@ impl<'a> Pod<'a> {
             .collect()
     }
 
-    /// Describes which parts of the pod set `securityContext.<field>` to a forbidden value, for example `pod and
-    /// container "c"`.
+    /// Names the *setters* of a forbidden value in `securityContext.<field>`: the pod itself or its containers. An
+    /// example result is `pod and container "c"`.
     ///
     /// `is_forbidden` is called for every value that is set, so the caller can use it to collect the forbidden values.
     fn describe_setters(
@@ -191,11 +192,11 @@ fn app_armor(pod: &Pod<'_>) -> CheckResult {
 
 /// Returns a message if containers add capabilities that are not in `allowed`. The message names both the containers
 /// and the capabilities.
-fn forbidden_capabilities(pod: &Pod<'_>, allowed: &[&str]) -> Option<String> {
+fn forbidden_capabilities_message(pod: &Pod<'_>, allowed: &[&str]) -> Option<String> {
     let mut forbidden_names = BTreeSet::new();
     for container in pod.containers() {
-        let container_adds = texts(&container["securityContext"]["capabilities"]["add"]);
-        forbidden_names.extend(container_adds.filter(|name| !allowed.contains(name)));
+        let added_names = texts(&container["securityContext"]["capabilities"]["add"]);
+        forbidden_names.extend(added_names.filter(|name| !allowed.contains(name)));
     }
     let containers = pod.containers_that(|container| {
         texts(&container["securityContext"]["capabilities"]["add"])
@@ -227,14 +228,14 @@ fn added_capabilities(pod: &Pod<'_>) -> CheckResult {
     ];
     Some(violation(
         "non-default capabilities",
-        forbidden_capabilities(pod, &ALLOWED)?,
+        forbidden_capabilities_message(pod, &ALLOWED)?,
     ))
 }
 
 fn dropped_capabilities(pod: &Pod<'_>) -> CheckResult {
     let containers = pod.containers_that(|container| {
-        let drops = &container["securityContext"]["capabilities"]["drop"];
-        !texts(drops).any(|name| name == "ALL")
+        let dropped_names = &container["securityContext"]["capabilities"]["drop"];
+        !texts(dropped_names).any(|name| name == "ALL")
     });
     let mut details = Vec::new();
     if !containers.is_empty() {
@@ -243,7 +244,7 @@ fn dropped_capabilities(pod: &Pod<'_>) -> CheckResult {
             "{containers} must set securityContext.capabilities.drop=[\"ALL\"]"
         ));
     }
-    details.extend(forbidden_capabilities(pod, &["NET_BIND_SERVICE"]));
+    details.extend(forbidden_capabilities_message(pod, &["NET_BIND_SERVICE"]));
     if details.is_empty() {
         return None;
     }
@@ -440,24 +441,24 @@ fn seccomp_is_set(pod: &Pod<'_>) -> CheckResult {
     if let Some(forbidden) = seccomp(pod) {
         return Some(forbidden);
     }
-    let containers_without = containers_without(pod, "seccompProfile")?;
+    let container_names = list_containers_without(pod, "seccompProfile")?;
     Some(violation(
         "seccompProfile",
         format!(
-            "pod or {containers_without} must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\""
+            "pod or {container_names} must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\""
         ),
     ))
 }
 
 /// Lists the containers that do not set `securityContext.<field>`. Returns `None` if all containers set the field, or
 /// if the pod sets it for them.
-fn containers_without(pod: &Pod<'_>, field: &str) -> Option<String> {
+fn list_containers_without(pod: &Pod<'_>, field: &str) -> Option<String> {
     if !pod.spec["securityContext"][field].is_null() {
         return None;
     }
-    let containers_without =
+    let container_names =
         pod.containers_that(|container| container["securityContext"][field].is_null());
-    (!containers_without.is_empty()).then(|| list_containers(&containers_without))
+    (!container_names.is_empty()).then(|| list_containers(&container_names))
 }
 
 fn sysctls(pod: &Pod<'_>) -> CheckResult {
@@ -483,7 +484,7 @@ fn sysctls(pod: &Pod<'_>) -> CheckResult {
         .filter_map(|sysctl| sysctl["name"].as_str());
     let is_allowed = |name: &str| {
         let mut allowed = ALLOWED.iter();
-        allowed.any(|(other, since)| *other == name && pod.minor >= *since)
+        allowed.any(|(allowed_name, since)| *allowed_name == name && pod.minor >= *since)
     };
     let forbidden: Vec<&str> = names.filter(|name| !is_allowed(name)).collect();
     if forbidden.is_empty() {
@@ -521,10 +522,10 @@ fn run_as_non_root(pod: &Pod<'_>) -> CheckResult {
         let detail = format!("{setters} must not set securityContext.runAsNonRoot=false");
         return Some(violation(REASON, detail));
     }
-    let containers_without = containers_without(pod, "runAsNonRoot")?;
+    let container_names = list_containers_without(pod, "runAsNonRoot")?;
     Some(violation(
         REASON,
-        format!("pod or {containers_without} must set securityContext.runAsNonRoot=true"),
+        format!("pod or {container_names} must set securityContext.runAsNonRoot=true"),
     ))
 }
 

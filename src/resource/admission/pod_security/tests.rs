@@ -1,4 +1,4 @@
-//! Tests the violations that each level reports for typical pods.
+//! Tests of the PodSecurity levels: the violations that each level reports for typical pods.
 
 use serde_json::json;
 
@@ -13,7 +13,7 @@ fn violations(level: &str, spec: &Value) -> String {
     Violations::of(versioned_level, spec, &Value::Null).to_string()
 }
 
-/// A pod with one container `c` that has this security context.
+/// A pod spec with one container `c` that has this security context.
 fn pod_with_context(context: &Value) -> Value {
     json!({"containers": [{"name": "c", "securityContext": context}]})
 }
@@ -70,7 +70,7 @@ fn baseline_forbids_access_to_the_node() {
 }
 
 #[test]
-fn baseline_forbids_the_metadata_service() {
+fn baseline_forbids_access_to_the_cloud_metadata_service() {
     let versioned_level = |level: Level| VersionedLevel {
         level,
         version: "latest".parse().unwrap(),

@@ -1,13 +1,13 @@
-//! Tests the resource usage of objects, and which quotas apply to an object.
+//! Tests of ResourceQuotas: how much of a quota an object uses, and which quotas apply to an object.
 
 use serde_json::{Value, json};
 
 use super::*;
 
-fn usage_text(prefix: &str, object: &Value) -> String {
+fn usage_text(kind_prefix: &str, object: &Value) -> String {
     let json = object.to_string();
-    let decoded = OwnedObject::new(prefix, json.as_bytes()).unwrap();
-    let (used, _) = usage(prefix, decoded.get(), Timestamp::UNIX_EPOCH);
+    let decoded = OwnedObject::new(kind_prefix, json.as_bytes()).unwrap();
+    let (used, _) = usage(kind_prefix, decoded.get(), Timestamp::UNIX_EPOCH);
     let used = used.iter().filter(|(_, sum)| **sum != Quantity::default());
     let used = used.map(|(name, sum)| format!("{name}={}", format_amount(name, *sum)));
     used.collect::<Vec<_>>().join(" ")
@@ -22,7 +22,7 @@ fn the_usage_of_objects_is_counted_as_in_kubernetes() {
     let service = |spec: Value| json!({"metadata": {}, "spec": spec});
     let ports = json!([{"port": 80}, {"port": 81, "nodePort": 30_000}]);
     let claim = json!({"metadata": {}, "spec": {"storageClassName": "gold", "resources": {"requests": {"storage": "5Gi"}}}});
-    for (prefix, object, expected) in [
+    for (kind_prefix, object, expected) in [
         (
             "pods",
             pod("Running"),
@@ -55,24 +55,30 @@ fn the_usage_of_objects_is_counted_as_in_kubernetes() {
         ("secrets", json!({}), "count/secrets=1 secrets=1"),
         ("jobs.batch", json!({}), "count/jobs.batch=1"),
     ] {
-        assert_eq!(usage_text(prefix, &object), expected);
+        assert_eq!(usage_text(kind_prefix, &object), expected);
         for name in expected
             .split(' ')
             .filter_map(|part| part.split('=').next())
         {
-            assert!(counts_for(prefix, name), "{prefix} {name}");
+            assert!(
+                kind_counts_toward(kind_prefix, name),
+                "{kind_prefix} {name}"
+            );
         }
     }
-    assert!(!counts_for("pods", "requests.storage") && !counts_for("configmaps", "secrets"));
+    assert!(
+        !kind_counts_toward("pods", "requests.storage")
+            && !kind_counts_toward("configmaps", "secrets")
+    );
 }
 
 #[test]
-fn scopes_select_pods() {
+fn a_quota_with_scopes_applies_only_to_matching_pods() {
     let quota = |spec: Value| -> ResourceQuota {
         serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap()
     };
-    let scope = |name: &str| quota(json!({ "scopes": [name] }));
-    let priority = |operator: &str, values: Value| {
+    let quota_with_scope = |name: &str| quota(json!({ "scopes": [name] }));
+    let quota_with_priority = |operator: &str, values: Value| {
         let requirement =
             json!({"scopeName": "PriorityClass", "operator": operator, "values": values});
         quota(json!({"scopeSelector": {"matchExpressions": [requirement]}}))
@@ -90,15 +96,19 @@ fn scopes_select_pods() {
     .unwrap();
     for (quota, matches_special, matches_plain) in [
         (quota(json!({})), true, true),
-        (scope("BestEffort"), true, false),
-        (scope("NotBestEffort"), false, true),
-        (scope("Terminating"), true, false),
-        (scope("NotTerminating"), false, true),
-        (scope("CrossNamespacePodAffinity"), true, false),
-        (scope("PriorityClass"), true, false),
-        (priority("In", json!(["high"])), true, false),
-        (priority("NotIn", json!(["high"])), false, true),
-        (priority("DoesNotExist", json!(null)), false, true),
+        (quota_with_scope("BestEffort"), true, false),
+        (quota_with_scope("NotBestEffort"), false, true),
+        (quota_with_scope("Terminating"), true, false),
+        (quota_with_scope("NotTerminating"), false, true),
+        (quota_with_scope("CrossNamespacePodAffinity"), true, false),
+        (quota_with_scope("PriorityClass"), true, false),
+        (quota_with_priority("In", json!(["high"])), true, false),
+        (quota_with_priority("NotIn", json!(["high"])), false, true),
+        (
+            quota_with_priority("DoesNotExist", json!(null)),
+            false,
+            true,
+        ),
     ] {
         let results = [&special_pod, &plain_pod].map(|pod| is_in_scope(&quota, Object::Pod(pod)));
         assert_eq!(
@@ -108,7 +118,10 @@ fn scopes_select_pods() {
             quota.spec
         );
     }
-    assert!(!is_in_scope(&scope("NotTerminating"), Object::Other));
+    assert!(!is_in_scope(
+        &quota_with_scope("NotTerminating"),
+        Object::Other
+    ));
 }
 
 #[test]

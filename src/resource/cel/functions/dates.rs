@@ -21,7 +21,7 @@ pub(super) fn call_getter(
     let local = time.to_zoned(zone);
     Some(Ok(match name {
         "getFullYear" => local.year().into(),
-        // CEL counts months and days from 0. Only `getDate` counts from 1.
+        // CEL counts months and days from 0, except in `getDate`, which counts from 1.
         "getMonth" => i64::from(local.month()) - 1,
         "getDate" => local.day().into(),
         "getDayOfMonth" => i64::from(local.day()) - 1,

@@ -8,7 +8,7 @@ use super::text_of;
 
 /// The maximum number of digits after the decimal point, the same as cel-go's default.
 const PRECISION_MAX: usize = 100;
-/// The number of digits after the decimal point if a clause does not give one.
+/// The number of digits after the decimal point if a formatting clause, such as `%f`, has no precision.
 const DEFAULT_PRECISION: usize = 6;
 
 /// Replaces each clause (`%s`, `%.2f`, …) by the next value.
@@ -29,9 +29,9 @@ pub(super) fn format(text: &str, values: &[Val<'_>]) -> Result<String, String> {
             let digit_count = after
                 .find(|c: char| !c.is_ascii_digit())
                 .unwrap_or(after.len());
-            let given = after[..digit_count].parse().ok();
-            let given = given.filter(|precision| *precision <= PRECISION_MAX);
-            precision = given.ok_or_else(|| {
+            let parsed_precision = after[..digit_count].parse().ok();
+            let parsed_precision = parsed_precision.filter(|precision| *precision <= PRECISION_MAX);
+            precision = parsed_precision.ok_or_else(|| {
                 format!("a precision must be a number of at most {PRECISION_MAX}")
             })?;
             rest = &after[digit_count..];
@@ -91,7 +91,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
     })
 }
 
-/// Inserts a comma between each group of three digits of the integer part.
+/// Separates the thousands of the integer part with commas: `1234.5` becomes `1,234.5`.
 fn group_thousands(number: &str) -> String {
     let end = number.find('.').unwrap_or(number.len());
     let mut out = String::new();
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_written_as_by_cel_go() {
+    fn numbers_have_the_same_format_as_in_cel_go() {
         assert_eq!(group_thousands("1234567.50"), "1,234,567.50");
         assert_eq!(group_thousands("-123.5"), "-123.5");
         assert_eq!(group_thousands("-1234"), "-1,234");

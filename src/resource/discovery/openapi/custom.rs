@@ -11,7 +11,7 @@ use crate::resource::fnv;
 use crate::resource::schema;
 
 /// The entries of `/openapi/v3` for the groups of custom resources, to be added to the `paths` of [`super::index`].
-pub fn paths(resources: &[Resource]) -> Map<String, Value> {
+pub fn index_entries(resources: &[Resource]) -> Map<String, Value> {
     let mut hashes = BTreeMap::new();
     for resource in resources {
         let hash = hashes
@@ -32,6 +32,7 @@ pub fn paths(resources: &[Resource]) -> Map<String, Value> {
 /// The document of these custom resources, as JSON.
 pub fn document(resources: &[Resource]) -> String {
     let all_parts = parts::from_documents(resources.iter().map(resource_document));
+    // `paths` and `schemas` are JSON text without the outer braces.
     let (paths, schemas, info) = parts::to_json(all_parts, DOCUMENT_BYTES_MAX);
     format!(
         r#"{{"components":{{"schemas":{{{schemas}}}}},"info":{info},"openapi":"3.0.0","paths":{{{paths}}}}}"#
@@ -45,30 +46,30 @@ pub(super) fn resource_document(resource: &Resource) -> Value {
     let schemas = &mut document["components"]["schemas"];
     schemas[kind.custom_schema_name()] = full_schema(resource, &kind);
     let list = &mut schemas[kind.custom_schema_name() + "List"];
-    list["x-kubernetes-group-version-kind"][0]["kind"] = resource.row().list_kind().into();
+    list["x-kubernetes-group-version-kind"][0]["kind"] = resource.info().list_kind().into();
     document
 }
 
 fn served_kind(resource: &Resource) -> Served<'_> {
-    Served::of(&resource.row())
+    Served::of(&resource.info())
 }
 
 /// The schema from the CustomResourceDefinition, with `apiVersion`, `kind` and `metadata` added.
 fn full_schema(resource: &Resource, kind: &Served<'_>) -> Value {
-    let mut root = resource.schema_json();
+    let mut root_schema = resource.schema_json();
     let metadata = component_name(schema::metadata().name);
     let string_schema = || json!({"type": "string"});
-    if root["properties"].is_null() {
-        root["properties"] = json!({});
+    if root_schema["properties"].is_null() {
+        root_schema["properties"] = json!({});
     }
     for (name, schema) in [
         ("apiVersion", string_schema()),
         ("kind", string_schema()),
         ("metadata", reference(&metadata)),
     ] {
-        root["properties"][name] = schema;
+        root_schema["properties"][name] = schema;
     }
-    root["type"] = "object".into();
-    root["x-kubernetes-group-version-kind"] = json!([kind.group_version_kind()]);
-    root
+    root_schema["type"] = "object".into();
+    root_schema["x-kubernetes-group-version-kind"] = json!([kind.group_version_kind()]);
+    root_schema
 }

@@ -41,7 +41,8 @@ pub(super) fn members(value: Value) -> Map<String, Value> {
     }
 }
 
-/// The `info` of a document. `left_out` are the parts that did not fit into it; they are counted, but not built.
+/// The `info` object of the large document, with a warning if some parts did not fit. `left_out` yields those parts.
+/// Only its length is read, so the parts are never built.
 pub(super) fn info_with_warning(left_out: &impl Iterator<Item = Part>, bytes_max: usize) -> Value {
     let mut info = info();
     let (count, _) = left_out.size_hint();
@@ -55,8 +56,8 @@ pub(super) fn info_with_warning(left_out: &impl Iterator<Item = Part>, bytes_max
     info
 }
 
-/// The paths and the schemas of the parts, each as JSON without the outer braces, and the document's `info`. Leaves out
-/// the remaining parts when the output has reached `bytes_max` bytes.
+/// Joins the parts, and returns `(paths, schemas, info)`. `paths` and `schemas` are JSON text without the outer braces.
+/// Leaves out the remaining parts when the output has reached `bytes_max` bytes.
 pub(super) fn to_json(
     mut parts: impl Iterator<Item = Part>,
     bytes_max: usize,

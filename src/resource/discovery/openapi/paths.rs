@@ -1,4 +1,5 @@
-//! The paths and operations of a kind in an OpenAPI v3 document, with the names (`operationId`) that Kubernetes gives them.
+//! The paths and operations of a kind in an OpenAPI v3 document, with the names (`operationId`) that Kubernetes gives
+//! them. A [`Served`] describes one kind that the API serves.
 //!
 //! Client generators read every operation. `kubectl apply` and `kubectl create` only look for a PATCH operation that
 //! has the right group, version and kind, and the parameter `fieldValidation`.
@@ -6,13 +7,13 @@
 use serde_json::{Map, Value, json};
 
 use super::{Served, component_name, reference};
-use crate::resource::kinds::row::Subresource;
+use crate::resource::kinds::info::Subresource;
 
 const JSON: &str = "application/json";
-const STATUS: &str = "apimachinery.pkg.apis.meta.v1.Status";
-const DELETE_OPTIONS: &str = "apimachinery.pkg.apis.meta.v1.DeleteOptions";
+const STATUS_TYPE: &str = "apimachinery.pkg.apis.meta.v1.Status";
+const DELETE_OPTIONS_TYPE: &str = "apimachinery.pkg.apis.meta.v1.DeleteOptions";
 
-/// The query parameters of writes. The following constants list those of the other types of operations.
+// The names of the query parameters, for each type of operation.
 const WRITE_PARAMS: &[&str] = &["dryRun", "fieldManager", "fieldValidation"];
 const DELETE_PARAMS: &[&str] = &["dryRun", "gracePeriodSeconds", "propagationPolicy"];
 const SELECTOR_PARAMS: &[&str] = &["fieldSelector", "labelSelector"];
@@ -35,7 +36,7 @@ const LOG_PARAMS: &[&str] = &[
     "tailLines",
     "timestamps",
 ];
-const TERMINAL_PARAMS: &[&str] = &["container", "stderr", "stdin", "stdout", "tty"];
+const EXEC_AND_ATTACH_PARAMS: &[&str] = &["container", "stderr", "stdin", "stdout", "tty"];
 
 /// Describes the OpenAPI operation for one API verb, such as `list`.
 struct Verb {
@@ -46,7 +47,7 @@ struct Verb {
     action: &'static str,
     /// The first word of its `operationId`.
     id_prefix: &'static str,
-    /// The names of its query parameters, in groups.
+    /// The names of its query parameters. They are given as several lists, so that verbs can share a list.
     query: &'static [&'static [&'static str]],
 }
 
@@ -63,8 +64,8 @@ const fn verb(
     }
 }
 
-const CREATE: Verb = verb(["create", "post", "post", "create"], &[WRITE_PARAMS]);
 // The four strings of each verb are its name, its HTTP method, its action and the prefix of its `operationId`.
+const CREATE: Verb = verb(["create", "post", "post", "create"], &[WRITE_PARAMS]);
 const COLLECTION_VERBS: [Verb; 3] = [
     verb(
         ["list", "get", "list", "list"],
@@ -132,8 +133,8 @@ fn subresource_operations(
     // These subresources return text or a stream, not an object.
     let stream_params: Option<&[&[&str]]> = match subresource.name {
         "log" => Some(&[LOG_PARAMS]),
-        "attach" => Some(&[TERMINAL_PARAMS]),
-        "exec" => Some(&[TERMINAL_PARAMS, &["command"]]),
+        "attach" => Some(&[EXEC_AND_ATTACH_PARAMS]),
+        "exec" => Some(&[EXEC_AND_ATTACH_PARAMS, &["command"]]),
         "portforward" => Some(&[&["ports"]]),
         "proxy" => Some(&[]),
         _ => None,
@@ -168,7 +169,7 @@ fn subresource_operations(
 /// differ for some subresources: for `deployments/scale`, they are Deployment and Scale.
 fn operation(path_kind: &Served<'_>, kind: &Served<'_>, verb: &Verb, id_suffix: &str) -> Value {
     let object = reference(&kind.schema_name());
-    let status = || reference(&component_name(STATUS));
+    let status = || reference(&component_name(STATUS_TYPE));
     let response_schema = match verb.name {
         "list" => reference(&format!("{}List", kind.schema_name())),
         "deletecollection" => status(),
@@ -196,7 +197,7 @@ fn operation(path_kind: &Served<'_>, kind: &Served<'_>, verb: &Verb, id_suffix: 
     });
     let request_content = match verb.method {
         "post" | "put" => json!({JSON: {"schema": object}}),
-        "delete" => json!({JSON: {"schema": reference(&component_name(DELETE_OPTIONS))}}),
+        "delete" => json!({JSON: {"schema": reference(&component_name(DELETE_OPTIONS_TYPE))}}),
         "patch" => patch_content_types(path_kind),
         _ => return operation,
     };
@@ -220,7 +221,7 @@ fn patch_content_types(kind: &Served<'_>) -> Value {
 }
 
 fn error_response() -> Value {
-    let content = json!({JSON: {"schema": reference(&component_name(STATUS))}});
+    let content = json!({JSON: {"schema": reference(&component_name(STATUS_TYPE))}});
     json!({"description": "Why the request failed", "content": content})
 }
 
@@ -240,7 +241,7 @@ fn capitalize(word: &str) -> String {
     first.into_iter().chain(letters).collect()
 }
 
-fn query_parameters(groups: &[&[&str]]) -> Value {
+fn query_parameters(name_lists: &[&[&str]]) -> Value {
     let parameter = |name: &&str| {
         let ty = match *name {
             "allowWatchBookmarks"
@@ -260,7 +261,12 @@ fn query_parameters(groups: &[&[&str]]) -> Value {
         };
         json!({"name": name, "in": "query", "schema": {"type": ty, "uniqueItems": true}})
     };
-    groups.iter().copied().flatten().map(parameter).collect()
+    name_lists
+        .iter()
+        .copied()
+        .flatten()
+        .map(parameter)
+        .collect()
 }
 
 fn path_parameter(name: &str) -> Value {

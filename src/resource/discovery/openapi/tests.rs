@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub(super) const SERVED: [Served<'static>; 4] = [
+pub(super) const SERVED_KINDS: [Served<'static>; 4] = [
     namespaced_kind("", "v1", "pods", "Pod"),
     Served {
         namespaced: false,
@@ -32,7 +32,7 @@ const fn namespaced_kind(
 
 #[test]
 fn the_index_names_each_group_and_version_once() {
-    let index = index(&SERVED);
+    let index = index(&SERVED_KINDS);
     let paths = index["paths"].as_object().unwrap();
     let keys: Vec<&str> = paths.keys().map(String::as_str).collect();
     assert_eq!(
@@ -41,7 +41,7 @@ fn the_index_names_each_group_and_version_once() {
     );
     let url = paths["api/v1"]["serverRelativeURL"].as_str().unwrap();
     assert!(url.starts_with("/openapi/v3/api/v1?hash="), "{url}");
-    let index_without_pods = super::index(&SERVED[1..]);
+    let index_without_pods = super::index(&SERVED_KINDS[1..]);
     assert_ne!(
         index_without_pods["paths"]["api/v1"], paths["api/v1"],
         "the URL must change when the served kinds change"
@@ -54,8 +54,8 @@ fn the_index_names_each_group_and_version_once() {
 
 #[test]
 fn every_kind_has_a_patch_operation_with_field_validation() {
-    for kind in &SERVED {
-        let document = document(&SERVED, kind.group, kind.version).unwrap();
+    for kind in &SERVED_KINDS {
+        let document = document(&SERVED_KINDS, kind.group, kind.version).unwrap();
         let path = format!("{}/{{name}}", kind.collection_path());
         let operation = &document["paths"][path]["patch"];
         assert_eq!(
@@ -86,7 +86,7 @@ fn all_references_resolve() {
             _ => {}
         }
     }
-    let custom_document = document(&SERVED, "stable.example.com", "v1").unwrap();
+    let custom_document = document(&SERVED_KINDS, "stable.example.com", "v1").unwrap();
     for document in [
         built_in_document(""),
         built_in_document("apps"),
@@ -108,7 +108,7 @@ fn all_references_resolve() {
 
 #[test]
 fn schemas_say_how_lists_merge() {
-    let document = document(&SERVED, "apps", "v1").unwrap();
+    let document = document(&SERVED_KINDS, "apps", "v1").unwrap();
     let schemas = &document["components"]["schemas"];
     let deployment = &schemas["io.k8s.api.apps.v1.Deployment"];
     assert_eq!(
@@ -136,14 +136,14 @@ fn schemas_say_how_lists_merge() {
 
 #[test]
 fn a_kind_without_a_built_in_schema_allows_unknown_fields() {
-    let document = document(&SERVED, "stable.example.com", "v1").unwrap();
+    let document = document(&SERVED_KINDS, "stable.example.com", "v1").unwrap();
     let schema = &document["components"]["schemas"]["com.example.stable.v1.CronTab"];
     assert_eq!(schema["x-kubernetes-preserve-unknown-fields"], true);
 }
 
 #[test]
 fn an_unknown_group_or_version_has_no_document() {
-    assert_eq!(document(&SERVED, "apps", "v2"), None);
+    assert_eq!(document(&SERVED_KINDS, "apps", "v2"), None);
     assert_eq!(document(&[], "", "v1"), None);
 }
 
@@ -153,12 +153,13 @@ fn built_in_document(group: &str) -> Value {
     document(&kinds, group, "v1").unwrap()
 }
 
-/// Asserts that a request or response of the operation `id` refers to the schema of this type, or has no schema.
+/// Asserts that a request or response of the operation `operation_id` refers to the schema of `type_name`. If `type_name` is
+/// `None`, the body must have no schema.
 #[track_caller]
-fn assert_body_type(body: &Value, type_name: Option<&str>, id: &str) {
+fn assert_body_type(body: &Value, type_name: Option<&str>, operation_id: &str) {
     let schema = &body["content"]["application/json"]["schema"];
     let expected = type_name.map_or(Value::Null, |name| reference(&component_name(name)));
-    assert_eq!(*schema, expected, "{id}");
+    assert_eq!(*schema, expected, "{operation_id}");
 }
 
 #[test]
@@ -173,7 +174,7 @@ fn operations_describe_their_requests_and_responses() {
     let (deployment, list) = ("api.apps.v1.Deployment", "api.apps.v1.DeploymentList");
     let delete_options = "apimachinery.pkg.apis.meta.v1.DeleteOptions";
     let scale_type = "api.autoscaling.v1.Scale";
-    for (path, method, id, request, response) in [
+    for (path, method, operation_id, request, response) in [
         (
             collection_path,
             "post",
@@ -218,9 +219,9 @@ fn operations_describe_their_requests_and_responses() {
         ),
     ] {
         let operation = &paths[path][method];
-        assert_eq!(operation["operationId"], id);
-        assert_body_type(&operation["requestBody"], request, id);
-        assert_body_type(&operation["responses"]["200"], Some(response), id);
+        assert_eq!(operation["operationId"], operation_id);
+        assert_body_type(&operation["requestBody"], request, operation_id);
+        assert_body_type(&operation["responses"]["200"], Some(response), operation_id);
     }
 }
 

@@ -12,25 +12,26 @@ use super::{Served, custom, document_of};
 use crate::resource::custom::Resource;
 use crate::resource::fnv;
 
-/// The length of the hash that [`hash_and_document`] puts before the document.
+/// The length, in bytes, of the hash that [`document_with_hash_prefix`] puts before the document.
 pub const HASH_BYTES: usize = 16;
-/// If the schemas of all custom resources have more bytes than this, the document leaves out their descriptions, which
-/// are most of those bytes. Otherwise the thousand definitions of a cloud operator would fill [`DOCUMENT_BYTES_MAX`],
-/// and whole kinds would be left out. `kubectl explain` reads the v3 documents, which keep the descriptions.
-const DESCRIBED_BYTES_MAX: usize = 24 << 20;
+/// If the schemas of all custom resources together are larger than this, the document leaves out their descriptions.
+/// Descriptions make up most of a schema's size. An operator for a cloud may install a thousand definitions; with
+/// descriptions, they would exceed [`DOCUMENT_BYTES_MAX`], and whole kinds would be left out. `kubectl explain` reads
+/// the v3 documents, which keep the descriptions.
+const KEEP_DESCRIPTIONS_BYTES_MAX: usize = 24 << 20;
 
 /// Returns a hash followed by the body of `GET /openapi/v2`. The hash lets clients cache the document until it
 /// changes.
-pub fn hash_and_document(
-    served: &[Served<'_>],
+pub fn document_with_hash_prefix(
+    built_in_kinds: &[Served<'_>],
     custom_resources: &[Resource],
     is_protobuf: bool,
 ) -> Vec<u8> {
-    let kinds: Vec<&Served<'_>> = served.iter().collect();
+    let kinds: Vec<&Served<'_>> = built_in_kinds.iter().collect();
     let custom_bytes: usize = custom_resources.iter().map(schema_bytes).sum();
     let custom_documents = custom_resources.iter().map(|resource| {
         let mut document = custom::resource_document(resource);
-        if custom_bytes > DESCRIBED_BYTES_MAX {
+        if custom_bytes > KEEP_DESCRIPTIONS_BYTES_MAX {
             let schemas = document["components"]["schemas"].as_object_mut();
             for schema in schemas.into_iter().flat_map(Map::values_mut) {
                 remove_descriptions(schema);
@@ -184,7 +185,8 @@ fn to_v2_schema(schema: Value) -> Value {
     }
     let is_set = |keyword: &str| schema.get(keyword) == Some(&Value::Bool(true));
     let is_nullable = is_set("nullable");
-    // kubectl refuses any field that is missing from `properties`, even the `kind` and `metadata` of an embedded object.
+    // kubectl refuses any field that `properties` does not list, even the `kind` and `metadata` of an embedded object.
+    // So if a schema allows unknown fields, its `properties` are removed below.
     let allows_unknown =
         is_set("x-kubernetes-preserve-unknown-fields") || is_set("x-kubernetes-embedded-resource");
     let has_alternatives = schema.contains_key("oneOf") || schema.contains_key("anyOf");

@@ -1,4 +1,5 @@
-//! Tests patches as kubectl sends them, and the directives as Kubernetes documents them.
+//! Tests of strategic merge patches. They cover the patches that kubectl sends, and the directives (keys that start
+//! with `$`, such as `$patch`).
 
 use proptest::prelude::*;
 use serde_json::json;
@@ -19,7 +20,7 @@ fn apply_to_kind(
     apply(schema::root(api_version, kind).unwrap(), current, patch)
 }
 
-/// Patches a Deployment's pod spec.
+/// Applies `patch` to the pod spec `current`, as part of a Deployment, and returns the new pod spec.
 fn patched_pod_spec(current: Value, patch: Value) -> Result<Value, PatchError> {
     let mut result = apply_to_kind(
         "apps/v1",
@@ -91,7 +92,7 @@ fn taints_are_replaced_as_a_whole() {
 }
 
 #[test]
-fn labels_merge_and_nulls_delete() {
+fn labels_are_merged_and_null_deletes_a_label() {
     let current = json!({"metadata": {"labels": {"a": "1", "b": "2"}}});
     let patch = json!({"metadata": {"labels": {"a": null, "c": "3"}, "annotations": null}});
     assert_eq!(
@@ -131,7 +132,7 @@ fn the_patch_directive_replaces_a_list() {
 }
 
 #[test]
-fn elements_that_replace_a_list_are_not_merged_with_each_other() {
+fn a_replacement_list_keeps_elements_with_the_same_key_separate() {
     let port = |protocol: &str| json!({"containerPort": 53, "protocol": protocol});
     let container = |ports: Value| json!({"containers": [{"name": "dns", "ports": ports}]});
     let current = container(json!([{"containerPort": 80}]));
@@ -197,7 +198,7 @@ fn retain_keys_removes_the_old_source_of_a_volume() {
 }
 
 #[test]
-fn finalizers_merge_and_are_deleted_by_value() {
+fn finalizers_are_merged_and_can_be_deleted_by_value() {
     let current = json!({"metadata": {"finalizers": ["a", "b"]}});
     let patch = json!({"metadata": {"finalizers": ["b", "c"]}});
     let result = apply_to_kind("v1", "Pod", &current, &patch).unwrap();
@@ -257,15 +258,20 @@ fn a_patch_that_contradicts_its_element_order_is_refused() {
         json!({"name": "b"}),
         json!({"$patch": "replace"}),
     );
-    let apply_containers = |containers: Value| {
+    let patch_containers_with_order_a_b = |containers: Value| {
         let patch = json!({"$setElementOrder/containers": [a, b], "containers": containers});
         patched_pod_spec(json!({"containers": []}), patch)
     };
     for containers in [json!([b, a]), json!([a, b, replace]), json!([a, a])] {
-        assert_eq!(apply_containers(containers).unwrap_err().code(), 400);
+        assert_eq!(
+            patch_containers_with_order_a_b(containers)
+                .unwrap_err()
+                .code(),
+            400
+        );
     }
     for containers in [json!([replace]), json!([a, replace])] {
-        assert!(apply_containers(containers).is_ok());
+        assert!(patch_containers_with_order_a_b(containers).is_ok());
     }
 }
 
@@ -287,7 +293,7 @@ fn ports_are_matched_by_number_and_not_by_protocol() {
 }
 
 #[test]
-fn conditions_merge_by_type() {
+fn conditions_are_merged_by_their_type() {
     let current = json!({"status": {"conditions": [{"type": "Ready", "status": "False"}, {"type": "Other", "status": "True"}]}});
     let patch = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
     let result = apply_to_kind("v1", "Pod", &current, &patch).unwrap();
@@ -324,7 +330,7 @@ fn atomic_lists_are_replaced() {
 }
 
 #[test]
-fn config_map_data_merges_key_by_key() {
+fn the_data_of_a_config_map_is_merged_key_by_key() {
     let current = json!({"data": {"a": "1", "b": "2"}});
     let result = apply_to_kind(
         "v1",

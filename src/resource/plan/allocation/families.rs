@@ -27,6 +27,7 @@ pub(super) fn set_families(
     }
     let is_headless = spec["clusterIPs"][0] == "None";
     let has_selector = spec["selector"].as_object().is_some_and(|s| !s.is_empty());
+    // A headless Service without a selector may use any family, because a user writes its endpoints.
     let allows_any_family = is_headless && !has_selector;
     let default_policy = if allows_any_family {
         "RequireDualStack"
@@ -42,7 +43,6 @@ pub(super) fn set_families(
     if !causes.is_empty() {
         return;
     }
-    // A headless Service without a selector may use any family, because a user writes its endpoints.
     if !allows_any_family {
         check_cluster_supports_families(spec, cluster_families, causes);
     }
@@ -58,8 +58,8 @@ pub(super) fn set_families(
     spec["ipFamilies"] = families.into();
 }
 
-/// Removes the second address and family of a Service that becomes single-stack. If the client itself has set two
-/// addresses or families in this write, adds an error instead.
+/// Removes the second address and family of a Service that becomes single-stack. This applies only to a list that the
+/// client left unchanged. If the client sent a new list with two items, this function adds an error to `causes`.
 fn drop_second_family(spec: &mut Value, old_spec: Option<&Value>, causes: &mut Causes) {
     for list in PER_FAMILY_FIELDS {
         let is_unchanged = old_spec.is_some_and(|old_spec| old_spec[list] == spec[list]);

@@ -20,15 +20,15 @@ const CIDR_PREFIX: &str = "servicecidrs.networking.k8s.io//";
 const DEFAULT_CIDR_KEY: &str = "servicecidrs.networking.k8s.io//kubernetes";
 /// The range of node ports. Kubernetes uses the same range.
 const NODE_PORT_RANGE: ops::Range<u64> = 30_000..32_768;
-/// The number of ports at the start of [`NODE_PORT_RANGE`] that are reserved for Services that request a specific port.
-/// They are allocated automatically only if no other port is free.
+/// This many ports at the start of [`NODE_PORT_RANGE`] are reserved for Services that request a specific port. Other
+/// Services get a reserved port only if no other port is free.
 const RESERVED_PORT_COUNT: u64 = 86;
 
-/// The number of random attempts to find a free value. If a range is half full, the chance that all attempts fail is
-/// one in four billion.
+/// The number of random attempts to find a free address or port. If a range is half full, the chance that all attempts
+/// fail is one in four billion.
 const RANDOM_TRIES_MAX: usize = 32;
-/// The number of consecutive values to try after the random attempts. Trying them takes a few milliseconds. If all
-/// these values are taken, the range counts as full.
+/// The number of consecutive addresses or ports to try after the random attempts. Trying them takes a few milliseconds.
+/// If all of them are taken, the range counts as full.
 const SEQUENTIAL_TRIES_MAX: u64 = 1 << 15;
 /// In a very large range, only the first 2^32 addresses are used. No cluster can hold more Services.
 const HOST_BITS_MAX: u32 = 32;
@@ -97,7 +97,7 @@ pub(super) struct Pool<'a> {
     view: &'a View,
     /// The store keys of the addresses and ports that the Service already has.
     already_allocated: &'a BTreeSet<String>,
-    /// The store keys of the addresses and ports that this request has claimed.
+    /// The store keys of the addresses and ports that this request has claimed (taken for the Service) so far.
     claimed: BTreeSet<String>,
     entropy: &'a mut dyn RngCore,
 }
@@ -141,20 +141,21 @@ impl<'a> Pool<'a> {
     }
 
     fn claim(&mut self, key: String, conflict_message: &str) -> Option<String> {
-        // Two protocols of a Service may share a node port.
-        let is_own = self.already_allocated.contains(&key) || self.claimed.contains(&key);
-        if !is_own && self.view.get(&key).is_some() {
+        // A request may claim the same key twice, because a Service may use one node port for two protocols.
+        let belongs_to_this_service =
+            self.already_allocated.contains(&key) || self.claimed.contains(&key);
+        if !belongs_to_this_service && self.view.get(&key).is_some() {
             return Some(conflict_message.to_owned());
         }
         self.claimed.insert(key);
         None
     }
 
-    /// Claims a free address. The start of the range is used last, because users tend to pick those addresses
-    /// themselves.
+    /// Claims a free address. The lowest addresses of the range are used last, because users often request those
+    /// addresses for their Services.
     pub(super) fn allocate_address(&mut self, range: &Range) -> Option<IpAddr> {
         let usable_offsets = range.usable_offsets();
-        // As in Kubernetes, the reserved start is 1/16 of the range, but at least 16 and at most 256 addresses.
+        // As in Kubernetes, the first 1/16 of the range is reserved for users: at least 16 and at most 256 addresses.
         let reserved_count = match usable_offsets.end {
             ..=16 => 0,
             end => (end / 16).clamp(16, 256),

@@ -51,9 +51,9 @@ fn a_limit_range_sets_default_resources_and_enforces_its_bounds() {
         forbidden_message(&mut cluster, "pods", pod_with_cpu("small", "10m")),
         "pods \"small\" is forbidden: minimum cpu usage per Container is 50m, but request is 10m"
     );
-    let mut large = pod("large");
-    large["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": "600m"}});
-    let why = forbidden_message(&mut cluster, "pods", large);
+    let mut large_pod = pod("large");
+    large_pod["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": "600m"}});
+    let why = forbidden_message(&mut cluster, "pods", large_pod);
     assert!(
         why.contains("[maximum cpu") || why.ends_with("but limit is 600m"),
         "{why}"
@@ -105,11 +105,11 @@ fn a_pod_must_fit_into_the_quota() {
 }
 
 #[test]
-fn a_quota_counts_a_service_by_its_type() {
+fn a_quota_counts_services_and_their_node_ports() {
     let mut cluster = Cluster::new();
     let hard = json!({"services": "2", "services.nodeports": "1", "services.loadbalancers": "0"});
     create_quota(&mut cluster, "q", json!({ "hard": hard }));
-    let service = |name: &str, kind: &str| json!({"metadata": {"name": name}, "spec": {"type": kind, "ports": [{"port": 80}]}});
+    let service = |name: &str, service_type: &str| json!({"metadata": {"name": name}, "spec": {"type": service_type, "ports": [{"port": 80}]}});
     cluster.create("services", service("a", "NodePort"));
     cluster.create("services", service("b", "ClusterIP"));
     let expected =
@@ -158,7 +158,7 @@ fn a_quota_counts_the_objects_of_each_kind() {
     assert_eq!(quota_usage(&cluster, "q")["requests.storage"], "1");
 }
 
-/// A quota with a scope counts only the pods in that scope. Here each of the four scopes matches one of two pods.
+/// The test creates two pods, and one quota for each of four scopes. Each scope matches exactly one of the pods.
 ///
 /// Conformance: `quota-scope-besteffort`, `quota-scope-terminating`.
 #[test]
@@ -174,9 +174,9 @@ fn a_quota_with_a_scope_counts_only_the_pods_in_that_scope() {
         create_quota(&mut cluster, &scope.to_lowercase(), spec);
     }
     cluster.create("pods", pod("plain"));
-    let mut terminating = pod_with_cpu("ends", "1");
-    terminating["spec"]["activeDeadlineSeconds"] = json!(60);
-    cluster.create("pods", terminating);
+    let mut pod_with_deadline = pod_with_cpu("ends", "1");
+    pod_with_deadline["spec"]["activeDeadlineSeconds"] = json!(60);
+    cluster.create("pods", pod_with_deadline);
     for name in [
         "besteffort",
         "notbesteffort",
@@ -257,14 +257,14 @@ fn an_update_cannot_give_a_baseline_pod_access_to_the_cloud_metadata_service() {
     let refused = refused.unwrap_err();
     assert_eq!(refused.code, 403, "{refused}");
     cluster.pod_security = PodSecurity::Privileged;
-    let allowed = annotate("kagero.dev/metadata-service");
-    cluster.send(&allowed).unwrap();
+    let allow_metadata_service = annotate("kagero.dev/metadata-service");
+    cluster.send(&allow_metadata_service).unwrap();
 }
 
 #[test]
 fn a_privileged_pod_needs_a_namespace_that_allows_it() {
     let mut cluster = Cluster::new();
-    let mut host_pod = pod("owner");
+    let mut host_pod = pod("first");
     host_pod["spec"]["hostPID"] = json!(true);
     cluster.create("pods", host_pod.clone());
     cluster.pod_security = PodSecurity::Baseline;
@@ -314,10 +314,10 @@ fn pods_in_kube_system_may_use_the_host() {
     let mut cluster = Cluster::new();
     cluster.create("namespaces", json!({"metadata": {"name": "kube-system"}}));
     cluster.pod_security = PodSecurity::Baseline;
-    let mut agent = pod("agent");
-    agent["metadata"]["namespace"] = json!("kube-system");
-    agent["spec"]["hostNetwork"] = json!(true);
-    let mut request = post("pods", agent);
+    let mut host_network_pod = pod("agent");
+    host_network_pod["metadata"]["namespace"] = json!("kube-system");
+    host_network_pod["spec"]["hostNetwork"] = json!(true);
+    let mut request = post("pods", host_network_pod);
     request.namespace = Some("kube-system".to_owned());
     assert_eq!(cluster.send(&request).unwrap().code, 201);
 }

@@ -1,4 +1,5 @@
-//! Tests that the work of a write stays limited if many large objects take part in its admission.
+//! Tests that admission takes limited time and memory, even if it must read many large objects, such as quotas or
+//! policies.
 
 use std::sync::Arc;
 
@@ -6,6 +7,7 @@ use super::*;
 use crate::resource::external_calls::Answers;
 use crate::resource::plan::{EXPENSIVE_WORK_BYTES, questions, work_bytes};
 
+/// Whether the server estimates that the request takes long to plan.
 fn is_expensive(cluster: &Cluster, request: &Request) -> bool {
     work_bytes(&cluster.store.view(), request) >= EXPENSIVE_WORK_BYTES
 }
@@ -20,18 +22,22 @@ fn with_large_annotation(name: &str, mut object: Value) -> Value {
 fn a_write_that_reads_large_objects_is_expensive() {
     let mut new_pod = pod("p");
     new_pod["spec"]["runtimeClassName"] = json!("default");
-    let new_pod = post("pods", new_pod);
+    let create_pod = post("pods", new_pod);
     let eviction = request("pods", Some("p/eviction"), Verb::Create(json!({})));
     assert!(
         is_expensive(&Cluster::new(), &eviction),
-        "an eviction may read many budgets"
+        "an eviction may read many PodDisruptionBudgets"
     );
-    let claim = post("persistentvolumeclaims", json!({}));
+    let create_volume_claim = post("persistentvolumeclaims", json!({}));
     for (plural, object, write) in [
-        ("priorityclasses", json!({"value": 1}), &new_pod),
-        ("runtimeclasses", json!({"handler": "runc"}), &new_pod),
-        ("serviceaccounts", json!({}), &new_pod),
-        ("storageclasses", storage_object("storageclasses"), &claim),
+        ("priorityclasses", json!({"value": 1}), &create_pod),
+        ("runtimeclasses", json!({"handler": "runc"}), &create_pod),
+        ("serviceaccounts", json!({}), &create_pod),
+        (
+            "storageclasses",
+            storage_object("storageclasses"),
+            &create_volume_claim,
+        ),
     ] {
         let mut cluster = Cluster::new();
         assert!(!is_expensive(&cluster, write), "{plural}");
@@ -80,14 +86,14 @@ fn a_write_is_refused_if_it_would_have_to_count_large_pods_for_a_new_quota() {
     cluster.create("pods", with_large_annotation("b", pod("b")));
     let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"pods": "9"}}});
     cluster.create("resourcequotas", quota);
-    let new_pod = post("pods", pod("c"));
-    assert_eq!(cluster.send(&new_pod).unwrap_err().code, 429);
-    // The quota controller has now counted the pods.
+    let create_pod = post("pods", pod("c"));
+    assert_eq!(cluster.send(&create_pod).unwrap_err().code, 429);
+    // Write the usage, as the quota controller would after counting the pods.
     let status = json!({"status": {"used": {"pods": "2"}}});
     cluster
         .send(&merge("resourcequotas", "q/status", status))
         .unwrap();
-    cluster.send(&new_pod).unwrap();
+    cluster.send(&create_pod).unwrap();
 }
 
 /// An admission policy that matches all writes of Secrets.
@@ -112,7 +118,7 @@ fn the_memory_of_all_expressions_is_limited() {
     assert!(refused.message.contains("bytes of memory"), "{refused}");
 }
 
-fn new_secret() -> Request {
+fn create_secret_request() -> Request {
     post("secrets", json!({"metadata": {"name": "s"}}))
 }
 
@@ -134,7 +140,15 @@ fn warnings_of_policies_are_limited() {
         policy("p", json!({"validations": rules})),
     );
     create_bindings(&mut cluster, 2, json!({"validationActions": ["Warn"]}));
-    assert_eq!(cluster.send(&new_secret()).unwrap().warnings.len(), 32);
+    // The two bindings cause 200 warnings, but a reply has at most 32.
+    assert_eq!(
+        cluster
+            .send(&create_secret_request())
+            .unwrap()
+            .warnings
+            .len(),
+        32
+    );
 }
 
 #[test]
@@ -153,31 +167,31 @@ fn reading_policy_parameters_uses_up_the_evaluation_budget() {
         100,
         json!({"validationActions": ["Deny"], "paramRef": reference}),
     );
-    let refused = cluster.send(&new_secret()).unwrap_err();
+    let refused = cluster.send(&create_secret_request()).unwrap_err();
     assert!(refused.message.contains("too many steps"), "{refused}");
 }
 
 #[test]
-fn a_policy_limited_by_resource_names_still_makes_a_creation_expensive() {
+fn a_create_is_expensive_even_if_the_policy_matches_only_certain_names() {
     let mut cluster = Cluster::new();
     let mut policy = policy("p", json!({"validations": [{"expression": "true"}]}));
     policy["spec"]["matchConstraints"]["resourceRules"][0]["resourceNames"] = json!(["s"]);
     cluster.create("validatingadmissionpolicies", policy);
     create_bindings(&mut cluster, 1, json!({"validationActions": ["Deny"]}));
-    assert!(is_expensive(&cluster, &new_secret()));
+    assert!(is_expensive(&cluster, &create_secret_request()));
 }
 
 #[test]
 fn the_memory_for_copying_an_object_to_many_webhooks_is_limited() {
     let mut cluster = Cluster::new();
-    let hook = |n: usize| {
+    let webhook = |n: usize| {
         json!({"name": format!("h{n}.a.b"), "clientConfig": {"url": "https://a/"}, "rules": [secrets_rule()],
             "sideEffects": "None", "admissionReviewVersions": ["v1"]})
     };
-    let hooks: Vec<Value> = (0..1_000).map(hook).collect();
+    let webhooks: Vec<Value> = (0..1_000).map(webhook).collect();
     cluster.create(
         "validatingwebhookconfigurations",
-        json!({"metadata": {"name": "w"}, "webhooks": hooks}),
+        json!({"metadata": {"name": "w"}, "webhooks": webhooks}),
     );
     let mut count_webhook_calls = |bytes: usize| {
         let secret = json!({"metadata": {"name": "s"}, "stringData": {"a": "a".repeat(bytes)}});
@@ -190,7 +204,8 @@ fn the_memory_for_copying_an_object_to_many_webhooks_is_limited() {
             entropy: &mut cluster.entropy,
             pod_security: cluster.pod_security,
         };
-        questions(&cluster.store.view(), &request, &mut inputs).map(|all| all.len())
+        // `questions` returns the webhook calls that must be made next.
+        questions(&cluster.store.view(), &request, &mut inputs).map(|calls| calls.len())
     };
     // Only some of the 1,000 webhooks are called at once. A Secret whose copies would take too much memory is refused.
     assert!(count_webhook_calls(600_000).unwrap() < 100);

@@ -29,7 +29,7 @@ fn a_created_object_gets_metadata_and_defaults_and_is_returned_as_stored() {
 }
 
 #[test]
-fn the_typed_cache_can_read_created_objects_of_each_kind() {
+fn the_cache_can_deserialize_created_objects_of_each_kind() {
     let mut cluster = Cluster::new();
     let minimal_object = json!({"metadata": {"name": "x"}});
     let mut replica_set = deployment("x");
@@ -74,29 +74,29 @@ fn a_name_is_generated_again_if_it_is_taken() {
     assert_ne!(second["metadata"]["name"], name);
 }
 
-/// Checks that each object is refused and that nothing is stored. A row of `table` has the plural name of the kind, the
+/// Checks that each object is refused and that nothing is stored. Each case has the plural name of the kind, the
 /// object, the expected HTTP code, and a part of the expected message.
-fn assert_refused(cluster: &mut Cluster, table: &[(&str, Value, u16, &str)]) {
-    for (plural, object, code, message) in table {
+fn assert_refused(cluster: &mut Cluster, cases: &[(&str, Value, u16, &str)]) {
+    for (plural, object, code, message) in cases {
         let mut request = post(plural, object.clone());
         request.options.field_validation = "Strict".to_owned();
-        let before = cluster.revision();
+        let revision_before = cluster.revision();
         let status = cluster.send(&request).expect_err(message);
         assert_eq!(status.code, *code, "{object}: {status}");
         assert!(status.message.contains(message), "{object}: {status}");
-        assert_eq!(cluster.revision(), before);
+        assert_eq!(cluster.revision(), revision_before);
     }
 }
 
 #[test]
-fn malformed_object_is_400() {
+fn a_malformed_object_gives_400() {
     let mut with_unknown_field = pod("p");
     with_unknown_field["spec"]["foo"] = json!(1);
     let unknown_field_error = "Pod in version \"v1\" cannot be handled as a Pod: strict decoding error: unknown field \"spec.foo\"";
     let mut with_wrong_type = pod("p");
     with_wrong_type["spec"]["containers"] = json!("none");
     let config_maps = "configmaps";
-    let table = [
+    let cases = [
         (config_maps, json!([]), 400, "must be a JSON object"),
         (
             config_maps,
@@ -125,20 +125,20 @@ fn malformed_object_is_400() {
         ("pods", with_unknown_field, 400, unknown_field_error),
         ("pods", with_wrong_type, 400, "cannot unmarshal string into"),
     ];
-    assert_refused(&mut Cluster::new(), &table);
+    assert_refused(&mut Cluster::new(), &cases);
 }
 
 #[test]
 fn an_invalid_object_gives_422_and_a_taken_name_gives_409() {
     let mut cluster = Cluster::new();
-    let taken = json!({"metadata": {"name": "taken"}});
-    cluster.create("configmaps", taken.clone());
+    let existing_object = json!({"metadata": {"name": "taken"}});
+    cluster.create("configmaps", existing_object.clone());
     let missing_name_error = "ConfigMap \"\" is invalid: metadata.name: Required value: name or generateName is required";
     let with_name = |name: &str| json!({"metadata": {"name": name}});
-    let table = [
+    let cases = [
         (
             "configmaps",
-            taken,
+            existing_object,
             409,
             "configmaps \"taken\" already exists",
         ),
@@ -162,7 +162,7 @@ fn an_invalid_object_gives_422_and_a_taken_name_gives_409() {
             "Pod \"p\" is invalid: spec.containers: Required value",
         ),
     ];
-    assert_refused(&mut cluster, &table);
+    assert_refused(&mut cluster, &cases);
 }
 
 #[test]
@@ -234,24 +234,26 @@ fn an_unsupported_field_causes_a_warning_on_create_update_and_patch() {
     assert!(refused.message.contains(field));
     let label = json!({"metadata": {"labels": {"a": "b"}}});
     let reply = cluster.send(&merge("deployments", "d", label)).unwrap();
-    assert_eq!(reply.warnings, [""; 0]);
+    assert!(reply.warnings.is_empty(), "{:?}", reply.warnings);
 }
 
 #[test]
 fn a_pod_is_refused_until_its_service_account_exists() {
     let mut cluster = Cluster::new();
-    let mut robot_pod = pod("p");
-    robot_pod["spec"]["serviceAccountName"] = json!("robot");
-    let refused = cluster.send(&post("pods", robot_pod.clone())).unwrap_err();
+    let mut pod_with_account = pod("p");
+    pod_with_account["spec"]["serviceAccountName"] = json!("robot");
+    let refused = cluster
+        .send(&post("pods", pod_with_account.clone()))
+        .unwrap_err();
     assert_eq!(refused.code, 403);
     assert_eq!(
         refused.message,
         "pods \"p\" is forbidden: error looking up service account default/robot: serviceaccount \"robot\" not found"
     );
-    let mut robot_deployment = deployment("d");
-    robot_deployment["spec"]["template"]["spec"]["serviceAccountName"] = json!("robot");
+    let mut deployment_with_account = deployment("d");
+    deployment_with_account["spec"]["template"]["spec"]["serviceAccountName"] = json!("robot");
     let reply = cluster
-        .send(&post("deployments", robot_deployment))
+        .send(&post("deployments", deployment_with_account))
         .unwrap();
     assert_eq!(
         reply.warnings,
@@ -260,7 +262,7 @@ fn a_pod_is_refused_until_its_service_account_exists() {
         ]
     );
     cluster.create("serviceaccounts", json!({"metadata": {"name": "robot"}}));
-    cluster.create("pods", robot_pod);
+    cluster.create("pods", pod_with_account);
 }
 
 #[test]
@@ -301,15 +303,15 @@ fn the_namespace_must_exist_until_the_commit() {
         json!({"kubernetes.io/metadata.name": "gone"})
     );
 
-    let planned = cluster.plan(&request).unwrap();
+    let outdated_plan = cluster.plan(&request).unwrap();
     cluster
         .send(&delete("namespaces", "gone", json!({})))
         .unwrap();
     assert!(
-        matches!(cluster.commit(&planned), Outcome::Conflict { .. }),
+        matches!(cluster.commit(&outdated_plan), Outcome::Conflict { .. }),
         "the commit should conflict, because the namespace is now terminating"
     );
-    assert!(planned.retry_on_conflict);
+    assert!(outdated_plan.retry_on_conflict);
     let status = cluster
         .send(&request)
         .expect_err("the namespace is terminating");
@@ -325,12 +327,12 @@ fn a_dry_run_returns_the_object_but_writes_nothing() {
     let mut cluster = Cluster::new();
     let mut request = post("pods", pod("p"));
     request.options.dry_run = true;
-    let before = cluster.revision();
+    let revision_before = cluster.revision();
     let reply = cluster.send(&request).unwrap();
     assert_eq!(reply.code, 201);
     assert_eq!(body(&reply)["spec"]["restartPolicy"], "Always");
     assert!(body(&reply)["metadata"].get("resourceVersion").is_none());
-    assert_eq!(cluster.revision(), before);
+    assert_eq!(cluster.revision(), revision_before);
 }
 
 #[test]
@@ -438,26 +440,27 @@ fn the_same_seed_and_time_give_the_same_bytes() {
 const KUBECTL_FIXTURES: &str = include_str!("../../schema/protobuf/fixtures.txt");
 
 #[test]
-fn objects_of_kubectl_create_pass_strict_validation() {
+fn objects_sent_by_kubectl_pass_strict_validation() {
     let mut cluster = Cluster::new();
     let lines = KUBECTL_FIXTURES
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let lines: Vec<&str> = lines.collect();
-    let mut accepted = std::collections::BTreeSet::new();
+    let mut accepted_kinds = std::collections::BTreeSet::new();
     for fixture in lines.chunks_exact(3) {
         let (command, body_hex, object_json) = (fixture[0], fixture[1], fixture[2]);
         let object: Value = serde_json::from_str(object_json).unwrap();
         let text = |field: &str| object[field].as_str().unwrap_or_default();
-        let (api_version, name) = (text("apiVersion"), text("kind"));
-        let is_fixture_kind = |row: &&Kind| row.kind == name && row.api_version() == api_version;
+        let (api_version, kind_name) = (text("apiVersion"), text("kind"));
+        let is_fixture_kind =
+            |info: &&Kind| info.kind == kind_name && info.api_version() == api_version;
         let Some(kind) = kinds().iter().find(is_fixture_kind) else {
             continue;
         };
         let mut request = post(kind.plural, object.clone());
         request.options.field_validation = "Strict".to_owned();
         let mut body = crate::resource::schema::protobuf::decode(&decode_hex(body_hex)).unwrap();
-        // One fixture has a negative number to test the decoder. No API server would accept it.
+        // One fixture has a negative group id to test the protobuf decoder. No API server would accept that id.
         if let Some(groups) = body.pointer_mut("/spec/securityContext/supplementalGroups") {
             *groups = json!([1_000]);
         }
@@ -476,7 +479,7 @@ fn objects_of_kubectl_create_pass_strict_validation() {
             "{command}: {:?}",
             reply.warnings
         );
-        accepted.insert(kind.plural);
+        accepted_kinds.insert(kind.plural);
         if kind.kind == "ResourceQuota" {
             // The quota would reject some of the other fixtures.
             let name = object["metadata"]["name"].as_str().unwrap();
@@ -493,12 +496,12 @@ fn objects_of_kubectl_create_pass_strict_validation() {
     assert!(
         expected_kinds
             .iter()
-            .all(|plural| accepted.contains(plural)),
-        "{accepted:?}"
+            .all(|plural| accepted_kinds.contains(plural)),
+        "{accepted_kinds:?}"
     );
 }
 
 fn decode_hex(hex: &str) -> Vec<u8> {
-    let pair = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-    (0..hex.len()).step_by(2).map(pair).collect()
+    let byte_at = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+    (0..hex.len()).step_by(2).map(byte_at).collect()
 }

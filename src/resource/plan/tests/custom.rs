@@ -1,5 +1,4 @@
-//! Tests the cost limits for malicious CustomResourceDefinitions, and for malicious custom objects whose definition is
-//! harmless.
+//! Tests that a malicious CustomResourceDefinition or custom object cannot use too much time or memory.
 
 use std::sync::Arc;
 
@@ -66,7 +65,7 @@ fn a_hostile_schema_is_refused() {
             "items": {"type": "object", "properties": properties},
         }}})
     };
-    // The limits are 16 keys in a list, 1 KiB for the defaults of all its keys, and 64 printer columns.
+    // A list of type `map` may have 16 keys, and the defaults of these keys may take 1 KiB in total.
     assert_eq!(error_for_schema(&schema_with_map_keys(17, "")).code, 422);
     assert_eq!(
         error_for_schema(&schema_with_map_keys(2, &"x".repeat(600))).code,
@@ -76,6 +75,7 @@ fn a_hostile_schema_is_refused() {
         "customresourcedefinitions",
         definition(&schema_with_map_keys(16, "x")),
     );
+    // A version may have 64 printer columns.
     let mut with_columns = definition(&json!({"type": "object"}));
     let column = json!({"name": "A", "type": "string", "jsonPath": ".a"});
     with_columns["spec"]["versions"][0]["additionalPrinterColumns"] = vec![column; 65].into();
@@ -83,7 +83,8 @@ fn a_hostile_schema_is_refused() {
     assert_eq!(Cluster::new().send(&request).unwrap_err().code, 422);
 }
 
-/// The limit of about 100 warnings is needed because each warning includes a path, which can be 60 KB long.
+/// Each unknown keyword causes a warning that includes its path, which can be 60 KB long. So a reply has at most about
+/// 100 warnings.
 #[test]
 fn unknown_keywords_of_a_schema_are_reported_up_to_a_limit() {
     let mut schema = json!({"type": "object"});
@@ -124,7 +125,7 @@ fn requests_that_may_take_long_to_plan_are_estimated_as_expensive() {
 }
 
 #[test]
-fn the_definitions_version_changes_with_each_write_of_a_definition() {
+fn each_write_of_a_definition_changes_the_result_of_definitions_version() {
     let definition = |group: &str| {
         let mut definition = definition(&json!({"type": "object"}));
         definition["metadata"]["name"] = format!("things.{group}").into();
@@ -148,14 +149,15 @@ fn the_definitions_version_changes_with_each_write_of_a_definition() {
     cluster.send(&change).unwrap();
     assert_version_is_new(&cluster);
     let view = cluster.store.view();
-    let groups = |group| {
-        let all = custom::all(&view, group);
-        all.iter()
-            .map(|resource| resource.row().group.to_owned())
+    let served_api_groups = |group_filter| {
+        let resources = custom::all(&view, group_filter);
+        resources
+            .iter()
+            .map(|resource| resource.info().group.to_owned())
             .collect::<Vec<_>>()
     };
-    assert_eq!(groups(None), ["a.example.com", "example.com"]);
-    assert_eq!(groups(Some("example.com")), ["example.com"]);
+    assert_eq!(served_api_groups(None), ["a.example.com", "example.com"]);
+    assert_eq!(served_api_groups(Some("example.com")), ["example.com"]);
 }
 
 /// Gateway API installs an admission policy for its own definitions. That policy must not stop Kagero's controllers
@@ -177,25 +179,27 @@ fn a_policy_for_definitions_does_not_block_their_removal() {
     let mut remove_finalizers = merge("customresourcedefinitions", "things.example.com", patch);
     assert_eq!(cluster.send(&remove_finalizers).unwrap_err().code, 422);
     remove_finalizers.user = "system:kagero:controllers".to_owned();
-    // With `webhook_answers` (the webhook responses so far) set, admission also runs for Kagero's own writes.
+    // Admission runs for Kagero's own writes only if `webhook_answers` is set. That field holds the webhook responses
+    // received so far.
     remove_finalizers.options.webhook_answers = Some(Arc::new(Answers::new(cluster.now, 1)));
     assert_eq!(cluster.send(&remove_finalizers).unwrap().code, 200);
 }
 
-/// A write to `scale` creates one nested object for each field name in the path. So a path may have only 32 names.
+/// A write to `scale` creates one nested object for each field name in `specReplicasPath`. So that path may have only
+/// 32 field names.
 #[test]
 fn a_deep_path_to_the_replicas_is_refused() {
-    let send = |fields: usize| {
+    let send = |field_count: usize| {
         let mut object = definition(&json!({"type": "object"}));
-        let path = format!(".spec{}", ".a".repeat(fields - 1));
+        let path = format!(".spec{}", ".a".repeat(field_count - 1));
         let scale = json!({"specReplicasPath": path, "statusReplicasPath": ".status.a"});
         object["spec"]["versions"][0]["subresources"] = json!({ "scale": scale });
         Cluster::new().send(&post("customresourcedefinitions", object))
     };
     send(32).unwrap();
-    for fields in [33, 100_000] {
+    for field_count in [33, 100_000] {
         assert!(
-            send(fields)
+            send(field_count)
                 .unwrap_err()
                 .message
                 .contains("specReplicasPath")
@@ -206,7 +210,7 @@ fn a_deep_path_to_the_replicas_is_refused() {
 #[test]
 fn the_categories_and_versions_of_definitions_are_limited() {
     let mut cluster = Cluster::new();
-    let mut send = |number: usize, versions: usize, categories: usize| {
+    let mut create_definition = |number: usize, versions: usize, categories: usize| {
         let mut object = definition(&json!({"type": "object"}));
         let version = |n: usize| {
             let schema = json!({"openAPIV3Schema": {"type": "object"}});
@@ -218,19 +222,24 @@ fn the_categories_and_versions_of_definitions_are_limited() {
         object["spec"]["versions"] = (1..=versions).map(version).collect();
         cluster.send(&post("customresourcedefinitions", object))
     };
-    // A definition may have 16 categories. All definitions together may have 10,000 versions, but each definition may
-    // always have 3.
-    assert!(send(0, 1, 17).unwrap_err().message.contains("categories"));
+    // A definition may have 16 categories. All definitions together may have 10,000 versions, but a definition with up
+    // to 3 versions is accepted even beyond that limit.
+    assert!(
+        create_definition(0, 1, 17)
+            .unwrap_err()
+            .message
+            .contains("categories")
+    );
     for number in 0..200 {
-        send(number, 50, 16).unwrap();
+        create_definition(number, 50, 16).unwrap();
     }
     assert!(
-        send(200, 4, 1)
+        create_definition(200, 4, 1)
             .unwrap_err()
             .message
             .contains("spec.versions")
     );
-    send(200, 3, 1).unwrap();
+    create_definition(200, 3, 1).unwrap();
 }
 
 #[test]
@@ -253,7 +262,7 @@ fn the_size_of_all_api_services_is_limited() {
 }
 
 #[test]
-fn a_custom_kind_with_a_built_in_name_gets_none_of_the_built_in_steps() {
+fn a_custom_kind_named_like_a_built_in_kind_gets_no_special_treatment() {
     for kind in ["Service", "Pod", "CustomResourceDefinition"] {
         let mut object =
             definition(&json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true}));

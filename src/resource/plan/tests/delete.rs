@@ -43,14 +43,14 @@ fn an_ordinary_object_is_removed_at_once() {
 fn a_bound_pod_gets_its_grace_period() {
     let mut cluster = Cluster::new();
     let created = cluster.create_bound_pod("p");
-    let marked = body(&cluster.send(&delete("pods", "p", json!({}))).unwrap());
+    let terminating = body(&cluster.send(&delete("pods", "p", json!({}))).unwrap());
     assert_eq!(
-        marked["metadata"]["deletionTimestamp"],
+        terminating["metadata"]["deletionTimestamp"],
         "2026-01-02T03:04:35Z"
     );
-    assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 30);
-    assert_eq!(marked["metadata"]["uid"], created["metadata"]["uid"]);
-    assert_eq!(Some(&marked), cluster.get("pods", "p").as_ref());
+    assert_eq!(terminating["metadata"]["deletionGracePeriodSeconds"], 30);
+    assert_eq!(terminating["metadata"]["uid"], created["metadata"]["uid"]);
+    assert_eq!(Some(&terminating), cluster.get("pods", "p").as_ref());
 
     let second_plan = cluster.plan(&delete("pods", "p", json!({}))).unwrap();
     assert!(
@@ -108,19 +108,19 @@ fn a_pod_that_is_not_running_is_removed_at_once() {
 fn a_statefulset_pod_with_zero_grace_waits_for_its_node_unless_forced() {
     for (owner, expected_grace) in [("StatefulSet", Some(1)), ("ReplicaSet", None)] {
         let mut cluster = Cluster::new();
-        let mut db = pod("db-0");
-        db["spec"]["terminationGracePeriodSeconds"] = json!(0);
-        db["metadata"]["ownerReferences"] = json!([{
+        let mut db_pod = pod("db-0");
+        db_pod["spec"]["terminationGracePeriodSeconds"] = json!(0);
+        db_pod["metadata"]["ownerReferences"] = json!([{
             "apiVersion": "apps/v1", "kind": owner, "name": "db", "uid": "u", "controller": true,
         }]);
-        cluster.create_and_bind("db-0", db);
+        cluster.create_and_bind("db-0", db_pod);
         cluster.send(&delete("pods", "db-0", json!({}))).unwrap();
         let stored = cluster.get("pods", "db-0");
         let grace = stored.map(|pod| pod["metadata"]["deletionGracePeriodSeconds"].clone());
         assert_eq!(grace, expected_grace.map(Value::from), "{owner}");
         if expected_grace.is_some() {
-            let forced = delete("pods", "db-0", json!({"gracePeriodSeconds": 0}));
-            cluster.send(&forced).unwrap();
+            let forced_deletion = delete("pods", "db-0", json!({"gracePeriodSeconds": 0}));
+            cluster.send(&forced_deletion).unwrap();
             assert_eq!(cluster.get("pods", "db-0"), None);
         }
     }
@@ -130,12 +130,12 @@ fn a_statefulset_pod_with_zero_grace_waits_for_its_node_unless_forced() {
 fn a_negative_grace_period_becomes_one_second() {
     let mut cluster = Cluster::new();
     cluster.create_bound_pod("p");
-    let marked = body(
+    let terminating = body(
         &cluster
             .send(&delete("pods", "p", json!({"gracePeriodSeconds": -5})))
             .unwrap(),
     );
-    assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 1);
+    assert_eq!(terminating["metadata"]["deletionGracePeriodSeconds"], 1);
 }
 
 #[test]
@@ -206,14 +206,14 @@ fn a_propagation_policy_is_stored_as_a_finalizer() {
         (json!({"orphanDependents": true}), json!(["orphan"])),
     ] {
         cluster.create("deployments", deployment("web"));
-        let marked = body(
+        let terminating = body(
             &cluster
                 .send(&delete("deployments", "web", policy.clone()))
                 .unwrap(),
         );
-        assert_eq!(marked["metadata"]["finalizers"], finalizers);
-        assert_eq!(marked["metadata"]["generation"], 2);
-        assert!(!marked["metadata"]["deletionTimestamp"].is_null());
+        assert_eq!(terminating["metadata"]["finalizers"], finalizers);
+        assert_eq!(terminating["metadata"]["generation"], 2);
+        assert!(!terminating["metadata"]["deletionTimestamp"].is_null());
         let plan_without_policy = cluster
             .plan(&delete("deployments", "web", json!({})))
             .unwrap();
@@ -268,9 +268,9 @@ fn a_failed_precondition_gives_a_conflict() {
 fn a_namespace_is_removed_when_it_is_finalized() {
     let mut cluster = Cluster::new();
     cluster.create("namespaces", json!({"metadata": {"name": "n"}}));
-    let marked = body(&cluster.send(&delete("namespaces", "n", json!({}))).unwrap());
-    assert_eq!(marked["status"]["phase"], "Terminating");
-    assert_eq!(marked["spec"]["finalizers"], json!(["kubernetes"]));
+    let terminating = body(&cluster.send(&delete("namespaces", "n", json!({}))).unwrap());
+    assert_eq!(terminating["status"]["phase"], "Terminating");
+    assert_eq!(terminating["spec"]["finalizers"], json!(["kubernetes"]));
     assert!(
         cluster
             .plan(&delete("namespaces", "n", json!({})))
@@ -278,9 +278,9 @@ fn a_namespace_is_removed_when_it_is_finalized() {
             .transactions
             .is_empty()
     );
-    let finalized = json!({"metadata": {"name": "n"}, "spec": {"finalizers": []}});
+    let without_finalizers = json!({"metadata": {"name": "n"}, "spec": {"finalizers": []}});
     cluster
-        .send(&put("namespaces", "n/finalize", finalized))
+        .send(&put("namespaces", "n/finalize", without_finalizers))
         .unwrap();
     assert_eq!(cluster.get("namespaces", "n"), None);
     let status = cluster
@@ -314,16 +314,16 @@ fn deleting_a_collection_checks_the_preconditions_on_each_object() {
 }
 
 #[test]
-fn a_retried_collection_delete_keeps_objects_created_in_between() {
+fn retrying_a_collection_delete_keeps_objects_created_after_the_first_attempt() {
     let mut cluster = Cluster::new();
-    let named = |name: &str| json!({"metadata": {"name": name}});
-    cluster.create("configmaps", named("old"));
-    cluster.create("configmaps", named("recreated"));
+    let config_map = |name: &str| json!({"metadata": {"name": name}});
+    cluster.create("configmaps", config_map("old"));
+    cluster.create("configmaps", config_map("recreated"));
     let start_revision = cluster.revision();
     cluster
         .send(&delete("configmaps", "recreated", json!({})))
         .unwrap();
-    cluster.create("configmaps", named("recreated"));
+    cluster.create("configmaps", config_map("recreated"));
     let mut inputs = PlanInputs {
         now: cluster.now,
         entropy: &mut cluster.entropy,
@@ -351,7 +351,7 @@ fn a_collection_is_deleted_by_selector_with_one_revision_per_object() {
             json!({"metadata": {"name": name, "labels": {"app": app}}}),
         );
     }
-    let before = cluster.revision();
+    let revision_before = cluster.revision();
     let reply = cluster
         .send(&delete_collection(
             "configmaps",
@@ -360,14 +360,14 @@ fn a_collection_is_deleted_by_selector_with_one_revision_per_object() {
         ))
         .unwrap();
     assert_eq!(body(&reply)["status"], "Success");
-    assert_eq!(cluster.revision(), before + 1);
+    assert_eq!(cluster.revision(), revision_before + 1);
     let exists = ["a", "b", "c"].map(|name| cluster.get("configmaps", name).is_some());
     assert_eq!(exists, [false, true, true]);
     cluster
         .send(&delete_collection("configmaps", "", ""))
         .unwrap();
     assert!(cluster.get("configmaps", "b").is_none() && cluster.get("configmaps", "c").is_none());
-    assert_eq!(cluster.revision(), before + 3);
+    assert_eq!(cluster.revision(), revision_before + 3);
     assert!(
         cluster
             .plan(&delete_collection("configmaps", "", ""))
@@ -392,7 +392,7 @@ fn a_collection_is_deleted_by_selector_with_one_revision_per_object() {
 }
 
 #[test]
-fn a_collection_of_pods_gets_its_grace_period() {
+fn deleting_a_collection_gives_bound_pods_their_grace_period() {
     let mut cluster = Cluster::new();
     cluster.create_bound_pod("bound");
     cluster.create("pods", pod("unbound"));
@@ -435,7 +435,7 @@ fn a_dry_run_deletes_nothing() {
 }
 
 #[test]
-fn an_event_is_removed_at_once_with_any_policy() {
+fn an_event_is_removed_at_once_with_any_propagation_policy() {
     for policy in ["Foreground", "Orphan"] {
         let mut cluster = Cluster::new();
         cluster.create(

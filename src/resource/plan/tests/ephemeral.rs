@@ -17,17 +17,19 @@ fn ephemeral_containers_can_only_be_added_through_the_subresource() {
         422
     );
     cluster.create("pods", pod("p"));
-    let add = |container: serde_json::Value| {
+    let add_container = |container: serde_json::Value| {
         let patch = json!({"spec": {"ephemeralContainers": [container]}});
         let verb = Verb::Patch(PatchType::StrategicMerge, patch);
         request("pods", Some("p/ephemeralcontainers"), verb)
     };
     let added = cluster
-        .send(&add(json!({"name": "d1", "image": "i:1", "stdin": true})))
+        .send(&add_container(
+            json!({"name": "d1", "image": "i:1", "stdin": true}),
+        ))
         .unwrap();
     assert_eq!(body(&added)["metadata"]["generation"], 2);
     cluster
-        .send(&add(
+        .send(&add_container(
             json!({"name": "d2", "image": "i:1", "targetContainerName": "c"}),
         ))
         .unwrap();
@@ -42,13 +44,20 @@ fn ephemeral_containers_can_only_be_added_through_the_subresource() {
         .collect();
     names.sort_unstable();
     assert_eq!(names, ["d1", "d2"]);
-    // These containers change an existing ephemeral container, reuse the name of a normal container, and have a port.
+    // The first case changes an existing ephemeral container. The second reuses the name of a normal container. The
+    // third has a port, which is not allowed.
     for invalid_container in [
         json!({"name": "d1", "image": "i:2"}),
         json!({"name": "c", "image": "i:1"}),
         json!({"name": "d3", "image": "i:1", "ports": [{"containerPort": 80}]}),
     ] {
-        assert_eq!(cluster.send(&add(invalid_container)).unwrap_err().code, 422);
+        assert_eq!(
+            cluster
+                .send(&add_container(invalid_container))
+                .unwrap_err()
+                .code,
+            422
+        );
     }
     let removal = merge(
         "pods",
@@ -58,9 +67,10 @@ fn ephemeral_containers_can_only_be_added_through_the_subresource() {
     assert_eq!(cluster.send(&removal).unwrap_err().code, 422);
 }
 
-/// Without this check, `kubectl debug --profile=sysadmin` could bypass a namespace's PodSecurity level.
+/// `kubectl debug --profile=sysadmin` adds a privileged container. It must not bypass the namespace's PodSecurity
+/// level.
 #[test]
-fn an_ephemeral_container_may_do_no_more_than_its_namespace_allows() {
+fn an_ephemeral_container_must_meet_the_pod_security_level_of_its_namespace() {
     let mut cluster = Cluster::new();
     cluster.create("pods", pod("p"));
     let set_baseline =
@@ -68,14 +78,14 @@ fn an_ephemeral_container_may_do_no_more_than_its_namespace_allows() {
     cluster
         .send(&merge("namespaces", "default", set_baseline))
         .unwrap();
-    let add = |name: &str, security: serde_json::Value| {
+    let add_container = |name: &str, security: serde_json::Value| {
         let container = json!({"name": name, "image": "i:1", "securityContext": security});
         let patch = json!({"spec": {"ephemeralContainers": [container]}});
         let verb = Verb::Patch(PatchType::StrategicMerge, patch);
         request("pods", Some("p/ephemeralcontainers"), verb)
     };
     let refused = cluster
-        .send(&add("d1", json!({"privileged": true})))
+        .send(&add_container("d1", json!({"privileged": true})))
         .unwrap_err();
     assert_eq!(refused.code, 403);
     assert!(
@@ -83,5 +93,5 @@ fn an_ephemeral_container_may_do_no_more_than_its_namespace_allows() {
         "{}",
         refused.message
     );
-    cluster.send(&add("d2", json!({}))).unwrap();
+    cluster.send(&add_container("d2", json!({}))).unwrap();
 }

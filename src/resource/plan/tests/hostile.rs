@@ -1,5 +1,5 @@
-//! Tests that even a very odd request body gets a response, that every stored object can be read, and that the total
-//! size of some kinds is limited.
+//! Tests hostile requests. No request body may cause a panic or store an unreadable object. For some kinds, the total
+//! size of all objects is limited.
 
 use proptest::prelude::*;
 
@@ -53,7 +53,8 @@ fn collect_pointers(value: &Value, prefix: &str, pointers: &mut Vec<String>) {
     }
 }
 
-/// An object of the given kind. It sets as many fields as possible that have defaults or validation rules.
+/// An object of the given kind. Many fields have defaults or validation rules, and the object sets as many of these
+/// fields as possible.
 fn object_with_many_fields(plural: &str) -> Value {
     let mut pod = pod("x");
     pod["spec"]["containers"][0] = json!({
@@ -124,18 +125,19 @@ fn every_kind_and_subresource_has_a_schema() {
             kind.kind
         );
         // Kinds such as `PodExecOptions` are sent as query parameters, not as a request body.
-        let has_body = |sub: &&registry::Subresource| !sub.kind.ends_with("Options");
-        for sub in kind.subresources.iter().filter(has_body) {
-            let group = if sub.group.is_empty() {
+        let has_body =
+            |subresource: &&registry::Subresource| !subresource.kind.ends_with("Options");
+        for subresource in kind.subresources.iter().filter(has_body) {
+            let group = if subresource.group.is_empty() {
                 String::new()
             } else {
-                format!("{}/", sub.group)
+                format!("{}/", subresource.group)
             };
-            let api_version = format!("{group}{}", sub.version);
+            let api_version = format!("{group}{}", subresource.version);
             assert!(
-                schema::root(&api_version, sub.kind).is_some(),
+                schema::root(&api_version, subresource.kind).is_some(),
                 "{api_version} {}",
-                sub.kind
+                subresource.kind
             );
         }
     }
@@ -145,7 +147,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_odd_object_gets_an_answer(
+    fn no_odd_value_causes_a_panic_or_an_unreadable_object(
         kind_index in 0..registry::kinds().len(),
         pointer in any::<prop::sample::Index>(),
         replacement in odd_value(),
@@ -153,31 +155,31 @@ proptest! {
     ) {
         let plural = registry::kinds()[kind_index].plural;
         let mut cluster = Cluster::new();
-        let valid = object_with_many_fields(plural);
+        let valid_object = object_with_many_fields(plural);
         let mut pointers = Vec::new();
-        collect_pointers(&valid, "", &mut pointers);
-        let mut corrupted = valid.clone();
+        collect_pointers(&valid_object, "", &mut pointers);
+        let mut corrupted_object = valid_object.clone();
         let pointer: &String = pointer.get(&pointers);
-        *corrupted.pointer_mut(pointer).unwrap() = replacement.clone();
-        let mut requests = vec![post(plural, corrupted.clone()), post(plural, valid)];
-        requests.push(put(plural, "x", corrupted.clone()));
-        requests.push(merge(plural, "x", corrupted.clone()));
+        *corrupted_object.pointer_mut(pointer).unwrap() = replacement.clone();
+        let mut requests = vec![post(plural, corrupted_object.clone()), post(plural, valid_object)];
+        requests.push(put(plural, "x", corrupted_object.clone()));
+        requests.push(merge(plural, "x", corrupted_object.clone()));
         let operations = json!([{"op": "replace", "path": pointer, "value": replacement}]);
         requests.push(request(plural, Some("x"), Verb::Patch(PatchType::Json, operations)));
-        requests.push(request(plural, Some("x"), Verb::Patch(PatchType::StrategicMerge, corrupted.clone())));
-        for sub in registry::kinds()[kind_index].subresources {
-            let path = format!("x/{}", sub.name);
-            requests.push(merge(plural, &path, corrupted.clone()));
-            requests.push(request(plural, Some(&path), Verb::Create(corrupted.clone())));
+        requests.push(request(plural, Some("x"), Verb::Patch(PatchType::StrategicMerge, corrupted_object.clone())));
+        for subresource in registry::kinds()[kind_index].subresources {
+            let path = format!("x/{}", subresource.name);
+            requests.push(merge(plural, &path, corrupted_object.clone()));
+            requests.push(request(plural, Some(&path), Verb::Create(corrupted_object.clone())));
         }
-        requests.push(delete(plural, "x", corrupted));
+        requests.push(delete(plural, "x", corrupted_object));
         for mut request in requests {
             request.options.field_validation = validation.to_owned();
             let _ = cluster.send(&request);
             let (_, unreadable) = Cache::fill(&cluster.store.view());
             prop_assert!(unreadable.is_empty(), "{unreadable:?} after {request:?}");
             if let Some(object) = cluster.get(plural, "x") {
-                // Building the object's table row must not panic.
+                // Building the object's row for `kubectl get` must not panic.
                 row(&registry::kinds()[kind_index], &object, cluster.now, IncludeObject::default());
             }
         }
@@ -209,15 +211,16 @@ fn the_total_size_of_admission_policies_is_limited() {
 fn many_quotas_raise_the_work_estimate_of_a_write() {
     let mut cluster = Cluster::new();
     let create_config_map = post("configmaps", json!({"metadata": {"name": "a"}}));
-    let work = |cluster: &Cluster| work_bytes(&cluster.store.view(), &create_config_map);
-    let before = work(&cluster);
-    let hard: Value = (0..200)
+    let estimated_work = |cluster: &Cluster| work_bytes(&cluster.store.view(), &create_config_map);
+    let work_without_quotas = estimated_work(&cluster);
+    let hard_limits: Value = (0..200)
         .map(|n| (format!("count/k{n}.example.com"), json!("1")))
         .collect();
-    let quota = |n: usize| json!({"metadata": {"name": format!("q{n}")}, "spec": {"hard": hard}});
+    let quota =
+        |n: usize| json!({"metadata": {"name": format!("q{n}")}, "spec": {"hard": hard_limits}});
     (0..3).for_each(|n| drop(cluster.create("resourcequotas", quota(n))));
     // Each of the three quotas takes more than 4,000 bytes.
-    assert!(work(&cluster) > before + 3 * 4_000);
+    assert!(estimated_work(&cluster) > work_without_quotas + 3 * 4_000);
     // With a thousand such quotas, one write would rewrite eight megabytes. So their total size is limited.
     let refused = (3..60).find_map(|n| cluster.send(&post("resourcequotas", quota(n))).err());
     assert_eq!(refused.unwrap().code, 422);
@@ -242,10 +245,10 @@ fn the_total_size_of_roles_is_limited() {
         json!([{"verbs": ["v".repeat(1_000_000)], "apiGroups": [""], "resources": ["pods"]}]);
     let role = |n: usize| json!({"metadata": {"name": format!("r{n}")}, "rules": rules});
     // Each role takes 1 MB. The limits are 2 MiB for a namespace's Roles, and 8 MiB for the ClusterRoles.
-    for (plural, expected) in [("roles", 2), ("clusterroles", 8)] {
+    for (plural, accepted_count) in [("roles", 2), ("clusterroles", 8)] {
         let mut cluster = Cluster::new();
         let first_refused = (0..10).find(|n| cluster.send(&post(plural, role(*n))).is_err());
-        assert_eq!(first_refused, Some(expected), "{plural}");
+        assert_eq!(first_refused, Some(accepted_count), "{plural}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tests which names each kind accepts: exactly those that Kubernetes' validators accept.
+//! Tests that each kind accepts the same object names as in Kubernetes.
 
 use std::collections::BTreeMap;
 
@@ -35,10 +35,10 @@ fn object_with_name(plural: &str, name: &str) -> Value {
         "ingressclasses" => json!({"spec": {"controller": "example.com/x"}}),
         "mutatingadmissionpolicies" => {
             let mutation = json!({"patchType": "JSONPatch", "jsonPatch": {"expression": "[]"}});
-            json!({"spec": {"matchConstraints": match_pod_creations(), "mutations": [mutation]}})
+            json!({"spec": {"matchConstraints": constraints_matching_pod_creation(), "mutations": [mutation]}})
         }
         "validatingadmissionpolicies" => {
-            json!({"spec": {"matchConstraints": match_pod_creations(), "validations": [{"expression": "true"}]}})
+            json!({"spec": {"matchConstraints": constraints_matching_pod_creation(), "validations": [{"expression": "true"}]}})
         }
         "mutatingadmissionpolicybindings" => json!({"spec": {"policyName": "x"}}),
         "validatingadmissionpolicybindings" => {
@@ -50,7 +50,7 @@ fn object_with_name(plural: &str, name: &str) -> Value {
     object
 }
 
-fn match_pod_creations() -> Value {
+fn constraints_matching_pod_creation() -> Value {
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]});
     json!({"resourceRules": [rule]})
 }
@@ -74,12 +74,12 @@ fn every_kind_accepts_the_same_names_as_kubernetes() {
         vec!["a", "My_Event 1", too_long.as_str()],
         vec![".", "..", "a/b", "a%b"],
     );
-    // The name of a Job or CronJob becomes part of other names, which must be valid too.
+    // The name of a Job or CronJob becomes part of other names. So the long subdomains are not valid names here.
     let job = (
         vec!["a", "0", "a.b-c"],
         vec!["A", "a_b", "a.", "-a", "a..b", too_long.as_str()],
     );
-    // All other kinds take any subdomain.
+    // A kind that is not in this map uses the rule `subdomain`.
     let rules = BTreeMap::from([
         ("clusterrolebindings", &path_segment),
         ("clusterroles", &path_segment),
@@ -95,8 +95,9 @@ fn every_kind_accepts_the_same_names_as_kubernetes() {
         ("services", &service),
     ]);
     let mut cluster = Cluster::new();
+    // A kind with a translation is only another API version of a stored kind.
     let stored_kinds = kinds().iter().filter(|kind| kind.translation().is_none());
-    // These kinds are skipped, because the spec of such an object determines its name.
+    // The following kinds are skipped, because the spec of such an object determines its name.
     let named_by_spec = ["APIService", "CustomResourceDefinition"];
     for kind in stored_kinds.filter(|kind| !named_by_spec.contains(&kind.kind)) {
         let plural = kind.plural;

@@ -7,17 +7,17 @@ fn patch(plural: &str, path: &str, patch_type: PatchType, body: Value) -> Reques
 }
 
 #[test]
-fn strategic_merge_and_json_patches_each_change_the_object() {
+fn a_strategic_patch_a_merge_patch_and_a_json_patch_each_change_the_object() {
     let mut cluster = Cluster::new();
     cluster.create("deployments", deployment("web"));
     let image = |image: &str| json!({"spec": {"template": {"spec": {"containers": [{"name": "c", "image": image}]}}}});
-    let strategic = patch(
+    let strategic_patch = patch(
         "deployments",
         "web",
         PatchType::StrategicMerge,
         image("i:2"),
     );
-    let patched = body(&cluster.send(&strategic).unwrap());
+    let patched = body(&cluster.send(&strategic_patch).unwrap());
     assert_eq!(
         patched["spec"]["template"]["spec"]["containers"][0]["image"],
         "i:2"
@@ -52,22 +52,27 @@ fn a_patch_with_an_outdated_revision_is_refused() {
     let mut cluster = Cluster::new();
     let created = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
     let revision = created["metadata"]["resourceVersion"].clone();
-    let conditional = merge(
+    let conditional_patch = merge(
         "configmaps",
         "c",
         json!({"metadata": {"resourceVersion": revision}, "data": {"a": "1"}}),
     );
-    assert!(!cluster.plan(&conditional).unwrap().retry_on_conflict);
-    cluster.send(&conditional).unwrap();
+    assert!(!cluster.plan(&conditional_patch).unwrap().retry_on_conflict);
+    cluster.send(&conditional_patch).unwrap();
     assert_eq!(
         cluster
-            .send(&conditional)
+            .send(&conditional_patch)
             .expect_err("the revision is outdated")
             .code,
         409
     );
-    let unconditional = merge("configmaps", "c", json!({"data": {"a": "2"}}));
-    assert!(cluster.plan(&unconditional).unwrap().retry_on_conflict);
+    let unconditional_patch = merge("configmaps", "c", json!({"data": {"a": "2"}}));
+    assert!(
+        cluster
+            .plan(&unconditional_patch)
+            .unwrap()
+            .retry_on_conflict
+    );
     let with_test_operation =
         json!([{"op": "test", "path": "/metadata/resourceVersion", "value": "1"}]);
     let with_test_operation = patch("configmaps", "c", PatchType::Json, with_test_operation);
@@ -133,7 +138,7 @@ fn a_patch_that_changes_nothing_writes_nothing() {
 }
 
 #[test]
-fn server_side_apply_needs_a_manager_and_creates_what_is_absent() {
+fn server_side_apply_needs_a_field_manager_and_creates_a_missing_object() {
     let mut cluster = Cluster::new();
     let apply = |config| patch("configmaps", "c", PatchType::Apply, config);
     let mut request = apply(json!({"metadata": {"name": "c"}, "data": {"a": "1"}}));
@@ -142,15 +147,15 @@ fn server_side_apply_needs_a_manager_and_creates_what_is_absent() {
         .expect_err("the request names no field manager");
     assert_eq!(status.code, 400);
     request.options.field_manager = "me".into();
-    let mut nameless = apply(json!({"data": {"a": "1"}}));
-    nameless.options.field_manager = "me".into();
+    let mut apply_without_name = apply(json!({"data": {"a": "1"}}));
+    apply_without_name.options.field_manager = "me".into();
     assert_eq!(
-        cluster.send(&nameless).unwrap_err().message,
+        cluster.send(&apply_without_name).unwrap_err().message,
         "ConfigMap \"\" is invalid: metadata.name: Required value: name or generateName is required"
     );
     assert_eq!(cluster.send(&request).unwrap().code, 201);
     assert!(cluster.plan(&request).unwrap().transactions.is_empty());
-    assert_eq!(cluster.send(&nameless).unwrap().code, 200);
+    assert_eq!(cluster.send(&apply_without_name).unwrap().code, 200);
 }
 
 #[test]
@@ -169,39 +174,41 @@ fn a_patch_can_add_string_data_to_a_secret() {
     assert!(patched.get("stringData").is_none());
 }
 
-/// Regression test: such a patch of 30 KB once blocked the node's thread for 10 ms.
+/// The work estimate says how long a request takes to plan. Regression test: a 30 KB patch that shifted many list
+/// elements once blocked the node's thread for 10 ms.
 #[test]
 fn a_patch_that_shifts_many_list_elements_has_a_high_work_estimate() {
     use crate::resource::plan::work_bytes;
     let cluster = Cluster::new();
     let view = cluster.store.view();
-    let work = |path: &str| {
+    let estimated_work = |path: &str| {
         let mut operations = vec![json!({"op": "add", "path": "/x", "value": vec![0; 7_500]})];
         operations.resize(401, json!({"op": "add", "path": path, "value": 0}));
         let patch = patch("configmaps", "a", PatchType::Json, operations.into());
         work_bytes(&view, &patch)
     };
     // Inserting at index 0 shifts all elements. Appending (`-`) shifts none.
-    assert!(work("/x/0") > 500_000);
-    assert!(work("/x/-") < 32_000);
+    assert!(estimated_work("/x/0") > 500_000);
+    assert!(estimated_work("/x/-") < 32_000);
 }
 
-/// A patch of half a kilobyte can make an object of megabytes. Planning it must not block the node's thread.
+/// With `copy` operations, a patch of half a kilobyte can grow an object to megabytes. Planning such a patch must not
+/// block the node's thread.
 #[test]
 fn a_patch_with_a_copy_operation_has_a_high_work_estimate() {
     use crate::resource::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
     let mut cluster = Cluster::new();
     cluster.create("configmaps", json!({"metadata": {"name": "a"}}));
     let view = cluster.store.view();
-    let work = |body| work_bytes(&view, &patch("configmaps", "a", PatchType::Json, body));
-    assert!(work(json!([{"op": "add", "path": "/data", "value": {}}])) < 1_000);
-    let copies =
+    let estimated_work = |body| work_bytes(&view, &patch("configmaps", "a", PatchType::Json, body));
+    assert!(estimated_work(json!([{"op": "add", "path": "/data", "value": {}}])) < 1_000);
+    let copying_patch =
         json!([{"op": "test", "path": "/data"}, {"op": "copy", "from": "/data", "path": "/b"}]);
-    assert!(work(copies) >= EXPENSIVE_WORK_BYTES);
+    assert!(estimated_work(copying_patch) >= EXPENSIVE_WORK_BYTES);
 }
 
-/// The kind in such a patch is ignored, as in kube-apiserver. Ansible relies on this: its patch for a Scale has the
-/// kind `Deployment`.
+/// The field `kind` in a strategic merge patch is ignored, as in kube-apiserver. Ansible relies on this: its patch for
+/// a Scale has the kind `Deployment`.
 #[test]
 fn a_strategic_merge_patch_cannot_change_the_kind() {
     let mut cluster = Cluster::new();
@@ -225,8 +232,7 @@ fn a_strategic_merge_patch_cannot_change_the_kind() {
         cluster.send(&scale(PatchType::Merge)).is_err(),
         "a merge patch with the wrong kind should be refused"
     );
-    let config = json!({"metadata": {"name": "c"}});
-    cluster.create("configmaps", config);
+    cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
     let secret = json!({"kind": "Secret", "data": {"a": "b"}});
     let request = patch("configmaps", "c", PatchType::StrategicMerge, secret);
     assert_eq!(body(&cluster.send(&request).unwrap())["kind"], "ConfigMap");

@@ -3,12 +3,13 @@
 use super::*;
 use crate::resource::cache::nodes::{CONTACT, REGISTRAR};
 
-fn node(name: &str, cidr: &str) -> Value {
-    let contact = json!({"podCidr": cidr}).to_string();
+/// A Node as its Kagero process registers it. The annotation [`CONTACT`] holds the pod range of the whole cluster.
+fn node(name: &str, cluster_cidr: &str) -> Value {
+    let contact = json!({"podCidr": cluster_cidr}).to_string();
     json!({"metadata": {"name": name, "annotations": {(CONTACT): contact}}})
 }
 
-/// Makes the request come from the internal user that registers nodes. Only this user's Nodes get a range.
+/// Makes the request come from the internal user that registers nodes. A Node gets a range only if this user writes it.
 fn as_registrar(request: Request) -> Request {
     Request {
         user: REGISTRAR.to_owned(),
@@ -16,10 +17,10 @@ fn as_registrar(request: Request) -> Request {
     }
 }
 
-/// Registers a new node, and returns its range. `cidr` is the pod range of the whole cluster.
-fn register(cluster: &mut Cluster, name: &str, cidr: &str) -> Value {
+/// Registers a new node, and returns its range. The result is null if no range is free.
+fn register(cluster: &mut Cluster, name: &str, cluster_cidr: &str) -> Value {
     cluster
-        .send(&as_registrar(post("nodes", node(name, cidr))))
+        .send(&as_registrar(post("nodes", node(name, cluster_cidr))))
         .unwrap();
     range_of(cluster, name)
 }
@@ -34,9 +35,9 @@ fn range_of(cluster: &Cluster, name: &str) -> Value {
 #[test]
 fn each_node_has_a_range_of_its_own() {
     let mut cluster = Cluster::new();
-    let cidr = "10.42.0.0/16";
-    assert_eq!(register(&mut cluster, "a", cidr), "10.42.0.0/24");
-    assert_eq!(register(&mut cluster, "b", cidr), "10.42.1.0/24");
+    let cluster_cidr = "10.42.0.0/16";
+    assert_eq!(register(&mut cluster, "a", cluster_cidr), "10.42.0.0/24");
+    assert_eq!(register(&mut cluster, "b", cluster_cidr), "10.42.1.0/24");
     let second_registration = merge("nodes", "a", node("a", "10.50.0.0/16"));
     cluster.send(&as_registrar(second_registration)).unwrap();
     assert_eq!(
@@ -47,16 +48,16 @@ fn each_node_has_a_range_of_its_own() {
 }
 
 #[test]
-fn a_dual_stack_node_gets_ranges_only_if_both_families_have_one_free() {
+fn a_dual_stack_node_gets_ranges_only_if_each_ip_family_has_a_free_range() {
     let mut cluster = Cluster::new();
-    let cidr = "fd00:42::/56,10.42.0.0/23";
-    assert_eq!(register(&mut cluster, "a", cidr), "fd00:42::/64");
-    register(&mut cluster, "b", cidr);
-    let both = cluster.get("nodes", "b").unwrap()["spec"]["podCIDRs"].clone();
-    assert_eq!(both, json!(["fd00:42:0:1::/64", "10.42.1.0/24"]));
-    assert_eq!(register(&mut cluster, "c", cidr), Value::Null);
-    let single_family = register(&mut cluster, "d", "fd00:42::/56");
-    assert_eq!(single_family, "fd00:42:0:2::/64");
+    let cluster_cidr = "fd00:42::/56,10.42.0.0/23";
+    assert_eq!(register(&mut cluster, "a", cluster_cidr), "fd00:42::/64");
+    register(&mut cluster, "b", cluster_cidr);
+    let both_ranges = cluster.get("nodes", "b").unwrap()["spec"]["podCIDRs"].clone();
+    assert_eq!(both_ranges, json!(["fd00:42:0:1::/64", "10.42.1.0/24"]));
+    assert_eq!(register(&mut cluster, "c", cluster_cidr), Value::Null);
+    let ipv6_only_range = register(&mut cluster, "d", "fd00:42::/56");
+    assert_eq!(ipv6_only_range, "fd00:42:0:2::/64");
 }
 
 #[test]
@@ -80,11 +81,11 @@ fn the_second_of_two_concurrent_registrations_conflicts() {
 #[test]
 fn the_range_of_a_deleted_node_is_reused_only_if_no_other_range_is_free() {
     let mut cluster = Cluster::new();
-    let cidr = "10.42.4.0/22";
+    let cluster_cidr = "10.42.4.0/22";
     for number in 4..7 {
         let expected = format!("10.42.{number}.0/24");
         assert_eq!(
-            register(&mut cluster, &format!("n{number}"), cidr),
+            register(&mut cluster, &format!("n{number}"), cluster_cidr),
             expected
         );
     }
@@ -92,14 +93,14 @@ fn the_range_of_a_deleted_node_is_reused_only_if_no_other_range_is_free() {
         cluster.send(&delete("nodes", name, json!({}))).unwrap();
     }
     assert_eq!(
-        register(&mut cluster, "n5", cidr),
+        register(&mut cluster, "n5", cluster_cidr),
         "10.42.5.0/24",
         "a returning node should get its old range"
     );
-    assert_eq!(register(&mut cluster, "n7", cidr), "10.42.7.0/24");
-    assert_eq!(register(&mut cluster, "n8", cidr), "10.42.4.0/24");
+    assert_eq!(register(&mut cluster, "n7", cluster_cidr), "10.42.7.0/24");
+    assert_eq!(register(&mut cluster, "n8", cluster_cidr), "10.42.4.0/24");
     assert_eq!(
-        register(&mut cluster, "n4", cidr),
+        register(&mut cluster, "n4", cluster_cidr),
         Value::Null,
         "n4 should get no range, because all ranges are in use"
     );
@@ -108,9 +109,10 @@ fn the_range_of_a_deleted_node_is_reused_only_if_no_other_range_is_free() {
 #[test]
 fn the_last_ranges_are_reserved_for_raft_members() {
     let mut cluster = Cluster::new();
-    let cidr = "10.42.0.0/19";
-    // Only workers have a `token`. Of the 32 ranges, the last is reserved.
-    let contact = json!({"podCidr": cidr, "token": "spot"}).to_string();
+    let cluster_cidr = "10.42.0.0/19";
+    // A `token` marks the node as a worker, which only runs pods and is not a Raft member. Of the 32 ranges, the last
+    // is reserved.
+    let contact = json!({"podCidr": cluster_cidr, "token": "spot"}).to_string();
     for number in 0..32 {
         let name = format!("w{number}");
         let worker = json!({"metadata": {"name": name, "annotations": {(CONTACT): contact}}});
@@ -118,10 +120,14 @@ fn the_last_ranges_are_reserved_for_raft_members() {
     }
     assert_eq!(range_of(&cluster, "w30"), "10.42.30.0/24");
     assert_eq!(range_of(&cluster, "w31"), Value::Null);
-    assert_eq!(register(&mut cluster, "member", cidr), "10.42.31.0/24");
+    assert_eq!(
+        register(&mut cluster, "member", cluster_cidr),
+        "10.42.31.0/24"
+    );
 }
 
-/// The record of allocated ranges can be lost when most Raft members fail. Running pods must still keep their addresses.
+/// The record of allocated ranges can be lost when most Raft members fail. Running pods must still keep their
+/// addresses. So a node reports its pods' gateway address, and gets the range that contains that address.
 #[test]
 fn a_node_keeps_the_range_that_its_pods_have() {
     let mut cluster = Cluster::new();
@@ -155,14 +161,17 @@ fn clients_cannot_change_a_range() {
     assert_eq!(range_of(&cluster, "manual"), Value::Null);
 
     register(&mut cluster, "a", "10.42.0.0/16");
-    let mut change = |spec: Value| {
+    let mut warnings_of_change = |spec: Value| {
         let reply = cluster.send(&merge("nodes", "a", json!({"spec": spec})));
         assert_eq!(range_of(&cluster, "a"), "10.42.0.0/24");
         reply.unwrap().warnings
     };
-    assert_eq!(change(json!({"podCIDR": "10.9.0.0/24"})), [warning]);
     assert_eq!(
-        change(json!({"podCIDR": null, "unschedulable": true})),
-        [""; 0]
+        warnings_of_change(json!({"podCIDR": "10.9.0.0/24"})),
+        [warning]
+    );
+    assert_eq!(
+        warnings_of_change(json!({"podCIDR": null, "unschedulable": true})),
+        Vec::<String>::new()
     );
 }

@@ -11,15 +11,15 @@ fn the_description_of_a_priority_class_can_change_but_not_its_value() {
     let class = json!({"metadata": {"name": "high"}, "value": 1_000});
     let mut class = cluster.create("priorityclasses", class);
     assert_eq!(class["preemptionPolicy"], "PreemptLowerPriority");
-    class["description"] = json!("for what cannot wait");
+    class["description"] = json!("first description");
     cluster
         .send(&put("priorityclasses", "high", class))
         .unwrap();
-    let patch = json!({"description": "for people"});
+    let patch = json!({"description": "second description"});
     let reply = cluster
         .send(&merge("priorityclasses", "high", patch))
         .unwrap();
-    assert_eq!(body(&reply)["description"], "for people");
+    assert_eq!(body(&reply)["description"], "second description");
     let patch = json!({"value": 2_000});
     let refused = cluster
         .send(&merge("priorityclasses", "high", patch))
@@ -41,8 +41,8 @@ fn a_pod_gets_its_priority_from_its_class() {
         pod
     };
     assert_eq!(cluster.create("pods", pod("plain"))["spec"]["priority"], 0);
-    let critical = cluster.create("pods", pod_of_class("a", "system-node-critical"));
-    assert_eq!(critical["spec"]["priority"], 2_000_001_000);
+    let critical_pod = cluster.create("pods", pod_of_class("a", "system-node-critical"));
+    assert_eq!(critical_pod["spec"]["priority"], 2_000_001_000);
     let refused = cluster
         .send(&post("pods", pod_of_class("b", "missing")))
         .unwrap_err();
@@ -76,12 +76,13 @@ fn a_pod_gets_its_priority_from_its_class() {
             .code,
         403
     );
-    // A client that sends its manifest again leaves out the fields that the server has filled in.
-    let mut sent = pod_with_default_class.clone();
+    // When a client sends its manifest again, the fields that the server filled in are missing. They must keep their
+    // values.
+    let mut manifest = pod_with_default_class.clone();
     for field in ["priority", "preemptionPolicy", "priorityClassName"] {
-        sent["spec"].as_object_mut().unwrap().remove(field);
+        manifest["spec"].as_object_mut().unwrap().remove(field);
     }
-    cluster.send(&put("pods", "c", sent)).unwrap();
+    cluster.send(&put("pods", "c", manifest)).unwrap();
     assert_eq!(cluster.get("pods", "c").unwrap()["spec"]["priority"], 7);
 }
 

@@ -1,4 +1,5 @@
-//! Tests the annotations of a Node that describe the node's Kagero process.
+//! Tests the annotations of a Node that describe the node's Kagero process. `INCARNATION` identifies one run of the
+//! process, and `CONTACT` says how to reach the process. Only the internal user `REGISTRAR` may write them.
 
 use super::*;
 use crate::resource::cache::nodes::{CONTACT, INCARNATION, REGISTRAR};
@@ -8,6 +9,7 @@ use crate::resource::limits::ITEMS_MAX;
 fn only_the_control_plane_sets_the_process_annotations_of_a_node() {
     let mut cluster = Cluster::new();
     let node = |incarnation: &str| {
+        // "a" is an ordinary annotation, which any user may write.
         let annotations = json!({INCARNATION: incarnation, CONTACT: "{}", "a": incarnation});
         json!({"metadata": {"name": "n1", "annotations": annotations}})
     };
@@ -20,8 +22,8 @@ fn only_the_control_plane_sets_the_process_annotations_of_a_node() {
     let mut registration = put("nodes", "n1", node("02"));
     registration.user = REGISTRAR.to_owned();
     assert!(cluster.send(&registration).unwrap().warnings.is_empty());
-    let registered = stored_annotations(&cluster);
-    assert_eq!(registered[INCARNATION], "02");
+    let registered_annotations = stored_annotations(&cluster);
+    assert_eq!(registered_annotations[INCARNATION], "02");
     let client_reply = cluster.send(&put("nodes", "n1", node("03"))).unwrap();
     assert!(
         client_reply.warnings[0].contains(INCARNATION),
@@ -39,7 +41,7 @@ fn only_the_control_plane_sets_the_process_annotations_of_a_node() {
     );
 }
 
-/// A client must not be able to keep a node out of the cluster by changing its Node object.
+/// A client must not be able to keep a node out of the cluster by changing that node's Node object.
 #[test]
 fn a_client_cannot_prevent_a_node_from_registering() {
     let mut cluster = Cluster::new();

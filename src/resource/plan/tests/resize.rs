@@ -17,10 +17,10 @@ fn container_with(requests: &Value, limits: &Value) -> Value {
 #[test]
 fn a_resize_changes_only_cpu_and_memory_and_keeps_the_qos_class() {
     let mut cluster = Cluster::new();
-    let mut burstable = pod("p");
-    burstable["spec"]["containers"][0]["resources"] =
+    let mut burstable_pod = pod("p");
+    burstable_pod["spec"]["containers"][0]["resources"] =
         json!({"requests": {"cpu": "1"}, "limits": {"cpu": "2", "example.com/gpu": "1"}});
-    cluster.create("pods", burstable);
+    cluster.create("pods", burstable_pod);
     let mut larger_container = container_with(&json!({"cpu": "1500m"}), &json!({"memory": "1Gi"}));
     larger_container["image"] = json!("other:1");
     let resized = body(&cluster.send(&resize(&larger_container)).unwrap());
@@ -32,7 +32,7 @@ fn a_resize_changes_only_cpu_and_memory_and_keeps_the_qos_class() {
         container["image"], "other:1",
         "a resize should not change the image"
     );
-    // In order: a removed limit, a changed GPU count, a request above its limit, a new QoS class, a new container.
+    // The cases are: a removed limit, a changed GPU count, a request above its limit, a new QoS class, a new container.
     let invalid_containers = [
         container_with(&json!({}), &json!({"cpu": null})),
         container_with(&json!({}), &json!({"example.com/gpu": "2"})),
@@ -47,7 +47,7 @@ fn a_resize_changes_only_cpu_and_memory_and_keeps_the_qos_class() {
 }
 
 #[test]
-fn an_increase_counts_against_the_quota() {
+fn a_larger_cpu_request_counts_against_the_quota() {
     let mut cluster = Cluster::new();
     let mut small_pod = pod("p");
     small_pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "1"}});
@@ -64,7 +64,7 @@ fn an_increase_counts_against_the_quota() {
 }
 
 #[test]
-fn pod_level_resources_grow_only_if_the_pod_had_them() {
+fn pod_level_resources_can_be_resized_only_if_the_pod_was_created_with_them() {
     let mut cluster = Cluster::new();
     let mut pod_with_resources = pod("p");
     pod_with_resources["spec"]["resources"] =
@@ -83,7 +83,7 @@ fn pod_level_resources_grow_only_if_the_pod_had_them() {
         resources,
         json!({"requests": {"cpu": "1500m"}, "limits": {"cpu": "2"}})
     );
-    // In order: a request above its limit, a removed limit, a new QoS class.
+    // The cases are: a request above its limit, a removed limit, a new QoS class.
     for invalid_resources in [
         json!({"requests": {"cpu": "3"}}),
         json!({"limits": {"cpu": null}}),

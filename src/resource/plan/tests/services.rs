@@ -34,8 +34,8 @@ fn a_service_gets_an_address_and_releases_it_on_deletion() {
     assert_eq!(created["spec"]["ipFamilyPolicy"], "SingleStack");
     let ip_address = cluster.get("ipaddresses", &address).unwrap();
     assert_eq!(ip_address["spec"]["parentRef"]["name"], "a");
-    let conflicting = service("b", json!({"clusterIP": address}));
-    let why = validation_error(&mut cluster, conflicting.clone());
+    let conflicting_service = service("b", json!({"clusterIP": address}));
+    let why = validation_error(&mut cluster, conflicting_service.clone());
     assert!(
         why.contains("spec.clusterIPs") && why.contains("provided IP is already allocated"),
         "{why}"
@@ -48,18 +48,18 @@ fn a_service_gets_an_address_and_releases_it_on_deletion() {
     );
     cluster.send(&delete("services", "a", json!({}))).unwrap();
     assert!(cluster.get("ipaddresses", &address).is_none());
-    let created = cluster.create("services", conflicting);
+    let created = cluster.create("services", conflicting_service);
     assert_eq!(created["spec"]["clusterIP"], json!(address));
     let outside_range = service("c", json!({"clusterIP": "10.44.0.1"}));
     assert!(validation_error(&mut cluster, outside_range).contains("not in a range"));
 }
 
 #[test]
-fn node_ports_are_allocated_requested_and_released() {
+fn a_node_port_belongs_to_one_service_until_it_is_released() {
     let mut cluster = Cluster::new();
-    let dns = json!({"type": "NodePort", "ports": [
+    let dns_spec = json!({"type": "NodePort", "ports": [
         {"name": "u", "port": 53, "protocol": "UDP"}, {"name": "t", "port": 53}, {"name": "m", "port": 9153}]});
-    let created = cluster.create("services", service("dns", dns.clone()));
+    let created = cluster.create("services", service("dns", dns_spec.clone()));
     let ports = &created["spec"]["ports"];
     let port = ports[0]["nodePort"].as_i64().unwrap();
     assert!((30_000..32_768).contains(&port));
@@ -68,11 +68,11 @@ fn node_ports_are_allocated_requested_and_released() {
         "TCP and UDP should share a node port"
     );
     assert_ne!(ports[2]["nodePort"], port);
-    let conflicting = service(
+    let conflicting_service = service(
         "b",
         json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]}),
     );
-    let why = validation_error(&mut cluster, conflicting.clone());
+    let why = validation_error(&mut cluster, conflicting_service.clone());
     let expected = format!(
         "spec.ports[0].nodePort: Invalid value: {port}: provided port is already allocated"
     );
@@ -83,13 +83,13 @@ fn node_ports_are_allocated_requested_and_released() {
             .contains("valid ports is 30000-32767")
     );
     // Sending the same manifest again changes nothing.
-    let again = cluster.send(&put("services", "dns", service("dns", dns)));
-    assert_eq!(body(&again.unwrap()), created);
+    let second_reply = cluster.send(&put("services", "dns", service("dns", dns_spec)));
+    assert_eq!(body(&second_reply.unwrap()), created);
     let change = merge("services", "dns", json!({"spec": {"type": "ClusterIP"}}));
     let changed = body(&cluster.send(&change).unwrap());
     assert_eq!(changed["spec"]["ports"][0].get("nodePort"), None);
     assert_eq!(changed["spec"]["clusterIP"], created["spec"]["clusterIP"]);
-    cluster.create("services", conflicting);
+    cluster.create("services", conflicting_service);
 }
 
 #[test]
@@ -98,9 +98,9 @@ fn changing_the_service_type_releases_or_allocates_addresses_and_ports() {
     let created = cluster.create("services", service("a", json!({"type": "NodePort"})));
     let address = created["spec"]["clusterIP"].as_str().unwrap();
     let change = json!({"spec": {"type": "ExternalName", "externalName": "db.example"}});
-    let external = body(&cluster.send(&merge("services", "a", change)).unwrap());
+    let external_name_service = body(&cluster.send(&merge("services", "a", change)).unwrap());
     for field in ["clusterIP", "clusterIPs", "ipFamilies"] {
-        assert_eq!(external["spec"].get(field), None, "{field}");
+        assert_eq!(external_name_service["spec"].get(field), None, "{field}");
     }
     assert!(cluster.get("ipaddresses", address).is_none());
     let node_port_count =
@@ -170,8 +170,9 @@ fn one_of_two_simultaneous_creations_is_planned_again() {
     assert!(cluster.send(&create("b")).is_err());
 }
 
-/// A random request: (operation, index of the Service, number that selects the address or port).
-fn action() -> impl Strategy<Value = (u8, u8, u8)> {
+/// Generates three numbers that describe a request. The first selects the operation, the second the Service, and the
+/// third the address or port.
+fn random_action() -> impl Strategy<Value = (u8, u8, u8)> {
     (0..6_u8, 0..4_u8, 1..5_u8)
 }
 
@@ -181,7 +182,7 @@ proptest! {
     /// In each round, several requests are planned on the same state and then committed. Afterwards each address and
     /// port of a Service has exactly one allocation record in the store, and there are no other such records.
     #[test]
-    fn no_two_services_share_an_address(rounds in prop::collection::vec(prop::collection::vec(action(), 1..4), 1..20)) {
+    fn no_two_services_share_an_address(rounds in prop::collection::vec(prop::collection::vec(random_action(), 1..4), 1..20)) {
         let mut cluster = Cluster::new();
         let range = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.50.0.0/29"]}});
         cluster.create(SERVICE_CIDRS, range);
@@ -209,13 +210,13 @@ proptest! {
             for (key, record) in view.range("services/") {
                 let object: Value = serde_json::from_slice(&record.value).unwrap();
                 for allocation_key in allocated_keys(kind, &object) {
-                    let other = owners.insert(allocation_key.clone(), key.to_owned());
-                    prop_assert!(other.is_none(), "{allocation_key} is allocated to both {key} and {other:?}");
+                    let previous_owner = owners.insert(allocation_key.clone(), key.to_owned());
+                    prop_assert!(previous_owner.is_none(), "{allocation_key} is allocated to both {key} and {previous_owner:?}");
                 }
             }
-            let stored = view.range(ADDRESS_KEY_PREFIX).chain(view.range(NODE_PORT_KEY_PREFIX));
-            let stored: Vec<String> = stored.map(|(key, _)| key.to_owned()).collect();
-            prop_assert_eq!(stored, owners.into_keys().collect::<Vec<_>>());
+            let stored_keys = view.range(ADDRESS_KEY_PREFIX).chain(view.range(NODE_PORT_KEY_PREFIX));
+            let stored_keys: Vec<String> = stored_keys.map(|(key, _)| key.to_owned()).collect();
+            prop_assert_eq!(stored_keys, owners.into_keys().collect::<Vec<_>>());
         }
     }
 }
@@ -223,11 +224,13 @@ proptest! {
 #[test]
 fn the_total_size_of_service_cidrs_is_limited() {
     let mut cluster = Cluster::new();
-    let large = |name: &str| {
+    let large_service_cidr = |name: &str| {
         let meta = json!({"name": name, "annotations": {"a": "a".repeat(100_000)}});
         json!({"metadata": meta, "spec": {"cidrs": ["10.50.0.0/24"]}})
     };
-    cluster.create(SERVICE_CIDRS, large("a"));
-    let refused = cluster.send(&post(SERVICE_CIDRS, large("b"))).unwrap_err();
+    cluster.create(SERVICE_CIDRS, large_service_cidr("a"));
+    let refused = cluster
+        .send(&post(SERVICE_CIDRS, large_service_cidr("b")))
+        .unwrap_err();
     assert!(refused.message.contains("all servicecidrs"), "{refused}");
 }

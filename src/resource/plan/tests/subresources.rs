@@ -78,7 +78,7 @@ fn a_client_cannot_set_a_loopback_or_link_local_pod_address() {
 }
 
 #[test]
-fn a_status_with_another_uid_or_a_wrong_type_is_refused() {
+fn a_status_write_with_a_wrong_uid_or_a_wrong_field_type_is_refused() {
     let mut cluster = Cluster::new();
     cluster.create("pods", pod("p"));
     let patch = merge(
@@ -104,7 +104,7 @@ fn a_status_with_another_uid_or_a_wrong_type_is_refused() {
 }
 
 #[test]
-fn scale_reads_and_writes_replicas() {
+fn the_scale_subresource_reads_and_writes_the_replica_count() {
     let mut cluster = Cluster::new();
     let created = cluster.create("deployments", deployment("web"));
     let kind = crate::resource::kinds::registry::find("apps", "v1", "deployments").unwrap();
@@ -192,11 +192,11 @@ fn a_pod_can_be_bound_only_once() {
         (reply.code, &body(&reply)["status"]),
         (201, &json!("Success"))
     );
-    let bound = cluster.get("pods", "p").unwrap();
-    assert_eq!(bound["spec"]["nodeName"], "n1");
-    assert_eq!(bound["metadata"]["annotations"]["a"], "b");
+    let bound_pod = cluster.get("pods", "p").unwrap();
+    assert_eq!(bound_pod["spec"]["nodeName"], "n1");
+    assert_eq!(bound_pod["metadata"]["annotations"]["a"], "b");
     assert_eq!(
-        bound["status"]["conditions"],
+        bound_pod["status"]["conditions"],
         json!([{"type": "PodScheduled", "status": "True", "lastTransitionTime": "2026-01-02T03:04:05Z"}])
     );
     let status = cluster
@@ -228,7 +228,7 @@ fn a_terminating_pod_is_not_bound() {
 }
 
 #[test]
-fn two_bindings_race_and_one_wins() {
+fn the_second_of_two_concurrent_bindings_conflicts() {
     let mut cluster = Cluster::new();
     cluster.create("pods", pod("p"));
     let plans = ["n1", "n2"].map(|node| cluster.plan(&binding(json!({"name": node}))).unwrap());
@@ -265,8 +265,8 @@ fn an_eviction_deletes_the_pod_with_a_grace_period() {
         (reply.code, &body(&reply)["status"]),
         (201, &json!("Success"))
     );
-    let marked = cluster.get("pods", "p").unwrap();
-    assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 7);
+    let terminating_pod = cluster.get("pods", "p").unwrap();
+    assert_eq!(terminating_pod["metadata"]["deletionGracePeriodSeconds"], 7);
     let for_other_pod = json!({"metadata": {"name": "q"}});
     let for_other_pod = request("pods", Some("p/eviction"), Verb::Create(for_other_pod));
     assert_eq!(
@@ -291,7 +291,8 @@ fn finalize_does_not_remove_a_namespace_that_is_not_terminating() {
     assert!(cluster.get("namespaces", "default").is_some());
 }
 
-/// A real kube-apiserver also restores these fields, so clients' JSON patches assume that the fields exist.
+/// kube-apiserver restores required fields such as `status.loadBalancer`. So the JSON patches of clients assume that
+/// these fields exist.
 #[test]
 fn an_emptied_status_gets_its_required_fields_back() {
     let mut cluster = Cluster::new();

@@ -25,9 +25,13 @@ fn a_spec_change_increases_the_generation_and_keeps_uid_creation_time_and_status
     assert_eq!(updated["spec"]["replicas"], 3);
     assert_eq!(updated["status"], json!({}));
     assert_eq!(Some(updated.clone()), cluster.get("deployments", "web"));
-    let mut labelled = updated;
-    labelled["metadata"]["labels"] = json!({"a": "c"});
-    let relabelled = body(&cluster.send(&put("deployments", "web", labelled)).unwrap());
+    let mut with_new_label = updated;
+    with_new_label["metadata"]["labels"] = json!({"a": "c"});
+    let relabelled = body(
+        &cluster
+            .send(&put("deployments", "web", with_new_label))
+            .unwrap(),
+    );
     assert_eq!(
         relabelled["metadata"]["generation"], 2,
         "a label change should not increase the generation"
@@ -35,7 +39,7 @@ fn a_spec_change_increases_the_generation_and_keeps_uid_creation_time_and_status
 }
 
 #[test]
-fn a_clients_annotation_change_increases_the_generation_of_a_deployment() {
+fn the_generation_of_a_deployment_increases_when_a_client_changes_an_annotation() {
     let mut cluster = Cluster::new();
     cluster.create("deployments", deployment("web"));
     let mut annotate = |user: &str, text: &str| {
@@ -55,13 +59,13 @@ fn an_unchanged_object_keeps_its_revision() {
     let mut cluster = Cluster::new();
     let created = cluster.create("deployments", deployment("web"));
     cluster.create("configmaps", json!({"metadata": {"name": "other"}}));
-    let before = cluster.revision();
+    let revision_before = cluster.revision();
     for sent in [created.clone(), deployment("web")] {
         let request = put("deployments", "web", sent);
         assert!(cluster.plan(&request).unwrap().transactions.is_empty());
         assert_eq!(body(&cluster.send(&request).unwrap()), created);
     }
-    assert_eq!(cluster.revision(), before);
+    assert_eq!(cluster.revision(), revision_before);
 }
 
 #[test]
@@ -133,7 +137,7 @@ fn update_of_an_absent_or_renamed_object_is_refused() {
 }
 
 #[test]
-fn the_error_names_a_changed_immutable_field() {
+fn changing_an_immutable_field_gives_an_error_that_names_the_field() {
     let mut cluster = Cluster::new();
     let mut created = cluster.create("deployments", deployment("web"));
     created["spec"]["selector"] = json!({"matchLabels": {"app": "api"}});
@@ -209,7 +213,7 @@ fn a_dry_run_returns_the_current_revision() {
 }
 
 #[test]
-fn a_namespace_keeps_its_finalizers_and_its_label() {
+fn an_update_keeps_the_finalizers_and_the_name_label_of_a_namespace() {
     let mut cluster = Cluster::new();
     let sent =
         json!({"metadata": {"name": "default", "labels": {"a": "b"}}, "spec": {"finalizers": []}});
@@ -223,14 +227,15 @@ fn a_namespace_keeps_its_finalizers_and_its_label() {
 }
 
 #[test]
-fn the_largest_pod_can_get_a_status_and_be_deleted() {
+fn a_pod_at_the_size_limit_can_get_a_status_and_be_deleted() {
     let mut cluster = Cluster::new();
     let mut object = pod("p");
     object["spec"]["nodeName"] = json!("n1");
     object["spec"]["containers"][0]["args"] = json!(["x".repeat(OBJECT_BYTES_MAX - 2_000)]);
     cluster.create("pods", object);
     let status = |reason: &str| json!({"status": {"reason": reason, "message": "m".repeat(STATUS_RESERVE_BYTES / 2)}});
-    // Only Kagero's own components may use the extra bytes that are reserved for the status.
+    // A status may make an object up to `STATUS_RESERVE_BYTES` larger than the limit, but only if Kagero itself writes
+    // that status.
     let by_client = merge("pods", "p/status", status("client"));
     assert_eq!(cluster.send(&by_client).unwrap_err().code, 413);
     let by_node = Request {

@@ -1,5 +1,5 @@
-//! Tests the API operations on each kind of workload. The tests in the table are named after the Kubernetes conformance
-//! tests that they mirror. Tests about a workload's pods are in `control`.
+//! Tests the API operations on each kind of workload. The tests that the macro `conformance!` defines are named after
+//! the Kubernetes conformance tests that they mirror. Tests about a workload's pods are in the module `control`.
 
 use super::*;
 
@@ -32,11 +32,12 @@ pub(super) fn object(plural: &str, name: &str) -> Value {
 fn check_status(plural: &str) {
     let mut cluster = Cluster::new();
     let mut created = cluster.create(plural, object(plural, "x"));
+    // The test writes two different statuses, the variants "A" and "B".
     let condition = |variant: &str| {
         json!([{"type": variant, "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z",
         "reason": "R", "message": "M"}])
     };
-    // The test writes two different statuses, the variants "A" and "B". A CronJob's status has no conditions.
+    // A CronJob's status has no conditions, so its variants differ in `lastScheduleTime`.
     let has_conditions = plural != "cronjobs";
     let status = |variant: &str| {
         if has_conditions {
@@ -45,9 +46,9 @@ fn check_status(plural: &str) {
         json!({"lastScheduleTime": if variant == "A" { "2026-01-01T00:00:00Z" } else { "2026-01-02T00:00:00Z" }})
     };
     // PodDisruptionBudgets and some workloads require these counts in their status.
-    let counts = json!({"currentHealthy": 0, "desiredHealthy": 0, "disruptionsAllowed": 0, "expectedPods": 0,
+    let required_counts = json!({"currentHealthy": 0, "desiredHealthy": 0, "disruptionsAllowed": 0, "expectedPods": 0,
         "currentNumberScheduled": 0, "desiredNumberScheduled": 0, "numberMisscheduled": 0, "numberReady": 0, "replicas": 0});
-    created["status"] = counts.clone();
+    created["status"] = required_counts.clone();
     json_patch::merge(&mut created["status"], &status("A"));
     let mut request = put(plural, "x/status", created);
     request.options.field_validation = "Ignore".into();

@@ -5,7 +5,8 @@ use super::TypeEntry;
 /// The top-level fields of all admission policies and their bindings.
 const POLICY_FIELDS: &str = "apiVersion kind metadata spec";
 
-/// Sorted by name, for binary search.
+/// Each entry has a type's name, its supported fields, and how its other fields are handled. The entries are sorted by
+/// name, for binary search.
 pub(super) static TYPES: &[TypeEntry] = &[
     ("ApplyConfiguration", "expression", &[]),
     ("AuditAnnotation", "key valueExpression", &[]),

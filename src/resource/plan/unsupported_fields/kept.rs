@@ -8,7 +8,8 @@ use super::{FieldRow, STATUS, TypeEntry};
 /// object has no effect (`Rules::no_effect_reason`).
 const IGNORED_SPEC: FieldRow = ("spec", Info("the client is warned that this has no effect"));
 
-/// Sorted by name, for binary search.
+/// Each entry has a type's name, its supported fields, and how its other fields are handled. The entries are sorted by
+/// name, for binary search.
 pub(super) static TYPES: &[TypeEntry] = &[
     ("APIService", "apiVersion kind metadata spec", &[STATUS]),
     (

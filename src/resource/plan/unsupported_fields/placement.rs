@@ -3,7 +3,8 @@
 use super::Handling::Info;
 use super::TypeEntry;
 
-/// Sorted by name, for binary search.
+/// Each entry has a type's name, its supported fields, and how its other fields are handled. The entries are sorted by
+/// name, for binary search.
 pub(super) static TYPES: &[TypeEntry] = &[
     ("Affinity", "nodeAffinity podAffinity podAntiAffinity", &[]),
     ("NodeAffinity", AFFINITY_FIELDS, &[]),

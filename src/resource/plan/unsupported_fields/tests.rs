@@ -139,19 +139,22 @@ fn request_body_types() -> Vec<&'static Type> {
 fn table_errors(ty: &Type, supported: &str, rows: &[FieldRow]) -> Vec<String> {
     let name = ty.short_name();
     let supported: Vec<&str> = supported.split_whitespace().collect();
-    let other_fields: Vec<&str> = rows
+    let unsupported_fields: Vec<&str> = rows
         .iter()
         .flat_map(|(names, _)| names.split(' '))
         .collect();
     let mut errors = Vec::new();
     for field in ty.fields().iter().map(|field| field.name) {
-        match (supported.contains(&field), other_fields.contains(&field)) {
+        match (
+            supported.contains(&field),
+            unsupported_fields.contains(&field),
+        ) {
             (false, false) => errors.push(format!("{name}.{field} is not in the table")),
             (true, true) => errors.push(format!("{name}.{field} is listed twice")),
             _ => {}
         }
     }
-    for field in supported.iter().chain(&other_fields) {
+    for field in supported.iter().chain(&unsupported_fields) {
         let first_segment = field.split('.').next().unwrap();
         if ty.field(first_segment).is_none() {
             errors.push(format!("{name} has no field {field}"));
@@ -257,7 +260,7 @@ fn a_field_that_is_unsafe_to_ignore_is_refused_and_the_error_has_its_path() {
 }
 
 #[test]
-fn supported_account_fields_and_app_armor_profiles_cause_no_warning() {
+fn supported_service_account_fields_and_apparmor_profiles_cause_no_warning() {
     let warnings_for = |plural: &str, object: Value| {
         let kind = kinds().iter().find(|kind| kind.plural == plural).unwrap();
         warnings(kind, &object, None)
@@ -268,8 +271,7 @@ fn supported_account_fields_and_app_armor_profiles_cause_no_warning() {
         warnings_for("serviceaccounts", account),
         Vec::<String>::new()
     );
-    let profile =
-        |kind: &str| json!({"spec": {"securityContext": {"appArmorProfile": {"type": kind}}}});
+    let profile = |profile_type: &str| json!({"spec": {"securityContext": {"appArmorProfile": {"type": profile_type}}}});
     assert_eq!(warnings_for("pods", profile("Unconfined")), [""; 0]);
     assert_eq!(warnings_for("pods", profile("RuntimeDefault")), [""; 0]);
 }
@@ -281,7 +283,7 @@ fn the_number_of_warnings_is_limited() {
 }
 
 #[test]
-fn creating_an_object_that_nothing_acts_on_gives_a_warning() {
+fn creating_an_object_that_has_no_effect_gives_a_warning() {
     let kind = find("storage.k8s.io", "v1", "csidrivers").unwrap();
     let object = json!({"spec": {}});
     let why = format!("CSIDriver: {}", kind.rules.no_effect_reason.unwrap());

@@ -27,17 +27,18 @@ static CHECKED_TYPES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
         .flatten()
         .filter(|(_, _, rows)| rows.iter().any(is_reported));
     let mut checked: BTreeSet<&str> = with_reported_fields.map(|(name, ..)| *name).collect();
+    // A PodSpec is always checked, because its containers may cause other warnings.
     checked.insert(POD_SPEC);
-    // Add each type that contains a checked type, until no more are found.
+    // Add each type that has a field of a checked type. Repeat until no more types are added.
     loop {
         let previous_count = checked.len();
         for ty in schema::types() {
             let (supported, _) = look_up_type(ty);
-            let has_checked_type = |name: &str| {
+            let field_has_checked_type = |name: &str| {
                 let object = ty.field(name).and_then(|field| field.shape.object());
                 object.is_some_and(|object| checked.contains(object.short_name()))
             };
-            if supported.split(' ').any(has_checked_type) {
+            if supported.split(' ').any(field_has_checked_type) {
                 checked.insert(ty.short_name());
             }
         }
@@ -48,8 +49,8 @@ static CHECKED_TYPES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
 });
 const POD_SPEC: &str = "PodSpec";
 
-/// Looks up a type in [`TYPES`]. Returns the names of its supported fields, and the rows for its other fields. Both are
-/// empty if the type is not listed.
+/// Looks up a type in [`TYPES`]. Returns the names of its supported fields, and the rows that say how its other fields
+/// are handled. Both are empty if the type is not listed.
 pub(super) fn look_up_type(ty: &Type) -> (&'static str, &'static [FieldRow]) {
     let name = ty.short_name();
     let mut entries = TYPES.into_iter().filter_map(|types| {
@@ -64,9 +65,9 @@ pub(super) fn look_up_type(ty: &Type) -> (&'static str, &'static [FieldRow]) {
 /// Returns a warning for each ignored field, and adds an error to `causes` for each field that is refused.
 ///
 /// `before` is the stored object, if this is an update. Unchanged values are not checked again. For example, scaling a
-/// Deployment gives no warnings about its template. Objects that an older Kagero accepted can also still be updated.
+/// Deployment gives no warnings about its template. And an object that an older Kagero accepted can still be updated.
 pub(in crate::resource) fn check(
-    kind: &registry::Row<'_>,
+    kind: &registry::KindInfo<'_>,
     object: &Value,
     before: Option<&Value>,
     causes: &mut Causes,

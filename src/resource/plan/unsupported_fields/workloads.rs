@@ -5,7 +5,8 @@ use super::Handling::Warned;
 use super::When::NonEmpty;
 use super::{STATUS, TypeEntry};
 
-/// Sorted by name, for binary search.
+/// Each entry has a type's name, its supported fields, and how its other fields are handled. The entries are sorted by
+/// name, for binary search.
 pub(super) static TYPES: &[TypeEntry] = &[
     (
         "ControllerRevision",

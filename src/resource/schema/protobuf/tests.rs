@@ -20,14 +20,14 @@ fn recordings() -> Vec<Recording> {
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
         .collect();
-    let (groups, rest) = lines.as_chunks::<3>();
+    let (line_triples, rest) = lines.as_chunks::<3>();
     assert!(rest.is_empty());
     let recording = |[command, hex, object]: &[&'static str; 3]| Recording {
         command,
         body: decode_hex(hex),
         object: serde_json::from_str(object).unwrap(),
     };
-    groups.iter().map(recording).collect()
+    line_triples.iter().map(recording).collect()
 }
 
 fn decode_hex(hex: &str) -> Vec<u8> {
@@ -50,7 +50,7 @@ fn each_recorded_body_decodes_to_the_recorded_json() {
 }
 
 #[test]
-fn objects_of_kubectl_pass_strict_validation() {
+fn objects_sent_by_kubectl_pass_strict_validation() {
     for Recording {
         command, object, ..
     } in recordings()
@@ -163,8 +163,8 @@ fn maps_of_lists_are_unwrapped() {
 fn integers_may_be_packed() {
     // PodSpec.securityContext has tag 14, and its field supplementalGroups has tag 4. The bytes `0x96, 1` are the
     // varint 150.
-    let groups = field(2, &field(14, &field(4, &[1, 0x96, 1])));
-    let pod = decode(&envelope("v1", "Pod", &groups)).unwrap();
+    let spec = field(2, &field(14, &field(4, &[1, 0x96, 1])));
+    let pod = decode(&envelope("v1", "Pod", &spec)).unwrap();
     assert_eq!(
         pod["spec"]["securityContext"]["supplementalGroups"],
         json!([1, 150])
@@ -248,8 +248,8 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn random_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), kind in 0..1000_usize) {
-        let root = &crate::resource::schema::roots()[kind % crate::resource::schema::roots().len()];
+    fn random_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), root_index in 0..1000_usize) {
+        let root = &crate::resource::schema::roots()[root_index % crate::resource::schema::roots().len()];
         let _ = decode(&bytes);
         let raw = &bytes[..bytes.len().min(120)];
         let _ = decode(&envelope(root.api_version(), root.kind, raw));

@@ -44,7 +44,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The meter that counts the values read from the body.
+    /// The counter of the values read from the body.
     pub(super) fn counter(&self) -> &'a SizeCounter {
         self.counter
     }
@@ -145,6 +145,7 @@ impl<'a> Reader<'a> {
         for (index, byte) in self.bytes.iter().take(MAX_VARINT_BYTES).enumerate() {
             let bits = u64::from(byte & 0x7f);
             let shifted = bits << (7 * index);
+            // Stop if the value does not fit into 64 bits.
             if shifted >> (7 * index) != bits {
                 break;
             }

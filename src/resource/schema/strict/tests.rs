@@ -12,7 +12,7 @@ fn problems(api_version: &str, kind: &str, object: &Value) -> Vec<(String, Strin
     check(object, ty).into_iter().map(pair).collect()
 }
 
-fn only_message(api_version: &str, kind: &str, object: &Value) -> String {
+fn single_problem_message(api_version: &str, kind: &str, object: &Value) -> String {
     let mut found = problems(api_version, kind, object);
     assert_eq!(found.len(), 1, "{found:?}");
     found.remove(0).1
@@ -46,7 +46,7 @@ fn unknown_fields_carry_their_full_paths() {
 }
 
 #[test]
-fn names_are_case_sensitive() {
+fn field_names_are_case_sensitive() {
     let object = json!({"spec": {"Replicas": 1}});
     assert_eq!(
         problems("apps/v1", "Deployment", &object)[0].0,
@@ -95,7 +95,10 @@ fn wrong_types_are_reported_with_go_type_names() {
         ),
     ];
     for (object, expected) in cases {
-        assert_eq!(only_message("apps/v1", "Deployment", &object), expected);
+        assert_eq!(
+            single_problem_message("apps/v1", "Deployment", &object),
+            expected
+        );
     }
 }
 
@@ -116,11 +119,11 @@ fn quantities_base64_and_times_are_checked() {
     }
     let object = json!({"data": {"a": "aGVsbG8=", "b": "not base64!"}});
     assert_eq!(
-        only_message("v1", "Secret", &object),
+        single_problem_message("v1", "Secret", &object),
         "illegal base64 data at input byte 3"
     );
     let object = json!({"metadata": {"deletionTimestamp": "yesterday"}});
-    assert!(only_message("v1", "Pod", &object).starts_with("parsing time \"yesterday\""));
+    assert!(single_problem_message("v1", "Pod", &object).starts_with("parsing time \"yesterday\""));
     let object = json!({"metadata": {"creationTimestamp": "2026-01-02T03:04:05+00:00"}});
     assert_eq!(problems("v1", "Pod", &object), []);
 }
@@ -144,10 +147,10 @@ fn values_that_go_clients_cannot_parse_are_rejected() {
     ] {
         let object = json!({"status": {"startTime": time}});
         assert!(
-            only_message("v1", "Pod", &object).starts_with("parsing time"),
+            single_problem_message("v1", "Pod", &object).starts_with("parsing time"),
             "{time}"
         );
     }
     let object = json!({"spec": {"overhead": {"cpu": "1e-999999999"}}});
-    assert!(only_message("v1", "Pod", &object).starts_with("quantities must match"));
+    assert!(single_problem_message("v1", "Pod", &object).starts_with("quantities must match"));
 }

@@ -20,7 +20,7 @@ fn is_ready(pod: Option<&Pod>) -> bool {
 
 #[tokio::test]
 #[ignore = "needs a cluster"]
-async fn attach_and_port_forward() -> TestResult {
+async fn attach_and_port_forward_reach_the_container() -> TestResult {
     let pods = Api::<Pod>::default_namespaced(Client::try_default().await?);
     let script = "echo page >/tmp/index.html; busybox httpd -p 8080 -h /tmp; while read line; do echo got $line; done";
     let container = json!({"name": "c", "image": "busybox:stable", "command": ["sh", "-c", script], "stdin": true,
@@ -49,13 +49,13 @@ async fn attach_and_port_forward() -> TestResult {
 
 #[tokio::test]
 #[ignore = "needs a cluster"]
-async fn a_reflector_lists_and_follows() -> TestResult {
+async fn a_reflector_lists_objects_and_sees_their_deletion() -> TestResult {
     let config_maps = Api::<ConfigMap>::default_namespaced(Client::try_default().await?);
-    let (selecting_config, names) = (Config::default().labels("task=kube"), ["k1", "k2", "k3"]);
-    for config in [selecting_config.clone().page_size(2), selecting_config.streaming_lists()] {
+    let (config_with_selector, names) = (Config::default().labels("task=kube"), ["k1", "k2", "k3"]);
+    for config in [config_with_selector.clone().page_size(2), config_with_selector.streaming_lists()] {
         for name in names {
-            let map = json!({"metadata": {"name": name, "labels": {"task": "kube"}}});
-            config_maps.create(&PostParams::default(), &from_value(map)?)
+            let config_map = json!({"metadata": {"name": name, "labels": {"task": "kube"}}});
+            config_maps.create(&PostParams::default(), &from_value(config_map)?)
                 .await?;
         }
         let (store, writer) = reflector::store();
@@ -65,7 +65,7 @@ async fn a_reflector_lists_and_follows() -> TestResult {
         for name in names {
             config_maps.delete(name, &DeleteParams::default()).await?;
             let event = events.try_next().await?;
-            assert!(matches!(event, Some(Event::Delete(map)) if map.name_any() == name));
+            assert!(matches!(event, Some(Event::Delete(object)) if object.name_any() == name));
         }
         assert!(store.is_empty());
     }

@@ -1,4 +1,5 @@
-//! Tests of controllers that delete unique pods whose node is unreachable.
+//! Tests that a controller cannot delete a unique pod too early while the pod's node is unreachable. A *unique* pod,
+//! such as a StatefulSet's pod, must never run on two machines at once.
 
 use std::rc::Rc;
 
@@ -35,7 +36,7 @@ fn unique_pod(name: &str) -> Value {
     pod(name, &json!([owner]))
 }
 
-/// Ignores the nodes' answers.
+/// An actor that discards the `NodeContact` notifications, which these tests do not need.
 struct ContactSink;
 
 impl Actor for ContactSink {
@@ -50,7 +51,7 @@ impl Handler<NodeContact> for ContactSink {
 
 /// Starts a dispatcher, and a controller host that writes through the dispatcher. The host runs only `PodCleanup`,
 /// which deletes pods whose node is gone.
-async fn start_leading(leader: &LeaderHandle) -> Addr<Dispatcher> {
+async fn start_dispatcher_and_cleanup(leader: &LeaderHandle) -> Addr<Dispatcher> {
     let env = env(&TestNet::default(), 1);
     let metrics = ClusterMetrics::new(&Registry::new()).unwrap();
     let submit = leader.0.clone().recipient();
@@ -80,7 +81,7 @@ async fn a_unique_pod_stays_until_its_node_has_been_silent_for_long_enough() {
     leader.create("pods", pod("web", &json!([]))).await;
     leader.create("pods", unique_pod("db-0")).await;
     let start = Instant::now();
-    start_leading(&leader).await;
+    start_dispatcher_and_cleanup(&leader).await;
     leader.wait_for("pods/", 1, |_| true).await;
     assert!(
         start.elapsed() < Duration::from_secs(1),
@@ -89,7 +90,7 @@ async fn a_unique_pod_stays_until_its_node_has_been_silent_for_long_enough() {
     sleep(DELETION_DELAY.saturating_sub(start.elapsed())).await;
     let remaining = leader.objects("pods/").await;
     assert_eq!(remaining[0]["metadata"]["name"], "db-0");
-    // The first deletion fails with an unknown outcome, so the dispatcher retries it.
+    // The leader refuses the next request. The dispatcher cannot tell whether the pod was deleted, so it retries.
     leader.refuse(vec![true]).await;
     leader.wait_for("pods/", 0, |_| true).await;
     assert!(start.elapsed() < DELETION_DELAY + Duration::from_secs(5));
@@ -114,14 +115,18 @@ fn only_forced_deletions_of_unique_pods_are_delayed() {
     for pod in [unique_pod("db-0"), pod("web", &json!([]))] {
         world.create("pods", pod);
     }
-    let node_of = |request: &Request| forced_deletion(&world.cache, request).map(|(_, node)| node);
+    let node_if_delayed =
+        |request: &Request| forced_deletion(&world.cache, request).map(|(_, node)| node);
     let bound_node = Some("gone".to_owned());
-    assert_eq!(node_of(&request("pods", "db-0", Some(0))), bound_node);
-    assert_eq!(node_of(&request("pods", "db-0", Some(1))), None);
-    assert_eq!(node_of(&request("pods", "db-0", None)), None);
-    assert_eq!(node_of(&request("pods", "web", Some(0))), None);
     assert_eq!(
-        node_of(&request(Partial::<ConfigMap>::PREFIX, "db-0", Some(0))),
+        node_if_delayed(&request("pods", "db-0", Some(0))),
+        bound_node
+    );
+    assert_eq!(node_if_delayed(&request("pods", "db-0", Some(1))), None);
+    assert_eq!(node_if_delayed(&request("pods", "db-0", None)), None);
+    assert_eq!(node_if_delayed(&request("pods", "web", Some(0))), None);
+    assert_eq!(
+        node_if_delayed(&request(Partial::<ConfigMap>::KIND_PREFIX, "db-0", Some(0))),
         None
     );
 }
@@ -134,10 +139,11 @@ fn checking_a_node_for_unique_pods_decodes_no_pod() {
     }
     let mut leading = LeaderState::new(InitialState::default(), Duration::ZERO);
     leading.cache = world.cache;
-    // Two sweeps drop the decoded form of all unused pods from the cache, so that only their JSON remains.
-    let mut release = PodRelease::default();
+    // `PodRelease` drops the decoded form of unused pods from the cache, and keeps only their JSON. It needs two full
+    // passes (sweeps) for that.
+    let mut pod_release = PodRelease::default();
     for _ in 0..2 {
-        while !release.sweep(&mut leading.cache).is_finished {}
+        while !pod_release.sweep(&mut leading.cache).is_finished {}
     }
     assert!(!leading.has_unique_pods("gone"));
     assert_eq!(leading.cache.decoded_pod_count(), 0);

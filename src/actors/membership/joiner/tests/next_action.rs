@@ -1,4 +1,7 @@
-//! Tests of which action the joiner chooses from the seeds' answers.
+//! Tests of `Joiner::next_action`, which decides what a node does after the seeds (the nodes in `--seeds`) have
+//! answered.
+//!
+//! Each answer is a tuple: (seed number, process id, cluster id, whether the seed knows a leader).
 
 use super::*;
 
@@ -11,17 +14,17 @@ fn none_has_cluster() -> BTreeMap<String, Identity> {
     answers(&[no_cluster(1, 1), no_cluster(2, 2), no_cluster(3, 3)])
 }
 
-fn one_silent() -> BTreeMap<String, Identity> {
+fn seed_3_is_silent() -> BTreeMap<String, Identity> {
     answers(&[no_cluster(1, 1), no_cluster(2, 2)])
 }
 
 /// Seeds 2 and 3 are in another cluster, and only seed 3 knows its leader.
 fn other_cluster() -> BTreeMap<String, Identity> {
-    let others = Some(OTHER_CLUSTER);
+    let other_cluster_id = Some(OTHER_CLUSTER);
     answers(&[
         no_cluster(1, 1),
-        (2, 2, others, false),
-        (3, 3, others, true),
+        (2, 2, other_cluster_id, false),
+        (3, 3, other_cluster_id, true),
     ])
 }
 
@@ -39,7 +42,7 @@ async fn a_seed_without_a_cluster_chooses_its_action_from_the_seeds_answers() {
         (
             "a silent seed may know a cluster",
             1,
-            one_silent(),
+            seed_3_is_silent(),
             Action::Wait,
         ),
         (
@@ -49,17 +52,25 @@ async fn a_seed_without_a_cluster_chooses_its_action_from_the_seeds_answers() {
             join_at(3),
         ),
     ];
-    for (name, me, identities, expected) in cases {
-        assert_eq!(joiner(me).next_action(&identities), expected, "{name}");
+    for (name, node_number, identities, expected) in cases {
+        assert_eq!(
+            joiner(node_number).next_action(&identities),
+            expected,
+            "{name}"
+        );
     }
 }
 
 #[actix::test]
 async fn a_seed_that_has_begun_an_attempt_chooses_its_action_from_the_seeds_answers() {
-    let ours = Some(OUR_CLUSTER);
+    let our_cluster_id = Some(OUR_CLUSTER);
     // A restarted seed has a new process id, such as 22.
     let restarted = answers(&[no_cluster(1, 1), no_cluster(2, 22), no_cluster(3, 3)]);
-    let accepted = answers(&[no_cluster(1, 1), (2, 2, ours, false), no_cluster(3, 33)]);
+    let accepted = answers(&[
+        no_cluster(1, 1),
+        (2, 2, our_cluster_id, false),
+        no_cluster(3, 33),
+    ]);
     // Each case is (description, the answers, the action).
     let cases = [
         (
@@ -70,7 +81,7 @@ async fn a_seed_that_has_begun_an_attempt_chooses_its_action_from_the_seeds_answ
         ("an attempt goes on", none_has_cluster(), Action::Bootstrap),
         (
             "an attempt goes on while a seed is silent",
-            one_silent(),
+            seed_3_is_silent(),
             Action::Bootstrap,
         ),
         (
@@ -86,12 +97,12 @@ async fn a_seed_that_has_begun_an_attempt_chooses_its_action_from_the_seeds_answ
     ];
     for (name, identities, expected) in cases {
         let mut joiner = joiner(1);
-        joiner.new_cluster = Some(attempt());
+        joiner.new_cluster = Some(bootstrap_attempt());
         assert_eq!(joiner.next_action(&identities), expected, "{name}");
     }
 }
 
-/// A cluster of these seeds would treat each of the two processes as a restart of the other process.
+/// If two seeds had the same name, the cluster would treat each of them as a restart of the other seed.
 #[actix::test]
 async fn seeds_with_the_same_name_log_an_error_and_do_not_bootstrap() {
     let mut identities = answers(&[no_cluster(1, 1), no_cluster(2, 22), no_cluster(3, 3)]);
@@ -105,18 +116,18 @@ async fn seeds_with_the_same_name_log_an_error_and_do_not_bootstrap() {
         other => panic!("{other:?}"),
     };
     let (address_1, address_3) = (contact(1).address, contact(3).address);
-    for me in 1..=3 {
-        let reason = expect_refusal(&joiner(me));
+    for node_number in 1..=3 {
+        let reason = expect_refusal(&joiner(node_number));
         for expected in ["\"n1\"", &address_1, &address_3] {
             assert!(reason.contains(expected), "{reason}");
         }
     }
     let mut joiner = joiner(1);
-    joiner.new_cluster = Some(attempt());
+    joiner.new_cluster = Some(bootstrap_attempt());
     expect_refusal(&joiner);
     // Now one process answers at two addresses.
-    let same = identities[&address_1].clone();
-    identities.insert(address_3, same);
+    let identity_1 = identities[&address_1].clone();
+    identities.insert(address_3, identity_1);
     joiner.new_cluster = None;
     let action = joiner.next_action(&identities);
     assert!(
@@ -129,9 +140,9 @@ async fn seeds_with_the_same_name_log_an_error_and_do_not_bootstrap() {
 async fn a_member_asks_only_its_own_cluster_for_admission() {
     let joiner = joiner(1);
     joiner.cluster.send_replace(Some(cluster(OUR_CLUSTER)));
-    let foreign = answers(&[(2, 2, Some(OTHER_CLUSTER), true), (3, 3, None, false)]);
+    let only_other_cluster = answers(&[(2, 2, Some(OTHER_CLUSTER), true), (3, 3, None, false)]);
     assert_eq!(
-        joiner.next_action(&foreign),
+        joiner.next_action(&only_other_cluster),
         join_at(1),
         "the node should ask itself"
     );

@@ -1,4 +1,5 @@
-//! Tests which promises a peer makes. Also tests that a peer begins an epoch only if it is the promised winner.
+//! Tests of a peer in a recovery from a lost majority. A recovery begins a new *epoch* (generation) of the cluster.
+//! Each survivor first promises that only one chosen peer, the *winner*, may begin that epoch.
 
 use super::super::{EnvelopesReceived, PeerIntroduced, Propose, ProposeError, StartRaft};
 use super::*;
@@ -33,6 +34,7 @@ async fn start_survivor() -> Addr<RaftPeer> {
     peer
 }
 
+/// Asks the peer to promise that only `winner` may begin `epoch`.
 async fn promise(
     peer: &Addr<RaftPeer>,
     epoch: u64,
@@ -47,7 +49,7 @@ async fn promise(
     peer.send(request).await.unwrap()
 }
 
-async fn begin(peer: &Addr<RaftPeer>, epoch: u64) -> Result<Revision, BeginRefused> {
+async fn begin_epoch(peer: &Addr<RaftPeer>, epoch: u64) -> Result<Revision, BeginRefused> {
     let begin = BeginEpoch {
         cluster: ClusterId { epoch, ..CLUSTER },
         term: 5,
@@ -150,8 +152,8 @@ async fn a_peer_that_promised_leaves_its_epoch_and_refuses_epochs_before_the_pro
     assert_eq!(epoch, 2);
 }
 
-/// The leader may connect before this node knows about the leader's epoch. The node must keep the leader's contact from
-/// that connection, because the node has no other source for the contact.
+/// The leader may connect before this node knows about the leader's epoch. The node must keep the contact (address)
+/// that the leader sent on that connection. The node has no other way to learn it.
 #[actix::test]
 async fn a_peer_answers_a_leader_that_connected_before_the_peer_joined_its_epoch() {
     let (peer, sent) = recorded_peer();
@@ -186,7 +188,7 @@ async fn a_peer_answers_a_leader_that_connected_before_the_peer_joined_its_epoch
     assert_eq!(*sent.reachable.borrow(), [OTHER]);
 }
 
-/// A worker never receives a state. The worker's summary must still report the newest epoch that the worker has joined.
+/// Some peers never receive the cluster's state. Such a peer must still report the newest epoch that it has joined.
 #[actix::test]
 async fn a_peer_without_a_state_reports_the_later_epoch() {
     tokio::time::pause();
@@ -204,21 +206,29 @@ async fn a_peer_without_a_state_reports_the_later_epoch() {
 async fn a_peer_begins_only_the_epoch_promised_to_it_and_only_once() {
     let peer = start_survivor().await;
     let refused = Err(BeginRefused::NotPromised);
-    assert_eq!(begin(&peer, 1).await, refused, "nothing was promised");
+    assert_eq!(begin_epoch(&peer, 1).await, refused, "nothing was promised");
     promise(&peer, 1, OTHER).await.unwrap();
-    assert_eq!(begin(&peer, 1).await, refused, "promised to another peer");
+    assert_eq!(
+        begin_epoch(&peer, 1).await,
+        refused,
+        "another peer is the winner"
+    );
     promise(&peer, 2, OWN).await.unwrap();
-    assert_eq!(begin(&peer, 1).await, refused, "a later epoch was promised");
+    assert_eq!(
+        begin_epoch(&peer, 1).await,
+        refused,
+        "a later epoch was promised"
+    );
     promise(&peer, 3, OWN).await.unwrap();
     assert_eq!(
-        begin(&peer, 2).await,
+        begin_epoch(&peer, 2).await,
         refused,
-        "a later promise replaced this one"
+        "the promise for epoch 3 replaced the promise for epoch 2"
     );
     // The first revision of an epoch is the epoch's number, shifted left by 40 bits.
-    assert_eq!(begin(&peer, 3).await, Ok(3 << 40));
+    assert_eq!(begin_epoch(&peer, 3).await, Ok(3 << 40));
     assert_eq!(
-        begin(&peer, 3).await,
+        begin_epoch(&peer, 3).await,
         refused,
         "the epoch has already begun"
     );

@@ -21,9 +21,9 @@ enum Encoding {
     Integer,
     /// true or false.
     Bool,
-    /// Any JSON value. The protobuf message stores the value as YAML text.
-    Any,
-    /// A list of JSON values of any type.
+    /// An extension member (`x-…`), encoded as a pair of its name and its value. The value is stored as YAML text.
+    Extension,
+    /// A list of JSON values of any type. Each value is stored as YAML text.
     AnyList,
     /// Like `Strings`, but wrapped in a nested message.
     WrappedStrings,
@@ -32,7 +32,7 @@ enum Encoding {
     /// A nested message that contains a schema or a boolean.
     WrappedSchema,
     /// A map from names to objects, encoded as a nested message with a list of pairs. The `u32` is the field number of
-    /// that list.
+    /// that list. The function looks up the fields of each object.
     Map(u32, FieldLookup),
     /// Parameters of a path or an operation.
     Parameters,
@@ -47,6 +47,8 @@ type FieldLookup = fn(&str) -> Option<(u32, Encoding)>;
 pub fn encode(document: &Value) -> Vec<u8> {
     encode_object(document, document_field)
 }
+
+// Each of the following functions is the `FieldLookup` of one message type.
 
 fn document_field(name: &str) -> Option<(u32, Encoding)> {
     Some(match name {
@@ -86,7 +88,7 @@ fn operation_field(name: &str) -> Option<(u32, Encoding)> {
         "consumes" => (7, Encoding::Strings),
         "parameters" => (8, Encoding::Parameters),
         "responses" => (9, Encoding::Responses),
-        _ if name.starts_with("x-") => (13, Encoding::Any),
+        _ if name.starts_with("x-") => (13, Encoding::Extension),
         _ => return None,
     })
 }
@@ -153,7 +155,7 @@ fn schema_field(name: &str) -> Option<(u32, Encoding)> {
         "type" => (22, Encoding::WrappedStrings),
         "items" => (23, Encoding::WrappedSchema),
         "properties" => (25, Encoding::Map(1, schema_field)),
-        _ if name.starts_with("x-") => (31, Encoding::Any),
+        _ if name.starts_with("x-") => (31, Encoding::Extension),
         _ => return None,
     })
 }
@@ -196,7 +198,7 @@ fn put_field(out: &mut Vec<u8>, field_number: u32, encoding: Encoding, name: &st
             field_number,
             value.as_bool().unwrap_or_default().into(),
         ),
-        Encoding::Any => put_bytes(
+        Encoding::Extension => put_bytes(
             out,
             field_number,
             &encode_map_entry(name, &encode_any(value)),
@@ -212,6 +214,7 @@ fn put_field(out: &mut Vec<u8>, field_number: u32, encoding: Encoding, name: &st
         Encoding::Object(lookup) => put_bytes(out, field_number, &encode_object(value, lookup)),
         Encoding::WrappedSchema => {
             let mut inner = Vec::new();
+            // The nested message has a schema in field 1, or a boolean in field 2.
             match value {
                 Value::Bool(allowed) => put_integer(&mut inner, 2, (*allowed).into()),
                 _ => put_bytes(&mut inner, 1, &encode_object(value, schema_field)),
@@ -248,7 +251,7 @@ fn encode_responses(responses: &Value) -> Vec<u8> {
 }
 
 /// Encodes a parameter. Body, path and query parameters have different message types. The message is wrapped in outer
-/// messages, whose field numbers tell which type it has.
+/// messages, whose field numbers tell the parameter's type. `wrapper_numbers` lists these numbers, outermost first.
 fn encode_parameter(parameter: &Value) -> Vec<u8> {
     let (wrapper_numbers, lookup): (&[u32], FieldLookup) = match parameter["in"].as_str() {
         Some("body") => (&[1, 1], body_parameter_field),
@@ -268,11 +271,12 @@ fn encode_parameter(parameter: &Value) -> Vec<u8> {
 /// Encodes a value as YAML text. Writing JSON is enough, because JSON is valid YAML.
 fn encode_any(value: &Value) -> Vec<u8> {
     let mut out = Vec::new();
-    put_bytes(&mut out, 2, value.to_string().as_bytes());
+    let yaml_field_number = 2;
+    put_bytes(&mut out, yaml_field_number, value.to_string().as_bytes());
     out
 }
 
-/// Encodes a pair of a name and a message.
+/// Encodes a pair of a name (field 1) and a message (field 2).
 fn encode_map_entry(name: &str, message: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     put_bytes(&mut out, 1, name.as_bytes());

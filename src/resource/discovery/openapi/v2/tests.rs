@@ -2,28 +2,28 @@
 
 use std::fmt::Write;
 
-use super::super::tests::SERVED;
+use super::super::tests::SERVED_KINDS;
 use super::*;
 
 fn built_in_document() -> Value {
     let is_protobuf = false;
-    let bytes = hash_and_document(&SERVED, &[], is_protobuf);
+    let bytes = document_with_hash_prefix(&SERVED_KINDS, &[], is_protobuf);
     serde_json::from_slice(&bytes[HASH_BYTES..]).unwrap()
 }
 
 #[test]
 fn every_reference_has_its_definition() {
     let document = built_in_document();
-    let mut pending = vec![&document];
+    let mut values_to_visit = vec![&document];
     let mut reference_count = 0;
-    while let Some(value) = pending.pop() {
+    while let Some(value) = values_to_visit.pop() {
         if let Some(target) = value["$ref"].as_str() {
             let name = target.strip_prefix("#/definitions/").unwrap();
             assert!(document["definitions"][name].is_object(), "{name}");
             reference_count += 1;
         }
-        pending.extend(value.as_object().into_iter().flat_map(Map::values));
-        pending.extend(value.as_array().into_iter().flatten());
+        values_to_visit.extend(value.as_object().into_iter().flat_map(Map::values));
+        values_to_visit.extend(value.as_array().into_iter().flatten());
     }
     assert!(reference_count > 100, "{reference_count}");
     let deployment = &document["definitions"]["io.k8s.api.apps.v1.Deployment"];
@@ -108,19 +108,22 @@ fn the_protobuf_encoding_matches_googles_encoder() {
 }
 
 #[test]
-fn removing_descriptions_keeps_a_field_with_that_name() {
-    let text = json!({"type": "string", "description": "a"});
-    let list = json!({"items": text, "description": "b"});
-    let mut schema = json!({"properties": {"description": text, "list": list}, "description": "c"});
+fn removing_descriptions_keeps_a_field_named_description() {
+    let string_schema = json!({"type": "string", "description": "a"});
+    let list = json!({"items": string_schema, "description": "b"});
+    let mut schema =
+        json!({"properties": {"description": string_schema, "list": list}, "description": "c"});
     remove_descriptions(&mut schema);
-    let text = json!({"type": "string"});
-    let properties = json!({"description": text, "list": {"items": text}});
+    let string_schema = json!({"type": "string"});
+    let properties = json!({"description": string_schema, "list": {"items": string_schema}});
     assert_eq!(schema, json!({ "properties": properties }));
 }
 
 #[test]
 fn a_protobuf_document_says_how_many_parts_are_left_out() {
     let document = |n: usize| json!({"paths": {format!("/{n}"): {}}});
-    let body = to_protobuf(parts::from_documents((0..5).map(document)), 1);
+    // The body is merged from five small documents, its parts. The first part already reaches this limit.
+    let bytes_max = 1;
+    let body = to_protobuf(parts::from_documents((0..5).map(document)), bytes_max);
     assert!(body.ends_with(b"left out: 4."));
 }

@@ -1,7 +1,8 @@
-//! [`Row`]: the description of one resource of the API, with its names, verbs, table columns and rules for writing.
+//! [`KindInfo`]: the description of one resource of the API, with its names, verbs, table columns and rules for
+//! writing.
 //!
-//! The module `registry` finds rows, and `plan` applies their rules to writes. The modules `table` and `discovery` use
-//! rows to build responses for clients.
+//! The module `registry` finds a resource's `KindInfo`, and `plan` applies its rules to writes. The modules `table` and
+//! `discovery` use the `KindInfo` to build responses for clients.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -10,12 +11,12 @@ use crate::resource::custom;
 use crate::resource::request::{ResourceName, names};
 use crate::resource::validate::{Causes, Check};
 
-/// The row of a built-in resource. The registry is the list of these rows.
-pub type Kind = Row<'static>;
+/// The description of a built-in resource.
+pub type Kind = KindInfo<'static>;
 
-/// One resource of the API: a row of the registry, or a row that is built from a CustomResourceDefinition.
+/// Describes one resource of the API. The resource is built-in, or defined by a CustomResourceDefinition.
 #[derive(Clone, Copy, Debug)]
-pub struct Row<'a> {
+pub struct KindInfo<'a> {
     /// API group, "" for core.
     pub group: &'a str,
     /// API version.
@@ -61,12 +62,12 @@ pub struct Subresource {
     pub verbs: &'static [&'static str],
 }
 
-/// A column of a table.
+/// A column of the table that `kubectl get` shows.
 #[derive(Debug)]
 pub struct Column {
     /// Heading; kubectl prints it in capitals.
     pub name: &'static str,
-    /// `string` or `integer`.
+    /// The type of its cells: `string`, `integer` or `boolean`.
     pub type_: &'static str,
     /// A description for users.
     pub description: &'static str,
@@ -77,9 +78,9 @@ pub struct Column {
 /// A field that a field selector may use.
 #[derive(Debug)]
 pub(crate) struct SelectableField {
-    /// Its name in the selector, e.g. `source`.
+    /// Its name in the selector, e.g. `spec.nodeName`.
     pub label: &'static str,
-    /// JSON pointers to its value; the first that exists is used.
+    /// JSON pointers to the places where an object may have the value. The first value that exists is used.
     pub pointers: &'static [&'static str],
     /// The value that selectors see if the object does not have the field, e.g. `false`.
     pub value_if_absent: &'static str,
@@ -94,19 +95,19 @@ pub(crate) struct SelectableField {
 pub(crate) struct Rules<'a> {
     /// The definition, if this is a custom resource. A custom resource has no built-in type in the `schema` module.
     pub custom: Option<&'a custom::Resource>,
-    /// The prefix of the store keys, if this row shares its objects with another row. For example, the Events of
-    /// `events.k8s.io` are stored as core `events`.
+    /// The prefix of the store keys, if this resource shares its objects with another resource. For example, the Events
+    /// of `events.k8s.io` are stored as core `events`.
     pub stored_as: Option<&'static str>,
     /// Explains why Kagero stores these objects but does not act on them; `None` if it does act on them. Users see the
     /// text in `kubectl explain`, and as a warning when they create an object.
     pub no_effect_reason: Option<&'static str>,
-    /// The format of object names.
+    /// The function that checks the format of an object's name.
     pub name_format: names::Rule,
     /// Whether `metadata.generation` counts changes of the spec.
     pub has_generation: bool,
     /// Whether the client that creates an object may set its status.
     pub allows_status_on_create: bool,
-    /// Whether a deletion returns the deleted object, and not a `Status`.
+    /// Whether the response to a deletion is the deleted object. Otherwise the response is a `Status`.
     pub returns_deleted_object: bool,
     /// Whether a deletion without a `propagationPolicy` orphans the dependents. As in Kubernetes, this is true for Jobs
     /// and ReplicationControllers.
@@ -119,7 +120,7 @@ pub(crate) struct Rules<'a> {
     pub prepare_for_create: fn(&mut Value),
     /// Restores fields that a client may not change in an update. The arguments are the new and the current object.
     pub restore_fields: fn(&mut Value, &Value),
-    /// Translates a stored object to this row's version, if it is stored in another version.
+    /// Translates a stored object to this resource's version, if it is stored in another version.
     pub translate_stored: Option<fn(&mut Value)>,
     /// Validates an object.
     pub validate: Check,
@@ -131,12 +132,12 @@ pub(crate) struct Rules<'a> {
 }
 
 impl Rules<'_> {
-    /// The default rules. Each row overrides only the rules that differ.
+    /// The default rules. Each kind overrides only the rules that differ.
     pub const DEFAULT: Self = Self {
         custom: None,
         stored_as: None,
         no_effect_reason: None,
-        name_format: names::dns_subdomain,
+        name_format: names::dns_subdomain_error,
         has_generation: false,
         allows_status_on_create: false,
         returns_deleted_object: false,
@@ -152,9 +153,9 @@ impl Rules<'_> {
     };
 }
 
-impl Row<'_> {
+impl KindInfo<'_> {
     /// `<plural>[.<group>]`: the resource's name in messages. It is also the prefix of its store keys, unless it shares
-    /// its objects with another row.
+    /// its objects with another resource.
     pub fn qualified_plural(&self) -> String {
         if self.group.is_empty() {
             return self.plural.to_owned();
@@ -194,7 +195,7 @@ impl Row<'_> {
         }
     }
 
-    /// The kind of its lists.
+    /// The kind of a list of its objects, e.g. `PodList`.
     pub fn list_kind(&self) -> String {
         let custom = self
             .rules
@@ -221,7 +222,7 @@ impl Row<'_> {
         self.rules.no_effect_reason
     }
 
-    /// The function that translates a stored object to this row's version. `None` if no translation is needed.
+    /// The function that translates a stored object to this resource's version. `None` if no translation is needed.
     pub fn translation(&self) -> Option<fn(&mut Value)> {
         self.rules.translate_stored
     }

@@ -1,5 +1,5 @@
-//! Creates the *edges* for all commands. An edge is an external dependency behind a trait in `env`, such as the
-//! network, the container runtime or the data plane.
+//! Creates the real implementations of the traits in `env` for all commands: the network, the container runtime, the
+//! data plane and other external dependencies.
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
@@ -83,8 +83,8 @@ pub struct NetworkOptions {
 }
 
 impl RuntimeOptions {
-    /// The directories of a node whose files are all below one directory.
-    pub fn below(directory: &Path) -> Self {
+    /// Default options for a node that keeps its run and data files in `directory`.
+    pub fn in_directory(directory: &Path) -> Self {
         Self {
             run_dir: directory.to_owned(),
             data_dir: directory.join("data"),
@@ -113,7 +113,7 @@ impl RuntimeOptions {
         Ok(lock)
     }
 
-    /// Directories for a runtime that runs no pods.
+    /// Options for a runtime that runs no pods.
     fn without_pods() -> Self {
         Self {
             run_dir: std::env::temp_dir(),
@@ -192,7 +192,7 @@ pub fn check_ranges(
 }
 
 /// Fails if another program uses one of a node's ports. `addresses` are pairs of a flag and its value. Call this
-/// function before [`env()`], which creates resources on this machine. The node would leave those resources behind if
+/// function before [`node_env`], which creates resources on this machine. The node would leave these behind if
 /// it then failed to start.
 pub async fn check_ports(addresses: [(&'static str, &String); 2]) -> Result<(), StartError> {
     for (flag, address) in addresses {
@@ -207,12 +207,12 @@ pub async fn check_ports(addresses: [(&'static str, &String); 2]) -> Result<(), 
 }
 
 /// Creates the production [`Env`] of a node.
-pub async fn env(
+pub async fn node_env(
     choice: RuntimeChoice,
-    directories: &RuntimeOptions,
+    options: &RuntimeOptions,
     network_options: &NetworkOptions,
 ) -> anyhow::Result<Env> {
-    let runtime = runtime(choice, directories).await?;
+    let runtime = runtime(choice, options).await?;
     Ok(Env {
         network: network(),
         clock: Rc::new(SystemClock::new()),
@@ -222,7 +222,7 @@ pub async fn env(
         prober: Rc::new(NetworkProber::new(network())),
         machine: Rc::new(ThisMachine),
         objects: None,
-        checkpoint: Rc::new(FileCheckpoint::new(directories.run_dir.join("leases"))),
+        checkpoint: Rc::new(FileCheckpoint::new(options.run_dir.join("leases"))),
         cloud: Rc::new(NoCloud),
         workers: WorkerThreads::with_threads(),
     })
@@ -306,16 +306,16 @@ pub async fn resolve_local_runtime(choice: RuntimeChoice) -> RuntimeChoice {
 async fn probe_native() -> anyhow::Result<()> {
     let mut entropy = Entropy::from_system();
     let directory = ClusterDirectory::create(&mut entropy, RuntimeChoice::Kagero)?;
-    let directories = RuntimeOptions::below(directory.path());
-    native::probe(directories).await?;
+    let options = RuntimeOptions::in_directory(directory.path());
+    native::probe(options).await?;
     directory.remove()
 }
 
 /// Resolves `--runtime auto` for a node. Prefers Kagero's own runtime. Chooses Docker if Kagero's runtime does not
 /// work, or if this node already has containers in Docker. Never chooses plain processes: only an operator can select
 /// them.
-async fn auto_runtime(directories: &RuntimeOptions) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
-    let docker = match connect_docker(directories).await {
+async fn auto_runtime(options: &RuntimeOptions) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
+    let docker = match connect_docker(options).await {
         Err(error) => Err(error),
         Ok(docker) => {
             let containers = docker.list().await?.containers.len();
@@ -333,7 +333,7 @@ async fn auto_runtime(directories: &RuntimeOptions) -> anyhow::Result<Rc<dyn Con
         Ok(()) => {
             drop(docker); // the Docker runtime may hold host ports of the node's pods
             info!("using --runtime kagero, because it works on this machine");
-            Ok(Rc::new(open_native(directories).await?))
+            Ok(Rc::new(open_native(options).await?))
         }
         Err(reason) => {
             let reason = format!("--runtime kagero does not work here: {reason:#}");
@@ -346,36 +346,36 @@ async fn auto_runtime(directories: &RuntimeOptions) -> anyhow::Result<Rc<dyn Con
 /// Opens the container runtime of one node.
 pub async fn runtime(
     choice: RuntimeChoice,
-    directories: &RuntimeOptions,
+    options: &RuntimeOptions,
 ) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
     match choice {
         RuntimeChoice::Process => {
             let clock = Rc::new(SystemClock::new());
-            let runtime = ProcessRuntime::new(&directories.run_dir, &directories.data_dir, clock);
-            let path_text = directories.run_dir.display();
+            let runtime = ProcessRuntime::new(&options.run_dir, &options.data_dir, clock);
+            let path_text = options.run_dir.display();
             Ok(Rc::new(
                 runtime.with_context(|| format!("--run-dir {path_text}"))?,
             ))
         }
-        RuntimeChoice::Kagero => Ok(Rc::new(open_native(directories).await?)),
-        RuntimeChoice::Docker => Ok(Rc::new(connect_docker(directories).await?)),
-        RuntimeChoice::Auto => auto_runtime(directories).await,
+        RuntimeChoice::Kagero => Ok(Rc::new(open_native(options).await?)),
+        RuntimeChoice::Docker => Ok(Rc::new(connect_docker(options).await?)),
+        RuntimeChoice::Auto => auto_runtime(options).await,
     }
 }
 
-async fn open_native(directories: &RuntimeOptions) -> anyhow::Result<NativeRuntime> {
-    let opened = NativeRuntime::open(directories.clone(), Rc::new(SystemClock::new())).await;
+async fn open_native(options: &RuntimeOptions) -> anyhow::Result<NativeRuntime> {
+    let opened = NativeRuntime::open(options.clone(), Rc::new(SystemClock::new())).await;
     opened.context("--runtime kagero")
 }
 
 /// Connects to the Docker engine. The run directory identifies the node's containers: each node of a machine has a
 /// different run directory, and keeps that directory across restarts.
-async fn connect_docker(directories: &RuntimeOptions) -> anyhow::Result<DockerRuntime> {
-    let scope = directories.run_dir.display().to_string();
-    let mut options = DockerOptions::new(&scope, &directories.run_dir, &directories.data_dir)?;
-    options.over_ipv6 = directories.over_ipv6;
+async fn connect_docker(options: &RuntimeOptions) -> anyhow::Result<DockerRuntime> {
+    let scope = options.run_dir.display().to_string();
+    let mut docker_options = DockerOptions::new(&scope, &options.run_dir, &options.data_dir)?;
+    docker_options.over_ipv6 = options.over_ipv6;
     let connected = async {
-        let runtime = DockerRuntime::connect(options).await;
+        let runtime = DockerRuntime::connect(docker_options).await;
         let runtime = runtime.context("no Docker engine answers; start one, or use --runtime process to run pods as plain processes of this host")?;
         let version = runtime.version().await;
         version.context("asking the Docker engine for its version")?;
@@ -461,15 +461,15 @@ mod tests {
     #[test]
     fn only_one_process_can_hold_a_run_directory() {
         let directory = tempfile::tempdir().unwrap();
-        let directories = RuntimeOptions::below(directory.path());
-        let first = directories.lock_run_dir().unwrap();
-        let error = directories.lock_run_dir().unwrap_err().to_string();
+        let options = RuntimeOptions::in_directory(directory.path());
+        let first = options.lock_run_dir().unwrap();
+        let error = options.lock_run_dir().unwrap_err().to_string();
         let path_text = directory.path().display().to_string();
         assert!(
             error.contains(&path_text) && error.contains("--run-dir"),
             "{error}"
         );
         drop(first);
-        directories.lock_run_dir().unwrap();
+        options.lock_run_dir().unwrap();
     }
 }
