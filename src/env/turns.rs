@@ -72,7 +72,7 @@ struct Waiter {
 
 /// The current round, and the clients that wait.
 ///
-/// Invariant: while any client waits, a task that begins the next round is ready to run.
+/// Invariant: while any client waits, there is a task that will begin the next round.
 #[derive(Default)]
 struct Round {
     /// How long clients have run in this round.
@@ -123,10 +123,16 @@ impl Turns {
         }
     }
 
-    /// Makes the next round begin after all tasks that are ready now have run.
+    /// Makes the next round begin after all tasks that are ready now have run, and tokio has checked its sockets
+    /// and timers.
     fn schedule_next_round(&self) {
         let turns = self.clone();
-        tokio::task::spawn_local(async move { turns.begin_next_round() });
+        tokio::task::spawn_local(async move {
+            // While tasks are ready, tokio checks sockets and timers only after 61 polls, however long these take.
+            // `yield_now` waits for that check, so Raft's messages are not delayed by many rounds.
+            tokio::task::yield_now().await;
+            turns.begin_next_round();
+        });
     }
 
     fn begin_next_round(&self) {
@@ -390,7 +396,31 @@ mod tests {
         assert_eq!(poll(&mut turn), Poll::Pending);
         drop(turn);
         assert!(turns.round.borrow().waiting.is_empty());
-        tokio::task::yield_now().await;
+        turns.enter().take(async {}).await;
         assert_eq!(poll(&mut turns.enter()), Poll::Ready(()));
+    }
+
+    #[actix::test]
+    async fn a_socket_is_read_after_one_round() {
+        let clock = Rc::new(ManualClock::default());
+        let turns = Turns::new(clock.clone());
+        let (sender, receiver) = tokio::net::UnixDatagram::pair().unwrap();
+        sender.send(b"heartbeat").await.unwrap();
+        receiver.recv(&mut [0]).await.unwrap();
+        let reader_clock = clock.clone();
+        let reader = tokio::task::spawn_local(async move {
+            receiver.recv(&mut [0]).await.unwrap();
+            reader_clock.now()
+        });
+        let busy_client = poll_fn::<(), _>(move |cx| {
+            if clock.now().is_zero() {
+                sender.try_send(b"heartbeat").unwrap();
+            }
+            clock.0.set(clock.now() + WORK_PER_POLL);
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        });
+        tokio::task::spawn_local(turns.enter().take(busy_client));
+        assert!(reader.await.unwrap() <= 2 * TIME_SLICE);
     }
 }

@@ -140,9 +140,9 @@ pub struct NodeAgent {
     machine: Option<Rc<dyn Machine>>,
     queue: FairQueue,
     slow_queue: VecDeque<QueuedOperation>,
-    /// Makes image pulls take turns with other tasks. Hundreds of pulls may begin together, and each pull uses CPU time
-    /// to parse its pull secrets.
-    pull_turns: Turns,
+    /// Makes operations take turns with other tasks. Hundreds of pulls may begin together, and each parses its pull
+    /// secrets. The start of a container may copy tens of thousands of variables.
+    turns: Turns,
     running_count: usize,
     slow_running_count: usize,
     is_listing: bool,
@@ -174,7 +174,7 @@ impl NodeAgent {
     ) -> Self {
         Self {
             agent: Agent::new(node),
-            pull_turns: Turns::new(Rc::clone(&clock)),
+            turns: Turns::new(Rc::clone(&clock)),
             runtime,
             prober: Rc::new(NetworkProber::new(Rc::new(Tcp))),
             cloud: Rc::new(NoCloud),
@@ -485,20 +485,15 @@ impl NodeAgent {
         // The operation may have waited in the queue for minutes, so check again that it is still allowed.
         let now = self.clock.since_boot();
         let may_begin = self.agent.may_begin(&uid, &operation, now);
-        let is_pull = matches!(operation, Operation::EnsureImage { .. });
-        let turn = is_pull.then(|| self.pull_turns.enter());
+        // Each type of operation has its own queue, so a stop does not wait for hundreds of pulls.
+        let turn = self.turns.enter_as(operation.name());
         let work = async move {
             let name = operation.name();
             let mut lane = lane;
             let outcome = if may_begin {
                 let operation_future =
                     Box::pin(perform_with_timeout(runtime, prober, cloud, operation));
-                let mut running_operation = std::pin::pin!(async move {
-                    match turn {
-                        Some(turn) => turn.take(operation_future).await,
-                        None => operation_future.await,
-                    }
-                });
+                let mut running_operation = std::pin::pin!(turn.take(operation_future));
                 if let Ok(outcome) =
                     tokio::time::timeout(OVERDUE_TIMEOUT, &mut running_operation).await
                 {
