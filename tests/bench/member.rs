@@ -18,6 +18,7 @@ use kagero::actors::protocol::wire::{Contact, FromDialler};
 use kagero::actors::raft::peer::{
     EnvelopesReceived, PeerListeners, Propose, Published, RaftPeer, ReadIndex, StartRaft,
 };
+use kagero::actors::raft::state_quota::WriteOrigin;
 use kagero::actors::raft::transport::RaftTransport;
 use kagero::env::clock::{Clock, SystemClock};
 use kagero::env::entropy::Entropy;
@@ -212,6 +213,7 @@ async fn put(peer: &Addr<RaftPeer>, key: String, value: Bytes) -> Result<Answer,
             time_ms: 0,
             term: None,
             retry_planned_at: None,
+            origin: WriteOrigin::Client,
             transactions: vec![(None, transaction)],
         })
         .await

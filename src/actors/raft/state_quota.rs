@@ -93,6 +93,15 @@ pub(super) fn oversized_snapshot_error(
     })
 }
 
+/// Who makes a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteOrigin {
+    /// The leader's own actors, such as the controllers.
+    Leader,
+    /// A client of the API, or an actor that runs on every node.
+    Client,
+}
+
 /// Decides which writes fit.
 ///
 /// Invariants: `smallest` is computed from `contacts`. `event_count` is the number of Kubernetes Events in the newest
@@ -141,8 +150,14 @@ impl StateQuota {
         self.event_count = view.range(EVENTS_PREFIX).count();
     }
 
-    /// Checks whether a transaction fits into the state. Deletions and transactions that shrink the state always fit.
-    pub(super) fn admit(&mut self, view: &View, transaction: &Transaction) -> Result<(), Refused> {
+    /// Checks whether a transaction fits into the state. Deletions always fit. Transactions that shrink the state fit
+    /// too, unless a client makes them while the leader's memory is almost full.
+    pub(super) fn admit(
+        &mut self,
+        view: &View,
+        transaction: &Transaction,
+        origin: WriteOrigin,
+    ) -> Result<(), Refused> {
         let operations = &transaction.operations;
         if self.event_count >= EVENTS_MAX && operations.iter().any(|op| adds_event(view, op)) {
             return Err(Refused::TooManyEvents);
@@ -156,6 +171,14 @@ impl StateQuota {
         // The fast path, which nearly all writes take. It needs no lookups.
         if memory_check.is_ok() && used + growth_max <= *quota {
             return Ok(());
+        }
+        // A client's write may shrink the stored object and still enlarge the decoded object a hundred times.
+        if origin == WriteOrigin::Client
+            && self.memory.is_usage_critical()
+            && !operations.iter().any(|op| deletes_or_revokes(view, op))
+            && let Err(MemoryPressure { resident, limit }) = memory_check
+        {
+            return Err(Refused::NoMemory { resident, limit });
         }
         let growth: i64 = operations.iter().map(|op| view.memory_growth(op)).sum();
         let fits = |reserve: u64| used.saturating_add_signed(growth) <= quota + reserve;
@@ -199,29 +222,37 @@ enum Priority {
 }
 
 fn priority(view: &View, operation: &Operation) -> Priority {
-    let Operation::Put { key, value } = operation else {
+    let Operation::Put { key, .. } = operation else {
         return Priority::Removal;
     };
-    let old_record = view.get(key);
     let growth = view.memory_growth(operation);
-    // It is safe to always accept a write that marks an object for deletion: the mark is small, and is added only once.
-    let starts_deletion = |old_value: &Bytes| !is_terminating(old_value) && is_terminating(value);
     if growth <= 0 {
         Priority::Removal
     } else if growth > RESERVE_WRITE_BYTES_MAX {
         Priority::Optional
-    } else if key == REVOKED_KEY || old_record.is_some_and(|old| starts_deletion(&old.value)) {
-        // A worker that has filled the state must not be able to block its own revocation.
+    } else if deletes_or_revokes(view, operation) {
         Priority::Removal
     } else if VITAL_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
         Priority::Vital
-    } else if old_record.is_some()
+    } else if view.get(key).is_some()
         || key.starts_with(&format!("{EVENTS_PREFIX}default/{ALARM_NAMESPACE}."))
     {
         Priority::Upkeep
     } else {
         Priority::Optional
     }
+}
+
+/// Whether an operation deletes an object, marks it for deletion, or writes the list of revoked credentials.
+///
+/// It is safe to accept the mark, because it is small and is added only once. The list must be accepted, because a
+/// worker that has filled the state must not be able to block its own revocation.
+fn deletes_or_revokes(view: &View, operation: &Operation) -> bool {
+    let Operation::Put { key, value } = operation else {
+        return true;
+    };
+    let starts_deletion = |old_value: &Bytes| !is_terminating(old_value) && is_terminating(value);
+    key == REVOKED_KEY || view.get(key).is_some_and(|old| starts_deletion(&old.value))
 }
 
 /// The maximum number of bytes that an operation can add.

@@ -25,6 +25,7 @@ use crate::actors::protocol::commit::{Commit, ProposeError};
 use crate::actors::protocol::errors::{is_outcome_unknown, no_leader, outcome_unknown};
 use crate::actors::protocol::wire::{Answer, Call};
 use crate::actors::raft::peer::Propose;
+use crate::actors::raft::state_quota::WriteOrigin;
 use crate::raft::{PeerId, Rejected};
 use crate::resource::Status;
 use crate::store::{Operation, Outcome, ProposalId, Revision, Transaction};
@@ -71,6 +72,7 @@ impl From<Commit> for Propose {
             time_ms: commit.time_ms,
             term: Some(commit.term),
             retry_planned_at: commit.retry_planned_at,
+            origin: WriteOrigin::Client,
             transactions: transactions.map(|(id, t)| (Some(id), t)).collect(),
         }
     }
@@ -104,7 +106,11 @@ impl LeaderClient {
             // without yielding, so a large call would block the thread.
             outcomes.extend(match committer {
                 Committer::ThisNode(term) => {
-                    self.propose(Commit { term, ..commit }, deadline).await
+                    let proposal = Propose {
+                        origin: WriteOrigin::Leader,
+                        ..Commit { term, ..commit }.into()
+                    };
+                    self.propose(proposal, deadline).await
                 }
                 Committer::AnyLeader => {
                     self.commit_with_retries(commit, planned_at, deadline)
@@ -136,7 +142,7 @@ impl LeaderClient {
             commit.retry_planned_at = unanswered_term.map(|_| planned_at);
             let attempt = match leader {
                 LeaderLocation::Here => {
-                    Attempt::Done(Ok(self.propose(commit.clone(), deadline).await))
+                    Attempt::Done(Ok(self.propose(commit.clone().into(), deadline).await))
                 }
                 LeaderLocation::At(contact) if contact.supports_commit => {
                     self.forward_commit(contact.address, &commit, deadline)
@@ -177,10 +183,9 @@ impl LeaderClient {
     }
 
     /// Proposes the transactions on this node.
-    async fn propose(&self, commit: Commit, deadline: Instant) -> Outcomes {
-        let count = commit.transactions.len();
-        let proposal = self.peer.send(Propose::from(commit));
-        match timeout_at(deadline, proposal).await {
+    async fn propose(&self, proposal: Propose, deadline: Instant) -> Outcomes {
+        let count = proposal.transactions.len();
+        match timeout_at(deadline, self.peer.send(proposal)).await {
             Ok(Ok(outcomes)) => outcomes,
             Ok(Err(_)) | Err(_) => vec![Err(ProposeError::Unknown); count],
         }

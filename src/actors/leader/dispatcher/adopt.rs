@@ -7,6 +7,7 @@ use crate::actors::leader::adoption::{Adoption, adoptions, missing_namespace_wri
 use crate::actors::leader::session::notifications::SessionReady;
 use crate::actors::protocol::messages::Submit;
 use crate::actors::raft::peer::Propose;
+use crate::actors::raft::state_quota::WriteOrigin;
 use crate::control::{EventSource, Level, event};
 use crate::resource::request::time;
 
@@ -34,6 +35,7 @@ impl Dispatcher {
             time_ms: now.as_millisecond(),
             term: None,
             retry_planned_at: None,
+            origin: WriteOrigin::Leader,
             transactions: transactions.into_iter().map(|t| (None, t)).collect(),
         });
         let me = ctx.address();

@@ -9,6 +9,7 @@ use super::super::pending::NoOutcome;
 use super::RaftPeer;
 use super::batch::Proposals;
 use crate::actors::protocol::commit::ProposeError;
+use crate::actors::raft::state_quota::WriteOrigin;
 use crate::raft::{Rejected, Term};
 use crate::store::{Command, Outcome, ProposalId, RecallResult, Revision, Transaction};
 
@@ -24,6 +25,8 @@ pub struct Propose {
     /// store revision from which the transactions were computed. A transaction that was already executed is not
     /// proposed again; its earlier outcome is returned.
     pub retry_planned_at: Option<Revision>,
+    /// Who made the transactions.
+    pub origin: WriteOrigin,
     /// The transactions. Each succeeds or fails independently. A transaction with an id is executed at most once, even if
     /// it is retried.
     pub transactions: Vec<(Option<ProposalId>, Transaction)>,
@@ -61,7 +64,7 @@ impl Handler<Propose> for RaftPeer {
                 continue;
             }
             // Only the leader enforces the memory quota. Any other peer refuses all proposals later, with `NotLeader`.
-            let quota_check = self.quota.admit(&view, &transaction);
+            let quota_check = self.quota.admit(&view, &transaction, propose.origin);
             if is_leader && let Err(refused) = quota_check {
                 self.metrics.count_refusal(&refused);
                 let _ = answer.send(Err(refused.into()));

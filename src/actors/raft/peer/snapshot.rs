@@ -92,6 +92,7 @@ impl Handler<SnapshotEncoded> for RaftPeer {
 mod tests {
     use super::super::{EnvelopesReceived, GetStatus, Propose, Reconfigure, StartRaft};
     use super::*;
+    use crate::actors::raft::state_quota::WriteOrigin;
     use crate::actors::testing::peer::silent_peer;
     use crate::raft::{Change, Configuration, Envelope, Message as RaftMessage, PeerId, Status};
     use crate::store::{Operation, Transaction};
@@ -125,6 +126,7 @@ mod tests {
                 time_ms: 0,
                 term: None,
                 retry_planned_at: None,
+                origin: WriteOrigin::Leader,
                 transactions: vec![(None, put(number))],
             };
             let outcomes = peer.send(proposal).await.unwrap();

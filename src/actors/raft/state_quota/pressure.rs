@@ -15,6 +15,9 @@ use crate::env::machine::Machine;
 /// memory is needed for work in progress, and for one encoded snapshot of the state. Also, another node may become the
 /// leader, and that node needs memory for the pods that it runs.
 const MEMORY_PERCENT_MAX: u64 = 50;
+/// Above this percentage, the process rejects all writes of clients, except deletions. Without this second limit, a
+/// client could fill the memory with updates that do not make the stored objects larger.
+const CRITICAL_MEMORY_PERCENT: u64 = 60;
 /// The process's memory usage is read again after this many bytes of writes. The interval is short, because decoded
 /// objects may be a few hundred times larger than the written bytes.
 const CHECK_INTERVAL_BYTES: u64 = 64 << 10;
@@ -65,13 +68,18 @@ impl MemoryMonitor {
             .ok_or(MemoryPressure { resident, limit })
     }
 
+    /// Whether the memory usage was above [`CRITICAL_MEMORY_PERCENT`] at the last reading.
+    pub(super) fn is_usage_critical(&self) -> bool {
+        self.resident > self.limit / 100 * CRITICAL_MEMORY_PERCENT
+    }
+
     fn is_usage_high(&self) -> bool {
         self.resident > self.limit / 100 * MEMORY_PERCENT_MAX
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::cell::Cell;
 
     use prometheus::Registry;
@@ -80,7 +88,7 @@ mod tests {
 
     /// Reports the value in the cell as the process's memory usage.
     #[derive(Default)]
-    struct FakeMachine(Cell<u64>);
+    pub struct FakeMachine(pub Cell<u64>);
 
     impl Machine for FakeMachine {
         fn register(&self, _: &Registry) -> Result<(), prometheus::Error> {

@@ -3,6 +3,7 @@
 
 use serde_json::json;
 
+use super::pressure::tests::FakeMachine;
 use super::*;
 use crate::store::{Command, ProposalId, Store};
 
@@ -65,7 +66,8 @@ impl Cluster {
     /// Checks and applies a write, as the leader does.
     fn write(&mut self, operation: Operation) -> Result<(), Refused> {
         let transaction = transaction_of(operation);
-        self.quota.admit(&self.store.view(), &transaction)?;
+        self.quota
+            .admit(&self.store.view(), &transaction, WriteOrigin::Client)?;
         self.write_count += 1;
         let id = ProposalId {
             origin: 1,
@@ -112,7 +114,7 @@ fn the_smallest_reported_quota_applies() {
     let store = Store::new();
     let large = transaction_of(put("configmaps/a/b", vec![0; 1 << 20]));
     assert_eq!(
-        quota(&[("old", 0)]).admit(&store.view(), &large),
+        quota(&[("old", 0)]).admit(&store.view(), &large, WriteOrigin::Client),
         Ok(()),
         "members of an older version should have no quota"
     );
@@ -243,4 +245,31 @@ fn a_worker_can_be_revoked_even_if_the_quota_and_the_reserve_are_full() {
     cluster.fill("nodes//spot-", 1_000);
     // Revoking a worker node writes the list of revoked credentials.
     cluster.write(put(REVOKED_KEY, object(2_000))).unwrap();
+}
+
+#[test]
+fn clients_may_only_delete_while_the_leaders_memory_is_almost_full() {
+    let machine = Rc::new(FakeMachine::default());
+    let mut cluster = cluster();
+    cluster.quota = cluster.quota.with_memory_limit(machine.clone(), 1_000);
+    let (key, large) = ("replicasets.apps/a/r", 100_000);
+    cluster.write(put(key, object(large))).unwrap();
+    machine.0.set(600);
+    cluster.write(put(key, object(large - 1))).unwrap();
+    machine.0.set(601);
+    let refused = Refused::NoMemory {
+        resident: 601,
+        limit: 1_000,
+    };
+    let smaller = put(key, object(large - 2));
+    assert_eq!(cluster.write(smaller.clone()), Err(refused));
+    let (view, own_write) = (cluster.store.view(), transaction_of(smaller));
+    assert_eq!(
+        cluster.quota.admit(&view, &own_write, WriteOrigin::Leader),
+        Ok(())
+    );
+    cluster.write(put(REVOKED_KEY, object(10))).unwrap();
+    cluster.write(put(key, terminating_object(large))).unwrap();
+    let key = key.to_owned();
+    cluster.write(Operation::Delete { key }).unwrap();
 }

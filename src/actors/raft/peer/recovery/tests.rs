@@ -4,6 +4,7 @@
 use super::super::{EnvelopesReceived, PeerIntroduced, Propose, ProposeError, StartRaft};
 use super::*;
 use crate::actors::protocol::dial::PeerIntroduction;
+use crate::actors::raft::state_quota::WriteOrigin;
 use crate::actors::testing::peer::{recorded_peer, silent_peer};
 use crate::raft::{Envelope, Message};
 
@@ -247,6 +248,7 @@ async fn a_peer_begins_only_the_epoch_promised_to_it_and_only_once() {
         time_ms: 0,
         term: None,
         retry_planned_at: None,
+        origin: WriteOrigin::Leader,
         transactions: vec![(None, crate::store::Transaction::default())],
     };
     assert!(peer.send(proposal).await.unwrap()[0].is_ok());
