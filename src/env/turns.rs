@@ -72,7 +72,8 @@ struct Waiter {
 
 /// The current round, and the clients that wait.
 ///
-/// Invariant: while any client waits, there is a task that will begin the next round.
+/// Invariant: while any client waits, there is exactly one task that will begin the next round. With two such tasks,
+/// every second round would be empty, and the same group could run first in all the other rounds.
 #[derive(Default)]
 struct Round {
     /// How long clients have run in this round.
@@ -86,6 +87,8 @@ struct Round {
     /// The key in `waiting` at which the next round begins. If only `first_group` has run in this round, the key is
     /// just after that group. Otherwise the key is the start of the last group that ran, not counting `first_group`.
     next_start: QueueKey,
+    /// Whether there is a task that will begin the next round.
+    is_next_scheduled: bool,
 }
 
 /// One client's access to the thread.
@@ -125,7 +128,10 @@ impl Turns {
 
     /// Makes the next round begin after all tasks that are ready now have run, and tokio has checked its sockets
     /// and timers.
-    fn schedule_next_round(&self) {
+    fn schedule_next_round(&self, round: &mut Round) {
+        if std::mem::replace(&mut round.is_next_scheduled, true) {
+            return;
+        }
         let turns = self.clone();
         tokio::task::spawn_local(async move {
             // While tasks are ready, tokio checks sockets and timers only after 61 polls, however long these take.
@@ -137,6 +143,7 @@ impl Turns {
 
     fn begin_next_round(&self) {
         let round = &mut *self.round.borrow_mut();
+        round.is_next_scheduled = false;
         round.time_used = Duration::ZERO;
         let later = round.waiting.range(round.next_start.clone()..);
         let earlier = round.waiting.range(..round.next_start.clone());
@@ -154,7 +161,7 @@ impl Turns {
             }
         }
         // Clients that get no time in this round wait for the following round.
-        self.schedule_next_round();
+        self.schedule_next_round(round);
     }
 }
 
@@ -212,9 +219,7 @@ impl Turn {
             }
             return false;
         }
-        if round.waiting.is_empty() {
-            self.turns.schedule_next_round();
-        }
+        self.turns.schedule_next_round(round);
         let queue_key = self.queue_key.take().unwrap_or_else(|| {
             round.last_ticket += 1;
             (self.group(), round.last_ticket)
@@ -398,6 +403,36 @@ mod tests {
         assert!(turns.round.borrow().waiting.is_empty());
         turns.enter().take(async {}).await;
         assert_eq!(poll(&mut turns.enter()), Poll::Ready(()));
+    }
+
+    #[actix::test]
+    async fn a_client_that_ran_alone_does_not_make_later_rounds_unfair() {
+        for rounds_alone in 1..=4 {
+            let clock = Rc::new(ManualClock::default());
+            let turns = Turns::new(clock.clone());
+            // Returns work that needs this many rounds, and the time at which the work ends.
+            let slow_work = |mut rounds: u32| {
+                let clock = clock.clone();
+                poll_fn(move |cx| {
+                    clock.0.set(clock.now() + TIME_SLICE);
+                    cx.waker().wake_by_ref();
+                    rounds -= 1;
+                    match rounds {
+                        0 => Poll::Ready(clock.now()),
+                        _ => Poll::Pending,
+                    }
+                })
+            };
+            let spawn = |owner, rounds| {
+                tokio::task::spawn_local(turns.enter_as(owner).take(slow_work(rounds)))
+            };
+            let start = spawn("a", rounds_alone).await.unwrap();
+            let crowds =
+                ["a", "c"].map(|owner| (0..100).map(|_| spawn(owner, 1)).collect::<Vec<_>>());
+            let waited = spawn("b", 1).await.unwrap().saturating_sub(start);
+            assert!(waited <= 4 * TIME_SLICE, "{rounds_alone}: {waited:?}");
+            join_all(crowds.into_iter().flatten()).await;
+        }
     }
 
     #[actix::test]
