@@ -74,8 +74,8 @@ pub enum Refused {
     },
     /// The leader's process has too little memory left.
     #[error(
-        "the leader's process takes {} of the {} MiB of memory that it may use: new objects are refused, and near the limit \
-         also updates. Delete objects that nobody needs, or give the nodes more memory",
+        "the leader's process takes {} of the {} MiB of memory that it may use: new objects are refused, and above 60 % \
+         also most updates. Delete objects that nobody needs, or give the nodes more memory",
         resident >> 20, limit >> 20
     )]
     NoMemory {

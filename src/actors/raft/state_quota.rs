@@ -13,10 +13,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::Value;
 
 use crate::actors::protocol::commit::{EVENTS_MAX, Refused};
 use crate::actors::protocol::wire::Contact;
 use crate::env::machine::Machine;
+use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::raft::{Configuration, PeerId};
 use crate::resource::rbac::REVOKED_KEY;
 use crate::store::{Event as StoreChange, Operation, RECORD_BYTES, Transaction, View};
@@ -42,6 +44,34 @@ const RESERVE_DIVISOR: u64 = 16;
 const RESERVE_WRITE_BYTES_MAX: i64 = 8 << 10;
 /// The key prefixes of Nodes and their leases. If these cannot be written, the cluster considers its machines lost.
 const VITAL_PREFIXES: [&str; 2] = ["nodes/", "leases.coordination.k8s.io/"];
+
+/// The key prefixes of objects whose counters change when a client deletes or evicts another object.
+const COUNTER_PREFIXES: [&str; 2] = ["resourcequotas/", "poddisruptionbudgets.policy/"];
+/// The fields that clients may change while the leader's memory is almost full, by their parent field. They are needed
+/// to finish a deletion, to scale down, to cordon a node and to renew a Lease. None of them can be large when decoded.
+const HARMLESS_FIELDS: [(&str, &[&str]); 2] = [
+    (
+        "metadata",
+        &[
+            "deletionGracePeriodSeconds",
+            "deletionTimestamp",
+            "finalizers",
+            "generation",
+        ],
+    ),
+    (
+        "spec",
+        &[
+            "acquireTime",
+            "holderIdentity",
+            "leaseDurationSeconds",
+            "leaseTransitions",
+            "renewTime",
+            "replicas",
+            "unschedulable",
+        ],
+    ),
+];
 
 const EVENTS_PREFIX: &str = "events/";
 /// The Events that warn about a full state refer to this Namespace object. So each Event's name starts with this text.
@@ -175,7 +205,7 @@ impl StateQuota {
         // A client's write may shrink the stored object and still enlarge the decoded object a hundred times.
         if origin == WriteOrigin::Client
             && self.memory.is_usage_critical()
-            && !operations.iter().any(|op| deletes_or_revokes(view, op))
+            && !cannot_fill_memory(view, operations)
             && let Err(MemoryPressure { resident, limit }) = memory_check
         {
             return Err(Refused::NoMemory { resident, limit });
@@ -241,6 +271,40 @@ fn priority(view: &View, operation: &Operation) -> Priority {
     } else {
         Priority::Optional
     }
+}
+
+/// Whether a client's transaction is accepted even though the leader's memory is almost full.
+fn cannot_fill_memory(view: &View, operations: &[Operation]) -> bool {
+    let has_deletion = operations.iter().any(|op| deletes_or_revokes(view, op));
+    operations.iter().all(|operation| {
+        let Operation::Put { key, value } = operation else {
+            return true;
+        };
+        let is_counter = COUNTER_PREFIXES
+            .iter()
+            .any(|prefix| key.starts_with(prefix));
+        (has_deletion && is_counter)
+            || deletes_or_revokes(view, operation)
+            || view
+                .get(key)
+                .is_some_and(|old| changes_only_harmless_fields(&old.value, value))
+    })
+}
+
+/// Whether two versions of an object differ only in [`HARMLESS_FIELDS`]. False for large objects, because decoding them
+/// would delay Raft.
+fn changes_only_harmless_fields(old: &[u8], new: &[u8]) -> bool {
+    let other_fields = |json: &[u8]| {
+        let small_json = Some(json).filter(|json| json.len() < LONG_BYTES_MIN)?;
+        let mut object: Value = serde_json::from_slice(small_json).ok()?;
+        for (parent, names) in HARMLESS_FIELDS {
+            if let Some(Value::Object(fields)) = object.get_mut(parent) {
+                fields.retain(|name, _| !names.contains(&name.as_str()));
+            }
+        }
+        Some(object)
+    };
+    other_fields(new).is_some_and(|new| Some(new) == other_fields(old))
 }
 
 /// Whether an operation deletes an object, marks it for deletion, or writes the list of revoked credentials.

@@ -15,7 +15,7 @@ use crate::env::machine::Machine;
 /// memory is needed for work in progress, and for one encoded snapshot of the state. Also, another node may become the
 /// leader, and that node needs memory for the pods that it runs.
 const MEMORY_PERCENT_MAX: u64 = 50;
-/// Above this percentage, the process rejects all writes of clients, except deletions. Without this second limit, a
+/// Above this percentage, the process rejects most updates by clients too. Without this second limit, a
 /// client could fill the memory with updates that do not make the stored objects larger.
 const CRITICAL_MEMORY_PERCENT: u64 = 60;
 /// The process's memory usage is read again after this many bytes of writes. The interval is short, because decoded

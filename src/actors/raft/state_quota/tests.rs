@@ -248,7 +248,7 @@ fn a_worker_can_be_revoked_even_if_the_quota_and_the_reserve_are_full() {
 }
 
 #[test]
-fn clients_may_only_delete_while_the_leaders_memory_is_almost_full() {
+fn a_clients_update_is_refused_but_not_its_deletion_while_the_leaders_memory_is_almost_full() {
     let machine = Rc::new(FakeMachine::default());
     let mut cluster = cluster();
     cluster.quota = cluster.quota.with_memory_limit(machine.clone(), 1_000);
@@ -272,4 +272,31 @@ fn clients_may_only_delete_while_the_leaders_memory_is_almost_full() {
     cluster.write(put(key, terminating_object(large))).unwrap();
     let key = key.to_owned();
     cluster.write(Operation::Delete { key }).unwrap();
+}
+
+#[test]
+fn only_harmless_updates_and_the_counters_of_a_deletion_cannot_fill_memory() {
+    let mut cluster = cluster();
+    let stored = json!({"metadata": {"finalizers": ["a/a", "a/b"]}, "spec": {"replicas": 3}});
+    let (key, quota_key) = ("services/a/s", "resourcequotas/a/q");
+    for key in [key, quota_key] {
+        cluster.write(put(key, stored.to_string())).unwrap();
+    }
+    let harmless =
+        json!({"metadata": {"finalizers": ["a/a"]}, "spec": {"replicas": 0}}).to_string();
+    let other = json!({"metadata": {}, "spec": {"ports": [{}]}}).to_string();
+    let delete = || Operation::Delete {
+        key: "nodeports//30000".to_owned(),
+    };
+    for (operations, expected) in [
+        (vec![put(key, harmless.clone())], true),
+        (vec![put("services/a/new", harmless)], false),
+        (vec![put(key, other.clone())], false),
+        (vec![put(key, other.clone()), delete()], false),
+        (vec![put(quota_key, other.clone())], false),
+        (vec![put(quota_key, other), delete()], true),
+    ] {
+        let is_accepted = cannot_fill_memory(&cluster.store.view(), &operations);
+        assert_eq!(is_accepted, expected, "{operations:?}");
+    }
 }
