@@ -1,10 +1,12 @@
 """Attacks by somebody who knows Kubernetes, but not Kagero's code."""
 
 import json
+import socket
 import time
 
 from attacker import MERGE_PATCH, PODS, pod_spec
-from cluster import MAPS
+from cluster import MAPS, expect, until
+from custom_resources import DEFINITIONS, TABLE, definition
 
 APPS = "/apis/apps/v1/namespaces/default"
 CORE = "/api/v1/namespaces/default"
@@ -45,6 +47,22 @@ def close(clients):
 def workload(name, replicas, spec=None, **fields):
     template = {"metadata": {"labels": {"a": name}}, "spec": spec or pod_spec(nodeSelector={"no": "where"})}
     return named(name, spec={"replicas": replicas, "selector": {"matchLabels": {"a": name}}, "template": template} | fields)
+
+
+def container(name="c", **fields):
+    return {"name": name, "image": "i", "command": ["sleep", "600"]} | fields
+
+
+def run_replicas(attacker, replica_set):
+    """Creates a ReplicaSet, and gives the nodes time to work on its pods."""
+    attacker.must("POST", APPS + "/replicasets", replica_set)
+    time.sleep(12)
+
+
+def dense_claims(count):
+    """Claims that are a hundred times larger when decoded than as JSON."""
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1"}}}
+    return [{"metadata": {"name": f"v{n}", "managedFields": [{}] * 1_000}, "spec": spec} for n in range(count)]
 
 
 def running(attacker, name, command):
@@ -137,3 +155,65 @@ def many_namespaces(attacker):
     attacker.repeat(lambda n: attacker.ask("POST", "/api/v1/namespaces", named(f"n{n}")), 20000, threads=16, seconds=7)
     attacker.repeat(lambda n: attacker.ask("DELETE", f"/api/v1/namespaces/n{n}"), 20000, threads=16, seconds=7)
     time.sleep(3)
+
+
+def many_variables(attacker):
+    """300 small pods each get 60,000 variables from one ConfigMap."""
+    attacker.must("POST", MAPS, named("m", data={f"k{n}": "" for n in range(20_000)}))
+    sources = [{"prefix": f"p{n}", "configMapRef": {"name": "m"}} for n in range(3)]
+    run_replicas(attacker, workload("r", 300, pod_spec(containers=[container(envFrom=sources)])))
+
+
+def service_links(attacker):
+    """Services with many ports give 20,000 variables to each of 150 ordinary pods."""
+    for number in range(5):
+        attacker.must("POST", CORE + "/services", named(f"s{number}", spec={"ports": [{"name": f"p{n}", "port": n + 1} for n in range(1_000)]}))
+    run_replicas(attacker, workload("r", 150, pod_spec()))
+
+
+def wide_pods(attacker):
+    """300 pods have 256 containers each, which never start because a ConfigMap is missing."""
+    containers = [container(f"c{n}", envFrom=[{"configMapRef": {"name": "missing"}}]) for n in range(256)]
+    run_replicas(attacker, workload("r", 300, pod_spec(containers=containers)))
+
+
+def many_init_containers(attacker):
+    """30 pods each have 250 init containers that succeed at once."""
+    run_replicas(attacker, workload("r", 30, pod_spec(initContainers=[container(f"i{n}", command=["true"]) for n in range(250)])))
+
+
+def annotations_in_many_files(attacker):
+    """Pods with 20,000 annotations show all of them in each of 1,000 files."""
+    items = [{"path": f"p{n}", "fieldRef": {"fieldPath": "metadata.annotations"}} for n in range(1_000)]
+    mounts = [{"name": "v", "mountPath": "v"}]
+    replica_set = workload("r", 60, pod_spec(volumes=[{"name": "v", "downwardAPI": {"items": items}}], containers=[container(volumeMounts=mounts)]))
+    replica_set["spec"]["template"]["metadata"]["annotations"] = {f"k{n}": "" for n in range(20_000)}
+    run_replicas(attacker, replica_set)
+
+
+def dense_updates(attacker):
+    """Updates replace a long text with many tiny values. The stored objects shrink, while the decoded objects grow."""
+    plain = pod_spec(containers=[container(args=["x" * 36_000])])
+    templates = [claim | {"metadata": {"managedFields": claim["metadata"]["managedFields"]}} for claim in dense_claims(10)]
+    dense = pod_spec(volumes=[{"name": f"v{n}", "ephemeral": {"volumeClaimTemplate": claim}} for n, claim in enumerate(templates)])
+    attacker.repeat(lambda n: attacker.must("POST", APPS + "/replicasets", workload(f"r{n}", 0, plain)), 1_200)
+    text = json.dumps(workload("NAME", 0, dense))
+    attacker.repeat(lambda n: attacker.ask("PUT", f"{APPS}/replicasets/r{n}", text.replace("NAME", f"r{n}")), 1_200, threads=4, seconds=40)
+    expect(attacker.codes[200] > 0, "no update was accepted")
+    attacker.must("DELETE", APPS + "/replicasets")
+    until("writes are accepted again", lambda: attacker.ask("POST", MAPS, named("m"))[0] == 201)
+
+
+def readers_of_a_full_leader(attacker):
+    """Fills the leader's memory until it refuses writes. Then asks for OpenAPI, while 800 readers do not read their answers."""
+    fields = {f"p{n}": {"type": "object", "properties": {str(m): {"type": "string"} for m in range(100)}} for n in range(150)}
+    for number in range(30):
+        attacker.ask("POST", DEFINITIONS, definition(number, {"type": "object", "properties": fields}))
+    attacker.repeat(lambda n: attacker.must("POST", MAPS, named(f"m{n}", data={"k": "x" * 1_000_000})), 20)
+    attacker.repeat(lambda n: attacker.ask("POST", APPS + "/statefulsets", workload(f"s{n}", 0, volumeClaimTemplates=dense_claims(40))), 110, threads=4)
+    clients = [attacker.connect() for _ in range(800)]
+    for number, client in enumerate(clients):
+        client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
+        client.headers += TABLE * (number % 2)
+        client.send("GET", "/openapi/v2" if number < 2 else MAPS + ["?includeObject=Object", "?watch=1&includeObject=Object", "/m1"][number % 3])
+    time.sleep(7)
