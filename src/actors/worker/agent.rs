@@ -33,9 +33,12 @@ use crate::env::tcp::Tcp;
 use crate::env::turns::Turns;
 use crate::env::worker_threads::WorkerThreads;
 
-/// If a step of the agent leaves work unfinished, the next step follows after this pause. Other tasks on the thread run
-/// during the pause, which is about as long as one step.
-const STEP_DELAY: Duration = Duration::from_millis(20);
+/// If a step of the agent leaves work unfinished, the next step follows after at least this pause. Other tasks on the
+/// thread run during the pause.
+const STEP_DELAY_MIN: Duration = Duration::from_millis(20);
+/// The pause is at least this many times as long as the steps before it. So the agent's steps take at most a quarter of
+/// the thread's time, also on a slow or busy machine.
+const STEP_DELAY_FACTOR: u32 = 3;
 /// How often back-offs and deadlines are checked.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the containers are listed even without a change notification, because notifications may be lost.
@@ -149,6 +152,8 @@ pub struct NodeAgent {
     should_relist: bool,
     /// Another step is scheduled.
     is_step_scheduled: bool,
+    /// How long the last tick and the steps after it have taken.
+    step_time: Duration,
     last_listing_at: Duration,
     /// The time (of `Clock::now`) at which the pods' resource usage must next be measured for the leader.
     next_usage_measurement_at: Duration,
@@ -191,6 +196,7 @@ impl NodeAgent {
             is_listing: false,
             should_relist: false,
             is_step_scheduled: false,
+            step_time: Duration::ZERO,
             last_listing_at: Duration::ZERO,
             next_usage_measurement_at: Duration::ZERO,
             listing_error: None,
@@ -413,7 +419,12 @@ impl NodeAgent {
     fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
         // This clock keeps counting while the machine is suspended, because leases expire meanwhile.
         let now = self.clock.since_boot();
+        if input == Input::Tick {
+            self.step_time = Duration::ZERO;
+        }
+        let began = self.clock.now();
         let actions = self.agent.step(input, now, self.clock.wall_time());
+        self.step_time += self.clock.now().saturating_sub(began);
         self.save_leases();
         self.perform(actions, ctx);
     }
@@ -442,7 +453,8 @@ impl NodeAgent {
                 Action::StepAgain if self.is_step_scheduled => {}
                 Action::StepAgain => {
                     self.is_step_scheduled = true;
-                    ctx.run_later(STEP_DELAY, |agent, ctx| {
+                    let delay = STEP_DELAY_MIN.max(self.step_time * STEP_DELAY_FACTOR);
+                    ctx.run_later(delay, |agent, ctx| {
                         agent.is_step_scheduled = false;
                         agent.step(Input::Tick, ctx);
                     });
