@@ -12,6 +12,7 @@ pub mod epoch;
 pub mod follow;
 pub mod ingress;
 pub mod leader;
+mod mailbox_window;
 pub mod membership;
 pub mod metrics;
 mod periodic;

@@ -20,6 +20,7 @@ use super::api::store_service::{
 };
 use super::api::streams::serve_stream;
 use super::follow::serve_follower;
+use super::mailbox_window::MailboxWindow;
 use super::membership::admission::Admit;
 use super::membership::formation::VETO_CODE;
 use super::membership::joiner::{Bootstrap, BootstrapRefused, GetJoinState, JoinState, Joiner};
@@ -215,6 +216,7 @@ async fn serve_connection(
     let outbox = Rc::new(outbox);
     let call_permits = Arc::new(Semaphore::new(CALLS_MAX));
     let (closed, mut has_warned) = (Rc::new(Notify::new()), false);
+    let mut window = MailboxWindow::default();
     let (leader_session, mut session_id) = (peer_router.leader_session.clone(), None);
     loop {
         let frame = tokio::select! {
@@ -229,10 +231,9 @@ async fn serve_connection(
                 };
                 reply(&outbox, id, Err(not_allowed(peer_role))).await;
             }
-            // Wait until the Raft peer has accepted the envelopes. This slows down a sender that is too fast.
             Some(Ok(FromDialler::Raft(envelopes))) => {
-                let sent = peer_router.peer.send(EnvelopesReceived(envelopes));
-                let Ok(()) = sent.await else { break };
+                let delivered = window.deliver(&peer_router.peer, EnvelopesReceived(envelopes));
+                let Ok(()) = delivered.await else { break };
             }
             Some(Ok(FromDialler::Call { id, call })) => {
                 let permits = permits_for(&call, role);
