@@ -12,7 +12,7 @@ import traceback
 from pathlib import Path
 
 from attacker import Attacker
-from cluster import MAPS, NODES, Broken, Client, Cluster, run
+from cluster import MAPS, NODES, Broken, Client, Cluster, run, until
 
 # The memory of the machine that the nodes see, and what a node may take of it. The state quota is a twelfth: 128 MiB.
 MACHINE_MIB, MEMORY_MB_MAX = 1_536, 1_000
@@ -143,11 +143,24 @@ def show_small_machine():
         run("mount", "--bind", file.name, "/proc/meminfo")
 
 
+def container_cgroups():
+    """The cgroups of all containers of `--runtime process` on this machine, in cgroup v2 or v1."""
+    root = Path("/sys/fs/cgroup")
+    return {*root.glob("kagero/*/"), *root.glob("*/kagero/*/")}
+
+
+def remove_cgroups(cgroups):
+    """Killed nodes leave their containers' cgroups behind. Thousands of them slow down the whole machine."""
+    for cgroup in cgroups:
+        until(f"{cgroup} is removed", lambda: not cgroup.exists() or cgroup.rmdir() is None)
+
+
 def main():
     show_small_machine()
     failed, chosen = [], list(attacks(sys.argv[1:]))
     for name, attack in chosen:
         print(name)
+        cgroups_before = container_cgroups()
         try:
             found = harms(attack)
         except (Broken, OSError):
@@ -161,6 +174,7 @@ def main():
                     os.kill(int(entry.name), signal.SIGKILL)
                 except ProcessLookupError:
                     pass  # it has ended meanwhile
+        remove_cgroups(container_cgroups() - cgroups_before)
         if found:
             print("  FAILED: " + "; ".join(found))
             failed.append(name)
