@@ -18,7 +18,8 @@ const MEMBER_SILENT_MAX: Duration = Duration::from_millis(400);
 /// A standby is a member that does not vote, but has the state and can become a voter at once.
 const STANDBYS_MAX: usize = 1;
 const VOTERS_WANTED: usize = 3;
-/// A tag matches an answer to its request. Nobody waits for the answer to a change, so all changes use this tag.
+/// Raft returns the tag of a request with its answer. The simulation ignores the answers to membership changes, so all
+/// these requests have the same tag.
 const UNUSED_TAG: u64 = 0;
 /// The chance, per mille, that the membership plan is consulted each time that faults are injected.
 const PLAN_PER_MILLE: u32 = 200;

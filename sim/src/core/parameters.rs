@@ -48,7 +48,8 @@ pub struct Parameters {
     pub repair_chance: u32,
     /// Chance that a clock jumps.
     pub clock_jump_chance: u32,
-    /// Chance of a leadership transfer. It is also the chance that a peer is told that another peer is unreachable.
+    /// Chance of each of two faults: the simulation starts a leadership transfer, or it tells a peer that another peer
+    /// is unreachable.
     pub transfer_chance: u32,
     /// Chance that a peer gets a message that is meant for another cluster or another peer.
     pub foreign_message_chance: u32,
