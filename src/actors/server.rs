@@ -38,6 +38,7 @@ use super::protocol::wire::{
 };
 use super::raft::cluster_view::ClusterView;
 use super::raft::peer::{EnvelopesReceived, PeerIntroduced, Propose, RaftPeer};
+use super::raft::state_quota::WriteOrigin;
 use super::recovery::{self, GetRecoveryReport, RecoveryCoordinator};
 use super::registry::image_service::ImageService;
 use super::worker::agent::NodeAgent;
@@ -453,7 +454,8 @@ impl PeerRouter {
         // If this node loses its leadership, it may learn the outcomes much later than the new leader. After the
         // timeout, the caller can ask the new leader.
         let limit = Duration::from_millis(COMMIT_TIMEOUT_MS);
-        let outcomes = timeout(limit, self.peer.send(Propose::from(commit))).await;
+        let proposal = Propose::of(commit, WriteOrigin::Client);
+        let outcomes = timeout(limit, self.peer.send(proposal)).await;
         let outcomes = outcomes.ok().and_then(Result::ok);
         outcomes
             .map(Answer::Committed)

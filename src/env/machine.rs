@@ -49,6 +49,26 @@ pub trait Machine {
     fn measure_event_loop_lag(&self, registry: &Registry) -> Result<(), prometheus::Error>;
 }
 
+/// Reports the value in the cell as the process's memory usage.
+#[cfg(test)]
+#[derive(Default)]
+pub(crate) struct FakeMachine(pub std::cell::Cell<u64>);
+
+#[cfg(test)]
+impl Machine for FakeMachine {
+    fn register(&self, _: &Registry) -> Result<(), prometheus::Error> {
+        Ok(())
+    }
+
+    fn measure_event_loop_lag(&self, _: &Registry) -> Result<(), prometheus::Error> {
+        Ok(())
+    }
+
+    fn resident_bytes(&self) -> Option<u64> {
+        Some(self.0.get())
+    }
+}
+
 /// Whether the kernel has at least this version.
 pub fn kernel_at_least(major: u32, minor: u32) -> bool {
     let system = rustix::system::uname();

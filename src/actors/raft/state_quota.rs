@@ -11,6 +11,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use k8s_openapi::api::core::v1::ResourceQuota;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -20,10 +22,11 @@ use crate::actors::protocol::wire::Contact;
 use crate::env::machine::Machine;
 use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::raft::{Configuration, PeerId};
+use crate::resource::cache::Cached;
 use crate::resource::rbac::REVOKED_KEY;
 use crate::store::{Event as StoreChange, Operation, RECORD_BYTES, Transaction, View};
 
-use pressure::{MemoryMonitor, MemoryPressure};
+use pressure::MemoryMonitor;
 
 mod pressure;
 
@@ -45,8 +48,8 @@ const RESERVE_WRITE_BYTES_MAX: i64 = 8 << 10;
 /// The key prefixes of Nodes and their leases. If these cannot be written, the cluster considers its machines lost.
 const VITAL_PREFIXES: [&str; 2] = ["nodes/", "leases.coordination.k8s.io/"];
 
-/// The key prefixes of objects whose counters change when a client deletes or evicts another object.
-const COUNTER_PREFIXES: [&str; 2] = ["resourcequotas/", "poddisruptionbudgets.policy/"];
+/// The kinds of objects whose counters change when a client deletes or evicts another object.
+const COUNTER_KINDS: [&str; 2] = [ResourceQuota::KIND_PREFIX, PodDisruptionBudget::KIND_PREFIX];
 /// The fields that clients may change while the leader's memory is almost full, by their parent field. They are needed
 /// to finish a deletion, to scale down, to cordon a node and to renew a Lease. None of them can be large when decoded.
 const HARMLESS_FIELDS: [(&str, &[&str]); 2] = [
@@ -197,18 +200,18 @@ impl StateQuota {
         };
         let used = view.memory_bytes();
         let growth_max = operations.iter().map(max_growth).sum();
-        let memory_check = self.memory.record_write(growth_max);
+        let pressure = self.memory.record_write(growth_max).err();
         // The fast path, which nearly all writes take. It needs no lookups.
-        if memory_check.is_ok() && used + growth_max <= *quota {
+        if pressure.is_none() && used + growth_max <= *quota {
             return Ok(());
         }
         // A client's write may shrink the stored object and still enlarge the decoded object a hundred times.
-        if origin == WriteOrigin::Client
-            && self.memory.is_usage_critical()
+        if let Some(pressure) = pressure
+            && pressure.is_critical()
+            && origin == WriteOrigin::Client
             && !cannot_fill_memory(view, operations)
-            && let Err(MemoryPressure { resident, limit }) = memory_check
         {
-            return Err(Refused::NoMemory { resident, limit });
+            return Err(pressure.into());
         }
         let growth: i64 = operations.iter().map(|op| view.memory_growth(op)).sum();
         let fits = |reserve: u64| used.saturating_add_signed(growth) <= quota + reserve;
@@ -217,10 +220,10 @@ impl StateQuota {
         }
         let priority = operations.iter().map(|op| priority(view, op)).min();
         let priority = priority.unwrap_or(Priority::Optional);
-        if priority == Priority::Optional
-            && let Err(MemoryPressure { resident, limit }) = memory_check
+        if let Some(pressure) = pressure
+            && priority == Priority::Optional
         {
-            return Err(Refused::NoMemory { resident, limit });
+            return Err(pressure.into());
         }
         let allowed = match priority {
             Priority::Optional => fits(0),
@@ -275,16 +278,17 @@ fn priority(view: &View, operation: &Operation) -> Priority {
 
 /// Whether a client's transaction is accepted even though the leader's memory is almost full.
 fn cannot_fill_memory(view: &View, operations: &[Operation]) -> bool {
-    let has_deletion = operations.iter().any(|op| deletes_or_revokes(view, op));
-    operations.iter().all(|operation| {
+    let (deletions, others): (Vec<_>, Vec<_>) = operations
+        .iter()
+        .partition(|operation| deletes_or_revokes(view, operation));
+    others.into_iter().all(|operation| {
         let Operation::Put { key, value } = operation else {
             return true;
         };
-        let is_counter = COUNTER_PREFIXES
-            .iter()
-            .any(|prefix| key.starts_with(prefix));
-        (has_deletion && is_counter)
-            || deletes_or_revokes(view, operation)
+        let is_counter = key
+            .split_once('/')
+            .is_some_and(|(kind, _)| COUNTER_KINDS.contains(&kind));
+        (is_counter && !deletions.is_empty())
             || view
                 .get(key)
                 .is_some_and(|old| changes_only_harmless_fields(&old.value, value))
@@ -315,7 +319,7 @@ fn deletes_or_revokes(view: &View, operation: &Operation) -> bool {
     let Operation::Put { key, value } = operation else {
         return true;
     };
-    let starts_deletion = |old_value: &Bytes| !is_terminating(old_value) && is_terminating(value);
+    let starts_deletion = |old_value: &Bytes| is_terminating(value) && !is_terminating(old_value);
     key == REVOKED_KEY || view.get(key).is_some_and(|old| starts_deletion(&old.value))
 }
 

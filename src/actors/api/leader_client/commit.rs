@@ -65,14 +65,15 @@ impl ProposalIds {
     }
 }
 
-impl From<Commit> for Propose {
-    fn from(commit: Commit) -> Self {
+impl Propose {
+    /// The proposal of the transactions of a [`Commit`].
+    pub(in crate::actors) fn of(commit: Commit, origin: WriteOrigin) -> Self {
         let transactions = commit.transactions.into_iter();
         Self {
             time_ms: commit.time_ms,
             term: Some(commit.term),
             retry_planned_at: commit.retry_planned_at,
-            origin: WriteOrigin::Client,
+            origin,
             transactions: transactions.map(|(id, t)| (Some(id), t)).collect(),
         }
     }
@@ -106,10 +107,7 @@ impl LeaderClient {
             // without yielding, so a large call would block the thread.
             outcomes.extend(match committer {
                 Committer::ThisNode(term) => {
-                    let proposal = Propose {
-                        origin: WriteOrigin::Leader,
-                        ..Commit { term, ..commit }.into()
-                    };
+                    let proposal = Propose::of(Commit { term, ..commit }, WriteOrigin::Leader);
                     self.propose(proposal, deadline).await
                 }
                 Committer::AnyLeader => {
@@ -142,7 +140,8 @@ impl LeaderClient {
             commit.retry_planned_at = unanswered_term.map(|_| planned_at);
             let attempt = match leader {
                 LeaderLocation::Here => {
-                    Attempt::Done(Ok(self.propose(commit.clone().into(), deadline).await))
+                    let proposal = Propose::of(commit.clone(), WriteOrigin::Client);
+                    Attempt::Done(Ok(self.propose(proposal, deadline).await))
                 }
                 LeaderLocation::At(contact) if contact.supports_commit => {
                     self.forward_commit(contact.address, &commit, deadline)

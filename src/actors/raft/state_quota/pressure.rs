@@ -9,6 +9,7 @@
 
 use std::rc::Rc;
 
+use crate::actors::protocol::commit::Refused;
 use crate::env::machine::Machine;
 
 /// Above this percentage of its memory limit, the process rejects writes that make the state larger. The remaining
@@ -35,12 +36,25 @@ pub(super) struct MemoryMonitor {
 }
 
 /// The process has too little memory left.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct MemoryPressure {
     /// Bytes that the process takes.
     pub(super) resident: u64,
     /// Bytes that it may use.
     pub(super) limit: u64,
+}
+
+impl MemoryPressure {
+    /// Whether the memory usage is above [`CRITICAL_MEMORY_PERCENT`].
+    pub(super) fn is_critical(self) -> bool {
+        self.resident > self.limit / 100 * CRITICAL_MEMORY_PERCENT
+    }
+}
+
+impl From<MemoryPressure> for Refused {
+    fn from(MemoryPressure { resident, limit }: MemoryPressure) -> Self {
+        Self::NoMemory { resident, limit }
+    }
 }
 
 impl MemoryMonitor {
@@ -68,41 +82,15 @@ impl MemoryMonitor {
             .ok_or(MemoryPressure { resident, limit })
     }
 
-    /// Whether the memory usage was above [`CRITICAL_MEMORY_PERCENT`] at the last reading.
-    pub(super) fn is_usage_critical(&self) -> bool {
-        self.resident > self.limit / 100 * CRITICAL_MEMORY_PERCENT
-    }
-
     fn is_usage_high(&self) -> bool {
         self.resident > self.limit / 100 * MEMORY_PERCENT_MAX
     }
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use std::cell::Cell;
-
-    use prometheus::Registry;
-
+mod tests {
     use super::*;
-
-    /// Reports the value in the cell as the process's memory usage.
-    #[derive(Default)]
-    pub struct FakeMachine(pub Cell<u64>);
-
-    impl Machine for FakeMachine {
-        fn register(&self, _: &Registry) -> Result<(), prometheus::Error> {
-            Ok(())
-        }
-
-        fn measure_event_loop_lag(&self, _: &Registry) -> Result<(), prometheus::Error> {
-            Ok(())
-        }
-
-        fn resident_bytes(&self) -> Option<u64> {
-            Some(self.0.get())
-        }
-    }
+    use crate::env::machine::FakeMachine;
 
     #[test]
     fn writes_are_refused_while_memory_usage_is_high() {

@@ -3,8 +3,8 @@
 
 use serde_json::json;
 
-use super::pressure::tests::FakeMachine;
 use super::*;
+use crate::env::machine::FakeMachine;
 use crate::store::{Command, ProposalId, Store};
 
 /// A quota of 16 MiB, with a reserve of 1 MiB.
