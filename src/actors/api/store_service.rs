@@ -463,8 +463,11 @@ impl Handler<SubmitIfLeading> for StoreService {
         SubmitIfLeading(requests): SubmitIfLeading,
         _: &mut Self::Context,
     ) -> Self::Result {
-        let client = self.leader_client_for(requests.first());
-        Box::pin(client.submit_if_leading(requests))
+        let mut client = self.leader_client();
+        client.workers = self.internal_workers.clone();
+        let user = requests.first().map_or("", |request| request.user.as_str());
+        let turn = self.turns.enter_as(user);
+        Box::pin(turn.take(Box::pin(client.submit_if_leading(requests))))
     }
 }
 

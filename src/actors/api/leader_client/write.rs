@@ -21,7 +21,7 @@ use crate::actors::raft::cluster_view::ClusterView;
 use crate::env::worker_threads::{LONG_BYTES_MIN, catch_panic};
 use crate::raft::{Rejected, Term};
 use crate::resource::plan::kind_limits::limited_prefix;
-use crate::resource::plan::{EXPENSIVE_WORK_BYTES, charged_namespace, plan_again, work_bytes};
+use crate::resource::plan::{charged_namespace, plan_again, work_bytes};
 use crate::resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
 use crate::store::{Outcome, Revision, View};
 
@@ -281,8 +281,8 @@ impl LeaderClient {
         }
     }
 
-    /// Plans the requests that have no reply yet. Large client requests are queued for the worker threads. Requests of
-    /// the leader's own actors skip that queue, because the cluster cannot work without these requests.
+    /// Plans the requests that have no reply yet. Large requests are queued for the worker threads. Requests of the
+    /// leader's own actors wait there without a deadline, because the cluster cannot work without these requests.
     ///
     /// `start_revision` is the revision of the first planning round. Deleting a collection skips newer objects.
     async fn plan(
@@ -339,11 +339,7 @@ impl LeaderClient {
                     let planned = timeout_at(deadline, self.workers.run(bytes, job));
                     planned.await.map_err(|_| node_busy_error())??
                 }
-                // An exception: deleting a collection may read a whole namespace, so it runs on a worker thread.
-                Committer::ThisNode(_) if bytes >= EXPENSIVE_WORK_BYTES => {
-                    self.workers.run(bytes, job).await?
-                }
-                Committer::ThisNode(_) => job(),
+                Committer::ThisNode(_) => self.workers.run(bytes, job).await?,
             };
             charged_namespaces = planned_group.charged_namespaces;
             planned.writes.extend(planned_group.writes);
