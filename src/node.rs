@@ -44,6 +44,7 @@ use crate::agent::NodeInfo;
 use crate::control::machines::MachineOptions;
 use crate::env::Env;
 use crate::env::audit::AuditLog;
+use crate::env::memory_shortage::MemoryShortage;
 use crate::env::signer::Signer;
 use crate::http::{self, Login};
 use crate::raft::{self, ClusterId, PeerId, Role};
@@ -125,6 +126,12 @@ pub struct Options {
     pub ingress: Option<IngressOptions>,
     /// The settings of this node's image registry; `None` if it has none, as in the simulation.
     pub registry: Option<RegistryOptions>,
+}
+
+impl Options {
+    fn memory_shortage(&self, env: &Env) -> MemoryShortage {
+        MemoryShortage::new(env.machine.clone(), self.process_memory_bytes)
+    }
 }
 
 /// A running node. Its actors and listeners live as long as the actix system that they were started in.
@@ -286,7 +293,7 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
     let has_unsaved_volumes =
         background::unsaved_volumes_check(&env, &options.name, actors.cluster_view.clone());
     background::start_pod_network(&actors, &env, &options.name, id);
-    let (audit, login) = (options.audit.clone(), options.login.clone());
+    let http_state = actors.http_state(&env, &options, metrics_registry.clone(), api_address);
     actors.serve_ingresses(&env, options, id, &metrics_registry)?;
     let proxy = ApiProxy::new(
         api,
@@ -297,11 +304,7 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
     );
     tokio::task::spawn_local(http::serve(
         env.network.with_client_handshake(Box::new(proxy)),
-        http::State {
-            login,
-            audit,
-            ..actors.http_state(&env, metrics_registry, api_address)
-        },
+        http_state,
     ));
     Ok(Node {
         peer_address,
@@ -480,6 +483,7 @@ impl NodeActors {
     fn http_state(
         &self,
         env: &Env,
+        options: &Options,
         metrics_registry: Registry,
         address: SocketAddr,
     ) -> http::State {
@@ -510,8 +514,9 @@ impl NodeActors {
             signer: Signer::new(env.network.clone()),
             connections_max: http::connections_max(env.machine.open_files_max()),
             server_address: address.to_string(),
-            audit: None,
-            login: None,
+            memory_shortage: options.memory_shortage(env),
+            audit: options.audit.clone(),
+            login: options.login.clone(),
         }
     }
 

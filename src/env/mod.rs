@@ -23,6 +23,7 @@ pub mod issuer;
 pub mod local_client;
 mod log_files;
 pub mod machine;
+pub mod memory_shortage;
 pub mod native;
 pub mod network;
 pub(crate) mod node_network;

@@ -2,7 +2,8 @@
 //! responses that have not been read yet.
 //!
 //! The size limit for one body (`body.rs`) is not enough: 4,096 connections could then use 12 GB. Nothing is queued: a
-//! request that does not fit is refused with 429, and clients retry such requests automatically.
+//! request that does not fit is refused with 429, and clients retry such requests automatically. While the
+//! node has little memory left, most limits are lower ([`MemoryShortage`]).
 
 mod shared;
 
@@ -17,6 +18,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
+use crate::env::memory_shortage::MemoryShortage;
 use crate::resource::Status;
 
 /// The limit for all request heads (request line and headers) that are still arriving. It fits 600 heads of maximum size.
@@ -140,6 +142,7 @@ pub(super) struct Bodies(Rc<RefCell<BodyTable>>);
 /// Invariant: `counted` is the sum of all bodies' counted bytes, and at most [`BODIES_BYTES_MAX`].
 #[derive(Default)]
 struct BodyTable {
+    shortage: MemoryShortage,
     counted: usize,
     last_id: u64,
     /// The bodies by id, which is the order of their arrival.
@@ -182,6 +185,15 @@ impl Deref for CompleteBody {
 }
 
 impl Bodies {
+    /// Creates an empty table.
+    pub(super) fn new(shortage: MemoryShortage) -> Self {
+        let table = BodyTable {
+            shortage,
+            ..BodyTable::default()
+        };
+        Self(Rc::new(RefCell::new(table)))
+    }
+
     /// Called when a body begins to arrive.
     pub(super) fn begin(&self) -> ArrivingBody {
         let mut table = self.0.borrow_mut();
@@ -210,7 +222,7 @@ impl BodyTable {
     /// Frees memory for `bytes` more bytes of the body `id`, by dropping the slowest other bodies. Returns false if
     /// that is not enough.
     fn make_room(&mut self, bytes: usize, id: u64) -> bool {
-        while self.counted + bytes > BODIES_BYTES_MAX {
+        while bytes > 0 && !self.shortage.allows(self.counted + bytes, BODIES_BYTES_MAX) {
             let is_evictable = |(other, body): &(&u64, &Body)| {
                 let is_arriving = body.counted > 0 && !body.bytes.is_empty();
                 is_arriving && **other != id && body.started_at.elapsed() >= SLOW_BODY_AGE
@@ -275,6 +287,7 @@ impl Drop for ArrivingBody {
 /// Counts what a node's requests hold in memory: unread responses, decoded bodies and connections to pods.
 #[derive(Default)]
 pub(super) struct MemoryBudget {
+    shortage: MemoryShortage,
     /// Unread objects of lists and watches.
     objects: Rc<Cell<usize>>,
     /// Bytes of decoded bodies.
@@ -309,6 +322,7 @@ impl Drop for CountedText {
 
 /// A share of a limit, released when this is dropped.
 pub(super) struct Reservation {
+    shortage: MemoryShortage,
     total: Rc<Cell<usize>>,
     amount: usize,
     /// How much of `amount` is not counted.
@@ -319,11 +333,19 @@ pub(super) struct Reservation {
 }
 
 impl MemoryBudget {
+    /// Creates a budget of which nothing is used.
+    pub(super) fn new(shortage: MemoryShortage) -> Self {
+        Self {
+            shortage,
+            ..Self::default()
+        }
+    }
+
     /// Counts the unread objects of a list or a watch. Fails if the limit is reached.
     pub(super) fn reserve_objects(&self, objects: usize) -> Result<Reservation, Status> {
         let message = "too many answers of this node were not read by their clients yet";
         let uncounted = UNCOUNTED_OBJECTS;
-        Reservation::of(
+        self.reserve(
             &self.objects,
             objects,
             uncounted,
@@ -336,7 +358,7 @@ impl MemoryBudget {
     pub(super) fn reserve_decoded_bytes(&self, bytes: usize) -> Result<Reservation, Status> {
         let message = "this node is busy with other writes as large as this one";
         let uncounted = SMALL_DECODED_BYTES;
-        Reservation::of(&self.decoded, bytes, uncounted, DECODED_BYTES_MAX, message)
+        self.reserve(&self.decoded, bytes, uncounted, DECODED_BYTES_MAX, message)
     }
 
     /// Counts the memory of a write to a stored object of this length. Even for a short patch, the write holds two
@@ -354,7 +376,10 @@ impl MemoryBudget {
         let other_bytes = self.texts.fetch_add(text.len(), Ordering::Relaxed);
         let total = self.texts.clone();
         let counted_text = CountedText { text, total };
-        if other_bytes + counted_text.text.len() > TEXTS_BYTES_MAX {
+        let all_bytes = other_bytes + counted_text.text.len();
+        // A single text may exceed the lowered limit, because a response cannot be split.
+        let fits_alone = other_bytes == 0 && all_bytes <= TEXTS_BYTES_MAX;
+        if !fits_alone && !self.shortage.allows(all_bytes, TEXTS_BYTES_MAX) {
             let message = "too many large answers of this node were not read by their clients yet";
             return Err(Status::too_many_requests(message, 1));
         }
@@ -364,35 +389,36 @@ impl MemoryBudget {
     /// Counts a client that is connected to a pod. Fails if the limit is reached.
     pub(super) fn reserve_pod_stream(&self) -> Result<Reservation, Status> {
         let message = "too many clients are connected to pods through this node: use another node";
-        Reservation::of_one(&self.streams, STREAMS_MAX, message)
+        self.reserve_one(&self.streams, STREAMS_MAX, message)
     }
 
     /// Counts a connection that is forwarded to a port of a pod. Fails if the limit is reached.
     pub(super) fn reserve_forwarded_connection(&self) -> Result<Reservation, Status> {
         let message = "this node forwards too many connections to pods: use another node";
-        Reservation::of_one(&self.forwarded, FORWARDED_CONNECTIONS_MAX, message)
+        self.reserve_one(&self.forwarded, FORWARDED_CONNECTIONS_MAX, message)
     }
-}
 
-impl Reservation {
     /// Reserves one unit of `limit`, such as one connection.
-    fn of_one(
+    fn reserve_one(
+        &self,
         total: &Rc<Cell<usize>>,
         limit: usize,
         message: &'static str,
-    ) -> Result<Self, Status> {
+    ) -> Result<Reservation, Status> {
         let (amount, uncounted) = (1, 0);
-        Self::of(total, amount, uncounted, limit, message)
+        self.reserve(total, amount, uncounted, limit, message)
     }
 
-    fn of(
+    fn reserve(
+        &self,
         total: &Rc<Cell<usize>>,
         amount: usize,
         uncounted: usize,
         limit: usize,
         message: &'static str,
-    ) -> Result<Self, Status> {
-        let mut reservation = Self {
+    ) -> Result<Reservation, Status> {
+        let mut reservation = Reservation {
+            shortage: self.shortage.clone(),
             total: total.clone(),
             amount: 0,
             uncounted,
@@ -402,14 +428,19 @@ impl Reservation {
         reservation.grow(amount)?;
         Ok(reservation)
     }
+}
 
+impl Reservation {
     /// Counts more objects or bytes. Fails if the limit is reached.
     pub(super) fn grow(&mut self, extra: usize) -> Result<(), Status> {
         let (total, counted_before) = (self.total.get(), self.counted());
         self.amount += extra;
         let counted = self.counted() - counted_before;
         // A reservation may exceed the limit if it is the only one that counts, because a response cannot be split.
-        if counted > 0 && total > counted_before && total + counted > self.limit {
+        if counted > 0
+            && total > counted_before
+            && !self.shortage.allows(total + counted, self.limit)
+        {
             self.amount -= extra;
             return Err(Status::too_many_requests(self.message, 1));
         }
@@ -429,156 +460,4 @@ impl Drop for Reservation {
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::time::{advance, pause};
-
-    use super::*;
-
-    const LARGE_BYTES: usize = 3 << 20;
-
-    fn receive_body(bodies: &Bodies, bytes: usize) -> ArrivingBody {
-        let body = bodies.begin();
-        body.add(&vec![b'x'; bytes]);
-        body
-    }
-
-    fn stored_bytes(bodies: &Bodies) -> usize {
-        let table = bodies.0.borrow();
-        table.bodies.values().map(|body| body.bytes.len()).sum()
-    }
-
-    #[actix::test]
-    async fn unfinished_bodies_share_a_limit_that_exempts_small_bodies() {
-        pause();
-        let bodies = Bodies::default();
-        let stuck: Vec<_> = (0..300)
-            .map(|_| receive_body(&bodies, LARGE_BYTES))
-            .collect();
-        assert!(stored_bytes(&bodies) <= BODIES_BYTES_MAX + 300 * SMALL_BODY_BYTES);
-        let small = receive_body(&bodies, SMALL_BODY_BYTES).finish().unwrap();
-        assert_eq!(small.len(), SMALL_BODY_BYTES);
-        let refused = receive_body(&bodies, LARGE_BYTES).finish().err().unwrap();
-        assert_eq!(
-            refused.code, 429,
-            "no body is slow enough to be dropped yet"
-        );
-        // The stuck bodies now count as slow, so the oldest one is dropped for a new body.
-        advance(SLOW_BODY_AGE).await;
-        assert_eq!(
-            receive_body(&bodies, LARGE_BYTES).finish().unwrap().len(),
-            LARGE_BYTES
-        );
-        let mut stuck = stuck.into_iter();
-        assert_eq!(stuck.next().unwrap().finish().err().unwrap().code, 429);
-        drop(stuck);
-        drop(small);
-        let table = bodies.0.borrow();
-        assert_eq!((table.counted, table.bodies.len()), (0, 0));
-    }
-
-    #[actix::test]
-    async fn a_body_that_is_being_processed_is_not_dropped() {
-        pause();
-        let bodies = Bodies::default();
-        let complete_body = || receive_body(&bodies, LARGE_BYTES).finish().unwrap();
-        let bodies_in_progress: Vec<_> = (0..21).map(|_| complete_body()).collect();
-        advance(SLOW_BODY_AGE).await;
-        assert_eq!(
-            receive_body(&bodies, LARGE_BYTES)
-                .finish()
-                .err()
-                .unwrap()
-                .code,
-            429
-        );
-        assert!(
-            bodies_in_progress
-                .iter()
-                .all(|body| body.len() == LARGE_BYTES)
-        );
-        drop(bodies_in_progress);
-        assert_eq!(complete_body().len(), LARGE_BYTES);
-    }
-
-    #[test]
-    fn unfinished_heads_share_a_limit_that_exempts_small_heads() {
-        let heads = HeadBudget::default();
-        let begin_long_head = || {
-            let mut head = heads.begin();
-            head.add(SMALL_HEAD_BYTES + (1 << 20)).then_some(head)
-        };
-        let mut stuck: Vec<_> = std::iter::from_fn(begin_long_head).take(100).collect();
-        assert_eq!(stuck.len(), HEADS_BYTES_MAX >> 20);
-        let mut small = heads.begin();
-        assert!(small.add(SMALL_HEAD_BYTES));
-        assert!(!small.add(1));
-        stuck[0].finish();
-        assert!(small.add(1));
-        drop((stuck, small));
-        assert_eq!(heads.0.get(), 0);
-    }
-
-    #[test]
-    fn unread_objects_of_all_lists_share_a_limit() {
-        let budget = MemoryBudget::default();
-        let huge = budget.reserve_objects(3 * UNREAD_OBJECTS_MAX).unwrap();
-        let extra = budget.reserve_objects(UNCOUNTED_OBJECTS + 1);
-        assert_eq!(extra.map(|_| ()).unwrap_err().code, 429);
-        assert!(
-            budget.reserve_objects(UNCOUNTED_OBJECTS).is_ok(),
-            "a short list should always fit"
-        );
-        drop(huge);
-        let mut lists: Vec<_> = (0..20)
-            .map(|_| budget.reserve_objects(0).unwrap())
-            .collect();
-        // All these lists grow at the same time. Lists that hit the limit end, and the others continue.
-        for _ in 0..15 {
-            lists.retain_mut(|list| list.grow(10_000).is_ok());
-        }
-        assert_eq!(lists.len(), 13);
-        drop(lists);
-        let half = || budget.reserve_objects(UNREAD_OBJECTS_MAX / 2);
-        let (_first, _second) = (half().unwrap(), half().unwrap());
-        assert!(budget.reserve_objects(3 * UNCOUNTED_OBJECTS + 1).is_err());
-    }
-
-    #[test]
-    fn a_large_text_counts_until_its_last_piece_is_dropped() {
-        let budget = MemoryBudget::default();
-        let large = || budget.hold_text(vec![b'x'; 1 << 20]);
-        let mut texts: Vec<_> = std::iter::from_fn(|| large().ok()).take(1_000).collect();
-        assert_eq!(texts.len(), TEXTS_BYTES_MAX >> 20);
-        assert_eq!(large().unwrap_err().code, 429);
-        assert_eq!(budget.hold_text("small").unwrap(), "small");
-        let last_piece = texts.pop().unwrap().split_off((1 << 20) - 1);
-        assert!(large().is_err(), "the whole text should still be counted");
-        drop(last_piece);
-        assert!(large().is_ok());
-        drop(texts);
-        assert_eq!(budget.texts.load(Ordering::Relaxed), 0);
-    }
-
-    #[test]
-    fn forwarded_connections_of_all_clients_share_a_limit() {
-        let budget = MemoryBudget::default();
-        let reservations = (0..1_000).filter_map(|_| budget.reserve_forwarded_connection().ok());
-        let reservations: Vec<_> = reservations.collect();
-        assert_eq!(reservations.len(), FORWARDED_CONNECTIONS_MAX);
-        drop(reservations);
-        assert!(budget.reserve_forwarded_connection().is_ok());
-    }
-
-    #[test]
-    fn writes_to_large_objects_share_a_limit_that_exempts_small_objects() {
-        let budget = MemoryBudget::default();
-        let reservations = (0..1_000).filter_map(|_| budget.reserve_object_copies(1 << 20).ok());
-        let reservations: Vec<_> = reservations.collect();
-        assert!(
-            (60..70).contains(&reservations.len()),
-            "{}",
-            reservations.len()
-        );
-        assert!(budget.reserve_object_copies(10_000).is_ok());
-    }
-}
+mod tests;

@@ -14,16 +14,21 @@ use futures::future::{AbortHandle, AbortRegistration};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
+use crate::env::memory_shortage::{LIMIT_DIVISOR, MemoryShortage};
 use crate::store::View;
 
 /// Limits the memory of a stalled response, which is a response that waits for its client to read. Such a response
 /// keeps old values of the cluster state in memory. So it is aborted once this many bytes of the state have changed
 /// during the stall. With this limit, a client that reads 100 MB/s can list 1 GB while the state changes at 25 MB/s.
-const OLD_BYTES_MAX: u64 = 256 << 20;
+const OLD_BYTES_MAX: usize = 256 << 20;
 
 /// A connection without a request only counts as idle after this time. A client that has just connected, or has just
 /// got a response, is about to send a request: on a slow machine or network that takes a second or two.
 const IDLE_THRESHOLD: Duration = Duration::from_secs(3);
+
+/// How many connections one new connection or request may close. Each search for a victim reads all connections. With
+/// this number, a lowered limit is reached before more requests have begun than that limit allows.
+const CLOSED_AT_ONCE_MAX: usize = LIMIT_DIVISOR;
 
 /// All connections of a server. Cheap to clone.
 #[derive(Clone)]
@@ -31,6 +36,7 @@ pub(super) struct Connections(Rc<RefCell<ConnectionTable>>);
 
 struct ConnectionTable {
     limit: usize,
+    shortage: MemoryShortage,
     last_id: u64,
     /// The connections by id, which is the order of their arrival.
     entries: BTreeMap<u64, Entry>,
@@ -76,19 +82,25 @@ impl Connections {
     pub(super) fn new(limit: usize) -> Self {
         Self(Rc::new(RefCell::new(ConnectionTable {
             limit,
+            shortage: MemoryShortage::default(),
             last_id: 0,
             entries: BTreeMap::new(),
             counts_by_address: BTreeMap::new(),
         })))
     }
 
+    /// Lowers the limit while memory is short.
+    #[must_use]
+    pub(super) fn with_shortage(self, shortage: MemoryShortage) -> Self {
+        self.0.borrow_mut().shortage = shortage;
+        self
+    }
+
     /// Adds a connection, and closes another one if there are too many. The new connection must end when the returned
     /// registration is aborted.
     pub(super) fn add(&self, from: IpAddr) -> (ConnectionSlot, AbortRegistration) {
         let mut table = self.0.borrow_mut();
-        while table.entries.len() >= table.limit.max(1) {
-            table.close_one();
-        }
+        table.make_room(1);
         let (abort_handle, registration) = AbortHandle::new_pair();
         let connections_from_address = table.counts_by_address.entry(from).or_default().clone();
         connections_from_address.set(connections_from_address.get() + 1);
@@ -130,13 +142,15 @@ impl Connections {
     /// Closes the connections whose responses keep too much old state in memory, because their clients read too slowly.
     /// Call it regularly.
     pub(super) fn close_slow_readers(&self, newest: &View) {
-        for entry in self.0.borrow_mut().entries.values_mut() {
+        let table = &mut *self.0.borrow_mut();
+        for entry in table.entries.values_mut() {
             if !entry.activity.is_stalled() {
                 entry.view_at_stall = None;
                 continue;
             }
             let old_view = entry.view_at_stall.get_or_insert_with(|| newest.clone());
-            if newest.bytes_replaced_since(old_view) > OLD_BYTES_MAX {
+            let old_bytes = newest.bytes_replaced_since(old_view);
+            if !table.shortage.allows(old_bytes as usize, OLD_BYTES_MAX) {
                 tracing::debug!(from = %entry.from, "closing a connection: its client reads so slowly that the answer is outdated");
                 entry.abort_handle.abort();
             }
@@ -145,6 +159,18 @@ impl Connections {
 }
 
 impl ConnectionTable {
+    /// Closes connections until `new_count` more fit into the limit. If the limit has just been lowered, it closes only
+    /// [`CLOSED_AT_ONCE_MAX`] of them.
+    fn make_room(&mut self, new_count: usize) {
+        for _ in 0..CLOSED_AT_ONCE_MAX {
+            let count = self.entries.len() + new_count;
+            if count <= 1 || self.shortage.allows(count, self.limit) {
+                return;
+            }
+            self.close_one();
+        }
+    }
+
     /// Closes one connection from the address that has the most connections. It chooses the connection that has been
     /// idle longest. If none is idle, it chooses the connection with the oldest request, which is usually a watch. A
     /// new connection does not count as idle, so clients that connect at the same time do not close each other's
@@ -185,6 +211,12 @@ impl ConnectionSlot {
     /// What the connection is doing.
     pub(super) fn activity(&self) -> Rc<Activity> {
         self.activity.clone()
+    }
+
+    /// Closes some connections if memory has become short since they were opened. Call it when a request begins,
+    /// because each unread response takes some memory that no other limit counts.
+    pub(super) fn close_excess_connections(&self) {
+        self.connections.0.borrow_mut().make_room(0);
     }
 }
 
@@ -265,6 +297,25 @@ mod tests {
 
     fn open_ids(connections: &Connections) -> Vec<u64> {
         connections.0.borrow().entries.keys().copied().collect()
+    }
+
+    #[tokio::test]
+    async fn requests_close_idle_connections_once_memory_is_short() {
+        pause();
+        let (shortage, set_short) = MemoryShortage::for_test();
+        let connections = Connections::new(80).with_shortage(shortage);
+        let slots: Vec<_> = (0..80).map(|_| connections.add(CLIENT_A).0).collect();
+        slots[0].close_excess_connections();
+        assert_eq!(open_ids(&connections).len(), 80);
+        set_short(true);
+        advance(IDLE_THRESHOLD).await;
+        let begin_request = |slot: &ConnectionSlot| {
+            let request = slot.activity().begin();
+            slot.close_excess_connections();
+            request
+        };
+        let _requests: Vec<_> = slots.iter().rev().take(10).map(begin_request).collect();
+        assert_eq!(open_ids(&connections), (71..=80).collect::<Vec<_>>());
     }
 
     #[tokio::test]

@@ -69,6 +69,7 @@ pub(super) struct Context {
 impl Context {
     /// Creates the context and registers its metrics.
     pub(super) fn new(state: State) -> Self {
+        let shortage = state.memory_shortage.clone();
         Self {
             metrics: Metrics::new(&state.registry),
             policy_cache: PolicyCache::new(FlowControl::new(register_flow_rejections(
@@ -76,12 +77,12 @@ impl Context {
             ))),
             state,
             list_views: ViewCache::default(),
-            bodies: Bodies::default(),
+            bodies: Bodies::new(shortage.clone()),
             large_body_permits: Semaphore::new(LARGE_BODIES_MAX),
             delete_collection_permits: Semaphore::new(1),
             decoding_permits: DecodingPermits::new(),
-            log_readers: Connections::new(LOG_READERS_MAX),
-            budget: MemoryBudget::default(),
+            log_readers: Connections::new(LOG_READERS_MAX).with_shortage(shortage.clone()),
+            budget: MemoryBudget::new(shortage),
             openapi_documents: Documents::default(),
             custom_discovery: CustomDiscoveryCache::default(),
             extension_calls: ExtensionCalls::default(),

@@ -22,6 +22,7 @@ use super::{
 };
 use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::resource::Status;
+use crate::resource::custom::SCHEMAS_BYTES_MAX;
 use crate::resource::discovery::extensions::Extension;
 use crate::resource::kinds::registry::{self, AnyKind};
 use crate::store::View;
@@ -157,7 +158,11 @@ async fn load_schema(context: &Context, kind: &AnyKind) -> Result<(), Status> {
         && !resource.is_schema_loaded()
     {
         let resource = resource.clone();
-        let load = move || resource.load_schema();
+        let bytes_max = context
+            .state
+            .memory_shortage
+            .current_limit(SCHEMAS_BYTES_MAX);
+        let load = move || resource.load_schema(bytes_max);
         // `run` uses another thread for a job of at least `LONG_BYTES_MIN` bytes.
         let is_loaded = context.state.workers.run(LONG_BYTES_MIN, load).await?;
         if !is_loaded {

@@ -69,7 +69,8 @@ pub fn connections_max(open_files: Option<u64>) -> usize {
 
 /// Serves the API until dropped. Must run inside a `LocalSet` (any actix system, or a simulated host).
 pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
-    let connections = Connections::new(state.connections_max);
+    let connections =
+        Connections::new(state.connections_max).with_shortage(state.memory_shortage.clone());
     let unauthenticated_limiter = ConnectionLimiter::new(UNAUTHENTICATED_MAX);
     let turns = Turns::new(state.clock.clone());
     let context = web::Data::new(Context::new(state));
@@ -161,6 +162,7 @@ async fn serve_requests(
     let unauthenticated_slot = Cell::new(unauthenticated_slot);
     let service = service_fn(|request| {
         let in_progress = activity.begin();
+        slot.close_excess_connections();
         let (application, activity, peer, unauthenticated_slot) =
             (&application, &activity, &peer, &unauthenticated_slot);
         let handles = (write_timeout.clone(), upgrade.clone());

@@ -13,6 +13,7 @@ use crate::actors::protocol::streams::OpenStream;
 use crate::env::audit::AuditLog;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
+use crate::env::memory_shortage::MemoryShortage;
 use crate::env::signer::Signer;
 use crate::env::worker_threads::WorkerThreads;
 use crate::store::View;
@@ -61,6 +62,8 @@ pub struct State {
     pub audit: Option<AuditLog>,
     /// The maximum number of open connections.
     pub connections_max: usize,
+    /// Lowers the limits on connections, requests and responses while this node has little memory left.
+    pub memory_shortage: MemoryShortage,
     /// The `host:port` that `/api` advertises to clients.
     pub server_address: String,
 }

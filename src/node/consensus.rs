@@ -90,7 +90,7 @@ impl Consensus {
             let addrs = (peer.clone(), rpc_client.clone());
             let (store_service, status_sender) =
                 start_store_service(env, options, id, addrs, view_sender, &metrics.cluster);
-            let outbound = OutboundActors::start(env, &store_service);
+            let outbound = OutboundActors::start(env, options, &store_service);
             let submit = LeaderOnly::new(store_service.clone()).start().recipient();
             let (rpc, writer, cloud) = (rpc_client.clone(), submit.clone(), env.cloud.clone());
             let membership = Membership::new(id, peer.clone(), writer, rpc, voters, cloud).start();
@@ -139,7 +139,7 @@ impl Consensus {
 }
 
 impl OutboundActors {
-    fn start(env: &Env, store_service: &Addr<StoreService>) -> Self {
+    fn start(env: &Env, options: &Options, store_service: &Addr<StoreService>) -> Self {
         let network = env.network.clone();
         let pod_connector =
             PodConnector::new(network.clone(), store_service.clone().recipient()).start();
@@ -154,7 +154,8 @@ impl OutboundActors {
             webhooks,
             env.clock.clone(),
             env.entropy.clone(),
-        );
+        )
+        .with_shortage(options.memory_shortage(env));
         Self {
             pod_connector,
             admission,

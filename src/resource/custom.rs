@@ -53,7 +53,7 @@ const CACHE_BYTES_MAX: usize = 32 << 20;
 /// The memory limit for all parsed schemas. When it is reached, clients' requests may not parse more schemas.
 /// [`CACHE_BYTES_MAX`] alone is not enough, because it does not count the schemas that watches keep in memory. Two
 /// thousand typical CRDs take less than half of this limit.
-const SCHEMAS_BYTES_MAX: usize = 384 << 20;
+pub const SCHEMAS_BYTES_MAX: usize = 384 << 20;
 /// [`Resource::decode_work_bytes`] estimates how much defaults can enlarge an object, and divides the growth by this
 /// number. The estimate is the worst case, and real objects grow far less. A list response is built in batches of
 /// limited work. Without the division, these batches would be tiny.
@@ -132,12 +132,12 @@ pub fn load_definition(name: &str, source: &Bytes) -> Option<Arc<Definition>> {
     };
     // Drop the old definition only now, after the lock was released.
     drop(replaced);
-    shrink_cache();
+    shrink_cache(CACHE_BYTES_MAX);
     Some(definition)
 }
 
-fn shrink_cache() {
-    let evicted = lock_cache().evict(CACHE_BYTES_MAX);
+fn shrink_cache(unused_bytes_max: usize) {
+    let evicted = lock_cache().evict(unused_bytes_max);
     drop(evicted);
 }
 
@@ -260,11 +260,12 @@ impl Resource {
     }
 
     /// Parses the schema for a client's request. Returns false without parsing if the schemas that are in use already
-    /// take too much memory.
-    pub fn load_schema(&self) -> bool {
-        // Schemas that were parsed since the last call may have made the cache too large.
-        shrink_cache();
-        let has_room = schemas_bytes() < SCHEMAS_BYTES_MAX;
+    /// take `bytes_max`, which is at most [`SCHEMAS_BYTES_MAX`].
+    pub fn load_schema(&self, bytes_max: usize) -> bool {
+        // Schemas that were parsed since the last call may have made the cache too large. With a lower limit, the
+        // unused schemas get a smaller part too.
+        shrink_cache(bytes_max / (SCHEMAS_BYTES_MAX / CACHE_BYTES_MAX));
+        let has_room = schemas_bytes() < bytes_max;
         if has_room {
             // The first call of `schema` parses the schema.
             self.schema();

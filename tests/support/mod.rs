@@ -27,6 +27,7 @@ use kagero::actors::protocol::streams::{OpenStream, StreamTarget};
 use kagero::env::clock::{Clock, SystemClock};
 use kagero::env::entropy::Entropy;
 use kagero::env::exec::{Exec, ExecOutput};
+use kagero::env::memory_shortage::MemoryShortage;
 use kagero::env::network::{BoxStream, Listener, Network, Remote};
 use kagero::env::signer::Signer;
 use kagero::env::tcp::Tcp;
@@ -490,6 +491,7 @@ pub fn state(backend: &Addr<Backend>) -> State {
         workers,
         signer: Signer::new(Rc::new(Tcp)),
         connections_max: 100,
+        memory_shortage: MemoryShortage::default(),
         server_address: "127.0.0.1:6443".into(),
         audit: None,
         login: None,

@@ -21,6 +21,7 @@ use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::{Consistency, GetWebhookCalls, Submit};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
+use crate::env::memory_shortage::MemoryShortage;
 use crate::resource::external_calls::{Answers, Question};
 use crate::resource::schema::json::memory_bytes;
 use crate::resource::{Reply, Request, Status};
@@ -37,14 +38,21 @@ const RESERVED_BYTES_MAX: usize = 192 << 20;
 /// One reservation may hold this many bytes even if other writes have used up [`RESERVED_BYTES_MAX`].
 const ALWAYS_ALLOWED_BYTES: usize = 64 << 10;
 
+/// The memory that all writes on this node hold.
+#[derive(Default)]
+struct ReservedMemory {
+    bytes: Cell<usize>,
+    shortage: MemoryShortage,
+}
+
 /// Memory that one write holds. Dropping the reservation subtracts its bytes from the node's total.
 struct MemoryReservation {
-    total: Rc<Cell<usize>>,
+    total: Rc<ReservedMemory>,
     bytes: usize,
 }
 
 impl MemoryReservation {
-    fn new(total: &Rc<Cell<usize>>) -> Self {
+    fn new(total: &Rc<ReservedMemory>) -> Self {
         let total = total.clone();
         Self { total, bytes: 0 }
     }
@@ -52,8 +60,11 @@ impl MemoryReservation {
     /// Reserves more bytes. Fails if both the node's limit and [`ALWAYS_ALLOWED_BYTES`] are exceeded.
     fn add(&mut self, bytes: usize) -> Result<(), Status> {
         self.bytes += bytes;
-        self.total.set(self.total.get() + bytes);
-        if self.bytes > ALWAYS_ALLOWED_BYTES && self.total.get() > RESERVED_BYTES_MAX {
+        let total = self.total.bytes.get() + bytes;
+        self.total.bytes.set(total);
+        if self.bytes > ALWAYS_ALLOWED_BYTES
+            && !self.total.shortage.allows(total, RESERVED_BYTES_MAX)
+        {
             let reason = "the requests to admission webhooks and their answers take too much memory on this node";
             return Err(Status::too_many_requests(reason, 1));
         }
@@ -63,7 +74,7 @@ impl MemoryReservation {
 
 impl Drop for MemoryReservation {
     fn drop(&mut self) {
-        self.total.set(self.total.get() - self.bytes);
+        self.total.bytes.set(self.total.bytes.get() - self.bytes);
     }
 }
 
@@ -79,8 +90,8 @@ pub struct Admission {
     webhooks: Webhooks,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
-    /// The memory of all questions and answers, in bytes.
-    reserved_bytes: Rc<Cell<usize>>,
+    /// The memory of all questions and answers.
+    reserved_memory: Rc<ReservedMemory>,
 }
 
 impl Admission {
@@ -98,7 +109,18 @@ impl Admission {
             webhooks,
             clock,
             entropy,
-            reserved_bytes: Rc::default(),
+            reserved_memory: Rc::default(),
+        }
+    }
+
+    /// Lowers the memory limit for waiting writes while memory is short. Call it before the service is cloned.
+    #[must_use]
+    pub fn with_shortage(self, shortage: MemoryShortage) -> Self {
+        let bytes = Cell::default();
+        let reserved_memory = Rc::new(ReservedMemory { bytes, shortage });
+        Self {
+            reserved_memory,
+            ..self
         }
     }
 
@@ -123,7 +145,7 @@ impl Admission {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let mut request = Arc::new(request);
         let mut consistency = Consistency::AtLeast(0);
-        let mut answers_memory = MemoryReservation::new(&self.reserved_bytes);
+        let mut answers_memory = MemoryReservation::new(&self.reserved_memory);
         for _ in 0..SUBMIT_ATTEMPTS_MAX {
             self.call_webhooks(
                 &mut request,
@@ -153,7 +175,7 @@ impl Admission {
     pub async fn check_connect(&self, request: Request) -> Result<(), Status> {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let (mut request, consistency) = (Arc::new(request), Consistency::AtLeast(0));
-        let mut answers_memory = MemoryReservation::new(&self.reserved_bytes);
+        let mut answers_memory = MemoryReservation::new(&self.reserved_memory);
         self.call_webhooks(
             &mut request,
             &mut answers_memory,
@@ -190,7 +212,7 @@ impl Admission {
             if questions.is_empty() {
                 return Ok(());
             }
-            let mut questions_memory = MemoryReservation::new(&self.reserved_bytes);
+            let mut questions_memory = MemoryReservation::new(&self.reserved_memory);
             questions_memory.add(questions.iter().map(question_bytes).sum())?;
             let calls = stream::iter(&questions);
             let calls = calls.map(async |question| {
@@ -228,7 +250,7 @@ mod tests {
 
     #[test]
     fn only_small_writes_may_exceed_the_memory_limit() {
-        let total = Rc::default();
+        let total = Rc::<ReservedMemory>::default();
         let (mut large, mut small) = (
             MemoryReservation::new(&total),
             MemoryReservation::new(&total),
@@ -237,6 +259,6 @@ mod tests {
         small.add(ALWAYS_ALLOWED_BYTES).unwrap();
         assert_eq!(small.add(1).unwrap_err().code, 429);
         drop((large, small));
-        assert_eq!(total.get(), 0);
+        assert_eq!(total.bytes.get(), 0);
     }
 }

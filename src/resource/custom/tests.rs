@@ -131,7 +131,8 @@ fn the_cache_counts_the_memory_of_schemas_and_keeps_those_in_use() {
     };
     for (last_used, name) in [(1, "watched"), (2, "old"), (3, "new")] {
         let resource = resource_with_spec(&schema);
-        assert!(resource.load_schema());
+        assert!(!resource.load_schema(0) && !resource.is_schema_loaded());
+        assert!(resource.load_schema(SCHEMAS_BYTES_MAX));
         let entry = (last_used, resource.definition);
         cache.definitions.insert(name.to_owned(), entry);
     }

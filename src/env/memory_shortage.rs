@@ -1,0 +1,114 @@
+//! [`MemoryShortage`] lowers the limits on clients' requests while the node's process has little memory left.
+//!
+//! All limits for requests in progress add up to about 2 GB. That is more than a small machine has, and the cluster's
+//! state may already take half of its memory.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::machine::Machine;
+
+/// While memory is short, each limit is divided by this number.
+pub(crate) const LIMIT_DIVISOR: usize = 8;
+/// Memory is not short while the process may still take this many bytes, because all requests together need less.
+const AMPLE_BYTES: u64 = 2 << 30;
+/// How long a reading of the process's memory usage is used. A reading takes a quarter of a small request's time.
+const READING_TTL: Duration = Duration::from_millis(10);
+
+/// Tells whether memory is short. With the default value it never is. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct MemoryShortage(Option<Rc<Monitor>>);
+
+struct Monitor {
+    machine: Rc<dyn Machine>,
+    /// Memory is short while the process takes more than this many bytes.
+    threshold_bytes: u64,
+    /// The time of the last reading, and whether memory was short.
+    last_reading: Cell<Option<(Instant, bool)>>,
+}
+
+impl MemoryShortage {
+    /// `limit_bytes` is the memory that the process may use. Memory is short while less than half of it is left, and
+    /// also less than 2 GiB.
+    pub fn new(machine: Rc<dyn Machine>, limit_bytes: u64) -> Self {
+        Self(Some(Rc::new(Monitor {
+            machine,
+            threshold_bytes: limit_bytes - AMPLE_BYTES.min(limit_bytes / 2),
+            last_reading: Cell::default(),
+        })))
+    }
+
+    /// Returns `limit`, or the lowered limit if memory is short.
+    pub(crate) fn current_limit(&self, limit: usize) -> usize {
+        if self.is_short() {
+            limit / LIMIT_DIVISOR
+        } else {
+            limit
+        }
+    }
+
+    /// Whether `amount` is within the [current limit](Self::current_limit). A small amount needs no reading, so a node
+    /// with few requests never reads its memory usage.
+    pub(crate) fn allows(&self, amount: usize, limit: usize) -> bool {
+        amount <= limit / LIMIT_DIVISOR || amount <= self.current_limit(limit)
+    }
+
+    fn is_short(&self) -> bool {
+        let Some(monitor) = &self.0 else { return false };
+        if let Some((read_at, is_short)) = monitor.last_reading.get()
+            && read_at.elapsed() < READING_TTL
+        {
+            return is_short;
+        }
+        let resident = monitor.machine.resident_bytes();
+        let is_short = resident.is_some_and(|resident| resident > monitor.threshold_bytes);
+        monitor.last_reading.set(Some((Instant::now(), is_short)));
+        is_short
+    }
+}
+
+#[cfg(test)]
+impl MemoryShortage {
+    /// Returns a value that reports no shortage, and a function that begins or ends a shortage.
+    pub(crate) fn for_test() -> (Self, impl Fn(bool)) {
+        let machine = Rc::new(super::machine::FakeMachine::default());
+        let shortage = Self::new(machine.clone(), 1_000);
+        let monitor = shortage.0.clone().unwrap();
+        let set_short = move |is_short| {
+            machine.0.set(if is_short { 600 } else { 0 });
+            monitor.last_reading.set(None);
+        };
+        (shortage, set_short)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::machine::FakeMachine;
+
+    #[test]
+    fn memory_is_short_only_if_little_is_left() {
+        let is_short = |resident_mib: u64, limit_mib: u64| {
+            let machine = Rc::new(FakeMachine((resident_mib << 20).into()));
+            MemoryShortage::new(machine, limit_mib << 20).is_short()
+        };
+        assert!(!is_short(512, 1_024) && is_short(513, 1_024));
+        assert!(!is_short(14_336, 16_384) && is_short(14_337, 16_384));
+        assert!(!MemoryShortage::default().is_short());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_limit_is_lower_until_a_reading_shows_that_the_shortage_has_ended() {
+        let machine = Rc::new(FakeMachine(600.into()));
+        let shortage = MemoryShortage::new(machine.clone(), 1_000);
+        assert!(shortage.allows(10, 80) && !shortage.allows(11, 80));
+        machine.0.set(0);
+        assert!(!shortage.allows(11, 80));
+        tokio::time::advance(READING_TTL).await;
+        assert!(shortage.allows(80, 80) && !shortage.allows(81, 80));
+    }
+}
