@@ -6,21 +6,21 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Service, ServicePort};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
 use kagero_ingress::{
     ExternalAuth, PathMatch, Protocol, Route, Rule, Users, has_only_host_characters,
     is_remote_address,
 };
+use serde::Deserialize;
 
 use super::annotations::{
     self, AnnotationSettings, BasicAuthSettings, HttpsRedirect, REASON_BYTES_MAX,
 };
 use super::passwords::UsersResult;
+use crate::actors::services::slices::Slice;
 use crate::agent::CLUSTER_DOMAIN;
 use crate::resource::ObjectKey;
-use crate::resource::cache::SERVICE_NAME_LABEL;
 use crate::resource::limits::without_middle;
 
 /// The timeout for the external authentication server.
@@ -31,20 +31,20 @@ const ALL_ENDPOINTS_MAX: usize = 1_000_000;
 /// A Service port may list this many endpoints even after [`ALL_ENDPOINTS_MAX`] is reached.
 const PORT_ENDPOINTS_MIN: usize = 16;
 
+/// A Service, without its metadata and status.
+#[derive(Deserialize)]
+pub(super) struct Service {
+    spec: Option<ServiceSpec>,
+}
+
 /// Looks up Services, their endpoints, and the users for basic authentication.
 pub(super) trait ObjectLookup {
     /// A Service.
     fn service(&self, key: &ObjectKey) -> Option<Arc<Service>>;
     /// The EndpointSlices of a Service.
-    fn slices(&self, key: &ObjectKey) -> Vec<Arc<EndpointSlice>>;
+    fn slices(&self, key: &ObjectKey) -> Vec<Arc<Slice>>;
     /// The users that may access an Ingress, given its namespace and its settings for basic authentication.
     fn users(&self, namespace: &str, basic_auth: &BasicAuthSettings) -> UsersResult;
-}
-
-/// The name of the Service that an EndpointSlice belongs to.
-pub(super) fn service_of(slice: &EndpointSlice) -> Option<&str> {
-    let name = slice.metadata.labels.as_ref()?.get(SERVICE_NAME_LABEL)?;
-    Some(name)
 }
 
 /// The Services that an Ingress uses: its backends, the Services that `ExternalName` backends point to, and the Service
@@ -272,8 +272,7 @@ impl<'a> RulesBuilder<'a> {
             let first_family = service_object.as_ref().and_then(|service_object| {
                 service_object.spec.as_ref()?.ip_families.as_ref()?.first()
             });
-            let is_first_family =
-                |slice: &Arc<EndpointSlice>| Some(&slice.address_type) == first_family;
+            let is_first_family = |slice: &Arc<Slice>| Some(&slice.address_type) == first_family;
             if slices.iter().any(is_first_family) {
                 slices.retain(is_first_family);
             }
@@ -397,35 +396,21 @@ fn path_match(
 
 /// The addresses of a port's ready endpoints. If no endpoint is ready, returns the terminating endpoints that still
 /// serve. Returns at most `count_max` addresses.
-fn endpoint_addresses(
-    slices: &[Arc<EndpointSlice>],
-    port: &str,
-    count_max: usize,
-) -> Arc<[String]> {
+fn endpoint_addresses(slices: &[Arc<Slice>], port: &str, count_max: usize) -> Arc<[String]> {
     let (mut ready, mut terminating) = (BTreeSet::new(), BTreeSet::new());
     for slice in slices {
-        let ports = slice.ports.iter().flatten();
-        let mut ports =
-            ports.filter(|slice_port| slice_port.name.as_deref().unwrap_or_default() == port);
-        let Some(port) = ports.next().and_then(|port| u16::try_from(port.port?).ok()) else {
+        let found = slice.ports_named(port).first();
+        let Some(port) = found.and_then(|port| u16::try_from(port.port?).ok()) else {
             continue;
         };
         for endpoint in &slice.endpoints {
-            let conditions = endpoint.conditions.as_ref();
-            let is_ready = conditions.and_then(|c| c.ready).unwrap_or(true);
-            let is_serving = conditions.and_then(|c| c.serving).unwrap_or(is_ready);
-            let list = match (is_ready, is_serving) {
+            let list = match (endpoint.is_ready, endpoint.is_serving) {
                 (true, _) => &mut ready,
                 (false, true) => &mut terminating,
                 (false, false) => continue,
             };
-            if list.len() >= count_max {
-                continue;
-            }
-            // All addresses of an endpoint belong to the same pod, so the first address is enough.
-            let address = endpoint.addresses.first();
-            if let Some(ip) = address.and_then(|address| address.parse::<IpAddr>().ok()) {
-                list.insert(SocketAddr::new(ip, port));
+            if list.len() < count_max {
+                list.insert(SocketAddr::new(endpoint.address, port));
             }
         }
     }

@@ -4,17 +4,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kagero_ingress::{CertificateError, State, Table};
 
 use super::certificates::{TlsSecretCache, UnusableSecret};
 use super::passwords::{UserLists, UsersResult};
-use super::routes::{self, RulesBuilder};
+use super::routes::{self, RulesBuilder, Service};
 use super::{acme, annotations, secrets};
 use crate::actors::replica::{Objects, StateUpdate};
-use crate::actors::services::slices::SliceIndex;
+use crate::actors::services::slices::{Slice, SliceIndex};
 use crate::resource::ObjectKey;
 use crate::resource::cache::ingresses::is_served_by_kagero;
 use crate::resource::limits::{CAUSE_BYTES_MAX, without_middle};
@@ -29,7 +27,7 @@ pub(super) struct Sources {
     ingresses: Objects<Ingress>,
     classes: Objects<IngressClass>,
     services: Objects<Service>,
-    slices: Objects<EndpointSlice>,
+    slices: Objects<Slice>,
     /// Records which EndpointSlices belong to which Service.
     slice_index: SliceIndex,
     /// The Services that the served Ingresses route to.
@@ -76,7 +74,7 @@ impl Sources {
         let mut changed_services = self.services.update_yielding(state_update).await;
         for key in self.slices.update_yielding(state_update).await {
             let slice = self.slices.get(&key);
-            let service = slice.and_then(|slice| routes::service_of(slice));
+            let service = slice.and_then(|slice| slice.service.as_deref());
             changed_services.extend(self.slice_index.assign(&key, service));
         }
         // Ingresses may name a million Secrets, so only the changed Secrets are looked up. `None` means that any Secret
@@ -143,7 +141,7 @@ impl routes::ObjectLookup for Sources {
         self.services.get(key).cloned()
     }
 
-    fn slices(&self, key: &ObjectKey) -> Vec<Arc<EndpointSlice>> {
+    fn slices(&self, key: &ObjectKey) -> Vec<Arc<Slice>> {
         let slices = self.slice_index.slices_for(key);
         slices
             .filter_map(|slice| self.slices.get(slice).cloned())

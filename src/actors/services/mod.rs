@@ -23,9 +23,9 @@ use k8s_openapi::api::core::v1::{Node, ServicePort};
 
 use self::health::HealthChecks;
 use self::routes::{
-    HEADLESS, NodeLocation, Service, Slice, external_addresses, health_check_port, routes,
+    HEADLESS, NodeLocation, Service, external_addresses, health_check_port, routes,
 };
-use self::slices::SliceIndex;
+use self::slices::{Slice, SliceIndex};
 use self::table::{Changes, ServiceTable};
 use super::protocol::messages::Submit;
 use super::protocol::registration::read_registration;
@@ -133,7 +133,7 @@ impl ServiceProxy {
         let mut affected = self.services.update_yielding(state_update).await;
         for slice in self.slices.update_yielding(state_update).await {
             let found = self.slices.get(&slice);
-            let service = found.and_then(|found| found.service());
+            let service = found.and_then(|found| found.service.as_deref());
             affected.extend(self.slice_index.assign(&slice, service));
         }
         let nodes = self.nodes.update_yielding(state_update).await;
@@ -163,7 +163,7 @@ impl ServiceProxy {
             let routes =
                 service.map(|service| routes(service, &slices, &self.location, free_backends));
             let routes = routes.unwrap_or_default();
-            let endpoint_count: usize = slices.iter().copied().map(Slice::endpoint_count).sum();
+            let endpoint_count: usize = slices.iter().map(|slice| slice.endpoints.len()).sum();
             work_units += 1 + routes.backend_count().max(endpoint_count) / ENDPOINTS_PER_UNIT;
             if routes.dropped_endpoints > 0 && self.table.dropped_endpoints(&key) == 0 {
                 let dropped_endpoints = routes.dropped_endpoints;

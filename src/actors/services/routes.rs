@@ -9,11 +9,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec, ServiceStatus};
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort};
 use kagero_pod_network::{Backends, Binding, DnsEndpoint, DnsPort, DnsService, IpFamily, Protocol};
 use serde::Deserialize;
 
-use crate::resource::cache::SERVICE_NAME_LABEL;
+use super::slices::{Endpoint, Slice};
 
 /// The maximum number of backends of one Service. Every node keeps a list of endpoints for each port and address of the
 /// Service, in memory and in the kernel. Each entry in each of these lists is one backend. For example, a Service with
@@ -34,74 +33,6 @@ pub(super) struct Service {
     pub(super) spec: ServiceSpec,
     #[serde(default)]
     pub(super) status: ServiceStatus,
-}
-
-/// The fields of an `EndpointSlice` that routing needs.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Slice {
-    #[serde(default)]
-    metadata: SliceMetadata,
-    #[serde(default)]
-    address_type: String,
-    #[serde(default)]
-    endpoints: Option<Vec<Endpoint>>,
-    /// Sorted by name for a binary search. A Service may have a thousand ports, and each port is looked up in each
-    /// slice.
-    #[serde(default, deserialize_with = "sorted_by_name")]
-    ports: Option<Vec<EndpointPort>>,
-}
-
-fn sorted_by_name<'de, D: serde::Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Option<Vec<EndpointPort>>, D::Error> {
-    let mut ports = Option::<Vec<EndpointPort>>::deserialize(deserializer)?;
-    if let Some(ports) = &mut ports {
-        ports.sort_by(|a, b| port_name(a).cmp(port_name(b)));
-    }
-    Ok(ports)
-}
-
-fn port_name(port: &EndpointPort) -> &str {
-    port.name.as_deref().unwrap_or_default()
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-struct SliceMetadata {
-    #[serde(default)]
-    labels: BTreeMap<String, String>,
-}
-
-impl Slice {
-    /// The IP family of the slice's addresses; `None` if the addresses are DNS names.
-    fn family(&self) -> Option<IpFamily> {
-        match &*self.address_type {
-            "IPv4" => Some(IpFamily::V4),
-            "IPv6" => Some(IpFamily::V6),
-            _ => None,
-        }
-    }
-
-    /// The ports that have this name.
-    fn ports_named(&self, name: &str) -> &[EndpointPort] {
-        let ports = self.ports.as_deref().unwrap_or_default();
-        let start = ports.partition_point(|port| port_name(port) < name);
-        let end = ports.partition_point(|port| port_name(port) <= name);
-        &ports[start..end]
-    }
-
-    /// The number of endpoints.
-    pub(super) fn endpoint_count(&self) -> usize {
-        self.endpoints.as_ref().map_or(0, Vec::len)
-    }
-
-    /// The name of the Service that this slice belongs to. The Service is in the same namespace.
-    pub(super) fn service(&self) -> Option<&str> {
-        self.metadata
-            .labels
-            .get(SERVICE_NAME_LABEL)
-            .map(String::as_str)
-    }
 }
 
 /// The facts about this node and its cluster that the routes depend on.
@@ -143,7 +74,7 @@ impl NodeLocation {
 
     /// Whether an endpoint is on this machine.
     fn is_local(&self, endpoint: &Endpoint) -> bool {
-        let node = endpoint.node_name.as_ref();
+        let node = endpoint.node_name.as_deref();
         node.is_some_and(|node| self.nodes.contains(node))
     }
 }
@@ -208,7 +139,7 @@ pub(super) fn routes(
     let (cluster_ips_max, node_ports) = (2, 1);
     let addresses_per_port_max = cluster_ips_max + external_addresses(service).count() + node_ports;
     let list_count = addresses_per_port_max * spec.ports.iter().flatten().count().max(1);
-    let endpoint_count: usize = slices.iter().copied().map(Slice::endpoint_count).sum();
+    let endpoint_count: usize = slices.iter().map(|slice| slice.endpoints.len()).sum();
     let backends_max = free_backends.max(endpoint_count * GUARANTEED_BACKENDS_PER_ENDPOINT);
     let list_length_max = (backends_max.min(BACKENDS_MAX) / list_count).max(1);
     for family in families(spec) {
@@ -256,12 +187,9 @@ pub(super) fn health_check_port(
     // A dual-stack pod is in one slice of each IP family. Use only the first family, so that the pod counts once.
     let first_family = families(&service.spec).next();
     let slices = slices.iter().filter(|slice| slice.family() == first_family);
-    let endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
-    let local_ready =
-        endpoints.filter(|endpoint| is_ready(endpoint) && location.is_local(endpoint));
-    let pods: BTreeSet<_> = local_ready
-        .filter_map(|endpoint| endpoint.addresses.first())
-        .collect();
+    let endpoints = slices.flat_map(|slice| slice.endpoints.iter());
+    let local_ready = endpoints.filter(|endpoint| endpoint.is_ready && location.is_local(endpoint));
+    let pods: BTreeSet<_> = local_ready.map(|endpoint| endpoint.address).collect();
     // The wildcard address `::` accepts connections of both families.
     let wildcard = if cluster_addresses(&service.spec).any(|address| address.is_ipv6()) {
         IpAddr::from([0_u16; 8])
@@ -351,10 +279,10 @@ fn load_balancer_ips(service: &Service) -> impl Iterator<Item = &String> {
     direct.filter_map(|ingress| ingress.ip.as_ref())
 }
 
-/// The endpoints of a slice that may get connections, each with its IP address.
+/// The endpoints of a slice that may get connections.
 struct SliceEndpoints<'a> {
     slice: &'a Slice,
-    endpoints: Vec<(IpAddr, &'a Endpoint)>,
+    endpoints: Vec<&'a Endpoint>,
 }
 
 /// The endpoints of a Service that may get connections: at most `max_endpoints` on this machine, and at most
@@ -375,16 +303,12 @@ fn usable_endpoints_by_slice<'a>(
         fits
     };
     let endpoints_of = |slice: &&'a Slice| {
-        let endpoints = slice.endpoints.iter().flatten();
+        let endpoints = slice.endpoints.iter();
         let usable =
-            endpoints.filter(|endpoint| is_ready(endpoint) || is_terminating_and_serving(endpoint));
-        let with_addresses = usable.filter_map(|endpoint| {
-            let address = endpoint.addresses.first()?.parse().ok()?;
-            fits(endpoint).then_some((address, endpoint))
-        });
+            endpoints.filter(|endpoint| endpoint.is_ready || endpoint.is_terminating_and_serving());
         SliceEndpoints {
             slice,
-            endpoints: with_addresses.collect(),
+            endpoints: usable.filter(|endpoint| fits(endpoint)).collect(),
         }
     };
     // `candidates` goes through the whole result for each port of the Service. Leave out the slices without usable
@@ -418,15 +342,10 @@ fn candidates<'a>(
             .filter_map(|slice_port| u16::try_from(slice_port.port?).ok())
             .collect();
         for port in numbers {
-            found.extend(
-                slice_endpoints
-                    .endpoints
-                    .iter()
-                    .map(|&(ip, endpoint)| Candidate {
-                        address: (ip, port),
-                        endpoint,
-                    }),
-            );
+            found.extend(slice_endpoints.endpoints.iter().map(|&endpoint| Candidate {
+                address: (endpoint.address, port),
+                endpoint,
+            }));
         }
     }
     found
@@ -448,19 +367,19 @@ fn choose_endpoints(
     let mut chosen: Vec<_> = allowed
         .iter()
         .copied()
-        .filter(|candidate| is_ready(candidate.endpoint))
+        .filter(|candidate| candidate.endpoint.is_ready)
         .collect();
     if chosen.is_empty() {
         chosen = allowed
             .into_iter()
-            .filter(|candidate| is_terminating_and_serving(candidate.endpoint))
+            .filter(|candidate| candidate.endpoint.is_terminating_and_serving())
             .collect();
     }
     if spec.traffic_distribution.as_deref() == Some("PreferClose")
         && let Some(zone) = &location.zone
     {
         let is_same_zone =
-            |candidate: &&Candidate<'_>| candidate.endpoint.zone.as_ref() == Some(zone);
+            |candidate: &&Candidate<'_>| candidate.endpoint.zone.as_deref() == Some(zone.as_str());
         if chosen.iter().any(&is_same_zone) {
             chosen.retain(is_same_zone);
         }
@@ -471,38 +390,24 @@ fn choose_endpoints(
         .collect()
 }
 
-/// Whether the endpoint is ready. An endpoint without conditions counts as ready.
-fn is_ready(endpoint: &Endpoint) -> bool {
-    let conditions = endpoint.conditions.as_ref();
-    conditions.and_then(|state| state.ready).unwrap_or(true)
-}
-
-fn is_terminating_and_serving(endpoint: &Endpoint) -> bool {
-    endpoint.conditions.as_ref().is_some_and(|state| {
-        state.terminating == Some(true) && state.serving.or(state.ready).unwrap_or(true)
-    })
-}
-
 /// The DNS entries of a headless Service: its ready endpoints, each with its named ports.
 fn headless_endpoints(slices: &[&Slice]) -> Vec<DnsEndpoint> {
     let mut ports_by_endpoint = BTreeMap::<(IpAddr, Option<String>), Vec<Arc<[DnsPort]>>>::new();
     for slice in slices {
-        let ports = slice.ports.iter().flatten();
+        let ports = slice.ports.iter();
         let ports = ports.filter_map(|port| {
             dns_port(port.name.as_deref(), port.protocol.as_deref(), port.port?)
         });
         let ports: Arc<[DnsPort]> = ports.collect();
-        let endpoints = slice.endpoints.iter().flatten();
-        for endpoint in endpoints.filter(|endpoint| is_ready(endpoint)) {
-            // All addresses of an endpoint belong to the same pod, so the first address is enough.
-            let address = endpoint.addresses.first();
-            if let Some(address) = address.and_then(|text| text.parse().ok()) {
-                let key = (address, endpoint.hostname.clone());
-                ports_by_endpoint
-                    .entry(key)
-                    .or_default()
-                    .push(ports.clone());
-            }
+        for endpoint in slice.endpoints.iter().filter(|endpoint| endpoint.is_ready) {
+            let key = (
+                endpoint.address,
+                endpoint.hostname.as_deref().map(str::to_owned),
+            );
+            ports_by_endpoint
+                .entry(key)
+                .or_default()
+                .push(ports.clone());
         }
     }
     let ports_by_endpoint = ports_by_endpoint.into_iter();

@@ -1,8 +1,118 @@
-//! [`SliceIndex`] records which EndpointSlices belong to which Service.
+//! [`Slice`] is the form in which every node keeps an EndpointSlice for routing. [`SliceIndex`] records which slices
+//! belong to which Service. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use k8s_openapi::api::discovery::v1::{Endpoint as StoredEndpoint, EndpointPort};
+use kagero_pod_network::IpFamily;
+use serde::Deserialize;
 
 use crate::resource::ObjectKey;
+use crate::resource::cache::SERVICE_NAME_LABEL;
+
+/// The fields of an EndpointSlice that routing needs. The whole decoded object would take about six times as much
+/// memory, and only the leader refuses writes when its memory is short.
+#[derive(Debug, Deserialize)]
+#[serde(from = "StoredSlice")]
+pub(in crate::actors) struct Slice {
+    /// The name of the Service that this slice belongs to. The Service is in the same namespace.
+    pub(in crate::actors) service: Option<Box<str>>,
+    /// `IPv4`, `IPv6` or `FQDN`.
+    pub(in crate::actors) address_type: String,
+    /// The endpoints that have an IP address.
+    pub(in crate::actors) endpoints: Box<[Endpoint]>,
+    /// Sorted by name for a binary search. A Service may have a thousand ports, and each port is looked up in each
+    /// slice.
+    pub(super) ports: Box<[EndpointPort]>,
+}
+
+/// The fields of an endpoint that routing needs.
+#[derive(Debug)]
+pub(in crate::actors) struct Endpoint {
+    /// All addresses of an endpoint belong to the same pod, so the first address is enough.
+    pub(in crate::actors) address: IpAddr,
+    /// An endpoint without conditions counts as ready.
+    pub(in crate::actors) is_ready: bool,
+    pub(in crate::actors) is_serving: bool,
+    pub(super) is_terminating: bool,
+    pub(super) hostname: Option<Box<str>>,
+    pub(super) node_name: Option<Box<str>>,
+    pub(super) zone: Option<Box<str>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct StoredSlice {
+    metadata: StoredMetadata,
+    address_type: String,
+    endpoints: Option<Vec<StoredEndpoint>>,
+    ports: Option<Vec<EndpointPort>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct StoredMetadata {
+    labels: BTreeMap<String, String>,
+}
+
+impl From<StoredSlice> for Slice {
+    fn from(stored: StoredSlice) -> Self {
+        let service = stored.metadata.labels.get(SERVICE_NAME_LABEL);
+        let endpoints = stored.endpoints.iter().flatten();
+        let mut ports = stored.ports.unwrap_or_default();
+        ports.sort_by(|a, b| port_name(a).cmp(port_name(b)));
+        Self {
+            service: service.map(|name| name.as_str().into()),
+            address_type: stored.address_type,
+            endpoints: endpoints.filter_map(Endpoint::from_stored).collect(),
+            ports: ports.into(),
+        }
+    }
+}
+
+impl Slice {
+    /// The IP family of the slice's addresses; `None` if the addresses are DNS names.
+    pub(super) fn family(&self) -> Option<IpFamily> {
+        match &*self.address_type {
+            "IPv4" => Some(IpFamily::V4),
+            "IPv6" => Some(IpFamily::V6),
+            _ => None,
+        }
+    }
+
+    /// The ports that have this name.
+    pub(in crate::actors) fn ports_named(&self, name: &str) -> &[EndpointPort] {
+        let start = self.ports.partition_point(|port| port_name(port) < name);
+        let end = self.ports.partition_point(|port| port_name(port) <= name);
+        &self.ports[start..end]
+    }
+}
+
+fn port_name(port: &EndpointPort) -> &str {
+    port.name.as_deref().unwrap_or_default()
+}
+
+impl Endpoint {
+    /// Returns `None` if the endpoint has no IP address.
+    fn from_stored(stored: &StoredEndpoint) -> Option<Self> {
+        let conditions = stored.conditions.clone().unwrap_or_default();
+        let is_ready = conditions.ready.unwrap_or(true);
+        Some(Self {
+            address: stored.addresses.first()?.parse().ok()?,
+            is_ready,
+            is_serving: conditions.serving.unwrap_or(is_ready),
+            is_terminating: conditions.terminating == Some(true),
+            hostname: stored.hostname.as_deref().map(Box::from),
+            node_name: stored.node_name.as_deref().map(Box::from),
+            zone: stored.zone.as_deref().map(Box::from),
+        })
+    }
+
+    pub(super) fn is_terminating_and_serving(&self) -> bool {
+        self.is_terminating && self.is_serving
+    }
+}
 
 /// An index in both directions. Invariant: both maps hold the same pairs.
 #[derive(Debug, Default)]
@@ -53,7 +163,19 @@ impl SliceIndex {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn an_endpoint_takes_few_bytes_and_keeps_only_its_first_address() {
+        let endpoints =
+            json!([{"addresses": ["10.42.1.2", "10.42.1.3"]}, {"addresses": ["db.example"]}]);
+        let slice: Slice = serde_json::from_value(json!({ "endpoints": endpoints })).unwrap();
+        assert_eq!(slice.endpoints.len(), 1);
+        assert_eq!(slice.endpoints[0].address, IpAddr::from([10, 42, 1, 2]));
+        assert!(size_of_val(&*slice.endpoints) <= 72);
+    }
 
     #[test]
     fn moving_a_slice_affects_both_services() {

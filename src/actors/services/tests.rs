@@ -3,7 +3,8 @@
 use kagero_pod_network::{Backends, Binding, DnsEndpoint, DnsPort, DnsService, Protocol};
 use serde_json::{Value, json};
 
-use super::routes::{NodeLocation, Routes, Service, Slice, health_check_port};
+use super::routes::{NodeLocation, Routes, Service, health_check_port};
+use super::slices::Slice;
 use super::table::{ALL_BACKENDS_MAX, Changes, ServiceTable};
 use crate::resource::ObjectKey;
 

@@ -5,14 +5,14 @@ use serde_json::{Value, json};
 use super::*;
 
 /// One Service, which is named `web`, and its EndpointSlices.
-struct FakeServices(Arc<Service>, Vec<Arc<EndpointSlice>>);
+struct FakeServices(Arc<Service>, Vec<Arc<Slice>>);
 
 impl ObjectLookup for FakeServices {
     fn service(&self, key: &ObjectKey) -> Option<Arc<Service>> {
         (key.name == "web").then(|| self.0.clone())
     }
 
-    fn slices(&self, _: &ObjectKey) -> Vec<Arc<EndpointSlice>> {
+    fn slices(&self, _: &ObjectKey) -> Vec<Arc<Slice>> {
         self.1.clone()
     }
 
@@ -223,7 +223,7 @@ fn an_external_name_service_may_point_outside_or_inside_the_cluster() {
             ))
         }
 
-        fn slices(&self, key: &ObjectKey) -> Vec<Arc<EndpointSlice>> {
+        fn slices(&self, key: &ObjectKey) -> Vec<Arc<Slice>> {
             assert_eq!((key.namespace.as_str(), key.name.as_str()), ("b", "web"));
             self.1.slices(key)
         }
