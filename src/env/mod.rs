@@ -28,6 +28,7 @@ pub mod native;
 pub mod network;
 pub(crate) mod node_network;
 pub mod objects;
+pub mod pace;
 pub mod pod_key;
 pub mod probe;
 pub mod process;

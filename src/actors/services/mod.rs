@@ -37,14 +37,11 @@ use crate::env::clock::Clock;
 use crate::env::data_plane::{DataPlane, OVERLAY_PORT, Problems, WIREGUARD_PORT};
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
+use crate::env::pace::Pace;
 use crate::resource::ObjectKey;
 use crate::resource::cache::ingresses::serves_ingresses;
 use crate::resource::cache::nodes::address_of;
 
-/// The number of work units after which the task yields to other tasks on the node's thread. Each Service is one unit.
-/// Every hundred endpoints are one more unit. An endpoint counts once for each port of its Service.
-const WORK_UNITS_MAX: usize = 100;
-const ENDPOINTS_PER_UNIT: usize = 100;
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// The parts of the node that the proxy uses.
@@ -131,24 +128,22 @@ impl ServiceProxy {
     /// Computes the routes of all Services that the changes affect.
     async fn update(&mut self, state_update: &StateUpdate) -> Changes {
         let mut affected = self.services.update_yielding(state_update).await;
-        for slice in self.slices.update_yielding(state_update).await {
+        let changed_slices = self.slices.update_yielding(state_update).await;
+        let nodes = self.nodes.update_yielding(state_update).await;
+        let mut pace = Pace::start();
+        for slice in changed_slices {
             let found = self.slices.get(&slice);
             let service = found.and_then(|found| found.service.as_deref());
             affected.extend(self.slice_index.assign(&slice, service));
+            pace.pause_if_due().await;
         }
-        let nodes = self.nodes.update_yielding(state_update).await;
         if !nodes.is_empty() {
             affected.extend(self.update_location(nodes));
         }
         let mut changes = Changes::default();
         let mut warnings = Vec::new();
         let mut have_links_changed = false;
-        let mut work_units = 0;
         for key in affected {
-            if work_units >= WORK_UNITS_MAX {
-                work_units = 0;
-                tokio::task::yield_now().await;
-            }
             let service = self.services.get(&key);
             let service_link = service.and_then(|service| service_link(service));
             have_links_changed |= self.service_links.set(&key, service_link);
@@ -163,13 +158,12 @@ impl ServiceProxy {
             let routes =
                 service.map(|service| routes(service, &slices, &self.location, free_backends));
             let routes = routes.unwrap_or_default();
-            let endpoint_count: usize = slices.iter().map(|slice| slice.endpoints.len()).sum();
-            work_units += 1 + routes.backend_count().max(endpoint_count) / ENDPOINTS_PER_UNIT;
             if routes.dropped_endpoints > 0 && self.table.dropped_endpoints(&key) == 0 {
                 let dropped_endpoints = routes.dropped_endpoints;
                 warnings.push(format!("Service {key} has too many endpoints: {dropped_endpoints} get no connections from this node"));
             }
             self.table.set(&key, routes, &mut changes);
+            pace.pause_if_due().await;
         }
         for problem in &warnings {
             tracing::warn!("{problem}");

@@ -26,6 +26,7 @@ use super::mode::{PodNetworkInfo, PodNetworkMode};
 use super::taken_ports::TakenPorts;
 use super::writer_lock::WriterLock;
 use super::{DataPlane, MachineRoutes, NameChanges, PodPolicies, Problems, ServiceChanges};
+use crate::env::pace::Pace;
 use crate::env::runtime::Gateway;
 
 /// The name of the [`WriterLock`].
@@ -151,12 +152,12 @@ impl DataPlane for KernelDataPlane {
     }
 
     async fn update_names(&self, changes: NameChanges) {
-        let records = self.records.write();
-        let mut records = records.unwrap_or_else(PoisonError::into_inner);
+        let records = || self.records.write().unwrap_or_else(PoisonError::into_inner);
+        let mut pace = Pace::start();
         for (name, service) in changes {
-            records.set(&name, service);
+            records().set(&name, service);
+            pace.pause_if_due().await;
         }
-        drop(records);
         self.names_loaded.send_replace(true);
     }
 
