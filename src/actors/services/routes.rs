@@ -23,6 +23,9 @@ const BACKENDS_MAX: usize = 200_000;
 /// the node's limit (`ALL_BACKENDS_MAX`). That is enough for five ports with three addresses each, and memory use stays
 /// proportional to the size of the slices.
 const GUARANTEED_BACKENDS_PER_ENDPOINT: usize = 16;
+/// The maximum number of endpoints in the DNS record of a headless Service. After each change, every node builds the
+/// record again on its main thread, which takes a few microseconds for each endpoint.
+const HEADLESS_ENDPOINTS_MAX: usize = 20_000;
 /// The value of `clusterIP` for a Service without an address.
 pub(super) const HEADLESS: &str = "None";
 
@@ -127,8 +130,10 @@ pub(super) fn routes(
     let mut slices = slices.to_vec();
     slices.retain(|slice| slice.family().is_some());
     if spec.cluster_ip.as_deref() == Some(HEADLESS) {
+        let (endpoints, dropped_endpoints) = headless_endpoints(&slices);
         return Routes {
-            dns_record: Some(DnsService::Headless(headless_endpoints(&slices))),
+            dns_record: Some(DnsService::Headless(endpoints)),
+            dropped_endpoints,
             ..Routes::default()
         };
     }
@@ -390,16 +395,30 @@ fn choose_endpoints(
         .collect()
 }
 
-/// The DNS entries of a headless Service: its ready endpoints, each with its named ports.
-fn headless_endpoints(slices: &[&Slice]) -> Vec<DnsEndpoint> {
+/// The DNS entries of a headless Service: its ready endpoints, each with its named ports. Also returns the number of
+/// endpoints that are left out because of [`HEADLESS_ENDPOINTS_MAX`] or [`BACKENDS_MAX`]. Each port of each endpoint
+/// counts as a backend.
+fn headless_endpoints(slices: &[&Slice]) -> (Vec<DnsEndpoint>, usize) {
     let mut ports_by_endpoint = BTreeMap::<(IpAddr, Option<String>), Vec<Arc<[DnsPort]>>>::new();
+    let (mut free_endpoints, mut free_backends) = (HEADLESS_ENDPOINTS_MAX, BACKENDS_MAX);
+    let mut dropped_endpoints = 0;
     for slice in slices {
-        let ports = slice.ports.iter();
-        let ports = ports.filter_map(|port| {
+        let ready = slice.endpoints.iter().filter(|endpoint| endpoint.is_ready);
+        let (ready_count, port_count) = (ready.clone().count(), slice.ports.len().max(1));
+        let count = ready_count
+            .min(free_endpoints)
+            .min(free_backends / port_count);
+        dropped_endpoints += ready_count - count;
+        if count == 0 {
+            continue;
+        }
+        free_endpoints -= count;
+        free_backends -= count * port_count;
+        let ports = slice.ports.iter().filter_map(|port| {
             dns_port(port.name.as_deref(), port.protocol.as_deref(), port.port?)
         });
         let ports: Arc<[DnsPort]> = ports.collect();
-        for endpoint in slice.endpoints.iter().filter(|endpoint| endpoint.is_ready) {
+        for endpoint in ready.take(count) {
             let key = (
                 endpoint.address,
                 endpoint.hostname.as_deref().map(str::to_owned),
@@ -410,14 +429,13 @@ fn headless_endpoints(slices: &[&Slice]) -> Vec<DnsEndpoint> {
                 .push(ports.clone());
         }
     }
-    let ports_by_endpoint = ports_by_endpoint.into_iter();
-    ports_by_endpoint
-        .map(|((address, hostname), ports)| DnsEndpoint {
-            address,
-            hostname,
-            ports,
-        })
-        .collect()
+    let entries = ports_by_endpoint.into_iter();
+    let entries = entries.map(|((address, hostname), ports)| DnsEndpoint {
+        address,
+        hostname,
+        ports,
+    });
+    (entries.collect(), dropped_endpoints)
 }
 
 /// The DNS entry of a port; `None` if the port has no name.
@@ -451,6 +469,20 @@ mod tests {
         let (endpoints_by_slice, dropped_endpoints) =
             usable_endpoints_by_slice(&[&slice; 10], 3, &NodeLocation::default());
         assert_eq!((endpoints_by_slice.len(), dropped_endpoints), (3, 7));
+    }
+
+    #[test]
+    fn a_headless_service_has_a_limited_number_of_endpoints_and_ports() {
+        let dropped_endpoints = |port_count: usize, slice_count: usize| {
+            let endpoints = vec![json!({"addresses": ["10.42.1.2"]}); 1_000];
+            let ports = vec![json!({"name": "a", "port": 1}); port_count];
+            let slice = json!({"endpoints": endpoints, "ports": ports});
+            let slice: Slice = serde_json::from_value(slice).unwrap();
+            headless_endpoints(&vec![&slice; slice_count]).1
+        };
+        assert_eq!(dropped_endpoints(10, 20), 0);
+        assert_eq!(dropped_endpoints(0, 21), 1_000);
+        assert_eq!(dropped_endpoints(1_000, 1), 800);
     }
 
     #[test]
