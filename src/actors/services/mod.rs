@@ -42,6 +42,8 @@ use crate::resource::ObjectKey;
 use crate::resource::cache::ingresses::serves_ingresses;
 use crate::resource::cache::nodes::address_of;
 
+/// The maximum number of warnings for one update. Thousands of Services may exceed a limit at once.
+const WARNINGS_MAX: usize = 10;
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// The parts of the node that the proxy uses.
@@ -157,14 +159,16 @@ impl ServiceProxy {
             let free_backends = self.table.free_backends(&key);
             let routes =
                 service.map(|service| routes(service, &slices, &self.location, free_backends));
-            let routes = routes.unwrap_or_default();
+            let mut routes = routes.unwrap_or_default();
+            self.table.limit_bindings(&key, &mut routes);
             if routes.dropped_endpoints > 0 && self.table.dropped_endpoints(&key) == 0 {
                 let dropped_endpoints = routes.dropped_endpoints;
-                warnings.push(format!("Service {key} has too many endpoints: {dropped_endpoints} get no connections from this node"));
+                warnings.push(format!("Service {key} has too many endpoints or addresses: {dropped_endpoints} get no connections from this node"));
             }
             self.table.set(&key, routes, &mut changes);
             pace.pause_if_due().await;
         }
+        warnings.truncate(WARNINGS_MAX);
         for problem in &warnings {
             tracing::warn!("{problem}");
         }

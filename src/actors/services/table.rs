@@ -13,6 +13,11 @@ use crate::resource::ObjectKey;
 /// Service with many ports or addresses gets fewer endpoints. Without the limit, a Service object of only 20 KB could
 /// use 5 MB of memory on every node.
 pub(super) const ALL_BACKENDS_MAX: usize = 2_000_000;
+/// The maximum number of bindings of all Services together. A binding takes about 1.5 KB even with one backend, and a
+/// Service object of 2 KB can have a thousand bindings.
+const ALL_BINDINGS_MAX: usize = 100_000;
+/// A Service may have this many bindings even if [`ALL_BINDINGS_MAX`] is reached: five ports with three addresses each.
+const GUARANTEED_BINDINGS: usize = 16;
 
 /// The routes of all Services.
 ///
@@ -28,6 +33,8 @@ pub(super) struct ServiceTable {
     services_by_binding: BTreeMap<Binding, BTreeSet<(bool, ObjectKey)>>,
     /// The number of backends in `routes`.
     backend_count: usize,
+    /// The number of bindings in `routes`.
+    binding_count: usize,
 }
 
 /// Changes for the data plane.
@@ -42,6 +49,7 @@ impl ServiceTable {
     pub(super) fn set(&mut self, key: &ObjectKey, routes: Routes, changes: &mut Changes) {
         let previous = self.routes.remove(key).unwrap_or_default();
         self.backend_count = self.backend_count - previous.backend_count() + routes.backend_count();
+        self.binding_count = self.binding_count - previous.bindings.len() + routes.bindings.len();
         if previous.dns_record != routes.dns_record {
             let name = ServiceName::new(&key.namespace, &key.name);
             changes.names.insert(name, routes.dns_record.clone());
@@ -73,6 +81,19 @@ impl ServiceTable {
     pub(super) fn free_backends(&self, key: &ObjectKey) -> usize {
         let own = self.routes.get(key).map_or(0, Routes::backend_count);
         ALL_BACKENDS_MAX.saturating_sub(self.backend_count - own)
+    }
+
+    /// Removes from the new routes of the Service `key` the bindings that exceed [`ALL_BINDINGS_MAX`]. The bindings of
+    /// cluster IPs are removed last. The endpoints of a removed binding count as dropped.
+    pub(super) fn limit_bindings(&self, key: &ObjectKey, routes: &mut Routes) {
+        let own = self.routes.get(key).map_or(0, |old| old.bindings.len());
+        let free = ALL_BINDINGS_MAX.saturating_sub(self.binding_count - own);
+        let mut bindings: Vec<Binding> = routes.bindings.keys().copied().collect();
+        bindings.sort_by_key(|binding| routes.is_external(*binding));
+        for binding in bindings.iter().skip(free.max(GUARANTEED_BINDINGS)) {
+            let removed = routes.bindings.remove(binding).unwrap_or_default();
+            routes.dropped_endpoints = routes.dropped_endpoints.max(removed.endpoints.len());
+        }
     }
 
     /// How many endpoints of a Service get no connections.

@@ -459,6 +459,31 @@ fn at_the_backend_limit_only_services_with_many_addresses_lose_endpoints() {
 }
 
 #[test]
+fn at_the_binding_limit_a_service_keeps_its_cluster_ip() {
+    let external: Vec<_> = (0..999)
+        .map(|n| format!("9.0.{}.{}", n / 250, n % 250))
+        .collect();
+    let large = service(json!({ "externalIPs": external }));
+    let wanted = routes(&large, &[&slice(&[(1, 2, "ready")])], &location());
+    let mut table = ServiceTable::default();
+    let mut set = |number: usize| {
+        let (key, mut limited) = (
+            ObjectKey::new("default", number.to_string()),
+            wanted.clone(),
+        );
+        table.limit_bindings(&key, &mut limited);
+        table.set(&key, limited.clone(), &mut Changes::default());
+        limited
+    };
+    for number in (0..100).chain([0]) {
+        assert_eq!(set(number).bindings.len(), 1_000);
+    }
+    let limited = set(100);
+    assert_eq!((limited.bindings.len(), limited.dropped_endpoints), (16, 1));
+    assert!(lines(&limited).contains(&"10.43.0.20:80 10.42.1.2:8080".to_owned()));
+}
+
+#[test]
 fn an_address_stays_reserved_while_any_node_lists_it() {
     let mut location = NodeLocation::default();
     let ssh = [(std::net::IpAddr::from([10, 0, 0, 1]), 22)];
