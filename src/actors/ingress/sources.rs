@@ -110,6 +110,10 @@ impl Sources {
         self.users.read(view, basic_auth_settings);
         let (mut rules, mut used_services) = (RulesBuilder::new(&*self), BTreeSet::new());
         for (key, ingress) in routes::oldest_first(served_ingresses.clone()) {
+            if rules.is_full() {
+                tracing::warn!(ingress = %key, "the Ingresses have too many rules; this Ingress and all newer ones are not served");
+                break;
+            }
             used_services.extend(routes::used_services(key, ingress, &*self));
             rules.add(key, ingress);
         }

@@ -335,3 +335,22 @@ fn a_port_keeps_a_minimum_of_endpoints_when_the_endpoint_budget_is_used_up() {
         assert_eq!(rules.into_rules()[0].route.endpoints.len(), endpoint_count);
     }
 }
+
+#[test]
+fn the_copies_of_an_annotation_count_towards_the_limit_on_rules() {
+    let hosts: Vec<Value> = (0..1_000)
+        .map(|n| json!({"host": format!("h{n}")}))
+        .collect();
+    let spec = json!({"defaultBackend": backend_to("web", json!({"number": 80})), "rules": hosts});
+    let annotations = json!({"nginx.ingress.kubernetes.io/upstream-vhost": "a".repeat(1_024)});
+    let ingress = json!({"metadata": {"annotations": annotations}, "spec": spec});
+    let ingress: Ingress = serde_json::from_value(ingress).unwrap();
+    let services = web_service(&[]);
+    let mut rules = RulesBuilder::new(&services);
+    rules.free_bytes = 2 << 20;
+    for is_full in [false, true] {
+        rules.add(&ObjectKey::new("default", "i"), &ingress);
+        assert_eq!(rules.is_full(), is_full);
+    }
+    assert_eq!(rules.into_rules().len(), 2 * 1_001);
+}
