@@ -163,21 +163,14 @@ enum ResolvedPeer {
 
 /// The allowed connections of each pod of this machine.
 pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
-    let local_pods = cluster.pods.iter().filter(|(_, pod)| {
-        let node = pod.spec.node_name.as_ref();
-        node.is_some_and(|node| cluster.nodes.contains(node))
-    });
-    let local_pods: Vec<_> = local_pods
-        .flat_map(|(key, pod)| pod.addresses().map(move |address| (key, pod, address)))
-        .collect();
+    let local_pods = cluster.local_pods();
     let mut result: PodPolicies = local_pods
         .iter()
         .map(|(.., address)| (*address, PodPolicy::default()))
         .collect();
     let mut sets = AddressSets::default();
     let (mut budget, mut over_budget) = (SelectorBudget::default(), BTreeSet::new());
-    // The number of kernel rules so far. The key is (pod address, is_egress).
-    let mut rule_counts = BTreeMap::<(IpAddr, bool), usize>::new();
+    let mut rule_counts = RuleCounts::default();
     for (key, policy) in &cluster.policies {
         let Some(spec) = &policy.spec else { continue };
         let selector = spec.pod_selector.as_ref().map(Labels::of);
@@ -215,14 +208,16 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
                     let additions = rule
                         .allowed(target)
                         .chain(named_port_rules.iter().flatten().cloned());
-                    let count = rule_counts.entry((*address, is_egress)).or_default();
-                    allow(isolate(&mut result, *address, is_egress), count, additions);
+                    let direction = (namespace, *address, is_egress);
+                    if !rule_counts.try_allow(&mut result, direction, additions) {
+                        over_budget.insert(direction);
+                    }
                 }
             }
         }
     }
     for (namespace, address, is_egress) in over_budget {
-        tracing::error!(namespace, %address, "a pod is cut off: its namespace's NetworkPolicies have more than {SELECTORS_MAX} selectors");
+        tracing::error!(namespace, %address, "a pod is cut off: its namespace's NetworkPolicies have more than {SELECTORS_MAX} selectors, or the pods of this machine have too many rules together");
         isolate(&mut result, address, is_egress).clear();
     }
     let pods = local_pods
@@ -235,6 +230,45 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
 /// The maximum number of kernel rules for one namespace's pods on a machine. All rules are written in one batch of at
 /// most about 35,000 rules. If the batch overflowed, the policies of all namespaces would stop being updated.
 const KERNEL_RULES_MAX: usize = 5_000;
+
+/// The maximum number of rules of all pods on a machine. Pods share equal rules in the kernel, but each pod has its own
+/// copy in memory. This many rules take about 60 MB, and a node holds up to four such sets during a change.
+const ALL_POD_RULES_MAX: usize = 250_000;
+/// The part of [`ALL_POD_RULES_MAX`] that the pods of one namespace may use: 110 pods with more than 1,000 rules each.
+const NAMESPACE_POD_RULES_MAX: usize = ALL_POD_RULES_MAX / 2;
+
+/// The number of kernel rules so far. A rule counts once for each pod that has it.
+#[derive(Default)]
+struct RuleCounts<'a> {
+    /// The key is (pod address, is_egress).
+    by_pod: BTreeMap<(IpAddr, bool), usize>,
+    by_namespace: BTreeMap<&'a str, usize>,
+    total: usize,
+}
+
+impl<'a> RuleCounts<'a> {
+    /// Adds `additions` to a pod's allowed connections in one direction. Returns false, and adds nothing, if
+    /// [`NAMESPACE_POD_RULES_MAX`] or [`ALL_POD_RULES_MAX`] is reached.
+    fn try_allow(
+        &mut self,
+        result: &mut PodPolicies,
+        (namespace, address, is_egress): (&'a str, IpAddr, bool),
+        additions: impl Iterator<Item = AllowRule>,
+    ) -> bool {
+        let in_namespace = self.by_namespace.entry(namespace).or_default();
+        if *in_namespace >= NAMESPACE_POD_RULES_MAX || self.total >= ALL_POD_RULES_MAX {
+            return false;
+        }
+        let count = self.by_pod.entry((address, is_egress)).or_default();
+        let before = *count;
+        allow(isolate(result, address, is_egress), count, additions);
+        // One allowed connection may need a million kernel rules, but takes little memory.
+        let added = (*count - before).min(KERNEL_RULES_MAX);
+        *in_namespace += added;
+        self.total += added;
+        true
+    }
+}
 
 /// The number of kernel rules that one allowed connection needs.
 fn kernel_rule_count(allowed: &AllowRule) -> usize {
@@ -306,6 +340,17 @@ fn enforce_rule_limit<'a>(result: &mut PodPolicies, pods: impl Iterator<Item = (
 }
 
 impl Cluster {
+    /// The pods of this machine, once for each of their addresses.
+    fn local_pods(&self) -> Vec<(&ObjectKey, &Arc<Pod>, IpAddr)> {
+        let local = self.pods.iter().filter(|(_, pod)| {
+            let node = pod.spec.node_name.as_ref();
+            node.is_some_and(|node| self.nodes.contains(node))
+        });
+        local
+            .flat_map(|(key, pod)| pod.addresses().map(move |address| (key, pod, address)))
+            .collect()
+    }
+
     /// Finds the pods and addresses that a rule allows. `namespace` is the namespace of the rule's policy.
     fn resolve_rule(
         &self,

@@ -83,6 +83,24 @@ fn no_more_allow_rules_are_added_once_the_limit_is_exceeded() {
     assert_eq!(rules.len(), KERNEL_RULES_MAX + 1);
 }
 
+#[test]
+fn the_rules_of_all_pods_are_limited_for_a_namespace_and_for_the_machine() {
+    let (mut counts, mut result) = (RuleCounts::default(), PodPolicies::new());
+    let rule = AllowRule {
+        peers: Peers::All,
+        ports: (1..=5_000).flat_map(|port| tcp([(port, port)])).collect(),
+    };
+    let allowed_pods =
+        [("a", 0..50), ("b", 50..100), ("c", 100..150)].map(|(namespace, octets)| {
+            let fits = |octet: &u8| {
+                let direction = (namespace, address(*octet), false);
+                counts.try_allow(&mut result, direction, std::iter::once(rule.clone()))
+            };
+            octets.filter(fits).count()
+        });
+    assert_eq!(allowed_pods, [25, 25, 0]);
+}
+
 fn address(last_octet: u8) -> IpAddr {
     IpAddr::from([10, 42, 1, last_octet])
 }
