@@ -37,7 +37,7 @@ pub struct PolicyEnforcer {
     /// `None` while the cluster has no policy.
     peers: Option<PolicyPeers>,
     /// `None` if the cluster had no policy at the last update.
-    sent_rules: Option<PodPolicies>,
+    sent_rules: Arc<Option<PodPolicies>>,
     /// Whether the data plane has received any rules yet.
     has_sent_rules: bool,
 }
@@ -96,7 +96,7 @@ impl PolicyEnforcer {
             policies: Objects::new("networkpolicies.networking.k8s.io"),
             nodes: Objects::new("nodes"),
             peers: None,
-            sent_rules: None,
+            sent_rules: Arc::default(),
             has_sent_rules: false,
         }
     }
@@ -137,33 +137,33 @@ impl PolicyEnforcer {
                 .map(|(key, object)| (key.clone(), object.clone()))
                 .collect()
         }
-        let new_rules = match &self.peers {
-            None => None,
-            Some(peers) => {
-                let cluster = Cluster {
-                    policies: snapshot(&self.policies),
-                    pods: snapshot(&peers.pods),
-                    namespaces: snapshot(&peers.namespaces),
-                    nodes: self.local_nodes.clone(),
-                };
-                // A single policy may have thousands of selectors, so the node's main thread must not compute the
-                // rules. `run` moves a job to another thread if the job's size is at least `LONG_BYTES_MIN`.
-                match self
-                    .worker_threads
-                    .run(LONG_BYTES_MIN, move || pod_policies(&cluster))
-                    .await
-                {
-                    Ok(rules) => Some(rules),
-                    Err(error) => {
-                        tracing::error!(%error, "NetworkPolicies cannot be evaluated; the earlier rules stay");
-                        return;
-                    }
+        let cluster = self.peers.as_ref().map(|peers| Cluster {
+            policies: snapshot(&self.policies),
+            pods: snapshot(&peers.pods),
+            namespaces: snapshot(&peers.namespaces),
+            nodes: self.local_nodes.clone(),
+        });
+        // A single policy may have thousands of selectors, so the node's main thread must not compute, compare or copy
+        // the rules. `run` moves a job to another thread if the job's size is at least `LONG_BYTES_MIN`.
+        let bytes = if cluster.is_some() { LONG_BYTES_MIN } else { 0 };
+        let (sent_rules, has_sent_rules) = (self.sent_rules.clone(), self.has_sent_rules);
+        let changed_rules = move || {
+            let rules = cluster.as_ref().map(pod_policies);
+            (!has_sent_rules || rules != *sent_rules).then(|| (Arc::new(rules.clone()), rules))
+        };
+        match self.worker_threads.run(bytes, changed_rules).await {
+            Ok(Some((copy, rules))) => {
+                self.data_plane.set_policies(rules).await;
+                self.has_sent_rules = true;
+                let old_rules = std::mem::replace(&mut self.sent_rules, copy);
+                if old_rules.is_some() {
+                    self.worker_threads.discard(old_rules);
                 }
             }
-        };
-        if self.sent_rules != new_rules || !self.has_sent_rules {
-            self.data_plane.set_policies(new_rules.clone()).await;
-            (self.sent_rules, self.has_sent_rules) = (new_rules, true);
+            Ok(None) => {}
+            Err(error) => {
+                tracing::error!(%error, "NetworkPolicies cannot be evaluated; the earlier rules stay");
+            }
         }
     }
 }
