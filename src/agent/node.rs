@@ -125,11 +125,14 @@ impl Agent {
         self.pods.values().any(is_expired)
     }
 
-    /// Whether a queued operation may still begin. After a unique pod's lease has ended, no process of the pod may
-    /// start. `now` uses the same clock as `now` in [`Self::step`].
-    pub fn may_begin(&self, uid: &str, operation: &Operation, now: Duration) -> bool {
+    /// The time from which a queued operation must not begin. After a unique pod's lease has ended, no process of the
+    /// pod may start. The time uses the same clock as `now` in [`Self::step`].
+    pub fn begin_deadline(&self, uid: &str, operation: &Operation) -> Duration {
+        if !operation.starts_process() {
+            return Duration::MAX;
+        }
         let pod = self.pods.get(uid);
-        !operation.starts_process() || pod.is_some_and(|pod| pod.may_still_start(now))
+        pod.map_or(Duration::ZERO, PodState::start_deadline)
     }
 
     /// How many operations have ended so far. Read this number before taking an inventory, and pass it in

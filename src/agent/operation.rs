@@ -118,7 +118,7 @@ pub enum Input {
 )]
 pub enum Action {
     /// Perform the operation, then send [`Input::Performed`], even if the operation failed. If the operation was
-    /// queued, ask [`super::Agent::may_begin`] before it begins.
+    /// queued, it must begin before [`super::Agent::begin_deadline`].
     Perform {
         /// A number that identifies the operation. The agent never uses it twice.
         ticket: u64,
@@ -276,7 +276,7 @@ pub enum Outcome {
         /// When it started.
         started_at: Timestamp,
     },
-    /// The operation was skipped, because [`super::Agent::may_begin`] was false when the operation left the queue.
+    /// The operation was skipped, because it could not begin before [`super::Agent::begin_deadline`].
     Skipped,
     /// It failed.
     Failed {

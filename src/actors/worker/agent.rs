@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tracing::{debug, error, info, warn};
 
-use super::operations::{is_slow, perform_with_timeout};
+use super::operations::{begin_before, is_slow, perform_with_timeout};
 use crate::actors::periodic::every;
 use crate::actors::protocol::lease::LEASE_CHECK_INTERVAL_MS;
 use crate::actors::protocol::node_messages::{
@@ -494,31 +494,27 @@ impl NodeAgent {
         let (ticket, uid, operation) = queued;
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
         let (cloud, me) = (Rc::clone(&self.cloud), ctx.address());
-        // The operation may have waited in the queue for minutes, so check again that it is still allowed.
-        let now = self.clock.since_boot();
-        let may_begin = self.agent.may_begin(&uid, &operation, now);
+        // The operation may have waited in the queue for minutes, and it still has to wait for its turn.
+        let deadline = self.agent.begin_deadline(&uid, &operation);
+        let clock = Rc::clone(&self.clock);
         // Each type of operation has its own queue, so a stop does not wait for hundreds of pulls.
         let turn = self.turns.enter_as(operation.name());
         let work = async move {
             let name = operation.name();
             let mut lane = lane;
-            let outcome = if may_begin {
-                let operation_future =
-                    Box::pin(perform_with_timeout(runtime, prober, cloud, operation));
-                let mut running_operation = std::pin::pin!(turn.take(operation_future));
-                if let Ok(outcome) =
-                    tokio::time::timeout(OVERDUE_TIMEOUT, &mut running_operation).await
-                {
-                    outcome
-                } else {
-                    if lane == OperationLane::Ordinary {
-                        lane = OperationLane::Overdue;
-                        me.do_send(Overdue { uid: uid.clone() });
-                    }
-                    running_operation.await
-                }
+            let operation_future =
+                Box::pin(perform_with_timeout(runtime, prober, cloud, operation));
+            let operation_future = begin_before(deadline, clock, operation_future);
+            let mut running_operation = std::pin::pin!(turn.take(operation_future));
+            let in_time = tokio::time::timeout(OVERDUE_TIMEOUT, &mut running_operation).await;
+            let outcome = if let Ok(outcome) = in_time {
+                outcome
             } else {
-                Outcome::Skipped
+                if lane == OperationLane::Ordinary {
+                    lane = OperationLane::Overdue;
+                    me.do_send(Overdue { uid: uid.clone() });
+                }
+                running_operation.await
             };
             if let Outcome::Failed { message, .. } = &outcome {
                 info!(%uid, operation = name, %message, "operation failed");

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::checks::check;
 use crate::agent::{Check, Data, Failure, Operation, Outcome, PullPolicy, Verdict};
+use crate::env::clock::Clock;
 use crate::env::cloud::{Cloud, registries};
 use crate::env::probe::Prober;
 use crate::env::runtime::{ContainerRuntime, ListError, PullError, StartError};
@@ -38,6 +39,18 @@ pub(super) fn is_slow(operation: &Operation) -> bool {
         Operation::EnsureImage { .. } | Operation::RunHook { .. } => true,
         _ => false,
     }
+}
+
+/// Runs `operation`, unless `deadline` (a time since boot) has passed when the returned future is first polled.
+pub(super) async fn begin_before(
+    deadline: Duration,
+    clock: Rc<dyn Clock>,
+    operation: impl Future<Output = Outcome>,
+) -> Outcome {
+    if clock.since_boot() >= deadline {
+        return Outcome::Skipped;
+    }
+    operation.await
 }
 
 /// Performs an operation within its time limit.
@@ -218,6 +231,20 @@ mod tests {
     use k8s_openapi::api::core::v1::Secret;
 
     use super::*;
+    use crate::env::clock::SystemClock;
+
+    #[actix::test]
+    async fn an_operation_is_skipped_if_its_deadline_passes_while_it_waits_for_its_turn() {
+        tokio::time::pause();
+        let clock: Rc<dyn Clock> = Rc::new(SystemClock::new());
+        let wait = Duration::from_secs(10);
+        let deadline = clock.since_boot() + wait;
+        let operation = || begin_before(deadline, Rc::clone(&clock), async { Outcome::Done });
+        let (early, late) = (operation(), operation());
+        assert_eq!(early.await, Outcome::Done);
+        tokio::time::sleep(2 * wait).await;
+        assert_eq!(late.await, Outcome::Skipped);
+    }
 
     #[test]
     fn the_size_of_all_pull_secrets_has_a_limit() {

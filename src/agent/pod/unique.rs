@@ -50,10 +50,14 @@ impl PodState {
             || self.has_lease(step.now) && (self.ran_nowhere_else || step.may_start_unique)
     }
 
-    /// Whether a queued operation may still start a process of the pod. This requires that the lease has lasted without
-    /// a gap since the operation was planned.
-    pub(crate) fn may_still_start(&self, now: Duration) -> bool {
-        !self.pod.unique || self.has_lease(now) && self.ran_nowhere_else
+    /// The time from which a queued operation must not start a process of the pod. The lease must have lasted without a
+    /// gap since the operation was planned.
+    pub(crate) fn start_deadline(&self) -> Duration {
+        if !self.pod.unique {
+            return Duration::MAX;
+        }
+        let leased_until = self.leased_until.filter(|_| self.ran_nowhere_else);
+        leased_until.unwrap_or_default()
     }
 
     /// Kills the pod's containers, because the lease has ended. Also removes the sandbox, so that any container start
