@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::checks::check;
+use crate::agent::bounds::MESSAGE_BYTES_MAX;
 use crate::agent::{Check, Data, Failure, Operation, Outcome, PullPolicy, Verdict};
 use crate::env::clock::Clock;
 use crate::env::cloud::{Cloud, registries};
 use crate::env::probe::Prober;
 use crate::env::runtime::{ContainerRuntime, ListError, PullError, StartError};
+use crate::resource::limits::without_middle;
 
 /// The time limit for starting or removing a container or a sandbox, and for other short operations. Even a busy
 /// container runtime needs only seconds.
@@ -78,8 +80,9 @@ pub(super) async fn perform_with_timeout(
     })
 }
 
+/// Shortens the message, because the agent keeps it for each container, and it may quote a long command or path.
 fn failed_outcome(failure: Failure, message: &dyn std::fmt::Display) -> Outcome {
-    let message = message.to_string();
+    let message = without_middle(message.to_string(), MESSAGE_BYTES_MAX - '…'.len_utf8());
     Outcome::Failed { failure, message }
 }
 
@@ -244,6 +247,16 @@ mod tests {
         assert_eq!(early.await, Outcome::Done);
         tokio::time::sleep(2 * wait).await;
         assert_eq!(late.await, Outcome::Skipped);
+    }
+
+    #[test]
+    fn the_message_of_a_failure_is_shortened() {
+        let error = format!("exec {}: not found", "x".repeat(100_000));
+        let Outcome::Failed { message, .. } = failed_outcome(Failure::Start, &error) else {
+            panic!("the outcome should be a failure");
+        };
+        assert!(message.len() <= MESSAGE_BYTES_MAX);
+        assert!(message.ends_with("not found"));
     }
 
     #[test]
