@@ -27,8 +27,8 @@ impl PodState {
     ) -> bool {
         let is_pulling = self.is_pulling(&container.name);
         let slot = self.slots.entry(container.name.clone()).or_default();
-        let mut required = required_images(assignment, container).into_iter();
-        let Some((image, policy)) = required.find(|(image, _)| !slot.images.contains_key(image))
+        let mut required = required_images(assignment, container);
+        let Some((image, policy)) = required.find(|(image, _)| !slot.images.contains_key(*image))
         else {
             return true;
         };
@@ -48,11 +48,11 @@ impl PodState {
         if !is_pulling {
             let operation = Operation::EnsureImage {
                 container: container.name.clone(),
-                image: image.clone(),
-                policy,
+                image: image.to_owned(),
+                policy: pull_policy(policy, image),
                 secrets: pull_secrets(assignment),
             };
-            let entry = InFlight::Image(container.name.clone(), image);
+            let entry = InFlight::Image(container.name.clone(), image.to_owned());
             self.perform(entry, operation, step);
         }
         false
@@ -67,22 +67,21 @@ impl PodState {
 }
 
 /// The images that a container needs, each with its pull policy. The image that the container runs comes first.
-fn required_images(assignment: &Assignment, container: &Container) -> Vec<(String, PullPolicy)> {
-    let main_image = container.image.clone().unwrap_or_default();
-    let policy = pull_policy(container.image_pull_policy.as_deref(), &main_image);
-    let mut images = vec![(main_image, policy)];
+fn required_images<'a>(
+    assignment: &'a Assignment,
+    container: &'a Container,
+) -> impl Iterator<Item = (&'a str, Option<&'a str>)> {
+    let main_image = container.image.as_deref().unwrap_or_default();
     let spec = assignment.pod.spec.iter();
-    for volume in spec.flat_map(|spec| spec.volumes.iter().flatten()) {
+    let volumes = spec.flat_map(|spec| spec.volumes.iter().flatten());
+    let mounted = volumes.filter_map(move |volume| {
+        let source = volume.image.as_ref()?;
         let mut mounts = container.volume_mounts.iter().flatten();
-        if let Some(source) = &volume.image
-            && mounts.any(|mount| mount.name == volume.name)
-        {
-            let image = source.reference.clone().unwrap_or_default();
-            let policy = pull_policy(source.pull_policy.as_deref(), &image);
-            images.push((image, policy));
-        }
-    }
-    images
+        let image = source.reference.as_deref().unwrap_or_default();
+        let is_mounted = mounts.any(|mount| mount.name == volume.name);
+        is_mounted.then_some((image, source.pull_policy.as_deref()))
+    });
+    std::iter::once((main_image, container.image_pull_policy.as_deref())).chain(mounted)
 }
 
 /// The Secrets in `imagePullSecrets`, without duplicates. As in the kubelet, a missing Secret is skipped, because the

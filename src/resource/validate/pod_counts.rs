@@ -24,6 +24,12 @@ const HOST_PORTS_MAX: usize = 256;
 /// The maximum number of `serviceAccountToken` sources in a pod's volumes. The limit is needed because the node signs
 /// all tokens of a pod without a pause. Real-world manifests have only a few such sources.
 const TOKENS_MAX: usize = 64;
+/// The maximum number of `image` volumes of a pod. The node pulls and remembers each image for each container that
+/// mounts it.
+const IMAGE_VOLUMES_MAX: usize = 32;
+/// The longest `reference` of an `image` volume, in bytes. The node copies it for each container that mounts the volume.
+/// A valid name has at most 255 bytes of repository, 128 bytes of tag, and a digest.
+const IMAGE_REFERENCE_BYTES_MAX: usize = 600;
 
 /// The maximum number of different resource names (such as `nvidia.com/gpu`) in all containers of a pod. When a pod
 /// does not fit on a node, the scheduler records one message for each resource that the node lacks.
@@ -84,6 +90,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         }
     }
     check_token_count(spec, path, causes);
+    check_image_volumes(spec, path, causes);
     for (max, list) in [(VOLUMES_MAX, "volumes"), (TOLERATIONS_MAX, "tolerations")] {
         check_list_length(max, &spec[list], &format!("{path}.{list}"), causes);
     }
@@ -111,6 +118,23 @@ fn check_token_count(spec: &Value, path: &str, causes: &mut Causes) {
         .filter(|source| !source["serviceAccountToken"].is_null());
     let path = format!("{path}.volumes[*].projected.sources[*].serviceAccountToken");
     check_count(TOKENS_MAX, tokens.count(), &path, causes);
+}
+
+fn check_image_volumes(spec: &Value, path: &str, causes: &mut Causes) {
+    let mut count = 0;
+    for (path, volume) in items_with_paths(spec, path, "volumes") {
+        let Some(reference) = volume["image"]["reference"].as_str() else {
+            continue;
+        };
+        count += 1;
+        if reference.len() > IMAGE_REFERENCE_BYTES_MAX {
+            let detail = format!("must have at most {IMAGE_REFERENCE_BYTES_MAX} bytes");
+            let path = format!("{path}.image.reference");
+            causes.invalid(path, &json!(reference.len()), &detail);
+        }
+    }
+    let path = format!("{path}.volumes[*].image");
+    check_count(IMAGE_VOLUMES_MAX, count, &path, causes);
 }
 
 fn check_list_length(items_max: usize, list: &Value, path: &str, causes: &mut Causes) {
@@ -185,6 +209,18 @@ mod tests {
             errors
                 .starts_with("spec.containers[0].ports[256].hostPort: Invalid value: 1: a pod may")
         );
+    }
+
+    #[test]
+    fn the_number_and_the_names_of_image_volumes_have_limits() {
+        let errors = |count: usize, bytes: usize| {
+            let volume = json!({"image": {"reference": "x".repeat(bytes)}});
+            errors_of(&json!({"volumes": vec![volume; count]}))
+        };
+        assert_eq!(errors(IMAGE_VOLUMES_MAX, IMAGE_REFERENCE_BYTES_MAX), "");
+        assert!(errors(IMAGE_VOLUMES_MAX + 1, 1).starts_with("spec.volumes[*].image: "));
+        let too_long = errors(1, IMAGE_REFERENCE_BYTES_MAX + 1);
+        assert!(too_long.starts_with("spec.volumes[0].image.reference: "));
     }
 
     #[test]
