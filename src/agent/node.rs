@@ -302,7 +302,7 @@ impl Agent {
             self.full_set_leader = Some(desired.leader_term);
             for state in self.pods.values_mut() {
                 // The new leader has not received any status yet.
-                state.reported = None;
+                state.forget_report();
             }
             let readable = desired.upsert.iter();
             let readable = readable.filter_map(|wanted| wanted.pod.metadata.uid.as_ref());
@@ -422,7 +422,7 @@ impl Agent {
     fn mark_unwanted(&mut self, uid: &str) {
         if let Some(state) = self.pods.get_mut(uid) {
             state.desired = None;
-            state.reported = None;
+            state.forget_report();
         }
     }
 
@@ -522,6 +522,7 @@ impl Agent {
         state.plan(may_kill, &mut step);
         state.emit_events(actions);
         report_status(state, &self.node, wall_time, actions);
+        state.compact_if_ended();
         if state.is_forgettable() {
             self.pods.remove(uid);
         }
@@ -548,7 +549,7 @@ fn report_status(
     let Some(assignment) = &state.desired else {
         return;
     };
-    if !state.is_state_known() || (state.is_report_final && state.reported.is_some()) {
+    if !state.should_build_status() {
         return;
     }
     let status = status::status(state, assignment, node, wall_time);
@@ -558,12 +559,9 @@ fn report_status(
         status,
         gone: state.gone && state.is_deleted(),
     };
-    state.is_report_final = state.has_fully_ended();
-    if state.reported.as_ref() == Some(&report) {
-        return;
+    if state.record_report(&report) {
+        actions.push(Action::Report(Box::new(report)));
     }
-    state.reported = Some(report.clone());
-    actions.push(Action::Report(Box::new(report)));
 }
 
 /// Whether a node has ever reported a status for this pod.

@@ -1,15 +1,83 @@
 //! Pods that have ended. Such a pod stays on its node until it is deleted, so a node may have thousands of them. The
-//! agent builds their status again only after something has changed.
+//! agent builds their status again only after something has changed, and does not keep their definitions.
 
 use k8s_openapi::api::core::v1::PodStatus;
 
-use super::super::types::{ContainerRecord, SandboxRecord};
+use super::super::operation::Report;
+use super::super::render::fingerprint;
+use super::super::types::{Assignment, ContainerRecord, SandboxRecord};
 use super::{PodState, Slot, TerminalPhase};
+use crate::resource::cache::pods::is_terminated;
 
 impl PodState {
+    /// Ends the pod with `OutOfpods` or `OutOfcontainers`: the node is full.
+    pub(crate) fn reject(&mut self, resource: &str, requested: u64, used: u64, capacity: u64) {
+        let amounts = format!("requested: {requested}, used: {used}, capacity: {capacity}");
+        self.terminal_phase = Some(TerminalPhase {
+            phase: "Failed",
+            reason: Some(format!("OutOf{resource}")),
+            message: Some(format!(
+                "Pod was rejected: Node didn't have enough resource: {resource}, {amounts}"
+            )),
+        });
+    }
+
+    /// Whether the runtime has no sandbox or container of this pod, and no operation is in flight.
+    pub(crate) fn is_empty_on_node(&self) -> bool {
+        let is_empty = |slot: &Slot| slot.current.is_none() && slot.previous.is_none();
+        self.is_state_known
+            && self.sandbox.is_none()
+            && self.all_slots().all(is_empty)
+            && self.stale_sandboxes.is_empty()
+            && self.stale_containers.is_empty()
+            && self.in_flight.is_empty()
+    }
+
+    /// Drops the definition and the last report of a pod that has ended, if the stored pod has its final phase too.
+    /// A decoded pod can take megabytes. The leader sends the definition again with each change, such as the deletion.
+    pub(crate) fn compact_if_ended(&mut self) {
+        let assignment = self.desired.as_ref();
+        let is_stored = assignment.is_some_and(|assignment| is_terminated(&assignment.pod));
+        if !self.is_report_final || !is_stored || self.is_deleted() || !self.in_flight.is_empty() {
+            return;
+        }
+        let Some(report) = self.reported.take() else {
+            return;
+        };
+        self.reported_hash = Some(fingerprint(&report.status));
+        self.desired = Some(Assignment::default());
+        self.is_compact = true;
+        self.reads.clear();
+        self.slots.retain(|_, slot| {
+            slot.current.is_some() || slot.previous.is_some() || slot.waiting.is_some()
+        });
+    }
+
+    /// Whether the pod's status must be built, because it may differ from the last report.
+    pub(crate) fn should_build_status(&self) -> bool {
+        let is_unchanged = self.is_compact || (self.is_report_final && self.reported.is_some());
+        self.is_state_known && !is_unchanged
+    }
+
+    /// Records the newest report. Returns whether it differs from the previous report.
+    pub(crate) fn record_report(&mut self, report: &Report) -> bool {
+        self.is_report_final = self.has_fully_ended();
+        if self.reported.as_ref() == Some(report) {
+            return false;
+        }
+        self.reported = Some(report.clone());
+        let hash = self.reported_hash.take();
+        report.gone || hash.is_none_or(|hash| hash != fingerprint(&report.status))
+    }
+
+    /// Makes the next report count as a change.
+    pub(crate) fn forget_report(&mut self) {
+        (self.reported, self.reported_hash) = (None, None);
+    }
+
     /// Whether the pod has ended and has no sandbox or running container left. Its status then changes only with a new
     /// definition, a new inventory (the runtime's list of sandboxes and containers), or a finished operation.
-    pub(crate) fn has_fully_ended(&self) -> bool {
+    fn has_fully_ended(&self) -> bool {
         let has_ended = |slot: &Slot| slot.current.is_none() || slot.exit().is_some();
         self.terminal_phase.is_some()
             && !self.gone

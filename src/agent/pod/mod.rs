@@ -121,7 +121,11 @@ pub(super) struct PodState {
     /// The last report to the leader.
     pub(super) reported: Option<Report>,
     /// The pod has ended, and nothing has changed since `reported` was built (see `ended.rs`).
-    pub(super) is_report_final: bool,
+    is_report_final: bool,
+    /// The pod has ended, and `desired` was replaced by an empty definition to save memory (see `ended.rs`).
+    is_compact: bool,
+    /// The hash of the last reported status, if `reported` was dropped to save memory.
+    reported_hash: Option<u64>,
     /// The CPU and memory that the node has allocated to the pod.
     allocated: Option<Requests>,
     /// The resources that the pod's current definition requests.
@@ -143,6 +147,7 @@ pub(super) struct PodState {
     /// The volumes must be rendered again, which means computed from the pod's definition.
     volumes_dirty: bool,
     volumes_hash: Option<u64>,
+    /// An inventory has shown the pod's state, so that its status can be reported.
     is_state_known: bool,
     /// The agent's `ended_operation_count` when this pod's last operation ended. Older inventories are ignored.
     last_operation_number: u64,
@@ -176,6 +181,8 @@ impl PodState {
             gone: false,
             reported: None,
             is_report_final: false,
+            is_compact: false,
+            reported_hash: None,
             files_state: FilesState::default(),
             sandbox_attempt: 0,
             stale_sandboxes: BTreeSet::new(),
@@ -240,6 +247,7 @@ impl PodState {
             self.update_requests(&assignment);
         }
         self.desired = Some(assignment);
+        self.is_compact = false;
         self.is_report_final = false;
         if has_changed {
             self.request_rendering();
@@ -262,18 +270,6 @@ impl PodState {
         }
     }
 
-    /// Ends the pod with `OutOfpods` or `OutOfcontainers`: the node is full.
-    pub(super) fn reject(&mut self, resource: &str, requested: u64, used: u64, capacity: u64) {
-        let amounts = format!("requested: {requested}, used: {used}, capacity: {capacity}");
-        self.terminal_phase = Some(TerminalPhase {
-            phase: "Failed",
-            reason: Some(format!("OutOf{resource}")),
-            message: Some(format!(
-                "Pod was rejected: Node didn't have enough resource: {resource}, {amounts}"
-            )),
-        });
-    }
-
     /// The number of containers in the pod's definition.
     pub(super) fn container_count(&self) -> u64 {
         self.spec_hashes.len() as u64
@@ -284,26 +280,10 @@ impl PodState {
         self.desired.is_some() && self.terminal_phase.is_none() && !self.gone
     }
 
-    /// Whether the runtime has no sandbox or container of this pod, and no operation is in flight.
-    pub(super) fn is_empty_on_node(&self) -> bool {
-        let is_empty = |slot: &Slot| slot.current.is_none() && slot.previous.is_none();
-        self.is_state_known
-            && self.sandbox.is_none()
-            && self.all_slots().all(is_empty)
-            && self.stale_sandboxes.is_empty()
-            && self.stale_containers.is_empty()
-            && self.in_flight.is_empty()
-    }
-
     /// Whether the pod is being deleted.
     pub(super) fn is_deleted(&self) -> bool {
         let assignment = self.desired.as_ref();
         assignment.is_some_and(|a| a.pod.metadata.deletion_timestamp.is_some())
-    }
-
-    /// Whether an inventory has shown the pod's state, so that its status can be reported.
-    pub(super) fn is_state_known(&self) -> bool {
-        self.is_state_known
     }
 
     /// Whether the pod is completely removed and the leader no longer wants it.

@@ -348,3 +348,32 @@ fn ephemeral_containers_beyond_the_container_limit_are_not_started() {
     assert_eq!(statuses.as_array().unwrap().len(), 1);
     assert!(world.output.contains("are not started: 2"));
 }
+
+#[test]
+fn the_definition_of_an_ended_pod_is_not_kept() {
+    let mut world = World::new();
+    let spec = r#"{"restartPolicy":"Never","containers":[{"name":"c","image":"i:1"}]}"#;
+    world.pods.insert("p".into(), pod_json("p", spec).unwrap());
+    world.feed(world.inventory_input());
+    world.send_desired(true, &["p"], Vec::new());
+    world.exit_containers(|_| true, 0);
+    world.feed(world.inventory_input());
+    let status = world.pods["p"]["status"].clone();
+    world.output.clear();
+    // The leader sends the pod with its final status, and later sends the same pod again.
+    for _ in 0..2 {
+        world.send_desired(false, &["p"], Vec::new());
+        world.feed(world.inventory_input());
+        assert_eq!(world.agent.definition("p", "c"), None);
+    }
+    assert_eq!(world.output, "", "nothing should be reported again");
+    let id = world.agent.container_id("p", "c", false);
+    assert!(id.is_some(), "the log should still be found");
+    world.send_desired(true, &["p"], Vec::new());
+    assert_ne!(world.output, "", "a new leader should get the status");
+    assert_eq!(world.pods["p"]["status"], status);
+    let metadata = &mut world.pods.get_mut("p").unwrap()["metadata"];
+    metadata["deletionTimestamp"] = json!("1970-01-01T00:00:00Z");
+    world.send_desired(false, &["p"], Vec::new());
+    assert!(world.inventory.containers.is_empty());
+}
