@@ -48,6 +48,7 @@ impl PodState {
         self.desired = Some(Assignment::default());
         self.is_compact = true;
         self.reads.clear();
+        self.pull_secrets = None;
         self.slots.retain(|_, slot| {
             slot.current.is_some() || slot.previous.is_some() || slot.waiting.is_some()
         });

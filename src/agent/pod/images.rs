@@ -46,11 +46,14 @@ impl PodState {
             return false;
         }
         if !is_pulling {
+            let secrets = self
+                .pull_secrets
+                .get_or_insert_with(|| pull_secrets(assignment));
             let operation = Operation::EnsureImage {
                 container: container.name.clone(),
                 image: image.to_owned(),
                 policy: pull_policy(policy, image),
-                secrets: pull_secrets(assignment),
+                secrets: secrets.clone(),
             };
             let entry = InFlight::Image(container.name.clone(), image.to_owned());
             self.perform(entry, operation, step);
@@ -90,7 +93,7 @@ fn pull_secrets(assignment: &Assignment) -> Vec<Arc<Data>> {
     let spec = assignment.pod.spec.iter();
     let references = spec.flat_map(|spec| spec.image_pull_secrets.iter().flatten());
     let mut seen = BTreeSet::new();
-    let references = references.filter(|secret| seen.insert(secret.name.clone()));
+    let references = references.filter(|secret| seen.insert(secret.name.as_str()));
     let found = references.filter_map(|secret| assignment.secrets.get(&secret.name));
     found.cloned().collect()
 }

@@ -26,12 +26,13 @@ pub(super) use slot::{Instance, Slot};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, ResourceRequirements};
 
-use super::maps::Maps;
+use super::maps::{Data, Maps};
 use super::operation::{Action, Operation, Outcome, Report};
 use super::render::{self, Context, NodeInfo};
 use super::types::{
@@ -105,6 +106,8 @@ pub(super) struct PodState {
     pub(super) desired: Option<Assignment>,
     /// The ConfigMaps and Secrets that `desired` refers to.
     reads: BTreeSet<ReadTarget>,
+    /// The Secrets in `imagePullSecrets`, which are the same for all containers; `None` until a pull needs them.
+    pull_secrets: Option<Vec<Arc<Data>>>,
     /// The hash of each container in `desired`, by name.
     spec_hashes: BTreeMap<String, String>,
     pub(super) sandbox: Option<SandboxRecord>,
@@ -171,6 +174,7 @@ impl PodState {
             pod,
             desired: None,
             reads: BTreeSet::new(),
+            pull_secrets: None,
             spec_hashes: BTreeMap::new(),
             sandbox: None,
             last_error: None,
@@ -264,6 +268,7 @@ impl PodState {
 
     /// Requests that volumes and containers are rendered again, because their inputs may have changed.
     fn request_rendering(&mut self) {
+        self.pull_secrets = None;
         self.volumes_dirty = true;
         for slot in self.slots.values_mut() {
             slot.has_config_error = false;
