@@ -12,7 +12,7 @@ pub struct Quantity {
 /// Why a text is not a quantity.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuantityError {
-    /// The text is not a number with a known suffix.
+    /// The text is not a number with a known suffix, or it is too long.
     #[error(
         "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"
     )]
@@ -28,10 +28,16 @@ const UNITS_MAX: i128 = i64::MAX as i128;
 const WHOLE_DIGITS_MAX: usize = 32;
 /// The number of digits after the decimal point that are used. Further digits only round the quantity up.
 const FRACTION_DIGITS_MAX: usize = 24;
+/// The longest text of a quantity, in bytes. Zeros can make a valid number as long as a whole object, and the agent
+/// parses a pod's quantities again for each of its containers and volumes.
+const TEXT_BYTES_MAX: usize = 128;
 
 impl Quantity {
     /// Parses a quantity.
     pub fn parse(text: &str) -> Result<Self, QuantityError> {
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(QuantityError::Syntax);
+        }
         let (is_negative, rest) = match text.as_bytes().first() {
             Some(b'-') => (true, &text[1..]),
             Some(b'+') => (false, &text[1..]),
@@ -336,6 +342,13 @@ mod tests {
         ] {
             assert_eq!(Quantity::parse(text), Err(QuantityError::Range), "{text}");
         }
+    }
+
+    #[test]
+    fn the_length_of_the_text_has_a_limit() {
+        let parse = |bytes: usize| Quantity::parse(&format!("{:0>bytes$}", "1e9"));
+        assert_eq!(parse(TEXT_BYTES_MAX), Quantity::parse("1G"));
+        assert_eq!(parse(TEXT_BYTES_MAX + 1), Err(QuantityError::Syntax));
     }
 
     #[test]
