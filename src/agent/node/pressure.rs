@@ -146,8 +146,8 @@ fn limit_violation(spec: &PodSpec, disk_usage: &PodDiskUse) -> Option<String> {
         }
     }
     // If any container has no limit, the pod has no total limit.
-    let limits = spec.containers.iter().map(storage_limit);
-    let total_limit: Option<u64> = limits.sum();
+    let mut limits = spec.containers.iter().map(storage_limit);
+    let total_limit = limits.try_fold(0, |sum: u64, limit| Some(sum.saturating_add(limit?)));
     if let Some(total_limit) = total_limit.filter(|total_limit| disk_usage.total() > *total_limit) {
         let total_limit = format_quantity(total_limit);
         return Some(format!(

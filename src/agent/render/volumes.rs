@@ -104,7 +104,7 @@ fn content(
     if let Some(empty) = &volume.empty_dir {
         return Ok(match empty.medium.as_deref() {
             Some("Memory") => VolumeContent::Memory {
-                bytes: memory_bytes(context, empty.size_limit.as_ref())?,
+                bytes: memory_bytes(empty.size_limit.as_ref(), pod_files.memory_max(context))?,
             },
             _ => VolumeContent::Empty { memory: false },
         });
@@ -141,25 +141,28 @@ fn content(
     Ok(VolumeContent::Files(files.entries))
 }
 
-/// The size of an `emptyDir` in memory. As in Kubernetes, this is the smallest of three values: the volume's
-/// `sizeLimit`, the memory limit of the whole pod, and the node's memory.
-fn memory_bytes(context: &Context<'_>, limit: Option<&ApiQuantity>) -> Result<u64, ConfigError> {
+/// The size of an `emptyDir` in memory. As in Kubernetes, this is the volume's `sizeLimit`, but at most `memory_max`.
+fn memory_bytes(limit: Option<&ApiQuantity>, memory_max: u64) -> Result<u64, ConfigError> {
     let limit = limit.map(|limit| Quantity::parse(&limit.0)).transpose()?;
     let limit = limit.map(Quantity::value).filter(|bytes| *bytes > 0);
+    Ok(limit.map_or(memory_max, |limit| limit.min(memory_max)))
+}
+
+/// The memory limit of the whole pod, but at most the node's memory.
+fn pod_memory_max(context: &Context<'_>) -> u64 {
     let memory_limit = |resources: Option<&ResourceRequirements>| {
         let limits = resources?.limits.as_ref()?;
         Some(Quantity::parse(&limits.get("memory")?.0).ok()?.value())
     };
-    let containers = context.spec().containers.iter();
     let containers_total = || {
-        containers
-            .map(|container| memory_limit(container.resources.as_ref()))
-            .sum()
+        let mut containers = context.spec().containers.iter();
+        containers.try_fold(0, |sum: u64, container| {
+            Some(sum.saturating_add(memory_limit(container.resources.as_ref())?))
+        })
     };
     let pod_limit = memory_limit(pod_level_resources(context.spec())).or_else(containers_total);
     let pod_limit = pod_limit.filter(|bytes| *bytes > 0);
-    let limits = [limit, pod_limit].into_iter().flatten();
-    Ok(limits.fold(context.node.memory_bytes, u64::min))
+    pod_limit.unwrap_or(u64::MAX).min(context.node.memory_bytes)
 }
 
 /// The PersistentVolumeClaim that a volume uses; `None` if the volume uses no claim.
@@ -194,9 +197,17 @@ struct PodFilesState {
     /// Caches the value of each `fieldRef`, by its path. A thousand files may contain the same long list of
     /// annotations, and formatting the list is much slower than copying it.
     field_values: BTreeMap<String, Bytes>,
+    /// Caches the result of [`pod_memory_max`], which reads the limits of all containers.
+    memory_max: Option<u64>,
 }
 
 impl PodFilesState {
+    fn memory_max(&mut self, context: &Context<'_>) -> u64 {
+        *self
+            .memory_max
+            .get_or_insert_with(|| pod_memory_max(context))
+    }
+
     fn field_value(&mut self, context: &Context<'_>, path: &str) -> Result<Bytes, ConfigError> {
         if let Some(value) = self.field_values.get(path) {
             return Ok(value.clone());

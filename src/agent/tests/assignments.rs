@@ -377,3 +377,17 @@ fn the_definition_of_an_ended_pod_is_not_kept() {
     world.send_desired(false, &["p"], Vec::new());
     assert!(world.inventory.containers.is_empty());
 }
+
+#[test]
+fn a_pod_runs_if_the_sum_of_its_memory_limits_overflows() {
+    let mut world = World::new();
+    let resources = json!({"limits": {"memory": "9E"}, "requests": {"memory": "1"}});
+    let container = |n| json!({"name": format!("c{n}"), "image": "i:1", "resources": resources});
+    let containers: Vec<Value> = (0..3).map(container).collect();
+    let volume = json!({"name": "v", "emptyDir": {"medium": "Memory"}});
+    let spec = json!({"containers": containers, "volumes": [volume]}).to_string();
+    world.pods.insert("p".into(), pod_json("p", &spec).unwrap());
+    world.feed(world.inventory_input());
+    world.send_desired(true, &["p"], Vec::new());
+    assert_eq!(world.pods["p"]["status"]["phase"], "Running");
+}
