@@ -195,6 +195,16 @@ impl Maps {
     /// Looks up the given ConfigMaps, Secrets and volumes of claims. Missing ones are left out.
     pub(super) fn lookup(&self, targets: &BTreeSet<ReadTarget>) -> ReferencedObjects {
         let mut referenced = ReferencedObjects::default();
+        self.copy_to(&mut referenced, targets);
+        referenced
+    }
+
+    /// Updates the given objects in `referenced`, and removes those that are missing.
+    pub(super) fn copy_to<'a>(
+        &self,
+        referenced: &mut ReferencedObjects,
+        targets: impl IntoIterator<Item = &'a ReadTarget>,
+    ) {
         for target in targets {
             let by_name = match target {
                 ReadTarget::ConfigMap(_) => &mut referenced.config_maps,
@@ -205,11 +215,11 @@ impl Maps {
                 ReadTarget::NodeGenerated(_) => TOKENS,
                 target => &target.key().name,
             };
-            if let Some(data) = self.0.get(target) {
-                by_name.insert(name.to_owned(), Arc::clone(data));
+            match self.0.get(target) {
+                Some(data) => drop(by_name.insert(name.to_owned(), Arc::clone(data))),
+                None => drop(by_name.remove(name)),
             }
         }
-        referenced
     }
 }
 
@@ -238,6 +248,19 @@ mod tests {
         }
         assert_eq!(packed.get("bb"), None);
         assert_eq!(Data::default().get(""), None);
+    }
+
+    #[test]
+    fn only_the_given_objects_are_copied() {
+        let target = |name: &str| ReadTarget::ConfigMap(ObjectKey::new("n", name));
+        let all = BTreeSet::from([target("a"), target("b")]);
+        let received = all.iter().map(|one| (one.clone(), Some(Arc::default())));
+        let mut maps = Maps::default();
+        maps.update(true, received.collect());
+        let mut referenced = maps.lookup(&all);
+        maps.update(true, Vec::new());
+        maps.copy_to(&mut referenced, [&target("a")]);
+        assert_eq!(referenced.config_maps.keys().collect::<Vec<_>>(), ["b"]);
     }
 
     #[test]

@@ -91,6 +91,15 @@ pub struct Assignment {
 }
 
 impl Assignment {
+    /// Moves out the objects that the pod refers to.
+    pub(super) fn take_referenced(&mut self) -> ReferencedObjects {
+        ReferencedObjects {
+            config_maps: std::mem::take(&mut self.config_maps),
+            secrets: std::mem::take(&mut self.secrets),
+            claims: std::mem::take(&mut self.claims),
+        }
+    }
+
     /// Sets the objects that the pod refers to.
     pub(super) fn set_referenced(&mut self, referenced: ReferencedObjects) {
         (self.config_maps, self.secrets, self.claims) = (

@@ -229,8 +229,11 @@ impl PodState {
         let Some(assignment) = &mut self.desired else {
             return;
         };
-        if changed.iter().any(|read| self.reads.contains(read)) {
-            assignment.set_referenced(maps.lookup(&self.reads));
+        if !self.reads.is_disjoint(changed) {
+            // A pod may refer to thousands of objects, so only the changed ones are looked up.
+            let mut referenced = assignment.take_referenced();
+            maps.copy_to(&mut referenced, self.reads.intersection(changed));
+            assignment.set_referenced(referenced);
             self.request_rendering();
         }
     }
