@@ -62,7 +62,7 @@ use crate::resource::image;
 pub const WEB_IMAGE: &str = "kagero.dev/web";
 /// How long a removal waits for a killed process to end.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long `list` may read files before it yields to other tasks. A node may have a thousand containers.
+/// How long `list` and `usage` may read files before they yield to other tasks. A node may have thousands of containers.
 const LIST_TIME_SLICE: Duration = Duration::from_millis(2);
 
 /// Runs pods as processes.
@@ -239,10 +239,7 @@ impl ContainerRuntime for ProcessRuntime {
         let mut inventory = Inventory::default();
         let mut slice_began = self.clock.now();
         for pod in paths_in(&self.pods_dir) {
-            if self.clock.now() > slice_began + LIST_TIME_SLICE {
-                tokio::task::yield_now().await;
-                slice_began = self.clock.now();
-            }
+            self.yield_after_time_slice(&mut slice_began).await;
             if let Some(saved) = load::<SavedSandbox>(&pod.join("sandbox.json")) {
                 inventory.sandboxes.push(SandboxRecord {
                     id: sandbox_id(&saved.pod, saved.attempt),
@@ -255,6 +252,7 @@ impl ContainerRuntime for ProcessRuntime {
                 });
             }
             for directory in self.container_directories(&pod) {
+                self.yield_after_time_slice(&mut slice_began).await;
                 // A container that ended while no agent ran must not be reported as running.
                 let is_unsupervised = !self.supervision.supervised.borrow().contains(&directory.id);
                 if is_unsupervised
@@ -428,9 +426,11 @@ impl ContainerRuntime for ProcessRuntime {
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
         let mut pod_usages = Vec::new();
+        let mut slice_began = self.clock.now();
         for pod in paths_in(&self.pods_dir) {
             let mut containers = BTreeMap::new();
             for directory in self.container_directories(&pod) {
+                self.yield_after_time_slice(&mut slice_began).await;
                 let Some(saved) = load::<SavedContainer>(&directory.state_file()) else {
                     continue;
                 };
@@ -458,6 +458,14 @@ impl ContainerRuntime for ProcessRuntime {
 }
 
 impl ProcessRuntime {
+    /// Lets other tasks run if [`LIST_TIME_SLICE`] has passed since `slice_began`, and then begins a new slice.
+    async fn yield_after_time_slice(&self, slice_began: &mut Duration) {
+        if self.clock.now() > *slice_began + LIST_TIME_SLICE {
+            tokio::task::yield_now().await;
+            *slice_began = self.clock.now();
+        }
+    }
+
     /// Removes a container's cgroup. If processes are still in the cgroup, kills them and tries again.
     async fn kill_and_remove_cgroup(&self, id: &str) -> io::Result<()> {
         let removed = async {
