@@ -28,6 +28,8 @@ impl NodeAgent {
         let delay = probe.at.saturating_sub(self.clock.since_boot());
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
         let (probe_permits, me) = (Rc::clone(&self.probe_permits), ctx.address());
+        // Thousands of probes may be due together, and each may need a TLS handshake.
+        let turn = self.turns.enter_as("probe");
         tokio::task::spawn_local(async move {
             tokio::time::sleep(delay).await;
             // The probe's timeout starts only after the permit is acquired, so that waiting for a permit cannot make
@@ -37,7 +39,7 @@ impl NodeAgent {
                 _ => None,
             };
             let running_check = check(&*runtime, &*prober, &probe.id, &probe.check, probe.timeout);
-            let verdict = running_check.await;
+            let verdict = turn.take(Box::pin(running_check)).await;
             drop(permit);
             me.do_send(ProbeEnded { probe, verdict });
         });
