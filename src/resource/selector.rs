@@ -182,11 +182,11 @@ impl Labels {
 
     /// Whether the selector matches these labels.
     pub fn matches(&self, labels: Option<&BTreeMap<String, String>>) -> bool {
-        let label_value = |key: &str| {
-            labels
-                .and_then(|labels| labels.get(key))
-                .map(String::as_str)
-        };
+        self.matches_with(|key| labels?.get(key).map(String::as_str))
+    }
+
+    /// Like [`Self::matches`], for labels in any form. `label_value` returns the value of the label with a key.
+    pub fn matches_with<'a>(&self, label_value: impl Fn(&str) -> Option<&'a str>) -> bool {
         self.0
             .iter()
             .all(|requirement| requirement.is_met_by(label_value(&requirement.key)))

@@ -4,6 +4,7 @@
 //! all connections of a new pod are blocked until the pod's address is in the state and the enforcer has computed the
 //! pod's rules. The delay is some tens of milliseconds.
 
+mod packed_labels;
 mod pod_policies;
 mod selector_budget;
 

@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::Deserialize;
 
+use super::packed_labels::PackedLabels;
 use super::selector_budget::{SELECTORS_MAX, SelectorBudget};
 use crate::env::data_plane::{AllowRule, Peers, PodPolicies, PodPolicy, PortRange, Protocol};
 use crate::resource::ObjectKey;
@@ -28,7 +29,7 @@ pub(super) struct Pod {
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub(super) struct Metadata {
-    pub(super) labels: Option<BTreeMap<String, String>>,
+    pub(super) labels: PackedLabels,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
@@ -177,8 +178,8 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
         // Validation rejects invalid selectors. If one is stored anyway, it selects and isolates all pods.
         let selector = selector.and_then(Result::ok);
         let selected = local_pods.iter().filter(|(pod_key, pod, _)| {
-            let labels = pod.metadata.labels.as_ref();
-            let matches = |selector: &Labels| selector.matches(labels);
+            let labels = &pod.metadata.labels;
+            let matches = |selector: &Labels| labels.are_selected_by(selector);
             pod_key.namespace == key.namespace && selector.as_ref().is_none_or(matches)
         });
         let selected: Vec<_> = selected.collect();
@@ -208,9 +209,9 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
                     let additions = rule
                         .allowed(target)
                         .chain(named_port_rules.iter().flatten().cloned());
-                    let direction = (namespace, *address, is_egress);
-                    if !rule_counts.try_allow(&mut result, direction, additions) {
-                        over_budget.insert(direction);
+                    let pod_direction = (namespace, *address, is_egress);
+                    if !rule_counts.try_allow(&mut result, pod_direction, additions) {
+                        over_budget.insert(pod_direction);
                     }
                 }
             }
@@ -396,10 +397,10 @@ impl Cluster {
         let parse = |selector: &Option<LabelSelector>| selector.as_ref().map(Labels::of);
         let namespaces = parse(&peer.namespace_selector).map(|parsed| {
             let matches = |(_, candidate): &&(ObjectKey, Arc<Namespace>)| {
-                let labels = candidate.metadata.labels.as_ref();
+                let labels = &candidate.metadata.labels;
                 parsed
                     .as_ref()
-                    .is_ok_and(|selector| selector.matches(labels))
+                    .is_ok_and(|selector| labels.are_selected_by(selector))
             };
             let found = self.namespaces.iter().filter(matches);
             found.map(|(key, _)| key.name.as_str()).collect()
@@ -407,11 +408,11 @@ impl Cluster {
         let namespaces: BTreeSet<&str> = namespaces.unwrap_or_else(|| [namespace].into());
         let pods = parse(&peer.pod_selector);
         let matches = |(key, pod): &&(ObjectKey, Arc<Pod>)| {
-            let labels = pod.metadata.labels.as_ref();
+            let labels = &pod.metadata.labels;
             let is_selected = |parsed: &Result<Labels, _>| {
                 parsed
                     .as_ref()
-                    .is_ok_and(|selector| selector.matches(labels))
+                    .is_ok_and(|selector| labels.are_selected_by(selector))
             };
             namespaces.contains(key.namespace.as_str()) && pods.as_ref().is_none_or(is_selected)
         };
