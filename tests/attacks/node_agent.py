@@ -1,0 +1,82 @@
+"""Attacks on what a node does and keeps for the pods that are bound to it."""
+
+import time
+
+from attacker import MERGE_PATCH, PODS, pod_spec
+from pods import MISSING, named, projected, real_node
+
+
+def containers(count, **fields):
+    return [{"name": f"c{number}", "image": "i"} | fields for number in range(count)]
+
+
+def long_image_volume(attacker):
+    """All containers of a few pods mount an image whose name has 400 KB."""
+    volumes = [{"name": "v", "image": {"reference": "x" * 400_000}}]
+    spec = pod_spec(nodeName=real_node(attacker), volumes=volumes, containers=containers(250, volumeMounts=[{"name": "v", "mountPath": "v"}]))
+    attacker.repeat(lambda n: attacker.ask("POST", PODS, named(f"p{n}", spec=spec)), 12, threads=1)
+    time.sleep(6)
+
+
+def wide_ended_pods(attacker):
+    """A follower gets many pods with 500 containers, and a client says that the pods have run and failed."""
+    init = [{"name": f"i{number}", "image": "i"} for number in range(250)]
+    volumes = [{"name": f"v{number}", "emptyDir": {}} for number in range(250)]
+    spec = pod_spec(schedulerName="none", containers=containers(250), initContainers=init, volumes=volumes, automountServiceAccountToken=False)
+    ended = {"name": "c0", "image": "", "imageID": "", "ready": False, "restartCount": 0, "containerID": "a://b", "state": {"terminated": {"exitCode": 1}}}
+
+    def add(n):
+        attacker.must("POST", PODS, named(f"p{n}", spec=spec))
+        attacker.ask("PATCH", f"{PODS}/p{n}/status", {"status": {"phase": "Failed", "containerStatuses": [ended]}}, MERGE_PATCH)
+        attacker.ask("POST", f"{PODS}/p{n}/binding", named(f"p{n}", target={"name": f"n{attacker.follower}"}))
+
+    attacker.repeat(add, 500, 2, 14)
+    time.sleep(2)
+
+
+def most_image_volumes(attacker):
+    """Each container of a full node mounts the most image volumes, and their names are almost as long as allowed."""
+    volumes = [{"name": f"v{number:02}", "image": {"reference": ("a" * 60 + ".") * 9 + f"com/i{number}"}} for number in range(32)]
+    mounts = [{"name": volume["name"], "mountPath": volume["name"]} for volume in volumes]
+    spec = pod_spec(nodeName=real_node(attacker), volumes=volumes, containers=containers(80, volumeMounts=mounts))
+    attacker.repeat(lambda n: attacker.must("POST", PODS, named(f"p{n}", spec=spec)), 44, threads=2)
+    time.sleep(10)
+
+
+def long_start_errors(attacker):
+    """Each container fails to start, and the error quotes a program's name of 120 KB."""
+    attacker.must("POST", "/api/v1/namespaces/default/configmaps", named("m", data={"A": "\1" * 120_000}))
+    failing = containers(250, command=["$(A)"], envFrom=[{"configMapRef": {"name": "m"}}])
+    spec = pod_spec(nodeName=f"n{attacker.follower}", containers=failing)
+    attacker.repeat(lambda n: attacker.must("POST", PODS, named(f"p{n}", spec=spec)), 8, threads=1)
+    time.sleep(14)
+
+
+def pulls_times_secrets(attacker):
+    """Each container of a node's pods needs a pull, and each pod names a thousand pull secrets."""
+    secrets = [{"name": f"{'s' * 240}{number}"} for number in range(1_000)]
+    spec = pod_spec(nodeName=real_node(attacker), containers=containers(250, image="No Name"), imagePullSecrets=secrets)
+    attacker.repeat(lambda n: attacker.must("POST", PODS, named(f"p{n}", spec=spec)), 14, threads=4)
+    time.sleep(13)
+
+
+def odd_memory_limits(attacker):
+    """Memory limits whose sum overflows, and a memory limit with a million leading zeros."""
+    volumes = [{"name": f"v{number}", "emptyDir": {"medium": "Memory"}} for number in range(250)] + [MISSING]
+    largest = {"limits": {"memory": "9e18", "ephemeral-storage": "9e18"}, "requests": {"memory": "1", "ephemeral-storage": "1"}}
+    padded = {"limits": {"memory": "0" * 1_000_000 + "1e9"}, "requests": {"memory": "1"}}
+    for number in range(8):
+        spec = pod_spec(nodeName=real_node(attacker), containers=containers(1, resources=padded), volumes=volumes)
+        attacker.ask("POST", PODS, named(f"p{number}", spec=spec))
+    spec = pod_spec(nodeName=real_node(attacker), containers=containers(3, resources=largest), volumes=volumes)
+    attacker.ask("POST", PODS, named("largest", spec=spec))
+    time.sleep(4)
+
+
+def one_of_many_maps_changes(attacker):
+    """Each pod of a node reads 2,000 small ConfigMaps, and one of them changes all the time."""
+    maps, names = "/api/v1/namespaces/default/configmaps", [f"m{number}" for number in range(2_000)]
+    attacker.repeat(lambda n: attacker.must("POST", maps, named(names[n])), len(names))
+    spec = pod_spec(nodeName=real_node(attacker), volumes=[*projected([{"configMap": {"name": name}} for name in names]), MISSING])
+    attacker.repeat(lambda n: attacker.must("POST", PODS, named(f"p{n}", spec=spec)), 105, 2, 8)
+    attacker.repeat(lambda n: attacker.ask("PUT", f"{maps}/m0", named("m0", data={"a": str(n)})), 10_000, 2, 6)
