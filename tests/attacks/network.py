@@ -153,3 +153,56 @@ def named_ports_of_many_pods(attacker):
     service_ports[0]["targetPort"] = "own"
     attacker.must("POST", SERVICES, {"metadata": {"name": "web"}, "spec": {"selector": {"app": "web"}, "ports": service_ports}})
     time.sleep(6)
+
+
+def headless_service_with_many_ports_and_endpoints(attacker):
+    """A headless Service has 200 EndpointSlices with 1,000 ports and 1,000 endpoints each. Then its annotation changes."""
+    attacker.repeat(lambda n: attacker.must("POST", SLICES, endpoint_slice(f"s{n}", "web", 1000, range(n * 1000, n * 1000 + 1000))), 200, threads=2, seconds=10)
+    attacker.must("POST", SERVICES, {"metadata": {"name": "web"}, "spec": {"clusterIP": "None"}})
+    change = lambda n: attacker.ask("PATCH", f"{SERVICES}/web", {"metadata": {"annotations": {"a": str(n)}}}, MERGE_PATCH)
+    attacker.repeat(change, 10_000, threads=1, seconds=6)
+
+
+def small_services_with_many_bindings(attacker):
+    """1,800 Services have 30 ports at 30 external addresses. Then one pod appears that all of them select."""
+    def create(n):
+        external = [address(number) for number in range(n * 30, n * 30 + 30)]
+        attacker.must("POST", SERVICES, {"metadata": {"name": f"s{n}"}, "spec": {"selector": {"app": "web"}, "ports": ports(30), "externalIPs": external}})
+    attacker.repeat(create, 1800, threads=4, seconds=10)
+    attacker.must("POST", PODS, {"metadata": {"name": "p", "labels": {"app": "web"}}, "spec": pod_spec(schedulerName="none")})
+    status = {"podIP": address(1), "podIPs": [{"ip": address(1)}], "conditions": [{"type": "Ready", "status": "True"}]}
+    attacker.must("PATCH", f"{PODS}/p/status", {"status": status}, MERGE_PATCH)
+    time.sleep(12)
+
+
+def default_backend_for_many_hosts(attacker):
+    """1,000 Ingresses have 1,000 hosts each, a default backend, and a long annotation that applies to each host."""
+    def create(n):
+        spec = {"defaultBackend": backend(), "rules": [{"host": f"{n}-{number}"} for number in range(1000)]}
+        attacker.ask("POST", INGRESSES, ingress(f"i{n}", spec, {"upstream-vhost": "a" * 1_024}))
+    attacker.repeat(create, 1000, threads=4, seconds=10)
+    time.sleep(5)
+
+
+def policy_for_many_pods_of_one_machine(attacker):
+    """A Node without a process has the address of the real nodes, and 1,000 pods. One NetworkPolicy gives each pod 10,000 rules."""
+    addresses = attacker.must("GET", f"{NODES}/n{attacker.leader}")["status"]["addresses"]
+    attacker.must("POST", NODES, {"metadata": {"name": "twin"}})
+    attacker.must("PATCH", f"{NODES}/twin/status", {"status": {"addresses": addresses}}, MERGE_PATCH)
+    def create(n):
+        attacker.must("POST", PODS, {"metadata": {"name": f"p{n}"}, "spec": pod_spec(nodeName="twin")})
+        attacker.must("PATCH", f"{PODS}/p{n}/status", {"status": {"podIP": address(n), "podIPs": [{"ip": address(n)}]}}, MERGE_PATCH)
+    attacker.repeat(create, 1000, seconds=8)
+    peers = [{"ipBlock": {"cidr": f"{address(number)}/32"}} for number in range(1000)]
+    rules = lambda field: [{field: peers, "ports": [{"port": number + 1}]} for number in range(5)]
+    spec = {"podSelector": {}, "policyTypes": ["Ingress", "Egress"], "ingress": rules("from"), "egress": rules("to")}
+    attacker.must("POST", "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies", {"metadata": {"name": "p"}, "spec": spec})
+    time.sleep(10)
+
+
+def first_policy_for_pods_with_many_labels(attacker):
+    """Up to 10,000 pods have 1,000 labels each. Nodes read the pods only when the first NetworkPolicy is created."""
+    metadata = {"generateName": "p", "labels": {f"{number:x}": "v" for number in range(1000)}}
+    attacker.repeat(lambda _: attacker.ask("POST", PODS, {"metadata": metadata, "spec": pod_spec(schedulerName="none")}), 10_000, seconds=25)
+    attacker.ask("POST", "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies", {"metadata": {"name": "p"}, "spec": {"podSelector": {}}})
+    time.sleep(5)
