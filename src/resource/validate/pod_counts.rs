@@ -39,9 +39,9 @@ const RESOURCE_NAMES_MAX: usize = 64;
 /// each taint of every node.
 pub(super) const TOLERATIONS_MAX: usize = 64;
 
-/// The maximum number of JSON values in a pod's affinity (see [`count_json_values`]). The scheduler compares each value with
-/// each node.
-const AFFINITY_VALUES_MAX: usize = 1_000;
+/// The maximum number of JSON values in the affinity of a pod or a PersistentVolume (see [`count_json_values`]). The
+/// scheduler compares each value with each node.
+pub(super) const AFFINITY_VALUES_MAX: usize = 1_000;
 
 /// The maximum number of JSON values in a whole `PodSpec`. The pod's node and the Raft leader keep the decoded spec in
 /// memory, which takes up to a few hundred bytes per value. The largest specs in real-world manifests have a few
@@ -94,19 +94,22 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     for (max, list) in [(VOLUMES_MAX, "volumes"), (TOLERATIONS_MAX, "tolerations")] {
         check_list_length(max, &spec[list], &format!("{path}.{list}"), causes);
     }
-    for (max, part, path) in [
-        (
-            AFFINITY_VALUES_MAX,
-            &spec["affinity"],
-            &format!("{path}.affinity"),
-        ),
-        (SPEC_VALUES_MAX, spec, &path.to_owned()),
-    ] {
-        let value_count = count_json_values(part);
-        if value_count > max {
-            let detail = format!("must have at most {max} values in all");
-            causes.invalid(path, &json!(value_count), &detail);
-        }
+    let affinity_path = format!("{path}.affinity");
+    check_value_count(
+        AFFINITY_VALUES_MAX,
+        &spec["affinity"],
+        &affinity_path,
+        causes,
+    );
+    check_value_count(SPEC_VALUES_MAX, spec, path, causes);
+}
+
+/// Adds an error if `part` has more than `values_max` JSON values.
+pub(super) fn check_value_count(values_max: usize, part: &Value, path: &str, causes: &mut Causes) {
+    let value_count = count_json_values(part);
+    if value_count > values_max {
+        let detail = format!("must have at most {values_max} values in all");
+        causes.invalid(path.to_owned(), &json!(value_count), &detail);
     }
 }
 

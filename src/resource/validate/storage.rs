@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::fields::{check_one_of, items_with_paths};
+use super::pod_counts::{AFFINITY_VALUES_MAX, check_value_count};
 use super::{Causes, check_count};
 use crate::resource::cache::storage::{
     FOLLOW_PODS, LOCAL_PATH, NODE_LOST_POLICY, RECREATE_EMPTY, SIZE_ENFORCED, SIZE_POLICY, WAIT,
@@ -46,6 +47,8 @@ pub(crate) fn volume(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     check_access_modes(spec, "spec", causes);
     check_mount_fields(spec, causes);
+    let affinity = &spec["nodeAffinity"];
+    check_value_count(AFFINITY_VALUES_MAX, affinity, "spec.nodeAffinity", causes);
     if spec["capacity"]["storage"].is_null() {
         causes.required("spec.capacity", "");
     } else {
@@ -484,5 +487,17 @@ mod tests {
         let object = claim_with(&json!({"capacity": {"storage": "1"}, "hostPath": {"path": path}}));
         let errors = errors_from(|causes| volume(&object, causes));
         assert!(errors.contains("spec.hostPath: Too long"), "{errors}");
+    }
+
+    #[test]
+    fn the_node_affinity_of_a_volume_has_a_limit() {
+        let errors = |value_count: usize| {
+            let affinity = json!({"required": {"nodeSelectorTerms": vec![json!({}); value_count]}});
+            let object = json!({"spec": {"nodeAffinity": affinity}});
+            errors_from(|causes| super::volume(&object, causes))
+        };
+        // The two objects and the list count as three more values.
+        assert!(!errors(AFFINITY_VALUES_MAX - 3).contains("spec.nodeAffinity"));
+        assert!(errors(AFFINITY_VALUES_MAX - 2).contains("spec.nodeAffinity: Invalid value: 1001"));
     }
 }
