@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::adoption::Adoption;
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
@@ -45,7 +45,7 @@ mod unique;
 
 use count::PodCounter;
 use leases::Leases;
-use readers::Readers;
+use readers::{LoginSecrets, Readers, claim_of_volume};
 use sessions::SessionHandle;
 
 /// The delay before a failed adoption is retried.
@@ -76,6 +76,7 @@ struct LeaderState {
     placed_pods: BTreeMap<ObjectKey, PlacedPod>,
     /// For each ConfigMap, Secret and PersistentVolumeClaim, the nodes whose pods read it.
     readers: Readers,
+    login_secrets: LoginSecrets,
     /// Nodes whose adopted pods were written, but are not in the cache yet. Each of these nodes receives all its pods
     /// as soon as the cache reaches the revision of the write.
     pending_adoptions: BTreeMap<String, PendingAdoption>,
@@ -182,6 +183,7 @@ impl LeaderState {
             changed_nodes: BTreeSet::new(),
             placed_pods: BTreeMap::new(),
             readers: Readers::default(),
+            login_secrets: LoginSecrets::default(),
             pending_adoptions: BTreeMap::new(),
             initial_state,
             leases: Leases::new(now),
@@ -191,12 +193,13 @@ impl LeaderState {
         }
     }
 
-    /// Records the nodes and pods that were added to the cache while it is being filled.
+    /// Records the nodes, volumes and pods that were added to the cache while it is being filled.
     fn record_loaded_objects(&mut self, cache: Cache, changes: &[Change]) {
         self.cache = cache;
         for change in changes {
             match change.kind_prefix.as_str() {
                 "nodes" => drop(self.changed_nodes.insert(change.key.name.clone())),
+                "persistentvolumes" => self.login_secrets.update_volume(&self.cache, &change.key),
                 "pods" => {
                     self.update_placement(&change.key);
                     let pod = self.cache.get::<Pod>(&change.key);
@@ -267,16 +270,6 @@ impl LeaderState {
         before.filter(|before| !is_unchanged(before))
     }
 
-    /// The PersistentVolumeClaim that a volume is bound to.
-    fn bound_claim(&self, volume: &ObjectKey) -> Option<ObjectKey> {
-        let spec = self.cache.get::<PersistentVolume>(volume)?.spec.as_ref()?;
-        let claim = spec.claim_ref.as_ref()?;
-        Some(ObjectKey::new(
-            claim.namespace.clone()?,
-            claim.name.clone()?,
-        ))
-    }
-
     /// Sends each node the part of a batch of changes that affects it.
     fn assign_changes(&mut self, changes: &[Change]) {
         let mut updates: BTreeMap<String, NodeUpdate> = BTreeMap::new();
@@ -286,13 +279,11 @@ impl LeaderState {
             match change.kind_prefix.as_str() {
                 "pods" => drop(pods.insert(key())),
                 "configmaps" => drop(objects.insert(ReadTarget::ConfigMap(key()))),
-                "secrets" => {
-                    objects.extend(readers::claims_needing_secret(&self.cache, &change.key));
-                    objects.insert(ReadTarget::Secret(key()));
-                }
+                "secrets" => drop(objects.insert(ReadTarget::Secret(key()))),
                 "persistentvolumeclaims" => drop(objects.insert(ReadTarget::Claim(key()))),
                 "persistentvolumes" => {
-                    objects.extend(self.bound_claim(&change.key).map(ReadTarget::Claim));
+                    self.login_secrets.update_volume(&self.cache, &change.key);
+                    objects.extend(claim_of_volume(&self.cache, &change.key));
                 }
                 "nodes" => drop(self.changed_nodes.insert(change.key.name.clone())),
                 _ => {}
@@ -313,8 +304,11 @@ impl LeaderState {
                 update.reads.extend(placed_pod.reads.iter().cloned());
             }
         }
-        for read in objects {
-            for node in self.readers.nodes_reading(&read) {
+        let claims = objects
+            .iter()
+            .flat_map(|object| self.login_secrets.claims_needing(object));
+        for read in objects.iter().chain(claims) {
+            for node in self.readers.nodes_reading(read) {
                 let update = updates.entry(node.clone()).or_default();
                 update.reads.insert(read.clone());
             }

@@ -64,6 +64,52 @@ impl Readers {
     }
 }
 
+/// Finds the PersistentVolumeClaims whose volumes have a given login Secret. Without this index, each change of any
+/// Secret would need a search through all volumes.
+#[derive(Debug, Default)]
+pub(super) struct LoginSecrets {
+    /// The login Secret of each volume that has a claim.
+    by_volume: BTreeMap<ObjectKey, ReadTarget>,
+    /// For each login Secret, its volumes and their claims. Invariant: this is the reverse of `by_volume`.
+    claims: BTreeMap<ReadTarget, BTreeMap<ObjectKey, ReadTarget>>,
+}
+
+impl LoginSecrets {
+    /// Updates the index after a change of the volume with this key.
+    pub(super) fn update_volume(&mut self, cache: &Cache, key: &ObjectKey) {
+        if let Some(secret) = self.by_volume.remove(key) {
+            let claims = self.claims.get_mut(&secret);
+            if claims.is_some_and(|claims| claims.remove(key).is_some() && claims.is_empty()) {
+                self.claims.remove(&secret);
+            }
+        }
+        let volume = cache.get::<PersistentVolume>(key);
+        let secret = volume.and_then(|volume| login_secret(volume));
+        if let Some((secret, claim)) = secret.zip(claim_of_volume(cache, key)) {
+            let secret = ReadTarget::Secret(secret);
+            self.by_volume.insert(key.clone(), secret.clone());
+            let claims = self.claims.entry(secret).or_default();
+            claims.insert(key.clone(), claim);
+        }
+    }
+
+    /// The claims whose volumes have this object as their login Secret.
+    pub(super) fn claims_needing(&self, secret: &ReadTarget) -> impl Iterator<Item = &ReadTarget> {
+        self.claims
+            .get(secret)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+    }
+}
+
+/// The PersistentVolumeClaim that a volume is bound to.
+pub(super) fn claim_of_volume(cache: &Cache, volume: &ObjectKey) -> Option<ReadTarget> {
+    let spec = cache.get::<PersistentVolume>(volume)?.spec.as_ref()?;
+    let claim = spec.claim_ref.as_ref()?;
+    let key = ObjectKey::new(claim.namespace.clone()?, claim.name.clone()?);
+    Some(ReadTarget::Claim(key))
+}
+
 /// For one node: the version of each object that was last sent to it. An update counts as sent even if the connection
 /// to the node is not open yet.
 #[derive(Debug, Default)]
@@ -188,18 +234,6 @@ fn add_credentials(volume: &mut PersistentVolume, secret: &Bytes) {
     }
 }
 
-/// The PersistentVolumeClaims whose volumes have this Secret as their login Secret.
-pub(super) fn claims_needing_secret(cache: &Cache, secret: &ObjectKey) -> Vec<ReadTarget> {
-    let volumes = cache.list::<PersistentVolume>().map(|(_, volume)| volume);
-    let matching = volumes.filter(|volume| login_secret(volume).as_ref() == Some(secret));
-    let claims = matching.filter_map(|volume| {
-        let claim_ref = volume.spec.as_ref()?.claim_ref.as_ref()?;
-        let key = ObjectKey::new(claim_ref.namespace.clone()?, claim_ref.name.clone()?);
-        Some(ReadTarget::Claim(key))
-    });
-    claims.collect()
-}
-
 fn version_and_json<T>(cache: &Cache, key: &ObjectKey) -> Option<(String, Bytes)>
 where
     Partial<T>: Cached,
@@ -294,11 +328,12 @@ mod tests {
             "secrets",
             json!({"metadata": meta, "stringData": {"Username": "ann\n", "other": "x"}}),
         );
-        let secret = ObjectKey::new("admins", "login");
-        assert_eq!(
-            claims_needing_secret(&world.cache, &secret),
-            std::slice::from_ref(&target)
-        );
+        let secret = ReadTarget::Secret(ObjectKey::new("admins", "login"));
+        let (mut login_secrets, volume) = (LoginSecrets::default(), ObjectKey::new("", "v"));
+        login_secrets.update_volume(&world.cache, &volume);
+        assert!(login_secrets.claims_needing(&secret).eq([&target]));
+        login_secrets.update_volume(&Cache::default(), &volume);
+        assert!(login_secrets.by_volume.is_empty() && login_secrets.claims.is_empty());
         let (new_version, attributes) = version_and_attributes(&world);
         assert_eq!(
             attributes,
