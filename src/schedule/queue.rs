@@ -169,9 +169,9 @@ impl PendingPods {
         self.set_due(key, now + UNSCHEDULABLE_RETRY_DELAY);
     }
 
-    /// Makes a pod due because its claims have changed. Returns false if the pod is not in the queue, or is part of a
-    /// running plan.
-    pub fn wake(&mut self, key: &ObjectKey, now: Duration) -> bool {
+    /// Makes a pod due because its claims have changed. Does nothing if the pod is not in the queue, or is being
+    /// bound.
+    pub fn wake(&mut self, key: &ObjectKey, now: Duration) {
         let is_queued = self
             .waiting
             .get(key)
@@ -180,7 +180,6 @@ impl PendingPods {
             self.unpark(key);
             self.set_due(key, now);
         }
-        is_queued
     }
 
     /// Called after a change that may have freed capacity. All pods are retried as soon as their back-off allows.

@@ -3,7 +3,8 @@
 //! A pod whose claims have no volumes yet is not bound at once. The chosen node is written into the claims, so that the
 //! volumes are created on that node. The pod is scheduled again when the volumes exist.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
@@ -23,6 +24,9 @@ const WRITER: Writer = Writer {
 /// The `type` of a condition in a claim's status. The condition's message says why the claim has no volume, or why the
 /// volume cannot be used.
 const BOUND_CONDITION: &str = "kagero.dev/Bound";
+/// The maximum number of pods that one call of [`AwaitedClaims::take_pods_to_wake`] returns. Waking them takes about a
+/// millisecond. Tens of thousands of pods may wait for one claim, and a client may change that claim very often.
+const WOKEN_PER_CALL_MAX: usize = 1_000;
 
 /// What a pod's claims require of a node.
 #[derive(Debug, Default)]
@@ -171,6 +175,12 @@ pub struct AwaitedClaims {
     claims: BTreeMap<ObjectKey, Vec<ObjectKey>>,
     /// The pods that wait for each claim. This is the reverse of `claims`.
     pods: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
+    /// The changed claims whose pods have not been woken yet, oldest change first.
+    changed: VecDeque<ObjectKey>,
+    /// The same claims as in `changed`, so that no claim is added twice.
+    changed_set: BTreeSet<ObjectKey>,
+    /// The claim whose pods are being woken, and the last pod that was woken.
+    waking: Option<(ObjectKey, Option<ObjectKey>)>,
 }
 
 impl AwaitedClaims {
@@ -196,9 +206,44 @@ impl AwaitedClaims {
         }
     }
 
-    /// The pods that wait for a claim.
-    pub fn pods_of(&self, claim: &ObjectKey) -> impl Iterator<Item = &ObjectKey> {
-        self.pods.get(claim).into_iter().flatten()
+    /// Records that a claim has changed, so that the pods that wait for it are woken.
+    pub fn on_claim_changed(&mut self, claim: &ObjectKey) {
+        if self.pods.contains_key(claim) && self.changed_set.insert(claim.clone()) {
+            self.changed.push_back(claim.clone());
+        }
+    }
+
+    /// Whether [`Self::take_pods_to_wake`] must be called again.
+    pub fn has_pods_to_wake(&self) -> bool {
+        self.waking.is_some() || !self.changed.is_empty()
+    }
+
+    /// Returns the next pods whose claims have changed. The number of pods per call is limited.
+    pub fn take_pods_to_wake(&mut self) -> Vec<ObjectKey> {
+        let mut woken = Vec::new();
+        while let Some((claim, last_pod)) = self.take_next_claim() {
+            let start = last_pod.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+            if let Some(pods) = self.pods.get(&claim) {
+                let pods = pods.range::<ObjectKey, _>((start, Bound::Unbounded));
+                let room = WOKEN_PER_CALL_MAX - woken.len();
+                woken.extend(pods.take(room).cloned());
+            }
+            if woken.len() == WOKEN_PER_CALL_MAX {
+                self.waking = Some((claim, woken.last().cloned()));
+                break;
+            }
+        }
+        woken
+    }
+
+    /// The claim whose pods are woken next, and the last of these pods that was already woken.
+    fn take_next_claim(&mut self) -> Option<(ObjectKey, Option<ObjectKey>)> {
+        if self.waking.is_some() {
+            return self.waking.take();
+        }
+        let claim = self.changed.pop_front()?;
+        self.changed_set.remove(&claim);
+        Some((claim, None))
     }
 }
 

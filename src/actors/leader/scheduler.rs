@@ -102,8 +102,6 @@ struct LeaderState {
     pending: PendingPods,
     /// The PersistentVolumeClaims of the pending pods.
     claims: AwaitedClaims,
-    /// Pods whose PersistentVolumeClaims changed during a plan. If the plan finds no node, they are retried at once.
-    pods_with_changed_claims: BTreeSet<ObjectKey>,
     /// The revision up to which `cache` reflects the store.
     cache_revision: Revision,
     /// Pods whose bindings were committed at a revision that the cache has not reached yet. If such a pod has no node
@@ -125,7 +123,6 @@ impl LeaderState {
             cluster: Cluster::default(),
             pending: PendingPods::default(),
             claims: AwaitedClaims::default(),
-            pods_with_changed_claims: BTreeSet::new(),
             cache_revision: 0,
             bound_by_revision: BTreeMap::new(),
             deferred_uids,
@@ -145,11 +142,7 @@ impl LeaderState {
             if change.kind_prefix == Pod::KIND_PREFIX {
                 self.update_queue(&change.key, now);
             } else if change.kind_prefix == PersistentVolumeClaim::KIND_PREFIX {
-                for pod in self.claims.pods_of(&change.key) {
-                    if !self.pending.wake(pod, now) {
-                        self.pods_with_changed_claims.insert(pod.clone());
-                    }
-                }
+                self.claims.on_claim_changed(&change.key);
             }
         }
         retry
@@ -170,8 +163,12 @@ impl LeaderState {
         }
     }
 
-    /// Takes the pods that should be scheduled now from the queue.
+    /// Takes the pods that should be scheduled now from the queue. No plan is running, so a pod whose claims changed
+    /// during the last plan is woken too.
     fn take_due_pods(&mut self, now: Duration) -> Vec<(ObjectKey, Arc<Pod>)> {
+        for key in self.claims.take_pods_to_wake() {
+            self.pending.wake(&key, now);
+        }
         let mut pods = Vec::new();
         for key in self.pending.take(now) {
             match self
@@ -317,9 +314,6 @@ impl Scheduler {
                 attempts.push((attempt, request));
             }
         }
-        for key in std::mem::take(&mut leading.pods_with_changed_claims) {
-            leading.pending.wake(&key, now);
-        }
         attempts
     }
 
@@ -377,7 +371,10 @@ impl Scheduler {
             !leading.is_planning && leading.plans_in_flight < PLANS_IN_FLIGHT_MAX
         };
         let leading = leading.filter(may_plan);
-        let due = leading.and_then(|leading| leading.pending.next_due());
+        let due = leading.and_then(|leading| {
+            let wake_time = leading.claims.has_pods_to_wake().then_some(now);
+            wake_time.or(leading.pending.next_due())
+        });
         if let Some(due) = due {
             let wait = due.saturating_sub(now).max(TIMER_DELAY_MIN);
             self.timer = Some(ctx.run_later(wait, Self::schedule_due_pods));

@@ -138,9 +138,30 @@ fn a_pod_that_no_longer_waits_is_removed_from_the_awaited_claims() {
     let claim = ObjectKey::new("default", "data");
     let mut awaited_claims = AwaitedClaims::default();
     awaited_claims.set(&key, Some(&pod));
-    assert_eq!(awaited_claims.pods_of(&claim).collect::<Vec<_>>(), [&key]);
+    awaited_claims.on_claim_changed(&claim);
+    assert_eq!(
+        awaited_claims.take_pods_to_wake(),
+        std::slice::from_ref(&key)
+    );
     awaited_claims.set(&key, None);
     assert!(awaited_claims.claims.is_empty() && awaited_claims.pods.is_empty());
+}
+
+#[test]
+fn many_changes_of_a_claim_wake_its_pods_once_and_in_batches() {
+    let pod: Arc<Pod> = Arc::new(serde_json::from_value(pod("p").1).unwrap());
+    let mut awaited_claims = AwaitedClaims::default();
+    for number in 0..=WOKEN_PER_CALL_MAX {
+        awaited_claims.set(&ObjectKey::new("default", format!("p{number}")), Some(&pod));
+    }
+    for _ in 0..3 {
+        awaited_claims.on_claim_changed(&ObjectKey::new("default", "data"));
+    }
+    let mut batch_sizes = Vec::new();
+    while awaited_claims.has_pods_to_wake() {
+        batch_sizes.push(awaited_claims.take_pods_to_wake().len());
+    }
+    assert_eq!(batch_sizes, [WOKEN_PER_CALL_MAX, 1]);
 }
 
 #[test]
