@@ -422,7 +422,8 @@ impl Cache {
     ) -> Result<Change, serde_json::Error> {
         let new = record.map(decode::<T>).transpose()?.map(Arc::new);
         let entry = new.clone().zip(record).map(|(object, record)| {
-            let summarize = |pod| PodSummary::of(pod, self.pods.summaries_near(&key));
+            let summarize =
+                |pod| PodSummary::of(pod, &record.value, self.pods.summaries_near(&key));
             match object.as_pod().map(summarize) {
                 Some(summary) => Entry::lazy(object, record.clone(), summary),
                 None => Entry::Decoded(object),

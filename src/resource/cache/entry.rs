@@ -17,15 +17,33 @@ use crate::store::{Record, Revision};
 
 type Labels = BTreeMap<String, String>;
 
-/// A pod is *dense* if it grows unusually much when it is decoded: its [`decoded_list_bytes`] exceed `DENSE_FACTOR *
-/// JSON size + DENSE_EXTRA_BYTES`. With the default limit on the size of the cluster's state, there is about enough
-/// memory for this factor.
-const DENSE_FACTOR: usize = 8;
+/// A pod is *dense* if it grows unusually much when it is decoded: its estimated size exceeds
+/// `DENSE_FACTOR * JSON size + DENSE_EXTRA_BYTES`. With the default limit on the size of the cluster's state, there is
+/// about enough memory for this factor.
+const DENSE_FACTOR: usize = 4;
 /// An allowance for a few containers and volumes, so that a small pod does not count as dense.
-const DENSE_EXTRA_BYTES: usize = 8 << 10;
+const DENSE_EXTRA_BYTES: usize = 16 << 10;
+/// About how much memory one small JSON object, such as a port or a mount, takes when it is decoded.
+const OBJECT_BYTES: usize = 96;
+/// About how much memory one label or annotation takes without its text.
+const MAP_ENTRY_BYTES: usize = 64;
 
-/// The memory that a decoded pod's containers, volumes and environment variables take. One item of these lists may take
-/// 12 bytes as JSON, but 2 KB when decoded.
+/// Whether a pod with this JSON is dense (see [`DENSE_FACTOR`]).
+fn is_dense(pod: &Pod, json: &[u8]) -> bool {
+    // Braces and commas in a text are counted too. At worst, a pod then stays decoded without need.
+    let small_value_bytes = json.iter().map(|byte| match byte {
+        b'{' => OBJECT_BYTES,
+        b',' => size_of::<String>(),
+        _ => 0,
+    });
+    let maps = pod.metadata.labels.iter().chain(&pod.metadata.annotations);
+    let map_bytes = maps.map(|map| map.len() * MAP_ENTRY_BYTES);
+    let bytes = decoded_list_bytes(pod) + small_value_bytes.chain(map_bytes).sum::<usize>();
+    bytes > DENSE_FACTOR * json.len() + DENSE_EXTRA_BYTES
+}
+
+/// The memory that a decoded pod's containers, volumes, environment variables and container statuses take. One item of
+/// these lists may take 12 bytes as JSON, but 2 KB when decoded.
 fn decoded_list_bytes(pod: &Pod) -> usize {
     fn bytes<T>(list: Option<&[T]>) -> usize {
         list.map_or(0, size_of_val)
@@ -48,6 +66,11 @@ fn decoded_list_bytes(pod: &Pod) -> usize {
     for projected in volumes.filter_map(|volume| volume.projected.as_ref()) {
         total += bytes(projected.sources.as_deref());
     }
+    if let Some(status) = &pod.status {
+        total += bytes(status.container_statuses.as_deref())
+            + bytes(status.init_container_statuses.as_deref())
+            + bytes(status.ephemeral_container_statuses.as_deref());
+    }
     total
 }
 
@@ -69,14 +92,18 @@ pub struct PodSummary {
     has_claims: bool,
     /// Whether the scheduler has found no node for the pod and will try again.
     is_unschedulable: bool,
-    /// The result of [`decoded_list_bytes`].
-    decoded_list_bytes: usize,
+    /// The result of [`is_dense`].
+    is_dense: bool,
 }
 
 impl PodSummary {
     /// Summarises a pod. If one of the `neighbours` has equal labels, the new summary shares those labels to save
     /// memory.
-    pub(super) fn of<'a>(pod: &Pod, neighbours: impl Iterator<Item = &'a Self>) -> Self {
+    pub(super) fn of<'a>(
+        pod: &Pod,
+        json: &[u8],
+        neighbours: impl Iterator<Item = &'a Self>,
+    ) -> Self {
         let labels = pod.metadata.labels.as_ref().map(|labels| {
             let mut other_labels = neighbours.filter_map(|other| other.labels.as_ref());
             let equal_labels = other_labels.find(|other| ***other == *labels);
@@ -90,7 +117,7 @@ impl PodSummary {
         Self {
             labels,
             is_unschedulable: node.is_none() && has_scheduling_failed,
-            decoded_list_bytes: decoded_list_bytes(pod),
+            is_dense: is_dense(pod, json),
             node,
             phase: phase(pod).into(),
             controller: controller_of(&pod.metadata)
@@ -225,10 +252,9 @@ impl<T: Cached> Entry<T> {
     /// selects them could make the leader decode gigabytes at once.
     pub(super) fn to_released(&self, unchanged_since: Revision) -> Option<Self> {
         let lazy = self.as_lazy().filter(|_| self.is_decoded())?;
-        let is_dense = lazy.summary.decoded_list_bytes
-            > DENSE_FACTOR * lazy.record.value.len() + DENSE_EXTRA_BYTES;
-        let must_stay_decoded =
-            is_dense || lazy.summary.is_unschedulable || lazy.record.mod_revision > unchanged_since;
+        let must_stay_decoded = lazy.summary.is_dense
+            || lazy.summary.is_unschedulable
+            || lazy.record.mod_revision > unchanged_since;
         (!must_stay_decoded).then(|| {
             Self::Lazy(Arc::new(Lazy {
                 record: lazy.record.clone(),

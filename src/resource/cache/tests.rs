@@ -346,11 +346,21 @@ fn pods_that_are_far_larger_than_their_json_stay_decoded() {
     let (mut store, mut cache, mut releaser) =
         (Store::new(), Cache::default(), PodRelease::default());
     let container = json!({ "name": "c", "env": vec![json!({ "name": "a" }); 1_000] });
-    let pod = json!({ "metadata": {}, "spec": { "containers": [container] } });
-    let (changes, _) = cache.apply(&write(&mut store, "pods/ns0/dense", Some(pod)));
-    releaser.on_changes(&mut cache, &changes);
+    let annotations: BTreeMap<_, _> = (0..2_000).map(|n| (n.to_string(), "")).collect();
+    let status = json!({ "containerStatuses": vec![json!({ "name": "c" }); 1_000] });
+    let pods = [
+        json!({ "metadata": {}, "spec": { "containers": [container] } }),
+        json!({ "metadata": { "annotations": annotations } }),
+        json!({ "metadata": {}, "spec": { "containers": [] }, "status": status }),
+        json!({ "metadata": {}, "spec": { "containers": [], "tolerations": vec![json!({}); 1_000] } }),
+    ];
+    for (index, pod) in pods.into_iter().enumerate() {
+        let key = format!("pods/ns0/dense{index}");
+        let (changes, _) = cache.apply(&write(&mut store, &key, Some(pod)));
+        releaser.on_changes(&mut cache, &changes);
+    }
     create_pods(600, &mut store, &mut cache, &mut releaser);
     sweep_all(&mut cache, &mut releaser);
     sweep_all(&mut cache, &mut releaser);
-    assert_eq!(cache.decoded_pod_count(), 1);
+    assert_eq!(cache.decoded_pod_count(), 4);
 }
