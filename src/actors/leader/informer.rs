@@ -7,6 +7,8 @@
 //! other work, so writes are served and followers still receive heartbeats. On a node that does not lead, the cache is
 //! empty. A periodic *sweep* drops the decoded form of unused pods and keeps only their JSON ([`PodRelease`]).
 
+mod backlog;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +20,7 @@ use crate::raft::Term;
 use crate::resource::Cache;
 use crate::resource::cache::{AppliedChanges, Change, Filling, PodRelease};
 use crate::store::{Event, View};
+use backlog::Backlog;
 
 /// The delay between two batches of a sweep, so that other work can run.
 const SWEEP_BATCH_DELAY: Duration = Duration::from_millis(10);
@@ -129,13 +132,15 @@ enum State {
 }
 
 /// The actor that owns the cache. Invariant: a task that reads the next batch is scheduled if and only if the state is
-/// `Filling`.
+/// `Filling` or the backlog must yield.
 pub struct Informer {
     readers: Vec<CacheReader>,
     workers: WorkerThreads,
     state: State,
     /// The task that reads the next batch.
     next_batch: Option<SpawnHandle>,
+    /// The changes that are not in the complete cache yet.
+    backlog: Backlog,
     /// Drops the decoded form of unused pods.
     pod_release: PodRelease,
 }
@@ -148,6 +153,7 @@ impl Informer {
             workers,
             state: State::Idle,
             next_batch: None,
+            backlog: Backlog::default(),
             pod_release: PodRelease::default(),
         }
     }
@@ -183,6 +189,28 @@ impl Informer {
         };
     }
 
+    /// Applies the next batch of the backlog to the complete cache, and sends it to the readers.
+    fn apply_backlog(&mut self, ctx: &mut Context<Self>) {
+        let State::Complete(cache) = &mut self.state else {
+            return;
+        };
+        let events = self.backlog.take_batch();
+        if events.is_empty() {
+            return;
+        }
+        let (changes, unreadable) = cache.apply(&events);
+        log_unreadable(unreadable);
+        self.pod_release.on_changes(cache, &changes);
+        announce_changes(&self.readers, cache, changes, &Arc::new(events));
+        if self.backlog.must_yield() {
+            let yield_once = tokio::task::yield_now().into_actor(self);
+            self.next_batch = Some(ctx.spawn(yield_once.map(|(), informer, ctx| {
+                informer.backlog.on_yielded();
+                informer.apply_backlog(ctx);
+            })));
+        }
+    }
+
     fn announce_growth(&self, view: &View, cache: &Cache, applied: AppliedChanges) {
         log_unreadable(applied.unreadable);
         let (changes, events) = (Arc::new(applied.changes), Arc::new(applied.events));
@@ -215,7 +243,8 @@ impl Informer {
         ctx.run_later(delay, Self::sweep);
     }
 
-    fn stop_filling(&mut self, ctx: &mut Context<Self>) {
+    fn cancel_batches(&mut self, ctx: &mut Context<Self>) {
+        self.backlog = Backlog::default();
         if let Some(next_batch) = self.next_batch.take() {
             ctx.cancel_future(next_batch);
         }
@@ -259,7 +288,7 @@ impl Handler<BecameLeader> for Informer {
     type Result = ();
 
     fn handle(&mut self, BecameLeader { term, view }: BecameLeader, ctx: &mut Self::Context) {
-        self.stop_filling(ctx);
+        self.cancel_batches(ctx);
         self.state = State::Filling {
             term,
             view,
@@ -272,7 +301,7 @@ impl Handler<BecameLeader> for Informer {
 impl Handler<Applied> for Informer {
     type Result = ();
 
-    fn handle(&mut self, Applied { view, events }: Applied, _: &mut Self::Context) {
+    fn handle(&mut self, Applied { view, events }: Applied, ctx: &mut Self::Context) {
         let mut state = std::mem::replace(&mut self.state, State::Idle);
         match &mut state {
             State::Idle => {}
@@ -285,19 +314,18 @@ impl Handler<Applied> for Informer {
                 *newest_view = view;
                 self.announce_growth(newest_view, filling.cache(), applied);
             }
-            State::Complete(cache) => {
-                let (changes, unreadable) = cache.apply(&events);
-                assert_eq!(
-                    cache.revision(),
-                    view.revision(),
+            State::Complete(_) => {
+                assert!(
+                    events
+                        .last()
+                        .is_none_or(|last| last.revision == view.revision()),
                     "the cache has missed an event"
                 );
-                log_unreadable(unreadable);
-                self.pod_release.on_changes(cache, &changes);
-                announce_changes(&self.readers, cache, changes, &events);
+                self.backlog.add(&events);
             }
         }
         self.state = state;
+        self.apply_backlog(ctx);
     }
 }
 
@@ -305,7 +333,7 @@ impl Handler<LostLeadership> for Informer {
     type Result = ();
 
     fn handle(&mut self, _: LostLeadership, ctx: &mut Self::Context) {
-        self.stop_filling(ctx);
+        self.cancel_batches(ctx);
         self.pod_release = PodRelease::default();
         let cache_to_free = Arc::new(CacheToFree {
             state: std::mem::replace(&mut self.state, State::Idle),

@@ -208,6 +208,37 @@ async fn a_large_state_is_read_in_batches_while_it_changes() {
 }
 
 #[actix::test]
+async fn deletions_of_large_objects_reach_the_readers_in_batches() {
+    let mut store = Store::new();
+    let keys = (0..6).map(|index| format!("configmaps/default/m{index}"));
+    let value = format!(
+        r#"{{"metadata":{{}},"data":{{"a":"{}"}}}}"#,
+        "x".repeat(300_000)
+    );
+    for key in keys.clone() {
+        let value = Bytes::from(value.clone());
+        apply(&mut store, Operation::Put { key, value });
+    }
+    let (reader, mut received) = ForwardingReader::start();
+    let informer = Informer::new(vec![reader], WorkerThreads::none()).start();
+    let view = store.view();
+    informer.do_send(BecameLeader { term: 1, view });
+    while !matches!(received.recv().await.unwrap(), ReaderMessage::Completed(_)) {}
+    let mut events: Vec<Event> = Vec::new();
+    for key in keys {
+        events.extend_from_slice(&apply(&mut store, Operation::Delete { key }).events);
+    }
+    let (view, events) = (store.view(), Arc::new(events));
+    informer.do_send(Applied { view, events });
+    for remaining_count in [4, 2, 0] {
+        let Some(ReaderMessage::Changed(cache, 2)) = received.recv().await else {
+            panic!("each batch should have two deletions");
+        };
+        assert_eq!(cache.len(), remaining_count);
+    }
+}
+
+#[actix::test]
 async fn filling_the_cache_stops_when_leadership_is_lost() {
     let mut store = Store::new();
     for index in 0..1_000 {

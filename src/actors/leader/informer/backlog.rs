@@ -1,0 +1,72 @@
+//! [`Backlog`]: committed changes that the informer has not applied to its cache yet.
+//!
+//! A deletion is a very small entry in Raft's log, so hundreds of deletions are committed at once. But the informer and
+//! its readers work in proportion to the size of each deleted object. So the informer applies such changes in batches,
+//! and yields to other work in between.
+//!
+//! Written bytes do not count here. Raft already limits them, and the leader's memory guard needs new objects to be
+//! decoded at once.
+
+use std::collections::VecDeque;
+
+use crate::store::Event;
+
+/// The informer yields after its changes have removed this many bytes. That takes about 10 ms for the slowest pods.
+const BATCH_BYTES_MIN: usize = 512 << 10;
+/// A batch has at least this fraction of the backlog, so that the cache never falls far behind.
+const BATCH_DIVISOR: usize = 32;
+
+/// The changes that wait. Invariant: `removed_bytes` is the sum of [`removed_bytes`] over `events`.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    events: VecDeque<Event>,
+    removed_bytes: usize,
+    /// The bytes that the changes since the last yield have removed.
+    batch_bytes: usize,
+    /// Whether the informer must yield before it takes more changes.
+    must_yield: bool,
+}
+
+impl Backlog {
+    pub(super) fn add(&mut self, events: &[Event]) {
+        self.removed_bytes += events.iter().map(removed_bytes).sum::<usize>();
+        self.events.extend(events.iter().cloned());
+    }
+
+    pub(super) fn must_yield(&self) -> bool {
+        self.must_yield
+    }
+
+    /// Records that other work has had a turn.
+    pub(super) fn on_yielded(&mut self) {
+        (self.batch_bytes, self.must_yield) = (0, false);
+    }
+
+    /// Takes the next changes. The changes of one revision stay together.
+    pub(super) fn take_batch(&mut self) -> Vec<Event> {
+        let bytes_max = BATCH_BYTES_MIN.max(self.removed_bytes / BATCH_DIVISOR);
+        let mut batch: Vec<Event> = Vec::new();
+        while let Some(event) = self.events.pop_front() {
+            let is_same_revision = batch
+                .last()
+                .is_some_and(|last| last.revision == event.revision);
+            if self.must_yield && !is_same_revision {
+                self.events.push_front(event);
+                break;
+            }
+            let bytes = removed_bytes(&event);
+            self.removed_bytes -= bytes;
+            self.batch_bytes += bytes;
+            self.must_yield = self.batch_bytes >= bytes_max;
+            batch.push(event);
+        }
+        batch
+    }
+}
+
+/// How many bytes smaller an object is after this change.
+fn removed_bytes(event: &Event) -> usize {
+    let [before, after] = [&event.previous, &event.current]
+        .map(|record| record.as_ref().map_or(0, |record| record.value.len()));
+    before.saturating_sub(after)
+}
