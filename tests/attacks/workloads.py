@@ -1,10 +1,11 @@
-"""Attacks on the controllers of workloads."""
+"""Attacks on the controllers of workloads, and on the leader's other readers of its cache."""
 
 import socket
 import time
 
 from attacker import MERGE_PATCH, PODS, pod_spec
 
+CORE = "/api/v1/namespaces/default"
 APPS = "/apis/apps/v1/namespaces/default"
 BATCH = "/apis/batch/v1/namespaces/default"
 BUDGETS = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
@@ -13,6 +14,10 @@ INT32_MAX, INT64_MAX = 2**31 - 1, 2**63 - 1
 FIRST_TIME, LAST_TIME = "0000-01-01T00:00:00Z", "9999-12-30T21:59:59Z"
 # No ReplicaSet adopts a pod with this owner.
 OWNER = {"apiVersion": "x.example/v1", "kind": "X", "name": "x", "uid": "x", "controller": True}
+
+
+def named(name, **fields):
+    return {"metadata": {"name": name}} | fields
 
 
 def waiting_spec(**fields):
@@ -171,3 +176,65 @@ def selector_with_revision_label(attacker):
     time.sleep(5)
     count = len(attacker.must("GET", f"{APPS}/controllerrevisions")["items"])
     assert count <= 2, f"{count} revisions"
+
+
+def secrets_times_volumes(attacker):
+    """Thousands of volumes name a Secret with a long name. Then a thousand other Secrets are deleted at once."""
+    source = {"driver": "smb.csi.k8s.io", "volumeHandle": "h", "nodeStageSecretRef": {"namespace": "default", "name": "s" * 15_000}}
+    spec = {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1"}, "csi": source}
+    attacker.repeat(lambda n: attacker.ask("POST", f"{CORE}/secrets", named(f"s{n}")), 1_000, seconds=3)
+    attacker.repeat(lambda n: attacker.ask("POST", "/api/v1/persistentvolumes", named(f"v{n}", spec=spec)), 4_000, seconds=8)
+    attacker.ask("DELETE", f"{CORE}/secrets")
+    time.sleep(2)
+
+
+def claims_times_waiting_pods(attacker):
+    """Thousands of pods wait for the same claims, and many requests change these claims at once."""
+    claim = {"accessModes": ["ReadWriteOnce"], "storageClassName": "none", "resources": {"requests": {"storage": "1"}}}
+    names = [f"c{n}" for n in range(8)]
+    for name in names:
+        attacker.must("POST", f"{CORE}/persistentvolumeclaims", named(name, spec=claim))
+    spec = pod_spec(volumes=[{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in names])
+    attacker.repeat(lambda n: attacker.ask("POST", PODS, named("p" * 200 + str(n), spec=spec)), 6_000, seconds=12)
+    change = lambda n: attacker.ask("PATCH", f"{CORE}/persistentvolumeclaims/c{n % 8}", {"metadata": {"annotations": {"a": str(n)}}}, MERGE_PATCH)
+    attacker.repeat(change, 10_000, threads=200, seconds=4)
+
+
+def released_pods_with_dense_statuses(attacker):
+    """Pods get statuses that are small as JSON and large when decoded. When the leader has released them, a Service selects them all."""
+    statuses = [{"name": "c"}] * 1_000
+    status = {"status": dict.fromkeys(["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"], statuses)}
+    spec = pod_spec(schedulerName="nobody")
+
+    def add(number):
+        attacker.ask("POST", PODS, {"metadata": {"name": f"p{number}", "labels": {"a": "b"}}, "spec": spec})
+        attacker.ask("PATCH", f"{PODS}/p{number}/status", status, MERGE_PATCH)
+        # The leader keeps the pods of the last 500 changes decoded.
+        for other in range(2):
+            attacker.ask("PATCH", f"{PODS}/small", {"metadata": {"annotations": {"a": f"{number} {other}"}}}, MERGE_PATCH)
+
+    attacker.must("POST", PODS, named("small", spec=spec))
+    attacker.repeat(add, 1_000, threads=4, seconds=15)
+    attacker.ask("POST", f"{CORE}/services", named("all", spec={"selector": {"a": "b"}, "ports": [{"port": 80}]}))
+    time.sleep(3)
+
+
+def deletion_of_large_pods(attacker):
+    """One request deletes hundreds of pods that each name 3,000 ConfigMaps."""
+    containers = [
+        {"name": f"c{one}", "image": "i", "envFrom": [{"configMapRef": {"name": f"m{one}-{n}"}} for n in range(1_000)]} for one in range(3)
+    ]
+    attacker.must("POST", "/api/v1/nodes", named("fake"))
+    spec = pod_spec(containers=containers, nodeName="fake", tolerations=[{"operator": "Exists"}])
+    attacker.repeat(lambda n: attacker.ask("POST", PODS, named(f"p{n}", spec=spec)), 400, threads=4, seconds=10)
+    attacker.ask("DELETE", PODS, node=attacker.follower)
+    time.sleep(2)
+
+
+def large_templates_at_once(attacker):
+    """Thirty ReplicaSets with a template of a megabyte are scaled up at once."""
+    spec = pod_spec(nodeSelector={"no": "where"}, containers=[{"name": "c", "image": "i", "args": ["x" * 100_000] * 10}])
+    for number in range(30):
+        attacker.must("POST", f"{APPS}/replicasets", workload(f"r{number}", spec, replicas=0))
+    attacker.repeat(lambda n: attacker.ask("PATCH", f"{APPS}/replicasets/r{n}/scale", {"spec": {"replicas": 5_000}}, MERGE_PATCH), 30, threads=30)
+    time.sleep(15)
