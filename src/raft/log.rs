@@ -107,6 +107,16 @@ impl Log {
         self.bytes - self.committed_bytes
     }
 
+    /// Bytes of the entries after `index`. It reads each of these entries.
+    pub(super) fn bytes_after(&self, index: Index) -> usize {
+        let later = self
+            .entries
+            .iter()
+            .rev()
+            .take_while(|entry| entry.index > index);
+        later.map(entry_bytes).sum()
+    }
+
     /// The newest configuration, committed or not.
     pub fn configuration(&self) -> &Configuration {
         match self.configurations.back() {

@@ -15,6 +15,7 @@ use super::leadership::{Leadership, Outbox};
 use super::log::Log;
 use super::message::Message;
 use super::pending_reads::ForwardedReads;
+use super::progress::State;
 use super::types::{
     BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId, Config, Configuration, Counters, Envelope, Input,
     PeerId, Ready, Rejected, Role, Start, Status, Term, Usage,
@@ -217,6 +218,25 @@ impl Raft {
             }
         }
         usage
+    }
+
+    /// Whether this peer leads, and a member that answers is so far behind that it will soon need a snapshot. A quorum
+    /// commits without that member, so only the caller can slow down, by holding back large proposals.
+    pub fn has_lagging_member(&self, now: Duration) -> bool {
+        let RoleState::Leader(leadership) = &self.role else {
+            return false;
+        };
+        let replicating = leadership.progress.values().filter(|progress| {
+            matches!(progress.state, State::Replicate)
+                && progress.silent_for(now) < self.config.election_timeout
+        });
+        let lowest_matched = replicating.map(|progress| progress.matched).min();
+        let lag_bytes = lowest_matched.map_or(0, |matched| self.log.bytes_after(matched));
+        lag_bytes
+            > self
+                .config
+                .log_bytes_kept
+                .saturating_mul(LAGGING_LOG_BYTES_FACTOR - 1)
     }
 
     /// The id of this peer.

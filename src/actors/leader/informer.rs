@@ -314,14 +314,10 @@ impl Handler<Applied> for Informer {
                 *newest_view = view;
                 self.announce_growth(newest_view, filling.cache(), applied);
             }
-            State::Complete(_) => {
-                assert!(
-                    events
-                        .last()
-                        .is_none_or(|last| last.revision == view.revision()),
-                    "the cache has missed an event"
-                );
+            State::Complete(cache) => {
                 self.backlog.add(&events);
+                let revision = self.backlog.last_revision().unwrap_or(cache.revision());
+                assert_eq!(revision, view.revision(), "the cache has missed an event");
             }
         }
         self.state = state;

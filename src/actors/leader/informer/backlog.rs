@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use crate::store::Event;
+use crate::store::{Event, Revision};
 
 /// The informer yields after its changes have removed this many bytes. That takes about 10 ms for the slowest pods.
 const BATCH_BYTES_MIN: usize = 512 << 10;
@@ -31,6 +31,11 @@ impl Backlog {
     pub(super) fn add(&mut self, events: &[Event]) {
         self.removed_bytes += events.iter().map(removed_bytes).sum::<usize>();
         self.events.extend(events.iter().cloned());
+    }
+
+    /// The revision of the newest change; `None` if no change waits.
+    pub(super) fn last_revision(&self) -> Option<Revision> {
+        self.events.back().map(|event| event.revision)
     }
 
     pub(super) fn must_yield(&self) -> bool {

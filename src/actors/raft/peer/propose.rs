@@ -13,6 +13,11 @@ use crate::actors::raft::state_quota::WriteOrigin;
 use crate::raft::{Rejected, Term};
 use crate::store::{Command, Outcome, ProposalId, RecallResult, Revision, Transaction};
 
+/// While a member lags far behind, the leader refuses transactions of at least this many bytes. Otherwise the member
+/// would need a snapshot, and its clients would wait for seconds. Smaller transactions are nearly all of a cluster's
+/// work, and a member applies them faster than a client can send them. CockroachDB's "quota pool" has the same purpose.
+const LARGE_TRANSACTION_BYTES: usize = 16 << 10;
+
 /// Replicate these transactions, in order. Leader only.
 #[derive(Message, Debug)]
 #[rtype(result = "Vec<Result<Outcome, ProposeError>>")]
@@ -53,6 +58,7 @@ impl Handler<Propose> for RaftPeer {
         let (is_leader, view) = (member.leading_term.is_some(), member.store.view());
         let mut proposals = Proposals::default();
         let mut receivers = Vec::with_capacity(count);
+        let mut has_lagging_member = None;
         for (id, transaction) in propose.transactions {
             let (answer, receiver) = oneshot::channel();
             receivers.push(receiver);
@@ -76,6 +82,13 @@ impl Handler<Propose> for RaftPeer {
                 transaction,
             };
             let payload = command.encode();
+            let find_lagging_member = || member.raft.has_lagging_member(self.clock.now());
+            if payload.len() >= LARGE_TRANSACTION_BYTES
+                && *has_lagging_member.get_or_insert_with(find_lagging_member)
+            {
+                let _ = answer.send(Err(Rejected::Overloaded.into()));
+                continue;
+            }
             proposals.bytes += payload.len();
             proposals.payloads.push(payload);
             proposals.answers.push(answer);
