@@ -27,6 +27,9 @@ pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
     let kind = call.path.kind.info();
     review["apiVersion"] = kind.api_version().into();
     review["kind"] = kind.kind.into();
+    if !matches!(review["metadata"], Value::Object(_) | Value::Null) {
+        return Err(Status::bad_request("metadata: must be an object"));
+    }
     review["metadata"]["creationTimestamp"] = Value::Null;
     let user = &call.identity.user;
     // The RBAC policy is copied if a role changes while a request holds the policy. To avoid this copy, each arm below

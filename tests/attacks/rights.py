@@ -157,3 +157,9 @@ def many_namespaces(attacker):
     change = lambda number: {"data": {"ca.crt": str(number)}}
     path = "/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt"
     attacker.repeat(lambda number: attacker.ask("PATCH", path, change(number), MERGE_PATCH), 20_000, seconds=6)
+
+
+def review_with_odd_metadata(attacker):
+    """The metadata of a review is not an object."""
+    for metadata in ("text", [], 1):
+        attacker.ask("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews", {"metadata": metadata})

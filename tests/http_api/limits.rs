@@ -170,3 +170,15 @@ async fn unread_responses_to_self_subject_reviews_count_against_the_memory_limit
     }
     assert_eq!(code, 429);
 }
+
+#[actix_web::test]
+async fn a_review_whose_metadata_is_not_an_object_is_refused() {
+    let (_backend, api) = start().await;
+    let uri = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+    for metadata in [json!("text"), json!([]), json!(1)] {
+        let review = json!({ "metadata": metadata });
+        let request = TestRequest::post().uri(uri).set_json(review);
+        let response = actix_web::test::call_service(&api, request.to_request()).await;
+        assert_eq!(response.status().as_u16(), 400);
+    }
+}
