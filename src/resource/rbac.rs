@@ -15,6 +15,7 @@ mod revoked;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -282,9 +283,12 @@ struct Subject {
 #[derive(Clone, Debug)]
 struct Binding {
     role: ObjectKey,
-    users: Vec<String>,
-    groups: Vec<String>,
+    users: Vec<Arc<str>>,
+    groups: Vec<Arc<str>>,
 }
+
+/// The keys of the bindings of one user or group. A binding may have a thousand subjects, so they share its key.
+type BindingKeys = BTreeSet<Arc<ObjectKey>>;
 
 /// All roles and bindings, indexed by their subjects. The namespace of a ClusterRole or ClusterRoleBinding is "".
 ///
@@ -294,8 +298,8 @@ struct Binding {
 pub struct Policy {
     roles: BTreeMap<ObjectKey, Vec<Rule>>,
     bindings: BTreeMap<ObjectKey, Binding>,
-    bindings_by_user: BTreeMap<String, BTreeSet<ObjectKey>>,
-    bindings_by_group: BTreeMap<String, BTreeSet<ObjectKey>>,
+    bindings_by_user: BTreeMap<Arc<str>, BindingKeys>,
+    bindings_by_group: BTreeMap<Arc<str>, BindingKeys>,
     /// The users whose certificates are revoked.
     revoked_users: BTreeSet<String>,
 }
@@ -380,29 +384,30 @@ impl Policy {
         let Some(StoredBinding { role_ref, subjects }) = binding else {
             return;
         };
-        let (mut users, mut groups) = (Vec::new(), Vec::new());
+        let mut users: Vec<Arc<str>> = Vec::new();
+        let mut groups: Vec<Arc<str>> = Vec::new();
         for subject in subjects.into_iter().flatten() {
             match subject.kind.as_str() {
-                "User" => users.push(subject.name),
-                "Group" => groups.push(subject.name),
+                "User" => users.push(subject.name.into()),
+                "Group" => groups.push(subject.name.into()),
                 "ServiceAccount" => {
                     // A ServiceAccount without a namespace is in the binding's namespace.
                     let namespace = Some(&subject.namespace).filter(|name| !name.is_empty());
                     let namespace = namespace.unwrap_or(&key.namespace);
-                    users.push(format!(
-                        "{SERVICE_ACCOUNT_PREFIX}{namespace}:{}",
-                        subject.name
-                    ));
+                    let user = format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{}", subject.name);
+                    users.push(user.into());
                 }
                 _ => {}
             }
         }
+        let shared_key = Arc::new(key.clone());
         for (index, names) in [
             (&mut self.bindings_by_user, &users),
             (&mut self.bindings_by_group, &groups),
         ] {
             for name in names {
-                index.entry(name.clone()).or_default().insert(key.clone());
+                let keys = index.entry(name.clone()).or_default();
+                keys.insert(shared_key.clone());
             }
         }
         let role = role_ref.key(&key.namespace);
@@ -416,11 +421,12 @@ impl Policy {
 
     /// Returns the set of the user's own bindings, and one set of bindings for each of the user's groups. A
     /// SubjectAccessReview may list the same group thousands of times, so each group is looked up only once.
-    fn binding_sets<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a BTreeSet<ObjectKey>> {
+    fn binding_sets<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a BindingKeys> {
         let mut seen = BTreeSet::new();
         let groups = user.groups.iter().filter(move |group| seen.insert(*group));
-        let group_bindings = groups.filter_map(move |group| self.bindings_by_group.get(group));
-        let user_bindings = self.bindings_by_user.get(&user.name);
+        let group_bindings =
+            groups.filter_map(move |group| self.bindings_by_group.get(group.as_str()));
+        let user_bindings = self.bindings_by_user.get(user.name.as_str());
         user_bindings.into_iter().chain(group_bindings)
     }
 
@@ -434,7 +440,9 @@ impl Policy {
         self.binding_sets(user).flat_map(move |keys| {
             let cluster_wide = keys.iter().take_while(|key| key.namespace.is_empty());
             let in_this_namespace = keys.range::<ObjectKey, _>(&namespace_start..);
-            cluster_wide.chain(in_this_namespace.take_while(move |key| key.namespace == namespace))
+            let in_this_namespace =
+                in_this_namespace.take_while(move |key| key.namespace == namespace);
+            cluster_wide.chain(in_this_namespace).map(|key| &**key)
         })
     }
 
@@ -513,8 +521,8 @@ impl Policy {
 }
 
 fn remove_from_index(
-    index: &mut BTreeMap<String, BTreeSet<ObjectKey>>,
-    names: &[String],
+    index: &mut BTreeMap<Arc<str>, BindingKeys>,
+    names: &[Arc<str>],
     key: &ObjectKey,
 ) {
     for name in names {

@@ -401,3 +401,11 @@ fn a_repeated_check_tries_the_previous_binding_first() {
     assert!(policy.allows_cached(&bob, &get_pods, &mut last_binding));
     assert_eq!(last_binding, Some(ObjectKey::new("", "bob")));
 }
+
+#[test]
+fn the_subjects_of_a_binding_share_its_key() {
+    let subjects = json!([{"kind": "User", "name": "ann"}, {"kind": "User", "name": "bob"}]);
+    let policy = policy(&[("rolebindings shop/a", binding("Role", "a", subjects))]);
+    let key_of = |user: &str| policy.bindings_by_user[user].first().unwrap();
+    assert!(Arc::ptr_eq(key_of("ann"), key_of("bob")));
+}
