@@ -336,18 +336,23 @@ impl Policy {
         policy
     }
 
-    fn add_namespace(&mut self, view: &View, namespace: &str) {
-        self.load(view, ["rolebindings", "roles"], &format!("{namespace}/"));
+    /// Reads the Roles and RoleBindings of a namespace. Returns their stored size in bytes.
+    fn add_namespace(&mut self, view: &View, namespace: &str) -> usize {
+        self.load(view, ["rolebindings", "roles"], &format!("{namespace}/"))
     }
 
-    /// Reads the objects of these kinds whose `<namespace>/<name>` begins with `name_prefix`.
-    fn load(&mut self, view: &View, kinds: [&str; 2], name_prefix: &str) {
+    /// Reads the objects of these kinds whose `<namespace>/<name>` begins with `name_prefix`. Returns their stored size
+    /// in bytes.
+    fn load(&mut self, view: &View, kinds: [&str; 2], name_prefix: &str) -> usize {
+        let mut bytes = 0;
         for kind in kinds {
             let prefix = format!("{kind}.{GROUP}/{name_prefix}");
             for (key, record) in view.range(&prefix) {
                 self.update(key, Some(&record.value));
+                bytes += record.value.len();
             }
         }
+        bytes
     }
 
     /// Updates the policy after the object with this store key has changed. `value` is `None` if the object was

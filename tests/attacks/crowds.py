@@ -122,3 +122,21 @@ def policies_at_once(attacker):
     expect(count_created(clients) > 0, "one policy fits")
     bind(attacker, attacker.must("GET", f"{ADMISSION}/validatingadmissionpolicies")["items"][0]["metadata"]["name"])
     attacker.ask("POST", SECRETS, named("s"))
+
+
+def permission_checks_in_many_namespaces(attacker):
+    """RoleBindings with 1,000 subjects and long names fill 12 namespaces. A policy checks a permission in each namespace."""
+    namespaces = [f"{number:063}" for number in range(12)]
+    for namespace in namespaces:
+        attacker.must("POST", "/api/v1/namespaces", named(namespace))
+    check = "authorizer.serviceAccount('a','b').group('').resource('pods').namespace(n).check('get').allowed()"
+    expect(policy(attacker, "p", validations=[{"expression": f"{namespaces}.exists(n,{check})"}]) == 201, "the policy is valid")
+    bind(attacker, "p")
+
+    def create_binding(number):
+        subjects = [{"kind": "ServiceAccount", "name": f"{number}x{n}"} for n in range(1_000)]
+        binding = named(f"{number:0253}", roleRef={"kind": "ClusterRole", "name": "view"}, subjects=subjects)
+        attacker.ask("POST", f"{RBAC}/namespaces/{namespaces[number % 12]}/rolebindings", binding)
+
+    attacker.repeat(create_binding, 400, seconds=12)
+    attacker.repeat(lambda _: attacker.ask("POST", f"{SECRETS}?dryRun=All", named("s")), 4, threads=4)

@@ -2,7 +2,8 @@
 //! Kubernetes' library `authz` (`k8s.io/apiserver/pkg/cel/library/authz.go`).
 //!
 //! `fieldSelector` and `labelSelector` are accepted but have no effect, because RBAC does not support selectors.
-//! `errored()` is always false: a check reads only roles in this node's memory, so it cannot fail.
+//! `errored()` is always false: a check reads only roles in this node's memory. If it would read too many, the whole
+//! expression fails.
 
 use std::rc::Rc;
 
@@ -52,7 +53,7 @@ pub fn authorizer<'a>(rbac: &'a Authorizer<'a>, request: &'a Value) -> Val<'a> {
 impl Principal<'_> {
     /// Checks whether this user or ServiceAccount has the access. Returns the reason if it is allowed, and `None` if it
     /// is denied.
-    fn check(&self, access: &Access<'_>) -> Option<String> {
+    fn check(&self, access: &Access<'_>) -> Result<Option<String>, String> {
         let service_account = self.service_account_user.as_deref();
         let user = service_account.unwrap_or(self.rbac.sender());
         self.rbac.reason_if_allowed(user, access)
@@ -130,11 +131,19 @@ impl<'a> AuthzValue<'a> {
                     namespace: &resource.namespace,
                     name: &resource.name,
                 };
-                Self::Decision(principal.check(&Access { verb, target }))
+                return Some(
+                    principal
+                        .check(&Access { verb, target })
+                        .map(Self::Decision),
+                );
             }
             (Self::Path(principal, path), "check", [verb]) => {
                 let target = Target::Path(path);
-                Self::Decision(principal.check(&Access { verb, target }))
+                return Some(
+                    principal
+                        .check(&Access { verb, target })
+                        .map(Self::Decision),
+                );
             }
             (Self::Resource(principal, resource), _, [text]) => {
                 let mut resource = resource.clone();
