@@ -70,6 +70,9 @@ const CLUSTER_RBAC_BYTES_MAX: usize = 8 << 20;
 /// The maximum total size of a namespace's Roles, and also of its RoleBindings, in bytes. About three thousand typical
 /// objects fit.
 const NAMESPACE_RBAC_BYTES_MAX: usize = 2 << 20;
+/// The maximum number of lines in the ConfigMap of revoked names. After each change, every node sorts these names on
+/// Raft's thread.
+const REVOKED_LINES_MAX: usize = 20_000;
 
 /// The limits for a kind: the number of objects, and their total size in bytes.
 fn limits(kind: &KindInfo<'_>) -> Option<(usize, usize)> {
@@ -119,6 +122,12 @@ pub(super) fn check(
     stored: Option<&Value>,
     causes: &mut Causes,
 ) {
+    if ctx.kind.built_in_kind() == "ConfigMap" {
+        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        if ctx.kind.key(ctx.namespace(), name) == rbac::REVOKED_KEY {
+            check_revoked_names(object, stored, causes);
+        }
+    }
     let Some((count_max, bytes_max)) = limits(ctx.kind).filter(|_| !ctx.request.is_internal())
     else {
         return;
@@ -148,6 +157,21 @@ pub(super) fn check(
     }
     if ctx.kind.built_in_kind() == "CustomResourceDefinition" {
         check_versions(ctx, object, stored, causes);
+    }
+}
+
+/// Adds an error if the ConfigMap of revoked names gets more lines, and would then have too many.
+fn check_revoked_names(object: &Value, stored: Option<&Value>, causes: &mut Causes) {
+    let count = |object: &Value| -> usize {
+        let entries = object["data"].as_object().into_iter().flatten();
+        let texts = entries.filter_map(|(_, text)| text.as_str());
+        texts.map(|text| text.lines().count()).sum()
+    };
+    if count(object) > stored.map_or(0, count).max(REVOKED_LINES_MAX) {
+        let why = format!(
+            "the revoked names may have at most {REVOKED_LINES_MAX} lines: remove those whose credentials have expired"
+        );
+        causes.forbidden("data", &why);
     }
 }
 
@@ -191,4 +215,24 @@ pub(super) fn check_expressions_fit(
         causes.forbidden("metadata.name", &why);
     }
     fits
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_revoked_names_may_not_grow_beyond_their_limit() {
+        let list = |lines: usize| json!({"data": {"users": "a\n".repeat(lines)}});
+        let is_accepted = |lines: usize, stored_lines: usize| {
+            let mut causes = Causes::default();
+            check_revoked_names(&list(lines), Some(&list(stored_lines)), &mut causes);
+            causes.is_empty()
+        };
+        assert!(is_accepted(REVOKED_LINES_MAX, 0));
+        assert!(!is_accepted(REVOKED_LINES_MAX + 1, 0));
+        assert!(is_accepted(REVOKED_LINES_MAX + 1, REVOKED_LINES_MAX + 2));
+    }
 }
