@@ -9,14 +9,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
-use k8s_openapi::api::core::v1::Node;
 use tokio::time::Instant;
 
 use super::ownership::{ArchiveOwner, OwnershipError};
 use super::snapshots::SnapshotMetrics;
 use super::{ListedNode, NodeList, listed_nodes};
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
-use crate::actors::protocol::registration::read_registration;
+use crate::actors::protocol::registration::decode_registered_node;
 use crate::actors::raft::peer::archive::{LeaderSnapshot, TakeSnapshot};
 use crate::store::{Event, Record};
 
@@ -148,8 +147,7 @@ async fn write_if_changed(
 /// Whether a node was added, removed, or registered by another process. Most writes to Node objects do none of these.
 fn has_registration_change(events: &[Event]) -> bool {
     let registration = |record: &Option<Record>| {
-        let node: Node = serde_json::from_slice(&record.as_ref()?.value).ok()?;
-        let (id, contact) = read_registration(&node)?;
+        let (_, id, contact) = decode_registered_node(&record.as_ref()?.value)?;
         Some((id, contact.address))
     };
     let mut node_events = events

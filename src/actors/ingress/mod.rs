@@ -34,6 +34,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 use super::metrics::IngressMetrics;
 use super::protocol::messages::Submit;
+use super::protocol::registration::{read_registration, registered_nodes};
 use super::raft::cluster_view::ClusterView;
 use super::replica::Replica;
 use crate::control::{EventSource, Level, event};
@@ -289,11 +290,9 @@ impl IngressServer {
         }
         let own_meta = self.own_node_metadata(view);
         let host = own_meta.as_ref().and_then(host_of);
-        let nodes = view.range("nodes/");
-        let mut nodes = nodes.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
-        if nodes.any(|node: NodeMetadata| {
-            serves_ingresses(&node.metadata) && host_of(&node.metadata) == host
-        }) {
+        if registered_nodes(view)
+            .any(|(node, _, _)| serves_ingresses(&node.metadata) && host_of(&node.metadata) == host)
+        {
             // Another node on this machine has the ports, so restart the delay before the report. If that node exits,
             // its successor then has all of `PORT_BUSY_REPORT_DELAY` to bind the ports and to announce that it serves
             // Ingresses.
@@ -411,7 +410,7 @@ fn host_of(meta: &ObjectMeta) -> Option<String> {
         metadata: meta.clone(),
         ..Node::default()
     };
-    let (_, contact) = super::protocol::registration::read_registration(&node)?;
+    let (_, contact) = read_registration(&node)?;
     let (host, _) = contact.address.rsplit_once(':')?;
     Some(host.to_owned())
 }

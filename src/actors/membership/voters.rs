@@ -26,7 +26,7 @@ use crate::actors::periodic::{VaryingTimer, every_varying};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::errors::{not_leader, stopping};
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
-use crate::actors::protocol::registration::{read_registration, register};
+use crate::actors::protocol::registration::{decode_registered_node, read_registration, register};
 use crate::actors::protocol::wire::Contact;
 use crate::actors::raft::peer::transfer::TransferLeadership;
 use crate::actors::raft::peer::{GetStatus, RaftPeer, ReadIndex, Reconfigure};
@@ -202,8 +202,8 @@ impl Membership {
         let nodes = events.iter().filter(|e| e.key.starts_with("nodes/"));
         let mut nodes = nodes.filter_map(|event| event.current.as_ref());
         nodes.any(|record| {
-            let node: Option<Node> = serde_json::from_slice(&record.value).ok();
-            let notice = node.as_ref().and_then(termination_notice_of);
+            let node = decode_registered_node(&record.value);
+            let notice = node.and_then(|(node, _, _)| termination_notice_of(&node));
             notice.is_some_and(|notice| notice.incarnation == self.id.to_string())
         })
     }
