@@ -16,10 +16,12 @@
 //! }
 //! ```
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use memchr::memmem;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
@@ -184,6 +186,7 @@ impl Replica {
 }
 
 /// The objects of one kind, decoded. The type `T` needs to declare only the fields that the reader uses.
+/// `managedFields` is never decoded.
 ///
 /// Invariant: `objects` matches the objects under `prefix` in the last [`StateUpdate`]. The exception is an object that
 /// cannot be decoded: such an object keeps its last readable value.
@@ -191,6 +194,8 @@ impl Replica {
 pub struct Objects<T> {
     prefix: &'static str,
     objects: BTreeMap<ObjectKey, (Revision, Arc<T>)>,
+    /// Removes the parts of a decoded object that the reader does not use.
+    trim: fn(&mut T),
 }
 
 impl<T: DeserializeOwned> Objects<T> {
@@ -199,7 +204,15 @@ impl<T: DeserializeOwned> Objects<T> {
         Self {
             prefix,
             objects: BTreeMap::new(),
+            trim: |_| {},
         }
+    }
+
+    /// Calls `trim` on each object before it is kept. A reader may decode an object long after the write was accepted,
+    /// when it is too late for the leader to refuse the write for lack of memory.
+    #[must_use]
+    pub fn trimmed_by(self, trim: fn(&mut T)) -> Self {
+        Self { trim, ..self }
     }
 
     /// Applies an update. Returns the keys of the objects that were added, changed or deleted.
@@ -260,8 +273,9 @@ impl<T: DeserializeOwned> Objects<T> {
         if self.objects.get(&key).map(|(revision, _)| *revision) == Some(record.mod_revision) {
             return None;
         }
-        match serde_json::from_slice(&record.value) {
-            Ok(object) => {
+        match serde_json::from_slice::<T>(&hide_managed_fields(&record.value)) {
+            Ok(mut object) => {
+                (self.trim)(&mut object);
                 let object = (record.mod_revision, Arc::new(object));
                 self.objects.insert(key.clone(), object);
                 Some(key)
@@ -282,6 +296,17 @@ impl<T: DeserializeOwned> Objects<T> {
     pub fn iter(&self) -> impl Iterator<Item = (&ObjectKey, &Arc<T>)> {
         self.objects.iter().map(|(key, (_, object))| (key, object))
     }
+}
+
+/// Renames `managedFields` in a stored object, so that the decoder skips it as an unknown field. Decoded, it may take a
+/// hundred times the size of its text. Labels, annotations and strings do not match: their values are not lists, and
+/// quotes inside of strings are escaped.
+fn hide_managed_fields(json: &[u8]) -> Cow<'_, [u8]> {
+    let mut hidden = Cow::Borrowed(json);
+    for start in memmem::find_iter(json, br#""managedFields":["#) {
+        hidden.to_mut()[start + 1] = b'_';
+    }
+    hidden
 }
 
 #[cfg(test)]
@@ -369,6 +394,22 @@ mod tests {
             let read = tokio::time::timeout(Duration::from_secs(1), node.replica.next()).await;
             assert_eq!(read.is_ok(), should_be_read, "incarnation {id}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn managed_fields_and_trimmed_parts_are_not_kept() {
+        use k8s_openapi::api::core::v1::ConfigMap;
+
+        let mut node = Node::new();
+        let metadata = serde_json::json!({"labels": {"managedFields": "a"}, "managedFields": [{}]});
+        let stored = serde_json::json!({"metadata": metadata, "data": {"a": "b"}});
+        node.write("configmaps/a/one", Some(&stored.to_string()));
+        node.publish();
+        let mut maps = Objects::<ConfigMap>::new("configmaps").trimmed_by(|map| map.data = None);
+        maps.update(&node.replica.next().await.unwrap());
+        let map = maps.get(&ObjectKey::new("a", "one")).unwrap();
+        assert!(map.metadata.managed_fields.is_none() && map.data.is_none());
+        assert_eq!(map.metadata.labels.as_ref().unwrap()["managedFields"], "a");
     }
 
     #[tokio::test(start_paused = true)]

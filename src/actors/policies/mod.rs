@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 use self::pod_policies::{Cluster, Namespace, Pod, pod_policies};
 use super::replica::{Objects, Replica, StateUpdate};
-use super::services::nodes_on_same_machine;
+use super::services::{nodes_on_same_machine, trim_node};
 use crate::env::data_plane::{DataPlane, PodPolicies};
 use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::ObjectKey;
@@ -95,7 +95,7 @@ impl PolicyEnforcer {
             data_plane,
             worker_threads,
             policies: Objects::new("networkpolicies.networking.k8s.io"),
-            nodes: Objects::new("nodes"),
+            nodes: Objects::new("nodes").trimmed_by(trim_node),
             peers: None,
             sent_rules: Arc::default(),
             has_sent_rules: false,

@@ -19,7 +19,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use actix::Recipient;
-use k8s_openapi::api::core::v1::{Node, ServicePort};
+use k8s_openapi::api::core::v1::{Node, NodeStatus, ServicePort};
 
 use self::health::HealthChecks;
 use self::routes::{
@@ -39,8 +39,8 @@ use crate::env::entropy::Entropy;
 use crate::env::network::Network;
 use crate::env::pace::Pace;
 use crate::resource::ObjectKey;
-use crate::resource::cache::ingresses::serves_ingresses;
-use crate::resource::cache::nodes::address_of;
+use crate::resource::cache::ingresses::{SERVES_INGRESS, serves_ingresses};
+use crate::resource::cache::nodes::{CONTACT, INCARNATION, address_of};
 
 /// The maximum number of warnings for one update. Thousands of Services may exceed a limit at once.
 const WARNINGS_MAX: usize = 10;
@@ -92,7 +92,7 @@ impl ServiceProxy {
             deps,
             services: Objects::new("services"),
             slices: Objects::new("endpointslices.discovery.k8s.io"),
-            nodes: Objects::new("nodes"),
+            nodes: Objects::new("nodes").trimmed_by(trim_node),
             reserved: BTreeMap::new(),
             slice_index: SliceIndex::default(),
             location: NodeLocation::default(),
@@ -248,6 +248,22 @@ impl ServiceProxy {
             .map(|message| event(source, Level::Warning, reason, message, now, entropy));
         self.deps.submit.do_send(Submit(requests.collect()));
     }
+}
+
+/// Keeps the parts of a Node that this module reads: its identity, zone, registration and addresses.
+pub(super) fn trim_node(node: &mut Node) {
+    if let Some(labels) = &mut node.metadata.labels {
+        labels.retain(|name, _| name == ZONE_LABEL);
+    }
+    if let Some(annotations) = &mut node.metadata.annotations {
+        annotations
+            .retain(|name, _| [CONTACT, INCARNATION, SERVES_INGRESS].contains(&name.as_str()));
+    }
+    node.spec = None;
+    node.status = node.status.take().map(|status| NodeStatus {
+        addresses: status.addresses,
+        ..NodeStatus::default()
+    });
 }
 
 /// The addresses and ports of a node that no Service may use: the peer and API ports, the SSH port, the ports of the pod
