@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 
 use super::{Archive, ArchiveError};
 use crate::control::volumes::local_path::saved_volumes_folder;
+use crate::env::pace::Pace;
 use crate::resource::cache::storage::{LEAVING, RESTORE, parse_move_id};
 use crate::store::View;
 
@@ -37,9 +38,10 @@ struct VolumeMoves {
 impl VolumeMoves {
     /// Reads the moves from the annotations of claims and volumes. Returns `None` if a claim or a volume cannot be
     /// parsed.
-    fn of(view: &View) -> Option<Self> {
-        let mut moves = Self::default();
+    async fn of(view: &View) -> Option<Self> {
+        let (mut moves, mut pace) = (Self::default(), Pace::start());
         for (_, record) in view.range("persistentvolumeclaims/") {
+            pace.pause_if_due().await;
             let claim: PersistentVolumeClaim = serde_json::from_slice(&record.value).ok()?;
             let uid = claim.metadata.uid.clone().unwrap_or_default();
             let incoming_move_id = parse_move_id(&claim.metadata, RESTORE);
@@ -49,6 +51,7 @@ impl VolumeMoves {
             moves.last_move_by_claim.insert(uid, None);
         }
         for (_, record) in view.range("persistentvolumes/") {
+            pace.pause_if_due().await;
             let volume: PersistentVolume = serde_json::from_slice(&record.value).ok()?;
             let claim_ref = volume.spec.and_then(|spec| spec.claim_ref);
             let Some(uid) = claim_ref.and_then(|claim_ref| claim_ref.uid) else {
@@ -87,7 +90,7 @@ impl Archive {
         if paths.is_empty() {
             return Ok(0);
         }
-        let Some(moves) = VolumeMoves::of(view) else {
+        let Some(moves) = VolumeMoves::of(view).await else {
             return Ok(0);
         };
         let now = u64::try_from(now.as_second()).unwrap_or_default();

@@ -15,7 +15,7 @@ use memchr::memmem;
 
 use super::moves::Moves;
 pub use super::volume_support::Dependencies;
-use super::volume_support::folder_of;
+use super::volume_support::{DecodeLimiter, folder_of};
 use crate::actors::protocol::messages::{Consistency, GetView, Watch};
 use crate::control::Level;
 use crate::control::volumes::local_path::{self, FolderAction, folder_action, should_provision};
@@ -39,6 +39,7 @@ impl Actor for FolderProvisioner {
         let provisioner = ProvisionerTask {
             deps: self.0.clone(),
             moves: Moves::new(self.0.clone()),
+            limiter: DecodeLimiter::default(),
             last_errors: BTreeMap::new(),
             checked_volumes: BTreeSet::new(),
         };
@@ -51,6 +52,7 @@ struct ProvisionerTask {
     deps: Dependencies,
     /// Uploads and downloads the volumes that move between nodes.
     moves: Moves,
+    limiter: DecodeLimiter,
     /// The last reported error for each claim or volume that failed, by the object's key.
     last_errors: BTreeMap<String, String>,
     /// The volumes of this node whose folders have been checked since this process started.
@@ -116,6 +118,7 @@ impl ProvisionerTask {
         if !self.mentions_node(json) {
             return;
         }
+        self.limiter.wait(json.len()).await;
         let result = if key.starts_with("persistentvolumeclaims/") {
             self.provision(json).await
         } else {

@@ -17,7 +17,7 @@ use memchr::memmem;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
-use super::volume_support::{Dependencies, folder_of};
+use super::volume_support::{DecodeLimiter, Dependencies, folder_of};
 use crate::control::Level;
 use crate::control::volumes::local_path::{
     self, pending_move_id, saved_object_name, saved_volumes_folder, should_provision,
@@ -39,6 +39,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 const DOWNLOAD_FAILURES_MAX: u32 = 10;
 /// How often a move checks whether its next step can begin.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Searching a text in an object is about this many times faster than decoding the object.
+const SEARCH_SPEEDUP: usize = 64;
 
 /// Starts the tasks that move volumes, and ensures that the same task does not run twice at the same time.
 #[derive(Clone)]
@@ -46,11 +48,18 @@ pub(super) struct Moves {
     deps: Dependencies,
     /// The names of the running tasks.
     running_tasks: Rc<RefCell<BTreeSet<String>>>,
+    /// Clients can start any number of moves, and each move reads its objects again and again.
+    limiter: DecodeLimiter,
 }
 
 /// Reads an object from this node's copy of the state; `None` if it is absent or unreadable.
 fn read_object<T: DeserializeOwned>(view: &View, key: &str) -> Option<T> {
     serde_json::from_slice(&view.get(key)?.value).ok()
+}
+
+/// The size of a stored object; 0 if it is absent.
+fn stored_bytes(view: &View, key: &str) -> usize {
+    view.get(key).map_or(0, |record| record.value.len())
 }
 
 /// Reads a volume, with its `resourceVersion` set for a conditional write.
@@ -95,7 +104,15 @@ impl Moves {
         Self {
             deps,
             running_tasks: Rc::default(),
+            limiter: DecodeLimiter::default(),
         }
+    }
+
+    /// Waits until the object with this key may be decoded, and returns the state at that time.
+    async fn view_for_decoding(&self, key: &str) -> Option<View> {
+        let bytes = stored_bytes(&self.deps.view().await?, key);
+        self.limiter.wait(bytes).await;
+        self.deps.view().await
     }
 
     /// Spawns a task, unless a task with the same name is already running.
@@ -195,7 +212,8 @@ impl Moves {
 
     /// Returns the current state and the volume, if this node must still save the volume for this move.
     async fn volume_to_save(&self, name: &str, move_id: u64) -> Option<(View, PersistentVolume)> {
-        let view = self.deps.view().await?;
+        let key = format!("persistentvolumes//{name}");
+        let view = self.view_for_decoding(&key).await?;
         let volume = read_volume(&view, name)?;
         (pending_move_id(&volume, &self.deps.node) == Some(move_id)).then_some((view, volume))
     }
@@ -224,32 +242,34 @@ impl Moves {
         let this_node = Some(self.deps.node.as_str());
         let name = claim.name.as_deref().unwrap_or_default();
         let prefix = format!("pods/{}/", claim.namespace.as_deref().unwrap_or_default());
-        let mut pods = view.range(&prefix);
-        let is_used_by_pod = pods.any(|(_, record)| {
-            let mentions_claim = memmem::find(&record.value, name.as_bytes()).is_some();
-            let pod = mentions_claim.then(|| serde_json::from_slice::<Pod>(&record.value));
-            pod.and_then(Result::ok).is_some_and(|pod| {
+        for (_, record) in view.range(&prefix) {
+            self.limiter.wait(record.value.len() / SEARCH_SPEEDUP).await;
+            if memmem::find(&record.value, name.as_bytes()).is_none() {
+                continue;
+            }
+            self.limiter.wait(record.value.len()).await;
+            let is_used_by_pod = serde_json::from_slice::<Pod>(&record.value).is_ok_and(|pod| {
                 node_name(&pod) == this_node
                     && !is_terminated(&pod)
                     && claims_of(&pod).any(|used| used.claim == name)
-            })
-        });
-        if is_used_by_pod {
-            return Ok(true);
+            });
+            if is_used_by_pod {
+                return Ok(true);
+            }
         }
         // The containers of a force-deleted pod keep running for a moment, and may even restart. Its Pod object is
         // gone, so its volumes are unknown. Assume that such a pod uses this volume.
         let inventory = self.deps.runtime.list().await;
         let inventory = inventory.map_err(|error| error.to_string())?;
-        let containers = inventory.containers.iter();
-        Ok(containers.map(|container| &container.pod).any(|pod| {
-            let stored_pod =
-                read_object::<Pod>(view, &format!("pods/{}/{}", pod.namespace, pod.name));
-            stored_pod
-                .and_then(|stored_pod| stored_pod.metadata.uid)
-                .as_deref()
-                != Some(&*pod.uid)
-        }))
+        for pod in inventory.containers.iter().map(|container| &container.pod) {
+            let key = format!("pods/{}/{}", pod.namespace, pod.name);
+            self.limiter.wait(stored_bytes(view, &key)).await;
+            let stored_uid = read_object::<Pod>(view, &key).and_then(|stored| stored.metadata.uid);
+            if stored_uid.as_deref() != Some(&*pod.uid) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Packs the volume's folder and uploads it. Returns the number of bytes sent.
@@ -322,7 +342,7 @@ impl Moves {
             let name = local_path::volume_name(&claim.metadata);
             // If a PersistentVolume with this name exists, wait. It is either the old volume, which will soon be
             // deleted, or the new volume, which will soon be bound.
-            let has_volume = read_volume(&view, &name).is_some();
+            let has_volume = view.get(&format!("persistentvolumes//{name}")).is_some();
             let result = if has_volume {
                 Ok(())
             } else {
@@ -365,8 +385,8 @@ impl Moves {
         key: &ObjectKey,
         expected_move_id: u64,
     ) -> Option<(View, PersistentVolumeClaim)> {
-        let view = self.deps.view().await?;
         let store_key = format!("persistentvolumeclaims/{}/{}", key.namespace, key.name);
+        let view = self.view_for_decoding(&store_key).await?;
         let mut claim: PersistentVolumeClaim = read_object(&view, &store_key)?;
         claim.metadata.resource_version = Some(view.get(&store_key)?.mod_revision.to_string());
         let is_wanted = should_provision(&claim, &self.deps.node)

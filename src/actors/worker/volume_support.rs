@@ -7,6 +7,7 @@ use actix::Recipient;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use tokio::sync::Mutex;
 
 use crate::actors::protocol::messages::{Consistency, GetView, Submit, Watch};
 use crate::control::{EventSource, Level, event};
@@ -14,10 +15,31 @@ use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::objects::Objects;
 use crate::env::runtime::ContainerRuntime;
+use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::store::View;
 
 /// The delay between attempts to read the state while this node has not joined a cluster yet.
 const JOIN_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The pause for each [`LONG_BYTES_MIN`] bytes of decoded objects. Decoding them takes about half of this time.
+const DECODE_PAUSE: Duration = Duration::from_millis(2);
+
+/// Limits how fast tasks decode objects on the node's main thread. Clones share the limit, and their tasks take turns.
+/// The value is the number of bytes since the last pause.
+#[derive(Clone, Default)]
+pub(super) struct DecodeLimiter(Rc<Mutex<usize>>);
+
+impl DecodeLimiter {
+    /// Waits until the caller may decode this many bytes.
+    pub(super) async fn wait(&self, bytes: usize) {
+        let mut counted = self.0.lock().await;
+        *counted += bytes;
+        let pauses = (*counted / LONG_BYTES_MIN) as u32;
+        if pauses > 0 {
+            *counted = 0;
+            tokio::time::sleep(DECODE_PAUSE * pauses).await;
+        }
+    }
+}
 
 /// The dependencies of the tasks that manage this node's volumes.
 #[derive(Clone)]
@@ -103,4 +125,18 @@ impl Dependencies {
 pub(super) fn folder_of(volume: &PersistentVolume) -> Option<&str> {
     let source = volume.spec.as_ref()?.local.as_ref()?;
     source.path.rsplit('/').next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn tasks_that_decode_large_objects_take_turns() {
+        let (limiter, start) = (DecodeLimiter::default(), tokio::time::Instant::now());
+        limiter.wait(1_000).await;
+        assert_eq!(start.elapsed(), Duration::ZERO);
+        futures::future::join_all((0..10).map(|_| limiter.wait(LONG_BYTES_MIN))).await;
+        assert!(start.elapsed() >= DECODE_PAUSE * 10);
+    }
 }
