@@ -15,6 +15,9 @@ use crate::store::{Revision, View};
 
 /// The key under which a Secret holds an `htpasswd` file.
 const HTPASSWD_KEY: &str = "auth";
+/// The total size of the Secrets whose users a node keeps, in bytes. It is enough for 100,000 users. Parsed users may
+/// take ten times this size.
+const ALL_SECRETS_BYTES_MAX: usize = 8 << 20;
 
 /// The part of a Secret that matters here.
 #[derive(Deserialize)]
@@ -52,6 +55,7 @@ impl UserLists {
     /// Reads the user lists that are needed now, and drops all others.
     pub(super) fn read(&mut self, view: &View, list_keys: impl Iterator<Item = ListKey>) {
         let mut previous = std::mem::take(self);
+        let mut read_bytes = 0;
         for list_key in list_keys {
             let secret = match secret_key(&list_key) {
                 Ok(secret) => secret,
@@ -62,7 +66,18 @@ impl UserLists {
             };
             let current_revision = revision(view, &secret);
             let is_current = |entry: &(Revision, UsersResult)| entry.0 == current_revision;
-            let secret_entry = self.by_secret.entry((secret, list_key.1.has_key_per_user));
+            let cache_key = (secret, list_key.1.has_key_per_user);
+            if !self.by_secret.contains_key(&cache_key) {
+                let record = view.get(&store_key(&cache_key.0));
+                let bytes = record.map_or(0, |record| record.value.len());
+                if read_bytes + bytes > ALL_SECRETS_BYTES_MAX {
+                    let reason = "the password Secrets of all Ingresses are too large".to_owned();
+                    self.by_settings.insert(list_key, (0, Err(reason)));
+                    continue;
+                }
+                read_bytes += bytes;
+            }
+            let secret_entry = self.by_secret.entry(cache_key);
             let (_, users) = secret_entry.or_insert_with_key(|key| {
                 let cached = previous.by_secret.remove(key).filter(is_current);
                 cached.unwrap_or_else(|| (current_revision, load_users(view, &key.0, key.1)))
@@ -136,6 +151,29 @@ mod tests {
     use super::*;
     use crate::actors::testing::store::write;
     use crate::store::Store;
+
+    #[test]
+    fn secrets_beyond_the_total_size_are_not_read() {
+        let (mut store, mut lists) = (Store::new(), UserLists::default());
+        let secret =
+            json!({"data": {"auth": ""}, "padding": "x".repeat(ALL_SECRETS_BYTES_MAX / 2)});
+        let settings = ["one", "two"].map(|name| {
+            write(
+                &mut store,
+                &format!("secrets/a/{name}"),
+                Some(&secret.to_string()),
+            );
+            BasicAuthSettings {
+                secret: name.to_owned(),
+                has_key_per_user: false,
+                realm: "r".to_owned(),
+            }
+        });
+        let keys = settings.iter().map(|auth| ("a".to_owned(), auth.clone()));
+        lists.read(&store.view(), keys);
+        assert!(lists.get("a", &settings[0]).is_ok());
+        assert!(lists.get("a", &settings[1]).is_err());
+    }
 
     #[test]
     fn users_are_read_only_from_a_secret_in_the_same_namespace() {

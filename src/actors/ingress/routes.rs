@@ -22,6 +22,7 @@ use crate::actors::services::slices::Slice;
 use crate::agent::CLUSTER_DOMAIN;
 use crate::resource::ObjectKey;
 use crate::resource::limits::without_middle;
+use crate::resource::validate::ingress::NGINX_PREFIX;
 
 /// The timeout for the external authentication server.
 const AUTH_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,6 +36,9 @@ const PORT_ENDPOINTS_MIN: usize = 16;
 const ALL_RULES_BYTES_MAX: usize = 64 << 20;
 /// The approximate memory for one rule, its route and its place in the proxy's table, without their texts, in bytes.
 const RULE_BYTES: usize = 512;
+/// The approximate memory for one item of an annotation that lists headers or addresses, in bytes. The item's text may
+/// have only two bytes.
+const LIST_ITEM_BYTES: usize = 64;
 
 /// A Service, without its metadata and status.
 #[derive(Deserialize)]
@@ -155,7 +159,8 @@ impl<'a> RulesBuilder<'a> {
         self.push_rules(key, ingress);
         let added = self.path_rules[paths..].iter();
         let added = added.chain(&self.default_backend_rules[defaults..]);
-        self.free_bytes = self.free_bytes.saturating_sub(added.map(rule_bytes).sum());
+        let bytes = added.map(rule_bytes).sum::<usize>() + list_bytes(ingress);
+        self.free_bytes = self.free_bytes.saturating_sub(bytes);
     }
 
     fn push_rules(&mut self, key: &ObjectKey, ingress: &Ingress) {
@@ -388,6 +393,14 @@ fn rule_bytes(rule: &Rule) -> usize {
         .flatten()
         .chain([&rule.host, path, &route.name]);
     RULE_BYTES + texts.map(String::len).sum::<usize>()
+}
+
+/// The approximate memory for the lists in an Ingress's annotations, in bytes. All its rules share the lists.
+fn list_bytes(ingress: &Ingress) -> usize {
+    let annotations = ingress.metadata.annotations.iter().flatten();
+    let lists = annotations.filter(|(name, _)| name.starts_with(NGINX_PREFIX));
+    let items: usize = lists.map(|(_, text)| text.matches(',').count()).sum();
+    items * LIST_ITEM_BYTES
 }
 
 /// The access restrictions for all paths of an Ingress.

@@ -102,14 +102,14 @@ impl Sources {
             .ingresses
             .iter()
             .filter(|(_, ingress)| is_served_by_kagero(ingress, find_class));
-        let served_ingresses: Vec<_> = served_ingresses.collect();
+        let served_ingresses = routes::oldest_first(served_ingresses.collect());
         let basic_auth_settings = served_ingresses.iter().filter_map(|(key, ingress)| {
             let settings = annotations::read(ingress.metadata.annotations.as_ref());
             Some((key.namespace.clone(), settings.basic_auth?))
         });
         self.users.read(view, basic_auth_settings);
         let (mut rules, mut used_services) = (RulesBuilder::new(&*self), BTreeSet::new());
-        for (key, ingress) in routes::oldest_first(served_ingresses.clone()) {
+        for (key, ingress) in served_ingresses.iter().copied() {
             if rules.is_full() {
                 tracing::warn!(ingress = %key, "the Ingresses have too many rules; this Ingress and all newer ones are not served");
                 break;

@@ -354,3 +354,15 @@ fn the_copies_of_an_annotation_count_towards_the_limit_on_rules() {
     }
     assert_eq!(rules.into_rules().len(), 2 * 1_001);
 }
+
+#[test]
+fn the_lists_in_annotations_count_towards_the_memory_of_the_rules() {
+    let name = format!("{NGINX_PREFIX}auth-response-headers");
+    let headers = "a,".repeat(ALL_RULES_BYTES_MAX / LIST_ITEM_BYTES);
+    let object = json!({"metadata": {"annotations": {name: headers}}, "spec": {}});
+    let ingress: Ingress = serde_json::from_value(object).unwrap();
+    let services = web_service(&[]);
+    let mut builder = RulesBuilder::new(&services);
+    builder.add(&ObjectKey::new("default", "web"), &ingress);
+    assert!(builder.is_full());
+}
