@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::certificates::tls_secrets_of;
+use super::sources::trim_ingress;
 use super::validity::validity;
 use super::{COMPONENT, Dependencies};
 use crate::actors::protocol::messages::Submit;
@@ -162,7 +163,7 @@ impl AcmeClient {
         Self {
             options,
             deps,
-            ingresses: Objects::new("ingresses.networking.k8s.io"),
+            ingresses: Objects::new("ingresses.networking.k8s.io").trimmed_by(trim_ingress),
             classes: Objects::new("ingressclasses.networking.k8s.io"),
             backoffs: BTreeMap::new(),
         }

@@ -16,6 +16,7 @@ use crate::actors::services::slices::{Slice, SliceIndex};
 use crate::resource::ObjectKey;
 use crate::resource::cache::ingresses::is_served_by_kagero;
 use crate::resource::limits::{CAUSE_BYTES_MAX, without_middle};
+use crate::resource::validate::ingress::{CLASS_ANNOTATION, NGINX_PREFIX};
 use crate::store::{Revision, View};
 
 /// How many invalid regular expressions [`Sources::build`] logs at most. There may be thousands, and each call finds
@@ -39,10 +40,19 @@ pub(super) struct Sources {
     challenges_revision: Revision,
 }
 
+/// Removes the parts of an Ingress that neither the proxy nor the ACME client reads.
+pub(super) fn trim_ingress(ingress: &mut Ingress) {
+    if let Some(annotations) = &mut ingress.metadata.annotations {
+        annotations.retain(|name, _| name.starts_with(NGINX_PREFIX) || name == CLASS_ANNOTATION);
+    }
+    ingress.metadata.labels = None;
+    ingress.status = None;
+}
+
 impl Sources {
     pub(super) fn new() -> Result<Self, CertificateError> {
         Ok(Self {
-            ingresses: Objects::new("ingresses.networking.k8s.io"),
+            ingresses: Objects::new("ingresses.networking.k8s.io").trimmed_by(trim_ingress),
             classes: Objects::new("ingressclasses.networking.k8s.io"),
             services: Objects::new("services"),
             slices: Objects::new("endpointslices.discovery.k8s.io"),
@@ -109,7 +119,7 @@ impl Sources {
         });
         self.users.read(view, basic_auth_settings);
         let (mut rules, mut used_services) = (RulesBuilder::new(&*self), BTreeSet::new());
-        for (key, ingress) in served_ingresses.iter().copied() {
+        for &(key, ingress) in &served_ingresses {
             if rules.is_full() {
                 tracing::warn!(ingress = %key, "the Ingresses have too many rules; this Ingress and all newer ones are not served");
                 break;

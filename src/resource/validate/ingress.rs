@@ -50,7 +50,7 @@ const OTHER_CONTROLLER_PREFIXES: [&str; 8] = [
     "cert-manager.io/",
 ];
 /// The deprecated annotation that names the class of an Ingress.
-pub(crate) const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
+pub const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
 /// The maximum total number of hosts in `spec.tls`. Every node looks up all these hosts whenever an endpoint changes.
 const TLS_HOSTS_MAX: usize = 2_048;
