@@ -188,12 +188,12 @@ impl Replica {
 /// The objects of one kind, decoded. The type `T` needs to declare only the fields that the reader uses.
 /// `managedFields` is never decoded.
 ///
-/// Invariant: `objects` matches the objects under `prefix` in the last [`StateUpdate`]. The exception is an object that
+/// Invariant: `by_key` matches the objects under `prefix` in the last [`StateUpdate`]. The exception is an object that
 /// cannot be decoded: such an object keeps its last readable value.
 #[derive(Debug)]
 pub struct Objects<T> {
     prefix: &'static str,
-    objects: BTreeMap<ObjectKey, (Revision, Arc<T>)>,
+    by_key: BTreeMap<ObjectKey, (Revision, Arc<T>)>,
     /// Removes the parts of a decoded object that the reader does not use.
     trim: fn(&mut T),
 }
@@ -203,7 +203,7 @@ impl<T: DeserializeOwned> Objects<T> {
     pub fn new(prefix: &'static str) -> Self {
         Self {
             prefix,
-            objects: BTreeMap::new(),
+            by_key: BTreeMap::new(),
             trim: |_| {},
         }
     }
@@ -251,7 +251,7 @@ impl<T: DeserializeOwned> Objects<T> {
         let Some(changes) = &state_update.changes else {
             // The whole state is new. Mark all decoded objects as deleted, and then overwrite the entries of the
             // objects that still exist.
-            let old_keys = self.objects.keys().map(|key| (key.clone(), None));
+            let old_keys = self.by_key.keys().map(|key| (key.clone(), None));
             let current_records = state_update.view.range(prefix);
             let current_records =
                 current_records.filter_map(|(key, record)| Some((split_key(key)?.1, Some(record))));
@@ -267,17 +267,17 @@ impl<T: DeserializeOwned> Objects<T> {
     /// Sets or removes one object. Returns its key if it has changed.
     fn set(&mut self, key: ObjectKey, record: Option<&Record>) -> Option<ObjectKey> {
         let Some(record) = record else {
-            return self.objects.remove(&key).map(|_| key);
+            return self.by_key.remove(&key).map(|_| key);
         };
         // Each write has its own revision, so an object with the same revision has not changed.
-        if self.objects.get(&key).map(|(revision, _)| *revision) == Some(record.mod_revision) {
+        if self.by_key.get(&key).map(|(revision, _)| *revision) == Some(record.mod_revision) {
             return None;
         }
         match serde_json::from_slice::<T>(&hide_managed_fields(&record.value)) {
             Ok(mut object) => {
                 (self.trim)(&mut object);
                 let object = (record.mod_revision, Arc::new(object));
-                self.objects.insert(key.clone(), object);
+                self.by_key.insert(key.clone(), object);
                 Some(key)
             }
             Err(error) => {
@@ -289,12 +289,12 @@ impl<T: DeserializeOwned> Objects<T> {
 
     /// One object.
     pub fn get(&self, key: &ObjectKey) -> Option<&Arc<T>> {
-        self.objects.get(key).map(|(_, object)| object)
+        self.by_key.get(key).map(|(_, object)| object)
     }
 
     /// All objects, by key.
     pub fn iter(&self) -> impl Iterator<Item = (&ObjectKey, &Arc<T>)> {
-        self.objects.iter().map(|(key, (_, object))| (key, object))
+        self.by_key.iter().map(|(key, (_, object))| (key, object))
     }
 }
 
