@@ -22,6 +22,12 @@ use crate::store::{self, Record};
 const POD_KEY_PREFIX: &str = "pods/";
 /// The component that writes these Events in Kubernetes.
 const COMPONENT: &str = "kubelet";
+/// The maximum number of Events about one change of a pod. `event_filter.rs` would drop any further Events. A limit is
+/// needed, because Events are built on Raft's thread, and one status can be the reason for 4,000 Events.
+const EVENTS_PER_CHANGE_MAX: usize = 25;
+/// Further changes of one batch are ignored after this many Events. It equals the burst that `event_filter.rs` allows
+/// for all objects together.
+const EVENTS_PER_BATCH_MAX: usize = 2_000;
 
 /// The fields of a Pod that are needed here; the rest is not decoded.
 #[derive(Deserialize)]
@@ -85,6 +91,9 @@ pub fn pod_events(
 ) -> Vec<Request> {
     let mut requests = Vec::new();
     for change in changes.iter().filter(|c| c.key.starts_with(POD_KEY_PREFIX)) {
+        if requests.len() >= EVENTS_PER_BATCH_MAX {
+            break;
+        }
         let Some(pod) = change.current.as_ref().and_then(Pod::read) else {
             continue;
         };
@@ -117,6 +126,10 @@ fn transition_events(before: Option<&Pod>, pod: &Pod) -> Vec<EventContent> {
         if is_newly_terminating && is_running(container) {
             let message = format!("Stopping container {}", container.name);
             contents.push((Level::Normal, "Killing", message));
+        }
+        if contents.len() >= EVENTS_PER_CHANGE_MAX {
+            contents.truncate(EVENTS_PER_CHANGE_MAX);
+            break;
         }
     }
     contents
@@ -403,6 +416,23 @@ mod tests {
         };
         large_pod["status"]["containerStatuses"] = (0..20_000).map(container_with_number).collect();
         assert!(event_texts(Some(&large_pod), &large_pod).is_empty());
+    }
+
+    #[test]
+    fn the_events_of_a_change_and_of_a_batch_are_limited() {
+        let mut large_pod = pod(running("r://a"));
+        let container = large_pod["status"]["containerStatuses"][0].take();
+        large_pod["status"]["containerStatuses"] = vec![container; 30].into();
+        assert_eq!(events(None, &large_pod).len(), EVENTS_PER_CHANGE_MAX);
+        let change = store::Event {
+            revision: 7,
+            key: "pods/default/p".into(),
+            previous: None,
+            current: Some(record(&large_pod)),
+        };
+        let mut entropy = StdRng::seed_from_u64(1);
+        let requests = pod_events(&vec![change; 100], Timestamp::UNIX_EPOCH, &mut entropy);
+        assert_eq!(requests.len(), EVENTS_PER_BATCH_MAX);
     }
 
     #[test]
