@@ -47,10 +47,11 @@ pub(crate) struct PodControl<'a> {
     now: Timestamp,
     entropy: &'a mut dyn RngCore,
     created_pod_count: usize,
-    /// The size of the first pod created. The other pods have about the same size.
-    pod_bytes: usize,
-    /// The total size of the PersistentVolumeClaims that are created together with the pods.
-    volume_claim_bytes: usize,
+    /// The size of the last pod created. The next pod probably has the same size.
+    last_pod_bytes: usize,
+    /// The total size of the created pods and of their PersistentVolumeClaims. Each pod is measured, because the pods
+    /// of a StatefulSet may come from two templates.
+    created_bytes: usize,
     /// How many pods were created or deleted so far.
     pod_writes: usize,
 }
@@ -70,21 +71,21 @@ impl<'a> PodControl<'a> {
             now,
             entropy,
             created_pod_count: 0,
-            pod_bytes: 0,
-            volume_claim_bytes: 0,
+            last_pod_bytes: 0,
+            created_bytes: 0,
             pod_writes: 0,
         }
     }
 
     /// Whether no more pods should be created in this reconciliation.
     pub(crate) fn is_full(&self) -> bool {
-        let bytes = (self.created_pod_count + 1) * self.pod_bytes + self.volume_claim_bytes;
+        let bytes = self.created_bytes + self.last_pod_bytes;
         self.created_pod_count >= BURST_PODS_MAX || bytes > BURST_BYTES_MAX
     }
 
     /// Adds the size of a pod's new PersistentVolumeClaim to the total that [`BURST_BYTES_MAX`] limits.
     pub(crate) fn add_volume_claim_size(&mut self, claim: &Value) {
-        self.volume_claim_bytes += memory_bytes(claim);
+        self.created_bytes += memory_bytes(claim);
     }
 
     /// Generates a name that starts with `name_prefix` and that no pod in the namespace has.
@@ -135,9 +136,8 @@ impl<'a> PodControl<'a> {
     pub(crate) fn create(&mut self, pod: Value, outcome: &mut Outcome) {
         let name = pod["metadata"]["name"].as_str().unwrap_or_default();
         let message = format!("Created pod: {name}");
-        if self.created_pod_count == 0 {
-            self.pod_bytes = memory_bytes(&pod);
-        }
+        self.last_pod_bytes = memory_bytes(&pod);
+        self.created_bytes += self.last_pod_bytes;
         self.created_pod_count += 1;
         let namespace = &self.key.namespace;
         let create = self
@@ -198,4 +198,32 @@ pub(crate) fn workloads_on_node(kind: &str, change: &Change, cache: &Cache) -> V
         .filter_map(|(key, pod)| Some(ObjectKey::new(&key.namespace, pod.controller(kind)?)))
         .collect();
     owners.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+    use rand::rngs::StdRng;
+
+    use super::*;
+
+    #[test]
+    fn large_pods_after_a_small_pod_fill_the_burst() {
+        let workload = Workload {
+            writer: Writer { user: "test" },
+            component: "test",
+            api_version: "apps/v1",
+            kind: "StatefulSet",
+        };
+        let (key, meta) = (ObjectKey::new("default", "s"), ObjectMeta::default());
+        let mut entropy = StdRng::seed_from_u64(1);
+        let mut control =
+            PodControl::new(workload, &key, &meta, Timestamp::UNIX_EPOCH, &mut entropy);
+        let mut outcome = Outcome::default();
+        let pod = |bytes: usize| json!({"metadata": {"name": "p"}, "spec": "x".repeat(bytes)});
+        control.create(pod(1), &mut outcome);
+        assert!(!control.is_full());
+        control.create(pod(BURST_BYTES_MAX / 2), &mut outcome);
+        assert!(control.is_full());
+    }
 }
