@@ -33,7 +33,7 @@ pub fn estimate_node_checks(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]
 }
 
 /// Whether the plan may read objects whose size the estimate does not know: PersistentVolumeClaims and their volumes,
-/// nominated pods, the affinity terms of bound pods, or the disruption budgets of a preemption.
+/// nominated pods, the affinity terms of bound pods, or the victims and disruption budgets of a preemption.
 fn reads_other_objects(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> bool {
     pending
         .iter()
@@ -41,6 +41,18 @@ fn reads_other_objects(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> 
         || cluster.nominated_pods().next().is_some()
         || cluster.pod_index.has_terms()
         || cluster.cache.list::<PodDisruptionBudget>().next().is_some()
+        || may_preempt(cluster, pending)
+}
+
+/// Whether a pod on some node has a lower priority than one of the pending pods.
+fn may_preempt(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> bool {
+    let priority = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.priority);
+    let priorities = pending.iter().map(|(_, pod)| priority(pod).unwrap_or(0));
+    let highest = priorities.max().unwrap_or(i32::MIN);
+    cluster.nodes.values().any(|state| {
+        let lowest = state.pods_per_priority.get_min();
+        lowest.is_some_and(|(lowest, _)| *lowest < highest)
+    })
 }
 
 /// The cost of checking whether this pod fits on one node. A simple pod costs 1.
@@ -146,6 +158,10 @@ mod tests {
             (
                 "pods",
                 json!({"metadata": meta, "status": {"nominatedNodeName": "n1"}}),
+            ),
+            (
+                "pods",
+                json!({"metadata": meta, "spec": {"containers": [], "nodeName": "n1", "priority": -1}}),
             ),
             ("poddisruptionbudgets.policy", json!({"metadata": meta})),
         ] {

@@ -23,7 +23,7 @@ use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use super::session::SILENCE_NOT_READY_MS;
 use super::slow_steps::SlowStepDetector;
 use crate::actors::epoch::initial_state::InitialState;
-use crate::actors::protocol::messages::Submit;
+use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::actors::tasks::spawn_task;
 use crate::control::EventFilter;
 use crate::env::clock::Clock;
@@ -39,6 +39,9 @@ use crate::store::Revision;
 
 /// The maximum number of plans with writes in flight. More plans would only delay client requests.
 const PLANS_IN_FLIGHT_MAX: usize = 2;
+/// The maximum number of pods that one plan evicts. Each victim needs three requests, which are built on Raft's thread
+/// and must fit into one [`Submit`]. A later plan picks the remaining victims again.
+const VICTIMS_PER_PLAN_MAX: usize = SUBMIT_REQUESTS_MAX / 3;
 /// Estimates the cost of checking one node for one pod: it takes as long as parsing this many bytes.
 const BYTES_PER_NODE_CHECK: usize = 32;
 /// The shortest delay of the timer, so that the actor does not run in a busy loop while the clock stands still.
@@ -322,16 +325,13 @@ impl Scheduler {
         let Some(leading) = &self.leading else { return };
         let wall_time = self.clock.wall_time();
         let (mut requests, mut preemption_events) = (Vec::new(), Vec::new());
-        for Preemption { pod, node, victims } in preemptions {
-            let preemptor = leading.cache.get::<Pod>(pod);
-            for key in victims {
-                if let Some(victim) = leading.cache.get::<Pod>(key) {
-                    requests.extend(evict(key, victim, wall_time));
-                    let preemptor = preemptor.map(|preemptor| &**preemptor);
-                    let event =
-                        events::preempted(victim, preemptor, node, wall_time, &mut self.entropy);
-                    preemption_events.push(event);
-                }
+        for (Preemption { pod, node, .. }, key) in first_victims(preemptions) {
+            if let Some(victim) = leading.cache.get::<Pod>(key) {
+                requests.extend(evict(key, victim, wall_time));
+                let preemptor = leading.cache.get::<Pod>(pod).map(|preemptor| &**preemptor);
+                let event =
+                    events::preempted(victim, preemptor, node, wall_time, &mut self.entropy);
+                preemption_events.push(event);
             }
         }
         if !requests.is_empty() {
@@ -380,6 +380,14 @@ impl Scheduler {
             self.timer = Some(ctx.run_later(wait, Self::schedule_due_pods));
         }
     }
+}
+
+/// The first [`VICTIMS_PER_PLAN_MAX`] victims, each with its preemption.
+fn first_victims(preemptions: &[Preemption]) -> impl Iterator<Item = (&Preemption, &ObjectKey)> {
+    let victims = preemptions
+        .iter()
+        .flat_map(|preemption| preemption.victims.iter().map(move |key| (preemption, key)));
+    victims.take(VICTIMS_PER_PLAN_MAX)
 }
 
 /// Plans these pods. If the planner panics, each pod is planned alone. In this way, a pod that causes a panic neither

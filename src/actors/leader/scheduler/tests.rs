@@ -9,7 +9,7 @@ use actix::prelude::*;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use super::Scheduler;
+use super::{Preemption, Scheduler, VICTIMS_PER_PLAN_MAX, first_victims};
 use crate::actors::protocol::messages::Submit;
 use crate::actors::test_leader::LeaderHandle;
 use crate::env::clock::SystemClock;
@@ -274,4 +274,16 @@ async fn the_scheduler_counts_the_overhead_of_a_runtime_class() {
     assert_eq!(bound, [false, true, true]);
     assert_eq!(pods[1]["spec"]["overhead"], json!({"cpu": "3"}));
     assert!(pods[2]["spec"]["overhead"].is_null());
+}
+
+#[test]
+fn a_plan_evicts_a_limited_number_of_pods() {
+    let key = ObjectKey::new("default", "p");
+    let preemption = Preemption {
+        pod: key.clone(),
+        node: "n1".into(),
+        victims: vec![key; VICTIMS_PER_PLAN_MAX - 1],
+    };
+    let preemptions = [preemption.clone(), preemption];
+    assert_eq!(first_victims(&preemptions).count(), VICTIMS_PER_PLAN_MAX);
 }
