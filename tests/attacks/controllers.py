@@ -1,0 +1,51 @@
+"""Attacks in which a few small requests make the leader's controllers build very much."""
+
+import time
+
+from attacker import MERGE_PATCH, PODS
+from workloads import APPS, BATCH, CORE, named, set_status, waiting_spec, workload
+
+
+def adoption_of_pods_with_repeated_statuses(attacker):
+    """Each change of a pod is the reason for 4,000 Events, because its statuses repeat one name. A ReplicaSet adopts 150 such pods."""
+    statuses = [{"name": "c", "containerID": "1", "state": {"waiting": {"message": "m"}}}] * 1_023 + [{"name": "c"}]
+
+    def add(number):
+        attacker.ask("POST", PODS, {"metadata": {"name": f"p{number}", "labels": {"app": "r"}}, "spec": waiting_spec()})
+        set_status(attacker, f"{PODS}/p{number}", containerStatuses=statuses, initContainerStatuses=statuses)
+
+    attacker.repeat(add, 150, threads=1, seconds=12)
+    attacker.must("POST", f"{APPS}/replicasets", workload("r", replicas=150))
+    time.sleep(5)
+
+
+def small_templates_times_large_defaults(attacker):
+    """A ServiceAccount adds a megabyte to each pod of a small template. Six Jobs want 500 such pods at once."""
+    attacker.must("POST", f"{CORE}/serviceaccounts", named("large", imagePullSecrets=[{"name": "s" * 1_000_000}]))
+    for number in range(6):
+        template = {"spec": waiting_spec(serviceAccountName="large", restartPolicy="Never")}
+        attacker.must("POST", f"{BATCH}/jobs", named(f"j{number}", spec={"parallelism": 500, "template": template}))
+    time.sleep(12)
+
+
+def adoption_of_pods_with_dense_statuses(attacker):
+    """A ReplicaSet adopts 250 pods whose statuses are small as JSON and large when decoded."""
+    status = dict.fromkeys(["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"], [{"name": "c"}] * 1_024)
+
+    def add(number):
+        attacker.ask("POST", PODS, {"metadata": {"name": f"p{number}", "labels": {"app": "r"}}, "spec": waiting_spec()})
+        set_status(attacker, f"{PODS}/p{number}", **status)
+
+    attacker.repeat(add, 250, threads=2, seconds=10)
+    attacker.ask("POST", f"{APPS}/replicasets", workload("r", replicas=250))
+    time.sleep(5)
+
+
+def small_first_pod(attacker):
+    """A StatefulSet wants 500 pods at once. The first pod has the old, small template, and the others have 8,000 values each."""
+    attacker.must("POST", f"{APPS}/statefulsets", workload("s", replicas=0, podManagementPolicy="Parallel"))
+    time.sleep(1)
+    containers = [{"name": f"c{one}", "image": "i", "env": [{"name": f"e{number}"} for number in range(1_000)]} for one in range(4)]
+    spec = {"replicas": 500, "updateStrategy": {"rollingUpdate": {"partition": 1}}, "template": {"spec": {"containers": containers}}}
+    attacker.must("PATCH", f"{APPS}/statefulsets/s", {"spec": spec}, MERGE_PATCH)
+    time.sleep(6)
