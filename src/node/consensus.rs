@@ -287,5 +287,7 @@ fn start_informer(
         CacheReader::of(&machines),
         CacheReader::of(&metrics_reader),
     ];
-    Informer::new(readers, workers).start()
+    Informer::new(readers, workers)
+        .with_memory_limit(options.process_memory_bytes)
+        .start()
 }

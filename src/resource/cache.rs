@@ -126,6 +126,8 @@ macro_rules! tables {
         pub struct Cache {
             revision: Revision,
             pods_by_node: Index,
+            /// The memory that the pods which were ever released need when they are decoded, in bytes.
+            released_pod_bytes: usize,
             /// The current resource usage of nodes and pods. It is not from the store, and only the controllers' cache
             /// has it.
             usage: ClusterUsage,
@@ -429,6 +431,9 @@ impl Cache {
                 None => Entry::Decoded(object),
             }
         });
+        if T::KIND_PREFIX == Pod::KIND_PREFIX {
+            self.released_pod_bytes -= self.pods.objects.get(&key).map_or(0, Entry::released_bytes);
+        }
         let (key, old) = T::table_mut(self).replace(key, entry);
         let node_of = |object: &Option<Arc<T>>| {
             let spec = object.as_ref()?.as_pod()?.spec.as_ref()?;

@@ -49,3 +49,12 @@ def small_first_pod(attacker):
     spec = {"replicas": 500, "updateStrategy": {"rollingUpdate": {"partition": 1}}, "template": {"spec": {"containers": containers}}}
     attacker.must("PATCH", f"{APPS}/statefulsets/s", {"spec": spec}, MERGE_PATCH)
     time.sleep(6)
+
+
+def service_for_many_released_pods(attacker):
+    """Tens of thousands of small pods wait for no scheduler, so the leader keeps only their JSON. Then a Service selects them all."""
+    spec = waiting_spec() | {"containers": [{"name": f"c{number}", "image": "i"} for number in range(9)]}
+    pod = {"metadata": {"generateName": "p", "labels": {"a": "b"}}, "spec": spec}
+    attacker.repeat(lambda _: attacker.ask("POST", PODS, pod), 80_000, seconds=60)
+    attacker.ask("POST", f"{CORE}/services", named("all", spec={"selector": {"a": "b"}, "ports": [{"port": 80}]}))
+    time.sleep(5)

@@ -158,6 +158,16 @@ impl Informer {
         }
     }
 
+    /// Sets how many bytes of memory this process may use.
+    #[must_use]
+    pub fn with_memory_limit(self, memory_bytes: u64) -> Self {
+        let pod_release = PodRelease::new(memory_bytes);
+        Self {
+            pod_release,
+            ..self
+        }
+    }
+
     /// Reads the next batch and sends it to the readers. Yields to other work before the following batch.
     fn read_next_batch(&mut self, ctx: &mut Context<Self>) {
         let State::Filling {
@@ -330,7 +340,7 @@ impl Handler<LostLeadership> for Informer {
 
     fn handle(&mut self, _: LostLeadership, ctx: &mut Self::Context) {
         self.cancel_batches(ctx);
-        self.pod_release = PodRelease::default();
+        self.pod_release.reset();
         let cache_to_free = Arc::new(CacheToFree {
             state: std::mem::replace(&mut self.state, State::Idle),
             workers: self.workers.clone(),

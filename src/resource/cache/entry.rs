@@ -17,19 +17,13 @@ use crate::store::{Record, Revision};
 
 type Labels = BTreeMap<String, String>;
 
-/// A pod is *dense* if it grows unusually much when it is decoded: its estimated size exceeds
-/// `DENSE_FACTOR * JSON size + DENSE_EXTRA_BYTES`. With the default limit on the size of the cluster's state, there is
-/// about enough memory for this factor.
-const DENSE_FACTOR: usize = 4;
-/// An allowance for a few containers and volumes, so that a small pod does not count as dense.
-const DENSE_EXTRA_BYTES: usize = 16 << 10;
 /// About how much memory one small JSON object, such as a port or a mount, takes when it is decoded.
 const OBJECT_BYTES: usize = 96;
 /// About how much memory one label or annotation takes without its text.
 const MAP_ENTRY_BYTES: usize = 64;
 
-/// Whether a pod with this JSON is dense (see [`DENSE_FACTOR`]).
-fn is_dense(pod: &Pod, json: &[u8]) -> bool {
+/// Estimates the memory that a decoded pod takes, in bytes.
+fn estimate_decoded_bytes(pod: &Pod, json: &[u8]) -> usize {
     // Braces and commas in a text are counted too. At worst, a pod then stays decoded without need.
     let small_value_bytes = json.iter().map(|byte| match byte {
         b'{' => OBJECT_BYTES,
@@ -38,8 +32,8 @@ fn is_dense(pod: &Pod, json: &[u8]) -> bool {
     });
     let maps = pod.metadata.labels.iter().chain(&pod.metadata.annotations);
     let map_bytes = maps.map(|map| map.len() * MAP_ENTRY_BYTES);
-    let bytes = decoded_list_bytes(pod) + small_value_bytes.chain(map_bytes).sum::<usize>();
-    bytes > DENSE_FACTOR * json.len() + DENSE_EXTRA_BYTES
+    let value_bytes: usize = small_value_bytes.chain(map_bytes).sum();
+    size_of::<Pod>() + json.len() + decoded_list_bytes(pod) + value_bytes
 }
 
 /// The memory that a decoded pod's containers, volumes, environment variables and container statuses take. One item of
@@ -92,8 +86,8 @@ pub struct PodSummary {
     has_claims: bool,
     /// Whether the scheduler has found no node for the pod and will try again.
     is_unschedulable: bool,
-    /// The result of [`is_dense`].
-    is_dense: bool,
+    /// The result of [`estimate_decoded_bytes`].
+    decoded_bytes: usize,
 }
 
 impl PodSummary {
@@ -117,7 +111,7 @@ impl PodSummary {
         Self {
             labels,
             is_unschedulable: node.is_none() && has_scheduling_failed,
-            is_dense: is_dense(pod, json),
+            decoded_bytes: estimate_decoded_bytes(pod, json),
             node,
             phase: phase(pod).into(),
             controller: controller_of(&pod.metadata)
@@ -182,6 +176,8 @@ pub(super) struct Lazy<T> {
     object: OnceLock<Arc<T>>,
     /// Whether `object` was read since the last call of [`Entry::take_was_read`].
     was_read: AtomicBool,
+    /// Whether this version of the pod was ever released. It may have been decoded again since then.
+    was_released: bool,
 }
 
 impl<T> Clone for Entry<T> {
@@ -201,6 +197,7 @@ impl<T: Cached> Entry<T> {
             summary,
             object: OnceLock::from(object),
             was_read: AtomicBool::new(true),
+            was_released: false,
         }))
     }
 
@@ -241,26 +238,28 @@ impl<T: Cached> Entry<T> {
         lazy.is_some_and(|lazy| lazy.was_read.swap(false, Ordering::Relaxed))
     }
 
+    /// What the entry adds to the cache's `released_pod_bytes`.
+    pub(super) fn released_bytes(&self) -> usize {
+        let released = self.as_lazy().filter(|lazy| lazy.was_released);
+        released.map_or(0, |lazy| lazy.summary.decoded_bytes)
+    }
+
     /// Returns a copy of the entry without the decoded pod. Returns `None` if the pod is already released, has changed
-    /// after `unchanged_since`, is unschedulable, or is dense.
+    /// after `unchanged_since`, or is unschedulable.
     ///
     /// Unschedulable pods stay decoded because the scheduler reads them all at once, on the thread that runs Raft.
     /// Decoding them would block that thread for too long.
-    ///
-    /// Dense pods stay decoded so that they count in the leader's memory use. The leader can then refuse new pods
-    /// before its memory runs out (`state_quota/pressure.rs`). If dense pods were released, one new Service that
-    /// selects them could make the leader decode gigabytes at once.
     pub(super) fn to_released(&self, unchanged_since: Revision) -> Option<Self> {
         let lazy = self.as_lazy().filter(|_| self.is_decoded())?;
-        let must_stay_decoded = lazy.summary.is_dense
-            || lazy.summary.is_unschedulable
-            || lazy.record.mod_revision > unchanged_since;
+        let must_stay_decoded =
+            lazy.summary.is_unschedulable || lazy.record.mod_revision > unchanged_since;
         (!must_stay_decoded).then(|| {
             Self::Lazy(Arc::new(Lazy {
                 record: lazy.record.clone(),
                 summary: lazy.summary.clone(),
                 object: OnceLock::new(),
                 was_read: AtomicBool::new(false),
+                was_released: true,
             }))
         })
     }

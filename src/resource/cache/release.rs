@@ -4,6 +4,10 @@
 //! Releasing a pod does not change any query result; it only makes the next read of the pod slower. A changed pod stays
 //! decoded while the controllers react to the change. A pod that is read later is decoded again. A periodic sweep over
 //! all pods releases the pods that were not read since the previous sweep.
+//!
+//! All released pods may be decoded at once: for a new Service that selects them, or by the next leader. The leader
+//! refuses new pods when its memory is short (`state_quota/pressure.rs`), but it cannot see that future need. So the
+//! released pods may need only a tenth of the memory, and further pods stay decoded.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,9 +24,14 @@ const RECENT_CHANGES_MAX: usize = 500;
 /// milliseconds.
 const PODS_PER_CALL_MAX: usize = 500;
 
-/// Decides which pods are released.
+/// Decoded, the released pods may take the process's memory divided by this number. With 16 GB these are 150,000 pods.
+const MEMORY_DIVISOR: u64 = 10;
+
+/// Decides which pods are released. The default value has no limit on their memory.
 #[derive(Debug, Default)]
 pub struct PodRelease {
+    /// The limit for the cache's `released_pod_bytes`.
+    released_bytes_max: Option<usize>,
     /// The most recently changed pods, oldest change first. Each key comes with the cache's revision after the change.
     recent_changes: VecDeque<(ObjectKey, Revision)>,
     /// The last pod that the current sweep has visited; `None` between two sweeps. A sweep takes several calls.
@@ -43,12 +52,25 @@ impl PodRelease {
     /// pods stay decoded.
     pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
+    /// For a process that may use this many bytes of memory.
+    pub fn new(memory_bytes: u64) -> Self {
+        Self {
+            released_bytes_max: Some((memory_bytes / MEMORY_DIVISOR) as usize),
+            ..Self::default()
+        }
+    }
+
+    /// Forgets the changes and the sweep. Call it before a new cache is used.
+    pub fn reset(&mut self) {
+        (self.recent_changes, self.last_visited) = (VecDeque::new(), None);
+    }
+
     /// Records the changes that the cache has just applied. Releases the pods that are no longer among the most
     /// recently changed.
     pub fn on_changes(&mut self, cache: &mut Cache, changes: &[Change]) {
         let excess = self.recent_changes.len().saturating_sub(RECENT_CHANGES_MAX);
         for (key, revision) in self.recent_changes.drain(..excess) {
-            release(cache, &key, revision);
+            release(cache, &key, revision, self.released_bytes_max);
         }
         let pod_changes = changes
             .iter()
@@ -68,7 +90,8 @@ impl PodRelease {
         let mut released_count = 0;
         for (index, (key, entry)) in unvisited.take(PODS_PER_CALL_MAX).enumerate() {
             // With `Revision::MAX`, it does not matter when the pod last changed.
-            if !entry.take_was_read() && release(cache, key, Revision::MAX) {
+            if !entry.take_was_read() && release(cache, key, Revision::MAX, self.released_bytes_max)
+            {
                 released_count += 1;
             }
             if index + 1 == PODS_PER_CALL_MAX {
@@ -82,11 +105,26 @@ impl PodRelease {
     }
 }
 
-/// Releases a pod unless the pod has changed after `unchanged_since`. Returns whether the pod was released.
-fn release(cache: &mut Cache, key: &ObjectKey, unchanged_since: Revision) -> bool {
+/// Releases a pod, unless the pod has changed after `unchanged_since` or the released pods would exceed `bytes_max`.
+/// Returns whether the pod was released.
+fn release(
+    cache: &mut Cache,
+    key: &ObjectKey,
+    unchanged_since: Revision,
+    bytes_max: Option<usize>,
+) -> bool {
     let pods = &mut cache.pods.objects;
-    let found = pods.get_key_value(key);
-    let replacement =
-        found.and_then(|(key, pod)| Some((key.clone(), pod.to_released(unchanged_since)?)));
-    replacement.is_some_and(|(key, pod)| pods.insert(key, pod).is_some())
+    let Some((key, pod)) = pods.get_key_value(key) else {
+        return false;
+    };
+    let Some(released) = pod.to_released(unchanged_since) else {
+        return false;
+    };
+    let bytes = cache.released_pod_bytes - pod.released_bytes() + released.released_bytes();
+    if bytes_max.is_some_and(|bytes_max| bytes > bytes_max) {
+        return false;
+    }
+    cache.released_pod_bytes = bytes;
+    pods.insert(key.clone(), released);
+    true
 }

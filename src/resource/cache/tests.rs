@@ -342,9 +342,31 @@ fn unschedulable_pods_stay_decoded() {
 }
 
 #[test]
-fn pods_that_are_far_larger_than_their_json_stay_decoded() {
-    let (mut store, mut cache, mut releaser) =
-        (Store::new(), Cache::default(), PodRelease::default());
+fn the_released_pods_need_at_most_a_tenth_of_the_memory() {
+    let (mut store, mut cache) = (Store::new(), Cache::default());
+    create_pods(1_000, &mut store, &mut cache, &mut PodRelease::default());
+    let pod_bytes = cache.released_pod_bytes / 499;
+    let mut releaser = PodRelease::new(10 * 600 * pod_bytes as u64);
+    let mut decoded_after_sweeps = |cache: &mut Cache| {
+        sweep_all(cache, &mut releaser);
+        sweep_all(cache, &mut releaser);
+        cache.decoded_pod_count()
+    };
+    assert!((400..=401).contains(&decoded_after_sweeps(&mut cache)));
+    assert_eq!(cache.list::<Pod>().count(), 1_000);
+    assert!(
+        (400..=401).contains(&decoded_after_sweeps(&mut cache)),
+        "pods that were decoded again should be released again"
+    );
+    for number in 0..450 {
+        cache.apply(&write(&mut store, &format!("pods/ns0/p{number:04}"), None));
+    }
+    assert_eq!(decoded_after_sweeps(&mut cache), 0);
+}
+
+#[test]
+fn the_estimate_of_a_decoded_pod_counts_its_small_values() {
+    let (mut store, mut cache) = (Store::new(), Cache::default());
     let container = json!({ "name": "c", "env": vec![json!({ "name": "a" }); 1_000] });
     let annotations: BTreeMap<_, _> = (0..2_000).map(|n| (n.to_string(), "")).collect();
     let status = json!({ "containerStatuses": vec![json!({ "name": "c" }); 1_000] });
@@ -354,13 +376,10 @@ fn pods_that_are_far_larger_than_their_json_stay_decoded() {
         json!({ "metadata": {}, "spec": { "containers": [] }, "status": status }),
         json!({ "metadata": {}, "spec": { "containers": [], "tolerations": vec![json!({}); 1_000] } }),
     ];
-    for (index, pod) in pods.into_iter().enumerate() {
-        let key = format!("pods/ns0/dense{index}");
-        let (changes, _) = cache.apply(&write(&mut store, &key, Some(pod)));
-        releaser.on_changes(&mut cache, &changes);
+    for pod in pods {
+        cache.apply(&write(&mut store, "pods/ns0/p", Some(pod)));
+        let entry = &cache.pods.objects[&ObjectKey::new("ns0", "p")];
+        let released = entry.to_released(Revision::MAX).unwrap();
+        assert!(released.released_bytes() > 100_000);
     }
-    create_pods(600, &mut store, &mut cache, &mut releaser);
-    sweep_all(&mut cache, &mut releaser);
-    sweep_all(&mut cache, &mut releaser);
-    assert_eq!(cache.decoded_pod_count(), 4);
 }
