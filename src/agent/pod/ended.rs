@@ -36,6 +36,9 @@ impl PodState {
     /// Drops the definition and the last report of a pod that has ended, if the stored pod has its final phase too.
     /// A decoded pod can take megabytes. The leader sends the definition again with each change, such as the deletion.
     pub(crate) fn compact_if_ended(&mut self) {
+        if self.gone {
+            return self.compact_if_reported_gone();
+        }
         let assignment = self.desired.as_ref();
         let is_stored = assignment.is_some_and(|assignment| is_terminated(&assignment.pod));
         if !self.is_report_final || !is_stored || self.is_deleted() || !self.in_flight.is_empty() {
@@ -46,6 +49,11 @@ impl PodState {
         };
         self.reported_hash = Some(fingerprint(&report.status));
         self.desired = Some(Assignment::default());
+        self.drop_derived_data();
+    }
+
+    /// Marks the pod as compact, and drops the data that only a pod with a definition needs.
+    fn drop_derived_data(&mut self) {
         self.is_compact = true;
         self.reads.clear();
         self.pull_secrets = None;
@@ -54,15 +62,33 @@ impl PodState {
         });
     }
 
+    /// Keeps only the deletion timestamp of a pod that was reported as gone. A finalizer may keep such a pod in the
+    /// store for any time, and the pod does not count towards the node's limits.
+    fn compact_if_reported_gone(&mut self) {
+        if !self.is_reported_gone || self.is_compact {
+            return;
+        }
+        let Some(assignment) = &mut self.desired else {
+            return;
+        };
+        let deleted_at = assignment.pod.metadata.deletion_timestamp.take();
+        *assignment = Assignment::default();
+        assignment.pod.metadata.deletion_timestamp = deleted_at;
+        self.reported = None;
+        self.spec_hashes.clear();
+        self.drop_derived_data();
+    }
+
     /// Whether the pod's status must be built, because it may differ from the last report.
     pub(crate) fn should_build_status(&self) -> bool {
         let is_unchanged = self.is_compact || (self.is_report_final && self.reported.is_some());
-        self.is_state_known && !is_unchanged
+        self.is_state_known && !is_unchanged && !self.is_reported_gone
     }
 
     /// Records the newest report. Returns whether it differs from the previous report.
     pub(crate) fn record_report(&mut self, report: &Report) -> bool {
         self.is_report_final = self.has_fully_ended();
+        self.is_reported_gone = report.gone;
         if self.reported.as_ref() == Some(report) {
             return false;
         }
@@ -74,6 +100,7 @@ impl PodState {
     /// Makes the next report count as a change.
     pub(crate) fn forget_report(&mut self) {
         (self.reported, self.reported_hash) = (None, None);
+        self.is_reported_gone = false;
     }
 
     /// Whether the pod has ended and has no sandbox or running container left. Its status then changes only with a new

@@ -125,6 +125,8 @@ pub(super) struct PodState {
     pub(super) reported: Option<Report>,
     /// The pod has ended, and nothing has changed since `reported` was built (see `ended.rs`).
     is_report_final: bool,
+    /// The last report says that the pod is gone, so no more reports are needed.
+    is_reported_gone: bool,
     /// The pod has ended, and `desired` was replaced by an empty definition to save memory (see `ended.rs`).
     is_compact: bool,
     /// The hash of the last reported status, if `reported` was dropped to save memory.
@@ -185,6 +187,7 @@ impl PodState {
             gone: false,
             reported: None,
             is_report_final: false,
+            is_reported_gone: false,
             is_compact: false,
             reported_hash: None,
             files_state: FilesState::default(),

@@ -391,3 +391,22 @@ fn a_pod_runs_if_the_sum_of_its_memory_limits_overflows() {
     world.send_desired(true, &["p"], Vec::new());
     assert_eq!(world.pods["p"]["status"]["phase"], "Running");
 }
+
+#[test]
+fn the_definition_of_a_deleted_pod_with_a_finalizer_is_not_kept() {
+    let mut world = World::new();
+    let spec = r#"{"containers":[{"name":"c","image":"i:1"}]}"#;
+    let mut pod = pod_json("p", spec).unwrap();
+    pod["metadata"]["deletionTimestamp"] = json!("1970-01-01T00:00:00Z");
+    world.pods.insert("p".into(), pod);
+    world.feed(world.inventory_input());
+    world.send_desired(true, &["p"], Vec::new());
+    assert_eq!(world.agent.definition("p", "c"), None);
+    world.output.clear();
+    world.send_desired(false, &["p"], Vec::new());
+    world.feed(Input::Tick);
+    assert_eq!(world.agent.definition("p", "c"), None);
+    assert_eq!(world.output, "", "nothing should start or be reported");
+    world.send_desired(true, &["p"], Vec::new());
+    assert_ne!(world.output, "", "a new leader should get the report");
+}
