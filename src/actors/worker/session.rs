@@ -50,9 +50,6 @@ pub struct SessionOpened {
 /// The maximum number of messages queued for the leader. If the leader stops reading, the session is closed.
 pub const OUTBOX_CAPACITY: usize = 256;
 
-/// The maximum number of reports in one frame. A report has a few KB, so the frame stays far below its size limit.
-const REPORTS_MAX: usize = 256;
-
 /// The maximum number of pods in one assignment. No node runs this many pods, so a leader that sends more is faulty.
 const PODS_MAX: usize = 10_000;
 
@@ -276,15 +273,6 @@ impl LeaderSession {
         let current = self.current.as_ref();
         if current.is_some_and(|current| current.parts.exceed_limits()) {
             self.close_session(&"the leader's assignment is too large");
-        }
-    }
-
-    /// Sends reports, in frames that are never too large.
-    fn send_reports(&mut self, reports: Vec<PodReport>) {
-        let mut remaining = reports.into_iter().peekable();
-        while remaining.peek().is_some() {
-            let batch = remaining.by_ref().take(REPORTS_MAX).collect();
-            self.send(ToLeader::Reports(batch));
         }
     }
 

@@ -9,6 +9,11 @@ use crate::actors::protocol::node_messages::{
 };
 use crate::actors::protocol::wire::ToLeader;
 
+/// The maximum number of reports in one frame. A usual report has a few KB.
+const REPORTS_MAX: usize = 256;
+/// A frame of reports is sent once its statuses have this many bytes. The status of a pod with hundreds of containers
+/// has hundreds of KB, and a frame above the size limit would end the session.
+const REPORTS_FRAME_BYTES: usize = 2 << 20;
 /// The maximum number of pod Events in one message; further Events are dropped. This only happens if many pods fail at
 /// once.
 const POD_EVENTS_MAX: usize = 256;
@@ -80,6 +85,13 @@ impl LeaderSession {
         }
     }
 
+    /// Sends reports, in frames that are never too large.
+    pub(super) fn send_reports(&mut self, reports: Vec<PodReport>) {
+        for frame in split_into_frames(reports) {
+            self.send(ToLeader::Reports(frame));
+        }
+    }
+
     /// Records the agent's reports, and sends them to the leader.
     pub(super) fn on_reports(&mut self, reports: Vec<PodReport>) {
         let wanted_reports = reports
@@ -93,6 +105,23 @@ impl LeaderSession {
             self.send_reports(reports);
         }
     }
+}
+
+/// Splits reports by [`REPORTS_MAX`] and [`REPORTS_FRAME_BYTES`].
+fn split_into_frames(reports: Vec<PodReport>) -> Vec<Vec<PodReport>> {
+    let (mut frames, mut frame, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for report in reports {
+        bytes += report.status.len();
+        frame.push(report);
+        if frame.len() == REPORTS_MAX || bytes >= REPORTS_FRAME_BYTES {
+            frames.push(std::mem::take(&mut frame));
+            bytes = 0;
+        }
+    }
+    if !frame.is_empty() {
+        frames.push(frame);
+    }
+    frames
 }
 
 impl Handler<WritePodEvents> for LeaderSession {
@@ -112,5 +141,27 @@ impl Handler<IsDrained> for LeaderSession {
         !self.is_decoding
             && current.is_some_and(|current| current.has_full_set)
             && self.wanted_pods.keys().all(is_gone)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frame_of_reports_is_limited_in_count_and_in_bytes() {
+        let frame_lengths = |count: usize, status_bytes: usize| {
+            let report = PodReport {
+                namespace: "n".into(),
+                name: "p".into(),
+                uid: "u".into(),
+                status: vec![b' '; status_bytes].into(),
+                gone: false,
+            };
+            let frames = split_into_frames(vec![report; count]);
+            frames.iter().map(Vec::len).collect::<Vec<_>>()
+        };
+        assert_eq!(frame_lengths(REPORTS_MAX + 1, 10), [REPORTS_MAX, 1]);
+        assert_eq!(frame_lengths(4, REPORTS_FRAME_BYTES / 2), [2, 2]);
     }
 }
