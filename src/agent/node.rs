@@ -194,6 +194,12 @@ impl Agent {
         all.find(|definition| definition.name == container)
     }
 
+    /// Whether a wanted pod has ended, and the agent has dropped its definition. The agent needs that definition again
+    /// only if it changes.
+    pub fn is_compact(&self, uid: &str) -> bool {
+        self.pods.get(uid).is_some_and(PodState::is_compact)
+    }
+
     /// Counts the pods.
     pub fn counts(&self) -> NodeCounts {
         let mut counts = NodeCounts::default();

@@ -40,8 +40,8 @@ pub struct Desired {
     pub upsert: Vec<DesiredPod>,
     /// UIDs of pods that no longer exist.
     pub remove: Vec<Uid>,
-    /// UIDs of wanted pods whose new definition cannot be read. Their containers keep running, but nothing new is
-    /// started.
+    /// UIDs of wanted pods whose new definition cannot be read, or need not be read (see
+    /// [`super::Agent::is_compact`]). Their containers keep running, but nothing new is started.
     pub unreadable: Vec<Uid>,
 }
 

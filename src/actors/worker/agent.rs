@@ -67,6 +67,7 @@ mod certificates;
 mod decode;
 mod describe;
 mod fair_queue;
+mod known_pods;
 mod leases;
 mod machine_resources;
 mod policies;
@@ -77,6 +78,7 @@ mod tokens;
 
 use decode::DecodedAssignment;
 use fair_queue::FairQueue;
+use known_pods::KnownPods;
 pub use leases::LeaseStore;
 pub use services::ServicesChanged;
 pub use tokens::TokenIssuer;
@@ -162,6 +164,7 @@ pub struct NodeAgent {
     lease_store: LeaseStore,
     /// Threads that decode large assignments. An assignment lists the pods that the leader wants this node to run.
     workers: WorkerThreads,
+    known_pods: KnownPods,
     tokens: Tokens,
     /// The sandbox starts that wait for the NetworkPolicies; `None` once the policies are enforced.
     held_starts: Option<policies::HeldStarts>,
@@ -202,6 +205,7 @@ impl NodeAgent {
             listing_error: None,
             lease_store: LeaseStore::unsaved(),
             workers: WorkerThreads::none(),
+            known_pods: KnownPods::default(),
             tokens: Tokens::default(),
             held_starts: None,
         }
@@ -275,17 +279,19 @@ impl Actor for NodeAgent {
 impl Handler<AssignPods> for NodeAgent {
     type Result = ResponseActFuture<Self, Result<(), AssignRefused>>;
 
-    fn handle(&mut self, assign: AssignPods, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, mut assign: AssignPods, _: &mut Self::Context) -> Self::Result {
         let leader_term = LeaderTerm {
             epoch: assign.epoch,
             term: assign.term,
         };
-        let (full, remove) = (assign.full, assign.remove);
+        let full = assign.full;
         if let Err(refused) = self.check_assignment(leader_term, full) {
             return Box::pin(actix::fut::ready(Err(refused)));
         }
-        let uids: Vec<Uid> = assign.upsert.iter().map(|pod| pod.uid.clone()).collect();
-        let (maps, upsert) = (assign.maps, assign.upsert);
+        let is_compact = |uid: &str| self.agent.is_compact(uid);
+        let (upsert, skipped) = self.known_pods.split(&assign, is_compact);
+        let uids: Vec<Uid> = upsert.iter().map(|pod| pod.uid.clone()).collect();
+        let maps = std::mem::take(&mut assign.maps);
         let bytes = decode::total_bytes(&maps, &upsert);
         let workers = self.workers.clone();
         let decode_task = async move {
@@ -308,9 +314,10 @@ impl Handler<AssignPods> for NodeAgent {
                         full,
                         maps: decoded.maps,
                         upsert: decoded.pods,
-                        remove,
-                        unreadable: decoded.unreadable,
+                        remove: assign.remove.clone(),
+                        unreadable: [decoded.unreadable, skipped].concat(),
                     };
+                    agent.known_pods.record(assign);
                     agent
                         .tokens
                         .add_pod_data_to(&mut desired, agent.clock.wall_time());

@@ -79,6 +79,11 @@ impl PodState {
         self.drop_derived_data();
     }
 
+    /// Whether the pod is wanted, and its definition was dropped.
+    pub(crate) fn is_compact(&self) -> bool {
+        self.is_compact && self.desired.is_some()
+    }
+
     /// Whether the pod's status must be built, because it may differ from the last report.
     pub(crate) fn should_build_status(&self) -> bool {
         let is_unchanged = self.is_compact || (self.is_report_final && self.reported.is_some());
