@@ -14,6 +14,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use super::adoption::Adoption;
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use super::session::CloseSession;
+use super::session::all_pods::{AssignAll, encode_pod};
 use super::session::notifications::{NodeReplied, SessionReady};
 use crate::actors::epoch::initial_state::InitialState;
 use crate::actors::membership::last_contact::NodeContact;
@@ -31,7 +32,7 @@ use crate::env::network::Network;
 use crate::raft::{ClusterId, PeerId, Term};
 use crate::resource::cache::Change;
 use crate::resource::cache::nodes::is_ready;
-use crate::resource::cache::pods::{has_finished_without_containers, is_unique, node_name};
+use crate::resource::cache::pods::{is_unique, node_name};
 use crate::resource::cache::reads::{ReadTarget, objects_read_by};
 use crate::resource::{Cache, ObjectKey};
 use crate::store::{Outcome, Revision};
@@ -211,30 +212,35 @@ impl LeaderState {
         }
     }
 
-    /// Sends a node all pods that it must run.
+    /// Sends a node all pods that it must run. No pod is decoded or encoded here; the node's session does that.
     fn assign_all(&mut self, node: &str) {
-        let mut update = NodeUpdate::default();
-        let pods = self.cache.pods_on(node);
-        // Skip finished pods that never had a container. There may be thousands, and the node has nothing to clean up.
-        for (key, pod) in pods.filter(|(_, pod)| !has_finished_without_containers(pod)) {
-            update.upsert.push(self.assignment(pod));
-            let placed_pod = self.placed_pods.get(key);
-            update.reads.extend(
-                placed_pod
-                    .into_iter()
-                    .flat_map(|placed_pod| placed_pod.reads.iter().cloned()),
-            );
+        let mut pods = Vec::new();
+        let mut reads: BTreeSet<&ReadTarget> = BTreeSet::new();
+        for (key, _) in self.cache.pod_summaries_on(node, None) {
+            if let Some(placed_pod) = self.placed_pods.get(key) {
+                pods.push((key.clone(), self.has_never_run(&placed_pod.uid)));
+                reads.extend(&placed_pod.reads);
+            }
         }
-        if let Some(handle) = self.sessions.get_mut(node) {
-            handle.sent_objects.clear();
-        }
-        let is_full = true;
-        self.send_update(node, is_full, update);
+        let reads: BTreeSet<ReadTarget> = reads.into_iter().cloned().collect();
+        let poll = self.has_unique_pods(node);
+        let Some(handle) = self.sessions.get_mut(node) else {
+            return;
+        };
+        handle.sent_objects.clear();
+        let maps = handle
+            .sent_objects
+            .updates(node, reads, &self.readers, &self.cache);
+        handle.session.do_send(AssignAll {
+            cache: self.cache.clone(),
+            pods,
+            maps,
+            poll,
+        });
     }
 
-    /// Sends a node the changes of its pods, and the objects that these pods read and the node lacks. If `is_full` is
-    /// true, the update contains all pods that the node must run.
-    fn send_update(&mut self, node: &str, is_full: bool, update: NodeUpdate) {
+    /// Sends a node the changes of its pods, and the objects that these pods read and the node lacks.
+    fn send_update(&mut self, node: &str, update: NodeUpdate) {
         let Some(handle) = self.sessions.get_mut(node) else {
             return;
         };
@@ -242,8 +248,8 @@ impl LeaderState {
             .sent_objects
             .updates(node, update.reads, &self.readers, &self.cache);
         let has_pod_changes = !update.upsert.is_empty() || !update.remove.is_empty();
-        if is_full || has_pod_changes || !objects.is_empty() {
-            self.send_assignment(node, is_full, objects, update.upsert, update.remove);
+        if has_pod_changes || !objects.is_empty() {
+            self.send_changes(node, objects, update.upsert, update.remove);
         }
     }
 
@@ -298,7 +304,7 @@ impl LeaderState {
             if let (Some(placed_pod), Some(pod)) =
                 (self.placed_pods.get(&key), self.cache.get::<Pod>(&key))
             {
-                let assignment = self.assignment(pod);
+                let assignment = encode_pod(pod, self.has_never_run(&placed_pod.uid));
                 let update = updates.entry(placed_pod.node.clone()).or_default();
                 update.upsert.push(assignment);
                 update.reads.extend(placed_pod.reads.iter().cloned());
@@ -314,7 +320,7 @@ impl LeaderState {
             }
         }
         for (name, update) in updates {
-            self.send_update(&name, false, update);
+            self.send_update(&name, update);
         }
     }
 }

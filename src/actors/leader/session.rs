@@ -40,6 +40,7 @@ use notifications::{NodeReplied, SessionReady};
 use readiness::Readiness;
 
 mod addresses;
+pub(super) mod all_pods;
 mod describe;
 mod frames;
 mod guard;

@@ -59,7 +59,7 @@ struct Release {
 
 impl LeaderState {
     /// Whether unique pods are bound to a node.
-    fn has_unique_pods(&self, node: &str) -> bool {
+    pub(super) fn has_unique_pods(&self, node: &str) -> bool {
         let mut pods = self.cache.pod_summaries_on(node, None);
         pods.any(|(_, pod)| pod.is_unique())
     }
@@ -67,30 +67,15 @@ impl LeaderState {
     /// Whether it is certain that no node has run this pod before. That is the case if this leader bound the pod in
     /// this term, and the cluster has never been recovered (its epoch is 0). A recovery can lose writes, so a pod with
     /// the same name might still be running without being in the store.
-    fn has_never_run(&self, pod: &Pod) -> bool {
-        let uid = pod.metadata.uid.as_ref();
-        self.cluster.is_some_and(|cluster| cluster.epoch == 0)
-            && uid.is_some_and(|uid| !self.inherited_pods.contains(uid))
+    pub(super) fn has_never_run(&self, uid: &str) -> bool {
+        self.cluster.is_some_and(|cluster| cluster.epoch == 0) && !self.inherited_pods.contains(uid)
     }
 
-    /// Builds the assignment that a node receives for a pod.
-    pub(super) fn assignment(&self, pod: &Pod) -> WirePod {
-        let json = serde_json::to_vec(pod).expect("API objects have only string keys");
-        WirePod {
-            uid: pod.metadata.uid.clone().unwrap_or_default(),
-            pod: json.into(),
-            never_ran: self.has_never_run(pod),
-            signature: bytes::Bytes::new(),
-        }
-    }
-
-    /// Sends an assignment to a node. `full` means that `upsert` contains all pods of the node. `maps` are the objects
-    /// that the pods read, such as ConfigMaps. If pods may be waiting for a lease, the node is polled at once, not at
-    /// the next interval.
-    pub(super) fn send_assignment(
+    /// Sends the changes of its pods to a node. `maps` are the objects that the pods read, such as ConfigMaps. If pods
+    /// may be waiting for a lease, the node is polled at once, not at the next interval.
+    pub(super) fn send_changes(
         &self,
         node: &str,
-        full: bool,
         maps: Vec<WireMap>,
         upsert: Vec<WirePod>,
         remove: Vec<String>,
@@ -99,7 +84,7 @@ impl LeaderState {
         if let Some(handle) = self.sessions.get(node) {
             let poll = !upsert.is_empty() && self.has_unique_pods(node);
             handle.session.do_send(Assign {
-                full,
+                full: false,
                 maps,
                 upsert,
                 remove,
