@@ -53,6 +53,10 @@ pub const STRING_WORK_BYTES: usize = 64;
 /// square of the pod's container count. If work remains, the agent requests another tick at once.
 pub const CONTAINERS_PER_TICK_MAX: u64 = 1_024;
 
+/// The maximum number of containers of ended pods that one step checks. This is about ten milliseconds of work. If pods
+/// remain, the agent requests another tick at once.
+pub const ENDED_CONTAINERS_PER_STEP_MAX: u64 = 4_096;
+
 /// The longest message in the status of one container, in bytes. It equals the kubelet's limit for a termination
 /// message (`MaxContainerTerminationMessageLength`). The limit is needed because an error from the runtime may quote a
 /// whole command line.

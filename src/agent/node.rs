@@ -9,6 +9,7 @@
 //!   node holds a *lease*: a permission from the leader that expires.
 
 mod pressure;
+mod rounds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -52,6 +53,8 @@ pub struct Agent {
     render_limiter: RenderLimiter,
     /// How many containers were checked since the last tick.
     containers_since_tick: u64,
+    /// The next ended pod to check, if a round is unfinished (see `rounds.rs`).
+    round_continues_at: Option<Uid>,
     /// The ConfigMaps, Secrets and volumes that the pods refer to.
     maps: Maps,
     pods: BTreeMap<Uid, PodState>,
@@ -92,6 +95,7 @@ impl Agent {
             last_ticket: 0,
             render_limiter: RenderLimiter::default(),
             containers_since_tick: 0,
+            round_continues_at: None,
             maps: Maps::default(),
             pods: BTreeMap::new(),
             lease: None,
@@ -283,15 +287,15 @@ impl Agent {
         if !is_tick && self.containers_since_tick >= CONTAINERS_PER_TICK_MAX {
             return actions.push(Action::StepAgain);
         }
-        let all_uids = || self.pods.keys().cloned().collect();
-        for uid in affected_uid.map_or_else(all_uids, |uid| vec![uid]) {
+        let uids = affected_uid.map_or_else(|| self.take_pods_to_check(), |uid| vec![uid]);
+        for uid in uids {
             self.containers_since_tick += self.pods.get(&uid).map_or(0, PodState::container_count);
             self.advance(&uid, now, wall_time, actions);
         }
         if is_tick {
             self.containers_since_tick = 0;
         }
-        if self.render_limiter.has_deferred() {
+        if self.render_limiter.has_deferred() || self.round_continues_at.is_some() {
             actions.push(Action::StepAgain);
         }
     }

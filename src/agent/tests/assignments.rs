@@ -410,3 +410,26 @@ fn the_definition_of_a_deleted_pod_with_a_finalizer_is_not_kept() {
     world.send_desired(true, &["p"], Vec::new());
     assert_ne!(world.output, "", "a new leader should get the report");
 }
+
+#[test]
+fn many_ended_pods_are_checked_over_several_steps() {
+    const CONTAINERS: u64 = 256;
+    let mut world = World::new();
+    world.feed(world.inventory_input());
+    world.send_desired(true, &[], Vec::new());
+    let container = |n| json!({"name": format!("c{n}"), "image": "i:1"});
+    let containers: Vec<Value> = (0..CONTAINERS).map(container).collect();
+    let spec = json!({ "containers": containers }).to_string();
+    let ended = json!({"name": "c0", "image": "", "imageID": "", "ready": false, "restartCount": 0, "containerID": "a://b"});
+    let pod_count = 3 * bounds::ENDED_CONTAINERS_PER_STEP_MAX / CONTAINERS;
+    let uids: Vec<String> = (0..pod_count).map(|n| format!("p{n}")).collect();
+    for uid in &uids {
+        let mut pod = pod_json(uid, &spec).unwrap();
+        pod["status"] = json!({"phase": "Failed", "containerStatuses": [ended]});
+        world.pods.insert(uid.clone(), pod);
+    }
+    let uids: Vec<&str> = uids.iter().map(String::as_str).collect();
+    let update = pod_update(&world, &uids);
+    assert_eq!(count_requested_ticks(&mut world, update), 2);
+    assert!(uids.iter().all(|uid| world.agent.is_compact(uid)));
+}
