@@ -81,3 +81,10 @@ pub const CONTAINERS_PER_POD: u64 = 32;
 
 /// How many containers a node accepts even with a low `--max-pods`. This is enough for the largest valid pod.
 pub const NODE_CONTAINERS_MIN: u64 = 1_024;
+
+/// The allowed average memory for the decoded definition of a pod, in bytes: a node accepts at most `--max-pods` times
+/// this much in total. A usual pod takes 10 to 50 KB, and the largest valid pod takes about 10 MB.
+pub const DEFINITION_BYTES_PER_POD: u64 = 512 << 10;
+
+/// How many bytes of decoded definitions a node accepts even with a low `--max-pods`.
+pub const NODE_DEFINITION_BYTES_MIN: u64 = 64 << 20;

@@ -24,7 +24,7 @@ pub use checks::*;
 pub use links::{LinkedPort, ServiceLink, ServiceLinks};
 pub use machine_resources::{MEASURE_INTERVAL, Measurement, PodDiskUse, Resource, Supply};
 pub use maps::{Data, DataByName, Pair, TOKENS};
-pub use node::{Agent, Leases, NodeCounts};
+pub use node::{Agent, DefinitionRoom, Leases, NodeCounts};
 pub use operation::*;
 pub use render::NodeInfo;
 pub use resolver::{CLUSTER_DOMAIN, Resolver, ResolverSource};

@@ -8,8 +8,11 @@
 //! - A *unique* pod, such as a pod of a StatefulSet, must never run on two nodes at once. It may only run while the
 //!   node holds a *lease*: a permission from the leader that expires.
 
+mod definitions;
 mod pressure;
 mod rounds;
+
+pub use definitions::DefinitionRoom;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -49,6 +49,10 @@ pub struct DesiredPod {
     pub(super) reads: BTreeSet<ReadTarget>,
     /// The hash of each container's definition, by container name.
     pub(super) spec_hashes: BTreeMap<String, String>,
+    /// About how much memory the pod takes (see [`super::DefinitionRoom`]); 0 if it was not measured.
+    pub(super) bytes: u64,
+    /// If the node has no memory for the definition: the requested bytes, the used bytes, and the limit.
+    pub(super) lack_of_room: Option<(u64, u64, u64)>,
 }
 
 impl DesiredPod {
@@ -66,6 +70,8 @@ impl DesiredPod {
             reads: objects_read_by(&pod),
             pod,
             never_ran,
+            bytes: 0,
+            lack_of_room: None,
         }
     }
 

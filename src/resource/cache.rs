@@ -59,6 +59,7 @@ pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 pub use custom::{CustomDefinition, CustomObject, kinds_without_own_table};
 use entry::Entry;
 pub use entry::PodSummary;
+pub(crate) use entry::decoded_pod_bytes;
 pub use filling::{AppliedChanges, Filling};
 use index::Index;
 pub use partial::{Decode, Partial};

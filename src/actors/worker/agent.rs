@@ -294,11 +294,9 @@ impl Handler<AssignPods> for NodeAgent {
         let maps = std::mem::take(&mut assign.maps);
         let bytes = decode::total_bytes(&maps, &upsert);
         let workers = self.workers.clone();
-        let decode_task = async move {
-            workers
-                .run(bytes, || decode::decode_all(maps, upsert))
-                .await
-        };
+        let room = self.agent.definition_room(&uids, full);
+        let decode_all = move || decode::decode_all(maps, upsert, room);
+        let decode_task = async move { workers.run(bytes, decode_all).await };
         Box::pin(
             decode_task
                 .into_actor(self)

@@ -10,7 +10,7 @@ use super::{PodState, Slot, TerminalPhase};
 use crate::resource::cache::pods::is_terminated;
 
 impl PodState {
-    /// Ends the pod with `OutOfpods` or `OutOfcontainers`: the node is full.
+    /// Ends the pod with `OutOfpods`, `OutOfcontainers` or `OutOfdefinitions`: the node is full.
     pub(crate) fn reject(&mut self, resource: &str, requested: u64, used: u64, capacity: u64) {
         let amounts = format!("requested: {requested}, used: {used}, capacity: {capacity}");
         self.terminal_phase = Some(TerminalPhase {

@@ -104,6 +104,8 @@ pub(super) struct PodState {
     pub(super) pod: PodRef,
     /// The definition that the leader wants; `None` if the leader does not want the pod.
     pub(super) desired: Option<Assignment>,
+    /// About how much memory `desired` takes; `None` if the node had no room for the definition.
+    pub(super) definition_bytes: Option<u64>,
     /// The ConfigMaps and Secrets that `desired` refers to.
     reads: BTreeSet<ReadTarget>,
     /// The Secrets in `imagePullSecrets`, which are the same for all containers; `None` until a pull needs them.
@@ -175,6 +177,7 @@ impl PodState {
         Self {
             pod,
             desired: None,
+            definition_bytes: Some(0),
             reads: BTreeSet::new(),
             pull_secrets: None,
             spec_hashes: BTreeMap::new(),
@@ -225,6 +228,12 @@ impl PodState {
         assignment.ephemeral.retain(is_admitted);
         assignment.set_referenced(maps.lookup(&self.reads));
         self.store_assignment(assignment);
+        self.definition_bytes = wanted.lack_of_room.is_none().then_some(wanted.bytes);
+        if let Some((requested, used, capacity)) = wanted.lack_of_room
+            && self.terminal_phase.is_none()
+        {
+            self.reject("definitions", requested, used, capacity);
+        }
     }
 
     /// Updates the pod's ConfigMaps, Secrets and claims if it refers to any of `changed`.

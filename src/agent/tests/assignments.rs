@@ -433,3 +433,27 @@ fn many_ended_pods_are_checked_over_several_steps() {
     assert_eq!(count_requested_ticks(&mut world, update), 2);
     assert!(uids.iter().all(|uid| world.agent.is_compact(uid)));
 }
+
+#[test]
+fn a_pod_fails_if_the_node_has_no_room_for_its_definition() {
+    let mut world = World::new();
+    world.feed(world.inventory_input());
+    world.send_desired(true, &[], Vec::new());
+    let spec = r#"{"containers":[{"name":"c","image":"i:1"}]}"#;
+    // Each brace counts as a decoded object, so each pod takes more than half of the room.
+    let json = vec![b'{'; bounds::NODE_DEFINITION_BYTES_MIN as usize / 128];
+    for uid in ["a", "b", "a"] {
+        let pod = pod_json(uid, spec).unwrap();
+        world.pods.entry(uid.into()).or_insert(pod);
+        let pod = serde_json::from_value(world.pods[uid].clone()).unwrap();
+        let mut room = world.agent.definition_room(&[uid.to_owned()], false);
+        world.feed(Input::Desired(Desired {
+            leader_term: world.leader_term,
+            upsert: vec![room.admit(pod, &json, false)],
+            ..Desired::default()
+        }));
+    }
+    assert_eq!(world.pods["a"]["status"]["phase"], "Running");
+    assert_eq!(world.pods["b"]["status"]["reason"], "OutOfdefinitions");
+    assert_eq!(world.agent.definition("b", "c"), None);
+}

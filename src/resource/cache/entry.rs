@@ -23,7 +23,7 @@ const OBJECT_BYTES: usize = 96;
 const MAP_ENTRY_BYTES: usize = 64;
 
 /// Estimates the memory that a decoded pod takes, in bytes.
-fn estimate_decoded_bytes(pod: &Pod, json: &[u8]) -> usize {
+pub(crate) fn decoded_pod_bytes(pod: &Pod, json: &[u8]) -> usize {
     // Braces and commas in a text are counted too. At worst, a pod then stays decoded without need.
     let small_value_bytes = json.iter().map(|byte| match byte {
         b'{' => OBJECT_BYTES,
@@ -86,7 +86,7 @@ pub struct PodSummary {
     has_claims: bool,
     /// Whether the scheduler has found no node for the pod and will try again.
     is_unschedulable: bool,
-    /// The result of [`estimate_decoded_bytes`].
+    /// The result of [`decoded_pod_bytes`].
     decoded_bytes: usize,
 }
 
@@ -111,7 +111,7 @@ impl PodSummary {
         Self {
             labels,
             is_unschedulable: node.is_none() && has_scheduling_failed,
-            decoded_bytes: estimate_decoded_bytes(pod, json),
+            decoded_bytes: decoded_pod_bytes(pod, json),
             node,
             phase: phase(pod).into(),
             controller: controller_of(&pod.metadata)

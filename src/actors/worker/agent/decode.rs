@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use tracing::error;
 
 use crate::actors::protocol::node_messages::{WireMap, WirePod};
-use crate::agent::{Data, DesiredPod, Uid};
+use crate::agent::{Data, DefinitionRoom, DesiredPod, Uid};
 use crate::resource::cache::reads::ReadTarget;
 
 /// A decoded assignment.
@@ -40,7 +40,11 @@ pub(super) fn total_bytes(maps: &[WireMap], pods: &[WirePod]) -> usize {
 }
 
 /// Decodes all objects and pods of an assignment.
-pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WirePod>) -> DecodedAssignment {
+pub(super) fn decode_all(
+    maps: Vec<WireMap>,
+    pods: Vec<WirePod>,
+    mut room: DefinitionRoom,
+) -> DecodedAssignment {
     let mut decoded = DecodedAssignment::default();
     for WireMap { target, object } in maps {
         let data = object.map(|json| decode_data(&target, &json)).transpose();
@@ -52,7 +56,10 @@ pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WirePod>) -> DecodedAssig
     }
     for wire_pod in pods {
         match serde_json::from_slice(&wire_pod.pod) {
-            Ok(pod) => decoded.pods.push(DesiredPod::new(pod, wire_pod.never_ran)),
+            Ok(pod) => {
+                let desired = room.admit(pod, &wire_pod.pod, wire_pod.never_ran);
+                decoded.pods.push(desired);
+            }
             // Skip only this pod, so that the node stays Ready. If the whole node failed, all its pods would be
             // evicted, and the unreadable pod would then make the next node fail too.
             Err(error) => {
