@@ -80,3 +80,46 @@ def one_of_many_maps_changes(attacker):
     spec = pod_spec(nodeName=real_node(attacker), volumes=[*projected([{"configMap": {"name": name}} for name in names]), MISSING])
     attacker.repeat(lambda n: attacker.must("POST", PODS, named(f"p{n}", spec=spec)), 105, 2, 8)
     attacker.repeat(lambda n: attacker.ask("PUT", f"{maps}/m0", named("m0", data={"a": str(n)})), 10_000, 2, 6)
+
+
+def wide_spec(**fields):
+    init = [{"name": f"i{number}", "image": "i"} for number in range(250)]
+    return pod_spec(containers=containers(250), initContainers=init, automountServiceAccountToken=False, **fields)
+
+
+def deleted_pods_with_finalizers(attacker):
+    """A follower has many deleted pods with 500 containers. A finalizer keeps them, and they do not count as its pods."""
+    spec = wide_spec(nodeName=f"n{attacker.follower}", volumes=[MISSING])
+
+    def add(n):
+        attacker.ask("POST", PODS, {"metadata": {"name": f"p{n}", "finalizers": ["a.b/c"]}, "spec": spec})
+        attacker.ask("DELETE", f"{PODS}/p{n}")
+
+    attacker.repeat(add, 500, 2, 15)
+    time.sleep(3)
+
+
+def dense_pods_bound_at_once(attacker):
+    """Unschedulable pods that are large when decoded fill the leader's memory. Then they all fit on the leader's own node."""
+    notes = {f"{number:x}": "" for number in range(38_000)}
+    spec = pod_spec(nodeSelector={"a": "b"}, volumes=[*projected([{}] * 9_000), MISSING])
+    attacker.repeat(lambda n: attacker.ask("POST", PODS, {"metadata": {"name": f"p{n}", "annotations": notes}, "spec": spec}), 110, 3, 11)
+    attacker.must("PATCH", f"/api/v1/nodes/{real_node(attacker)}", {"metadata": {"labels": {"a": "b"}}}, MERGE_PATCH)
+    time.sleep(8)
+
+
+def ended_containers_removed_at_once(attacker):
+    """A client says that all 500 containers of many pods have run on a follower. Then it deletes these pods together."""
+    ended = {"image": "", "imageID": "", "ready": False, "restartCount": 0, "state": {"terminated": {"exitCode": 1}}}
+    statuses = lambda letter: [ended | {"name": f"{letter}{n}", "containerID": f"a://none-{letter}{n}"} for n in range(250)]
+    status = {"phase": "Failed", "containerStatuses": statuses("c"), "initContainerStatuses": statuses("i")}
+    spec = wide_spec(schedulerName="none")
+
+    def add(n):
+        attacker.ask("POST", PODS, named(f"p{n}", spec=spec))
+        attacker.ask("PATCH", f"{PODS}/p{n}/status", {"status": status}, MERGE_PATCH)
+        attacker.ask("POST", f"{PODS}/p{n}/binding", named(f"p{n}", target={"name": f"n{attacker.follower}"}))
+
+    attacker.repeat(add, 300, 2, 11)
+    attacker.ask("DELETE", f"{PODS}?gracePeriodSeconds=30")
+    time.sleep(6)
