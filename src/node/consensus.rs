@@ -141,8 +141,12 @@ impl Consensus {
 impl OutboundActors {
     fn start(env: &Env, options: &Options, store_service: &Addr<StoreService>) -> Self {
         let network = env.network.clone();
-        let pod_connector =
-            PodConnector::new(network.clone(), store_service.clone().recipient()).start();
+        let pod_connector = PodConnector::new(
+            network.clone(),
+            store_service.clone().recipient(),
+            env.workers.clone(),
+        )
+        .start();
         let webhooks = Webhooks::new(
             network,
             pod_connector.clone().recipient(),

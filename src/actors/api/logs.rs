@@ -8,7 +8,6 @@ use std::time::Duration;
 use actix::prelude::*;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
-use k8s_openapi::api::core::v1::Node;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -16,10 +15,11 @@ use crate::actors::protocol::dial::dial_node;
 use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::{Consistency, GetView, LogStream, OpenLog};
 use crate::actors::protocol::node_messages::ReadLog;
-use crate::actors::protocol::registration::read_registration;
+use crate::actors::protocol::registration::decode_registered_node;
 use crate::actors::protocol::wire::{Contact, FromDialler, FromListener};
 use crate::env::frames::{ConnectionError, Inbox, Outbox};
 use crate::env::network::Network;
+use crate::env::worker_threads::WorkerThreads;
 use crate::resource::Status;
 
 /// How long the pod's node may take to open the log. This time is exceeded only if the container engine hangs.
@@ -32,14 +32,20 @@ const CHUNKS_IN_FLIGHT_MAX: usize = 16;
 pub struct PodConnector {
     pub(super) network: Rc<dyn Network>,
     pub(super) store_reader: Recipient<GetView>,
+    pub(super) workers: WorkerThreads,
 }
 
 impl PodConnector {
     /// Creates the actor. It looks up the addresses of nodes through `store_reader`.
-    pub fn new(network: Rc<dyn Network>, store_reader: Recipient<GetView>) -> Self {
+    pub fn new(
+        network: Rc<dyn Network>,
+        store_reader: Recipient<GetView>,
+        workers: WorkerThreads,
+    ) -> Self {
         Self {
             network,
             store_reader,
+            workers,
         }
     }
 }
@@ -55,6 +61,7 @@ impl Handler<OpenLog> for PodConnector {
         Box::pin(open_log(
             self.network.clone(),
             self.store_reader.clone(),
+            self.workers.clone(),
             open_request,
         ))
     }
@@ -63,9 +70,11 @@ impl Handler<OpenLog> for PodConnector {
 async fn open_log(
     network: Rc<dyn Network>,
     store_reader: Recipient<GetView>,
+    workers: WorkerThreads,
     open_request: OpenLog,
 ) -> Result<LogStream, Status> {
-    let Contact { address, token, .. } = node_contact(&store_reader, &open_request.node).await?;
+    let Contact { address, token, .. } =
+        node_contact(&store_reader, &workers, &open_request.node).await?;
     let unreachable_error = |reason: String| {
         Status::internal(format!(
             "node {} cannot be reached: {reason}",
@@ -151,9 +160,11 @@ fn end_error_of(frame: Option<Result<FromListener, ConnectionError>>) -> Option<
     }
 }
 
-/// Reads a node's address and token from its Node object.
+/// Reads a node's address and token from its Node object. A client can make that object large, so it may be decoded on
+/// another thread.
 pub(super) async fn node_contact(
     store_reader: &Recipient<GetView>,
+    workers: &WorkerThreads,
     node: &str,
 ) -> Result<Contact, Status> {
     let view = store_reader.send(GetView(Consistency::AtLeast(0))).await;
@@ -162,11 +173,11 @@ pub(super) async fn node_contact(
     let record = view
         .get(&format!("nodes//{node}"))
         .ok_or_else(unknown_node_error)?;
-    let node: Node = serde_json::from_slice(&record.value)
-        .map_err(|error| Status::internal(format!("node {node:?} cannot be read: {error}")))?;
-    read_registration(&node)
-        .map(|(_, contact)| contact)
-        .ok_or_else(unknown_node_error)
+    let (value, bytes) = (record.value.clone(), record.value.len());
+    drop(view);
+    let decode = move || decode_registered_node(&value).map(|(_, _, contact)| contact);
+    let contact = workers.run(bytes, decode).await?;
+    contact.ok_or_else(unknown_node_error)
 }
 
 /// Runs on the pod's node. Streams a log from the node agent to the *reader*, which is the node that requested the log.

@@ -33,8 +33,10 @@ impl Handler<OpenStream> for PodConnector {
 
     fn handle(&mut self, open: OpenStream, _: &mut Self::Context) -> Self::Result {
         let (network, store_reader) = (Rc::clone(&self.network), self.store_reader.clone());
+        let workers = self.workers.clone();
         Box::pin(async move {
-            let Contact { address, token, .. } = node_contact(&store_reader, &open.node).await?;
+            let Contact { address, token, .. } =
+                node_contact(&store_reader, &workers, &open.node).await?;
             let unreachable_error = |reason: String| {
                 Status::internal(format!("node {} cannot be reached: {reason}", open.node))
             };
