@@ -19,6 +19,7 @@ use super::call::Call;
 use super::context::Context;
 use super::{accept, answer, body};
 use crate::actors::protocol::messages::Consistency;
+use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::resource::Status;
 use crate::resource::account_token::{
     Claims, ISSUER, LIFETIME_SECONDS_DEFAULT, TokenParams, common_audiences,
@@ -100,9 +101,21 @@ pub(super) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpRespon
     let namespace = call.path.namespace.as_deref().unwrap_or_default();
     let account = call.path.name.as_deref().unwrap_or_default();
     let view = call.context.view(Consistency::Linearizable).await?;
-    let mut entropy = call.context.state.entropy.clone();
+    let mut entropy = call.context.state.entropy.fork();
     let now = call.context.wall_time();
-    let claims = Claims::new(&view, (namespace, account), params, now, &mut entropy)?;
+    // The ServiceAccount and the bound object may be large, so they are decoded on another thread.
+    let names = (namespace.to_owned(), account.to_owned());
+    let build = move || {
+        Claims::new(
+            &view,
+            (names.0.as_str(), names.1.as_str()),
+            params,
+            now,
+            &mut entropy,
+        )
+    };
+    let workers = &call.context.state.workers;
+    let claims = workers.run(LONG_BYTES_MIN, build).await??;
     let claims_json =
         serde_json::to_vec(&claims).expect("serialising claims to memory cannot fail");
     let expires_at = Timestamp::from_second(claims.exp).unwrap_or(Timestamp::MAX);
