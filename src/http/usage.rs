@@ -133,16 +133,19 @@ pub(super) async fn get(
 }
 
 /// Returns the objects that match `labels`. If `is_exact_key` is set, `key` is the store key of one object. Otherwise
-/// `key` is a key prefix.
-fn find_objects(view: &View, key: &str, is_exact_key: bool, labels: &Labels) -> Vec<NodeOrPod> {
+/// `key` is a key prefix. The objects are decoded one at a time, because decoded labels take ten times their stored size.
+fn find_objects<'a>(
+    view: &'a View,
+    key: &'a str,
+    is_exact_key: bool,
+    labels: &'a Labels,
+) -> impl Iterator<Item = NodeOrPod> {
     let records = view
         .range(key)
         .take(if is_exact_key { 1 } else { usize::MAX });
-    let records = records.filter(|(record_key, _)| !is_exact_key || *record_key == key);
+    let records = records.filter(move |(record_key, _)| !is_exact_key || *record_key == key);
     let objects = records.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
-    objects
-        .filter(|object: &NodeOrPod| labels.matches(object.metadata.labels.as_ref()))
-        .collect()
+    objects.filter(move |object: &NodeOrPod| labels.matches(object.metadata.labels.as_ref()))
 }
 
 /// Builds the `NodeMetrics` of the node `name`, or a list for all nodes that match `labels`.
@@ -154,7 +157,7 @@ fn node_metrics(
 ) -> Result<Value, Status> {
     // A store key is `resource/namespace/name`, and a node has no namespace.
     let key = format!("nodes//{}", name.unwrap_or_default());
-    let nodes = find_objects(view, &key, name.is_some(), labels).into_iter();
+    let nodes = find_objects(view, &key, name.is_some(), labels);
     let items = nodes.filter_map(|node| {
         let node_usage = usage.get(&node.metadata.name)?;
         let mut item = common_fields("NodeMetrics", &node.metadata, node_usage);
@@ -183,7 +186,7 @@ fn pod_metrics(
         Some(namespace) => format!("pods/{namespace}/{}", name.unwrap_or_default()),
         None => "pods/".to_owned(),
     };
-    let pods = find_objects(view, &key, name.is_some(), labels).into_iter();
+    let pods = find_objects(view, &key, name.is_some(), labels);
     let items = pods.filter_map(|pod| {
         let node_usage = usage.get(pod.spec.node_name.as_deref()?)?;
         let containers = node_usage.pods.get(pod.metadata.uid.as_deref()?)?.iter();
