@@ -28,7 +28,6 @@ use super::read;
 use super::upgrade::{CLOSE_TIMEOUT, HEARTBEAT_INTERVAL, UpgradeRequest, upgrade_required};
 use super::websocket::{Incoming, Reader, Writer};
 use crate::actors::api::ports::open_stream_message;
-use crate::actors::protocol::messages::Consistency;
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};
 use crate::env::exec::{Exec, ExecError, ExecOutput, TerminalSize};
 use crate::env::network::BoxStream;
@@ -62,10 +61,13 @@ const RESIZE_BYTES_MAX: usize = 256;
 
 /// Handles a request to `…/pods/<name>/exec` or `…/attach`. Newer clients use GET, and older clients use POST.
 pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
-    let pod = read_pod(&call).await?;
-    let container = logs::select_container(&pod, call.query.text("container"))?;
-    let target = stream_target(&call, container)?;
-    let open_message = open_stream_message(&pod, target)?;
+    let is_attach = call.path.subresource.as_deref() == Some("attach");
+    let query = call.query.clone();
+    let open_message = read::extract_newest(&call, move |pod| {
+        let container = logs::select_container(pod, query.text("container"))?;
+        open_stream_message(pod, stream_target(&query, is_attach, container)?)
+    });
+    let open_message = open_message.await?;
     let upgrade_request = UpgradeRequest::of(&call.headers).ok_or_else(upgrade_required)?;
     let protocol = match upgrade_request {
         UpgradeRequest::WebSocket { .. } => upgrade_request.choose(&PROTOCOLS)?,
@@ -104,17 +106,13 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
         }))
 }
 
-/// The pod that a request names.
-pub(super) async fn read_pod(call: &Call) -> Result<Value, Status> {
-    let view = call.context.view(Consistency::Linearizable).await?;
-    let record = read::find(&view, &call.path)?;
-    read::decode(call, record).await
-}
-
-fn stream_target(call: &Call, container: String) -> Result<StreamTarget, Status> {
-    let query: &Query = &call.query;
+fn stream_target(
+    query: &Query,
+    is_attach: bool,
+    container: String,
+) -> Result<StreamTarget, Status> {
     let (stdin, terminal) = (query.flag("stdin"), query.flag("tty"));
-    if call.path.subresource.as_deref() == Some("attach") {
+    if is_attach {
         return Ok(StreamTarget::Attach { container, stdin });
     }
     let command: Vec<String> = query.all("command").map(str::to_owned).collect();

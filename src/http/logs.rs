@@ -18,7 +18,7 @@ use super::metrics::RequestLabels;
 use super::query::Query;
 use super::read;
 use super::upgrade::UpgradeRequest;
-use crate::actors::protocol::messages::{Consistency, LogOptions, LogStream, OpenLog};
+use crate::actors::protocol::messages::{LogOptions, LogStream, OpenLog};
 use crate::resource::Status;
 use crate::resource::limits::truncated;
 
@@ -27,30 +27,18 @@ type LogPiece = Result<Bytes, Status>;
 /// Handles `GET …/pods/<name>/log`.
 pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
     let options = parse_options(&call.query, call.context.wall_time())?;
-    let view = call.context.view(Consistency::Linearizable).await?;
-    let record = read::find(&view, &call.path)?;
-    let pod = read::decode(&call, record).await?;
-    let container = select_container(&pod, call.query.text("container"))?;
-    let Some(node) = pod["spec"]["nodeName"].as_str() else {
+    let container = call.query.text("container").to_owned();
+    let select = move |pod: &Value| open_message_for(pod, &container, options);
+    let Some(open_message) = read::extract_newest(&call, select).await? else {
         // Kubernetes sends an empty log for a pod without a node.
         return Ok(super::answer::text(Bytes::new()));
     };
-    check_has_log(&pod, &container, options.previous)?;
     let upgrade = UpgradeRequest::of(&call.headers);
     let upgrade = upgrade.filter(|request| matches!(request, UpgradeRequest::WebSocket { .. }));
     let protocol = upgrade
         .as_ref()
         .map(|request| request.choose(&by_websocket::PROTOCOLS));
     let protocol = protocol.transpose()?;
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let open_message = OpenLog {
-        node: node.to_owned(),
-        namespace: text(&pod["metadata"]["namespace"]),
-        pod: text(&pod["metadata"]["name"]),
-        uid: text(&pod["metadata"]["uid"]),
-        container,
-        options,
-    };
     let log = ask(&call.context.state.logs, open_message).await??;
     let (slot, registration) = call.context.log_readers.add(call.client_ip);
     let abort_handle = registration.handle(); // Aborted if too many logs are read at once.
@@ -92,6 +80,28 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
     Ok(HttpResponse::Ok()
         .content_type("text/plain; charset=utf-8")
         .streaming(pieces))
+}
+
+/// The message that opens the log of the `requested` container; `None` if the pod has no node.
+fn open_message_for(
+    pod: &Value,
+    requested: &str,
+    options: LogOptions,
+) -> Result<Option<OpenLog>, Status> {
+    let container = select_container(pod, requested)?;
+    let Some(node) = pod["spec"]["nodeName"].as_str() else {
+        return Ok(None);
+    };
+    check_has_log(pod, &container, options.previous)?;
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    Ok(Some(OpenLog {
+        node: node.to_owned(),
+        namespace: text(&pod["metadata"]["namespace"]),
+        pod: text(&pod["metadata"]["name"]),
+        uid: text(&pod["metadata"]["uid"]),
+        container,
+        options,
+    }))
 }
 
 /// Forwards a log until it ends, its reader disconnects, or this task is aborted in favour of another reader. The

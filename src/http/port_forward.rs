@@ -11,16 +11,16 @@ use std::io;
 
 use actix_web::{HttpResponse, web};
 use bytes::Bytes;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::call::Call;
 use super::context::{Context, ask};
-use super::exec::read_pod;
 use super::metrics::RequestLabels;
 use super::query::Query;
+use super::read;
 use super::upgrade::{HEARTBEAT_INTERVAL, UpgradeRequest, upgrade_required};
 use super::websocket::{self, Incoming};
 use crate::actors::api::ports::open_stream_message;
@@ -46,16 +46,7 @@ const TUNNEL_PIECE_BYTES_MAX: usize = 16 << 10;
 
 /// Handles a request to `…/pods/<name>/portforward`. Newer clients use GET, and older clients use POST.
 pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
-    let pod = read_pod(&call).await?;
-    // Port 0 is a placeholder. Each forwarded connection sets its own port.
-    let open_message = open_stream_message(&pod, StreamTarget::Port(0))?;
-    if pod["status"]["phase"] != "Running" {
-        let (name, phase) = (&open_message.pod, &pod["status"]["phase"]);
-        let message = format!(
-            "unable to forward port because pod {name} is not running: its phase is {phase}"
-        );
-        return Err(Status::bad_request(message));
-    }
+    let open_message = read::extract_newest(&call, open_message_for).await?;
     let upgrade_request = UpgradeRequest::of(&call.headers).ok_or_else(upgrade_required)?;
     let protocol = match upgrade_request {
         UpgradeRequest::WebSocket { .. } => {
@@ -91,6 +82,20 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
                 tracing::debug!(%error, "a client of a pod's port disconnected");
             }
         }))
+}
+
+/// The message that opens a stream to a port of `pod`. Fails unless the pod is running.
+fn open_message_for(pod: &Value) -> Result<OpenStream, Status> {
+    // Port 0 is a placeholder. Each forwarded connection sets its own port.
+    let open_message = open_stream_message(pod, StreamTarget::Port(0))?;
+    if pod["status"]["phase"] != "Running" {
+        let (name, phase) = (&open_message.pod, &pod["status"]["phase"]);
+        let message = format!(
+            "unable to forward port because pod {name} is not running: its phase is {phase}"
+        );
+        return Err(Status::bad_request(message));
+    }
+    Ok(open_message)
 }
 
 /// The ports of a query: `ports=80&ports=81,82`.

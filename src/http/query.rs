@@ -12,7 +12,7 @@ use crate::resource::{Options, PatchType, Status};
 const FIELD_MANAGER_BYTES_MAX: usize = 128;
 
 /// A decoded query string.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Query(Vec<(String, String)>);
 
 impl Query {

@@ -23,8 +23,9 @@ pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
     let values = std::iter::once(record.value.clone());
     convert_and_cache(&call.context, &call.flow, &call.path.kind, values).await?;
     if call.path.subresource.as_deref() == Some("scale") {
-        let object = decode(call, record).await?;
-        return Ok(answer::value(&scale_of(&call.path.kind.info(), &object)));
+        let kind = call.path.kind.clone();
+        let scale = move |object: &Value| Ok(scale_of(&kind.info(), object));
+        return Ok(answer::value(&extract(call, record.clone(), scale).await?));
     }
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
     let (value, revision) = (record.value.clone(), record.mod_revision);
@@ -59,14 +60,30 @@ pub(super) fn requested_revision(query: &Query) -> Result<Option<Revision>, Stat
     query.number("resourceVersion")
 }
 
-/// Decodes a record. A large record is decoded on another thread.
-pub(super) async fn decode(call: &Call, record: &Record) -> Result<Value, Status> {
-    let (value, revision) = (record.value.clone(), record.mod_revision);
+/// Like [`extract`], for the newest version of the object that the request names.
+pub(super) async fn extract_newest<T: Send + 'static>(
+    call: &Call,
+    select: impl FnOnce(&Value) -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
+    let view = call.context.view(Consistency::Linearizable).await?;
+    let record = find(&view, &call.path)?.clone();
+    drop(view);
+    extract(call, record, select).await
+}
+
+/// Decodes a record, and returns what `select` takes from the object. A large record is decoded on another thread. The
+/// object is dropped there, because it may take 35 MB, and thousands of requests may wait for a webhook or a pod.
+async fn extract<T: Send + 'static>(
+    call: &Call,
+    record: Record,
+    select: impl FnOnce(&Value) -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
+    let (value, revision) = (record.value, record.mod_revision);
     let kind = call.path.kind.clone();
     let work_bytes = kind.decode_work_bytes(value.len());
-    let decode = move || render::decode(&kind, &value, revision);
+    let decode = move || select(&render::decode(&kind, &value, revision));
     let workers = &call.context.state.workers;
-    Ok(workers.run(work_bytes, decode).await?)
+    workers.run(work_bytes, decode).await?
 }
 
 /// Finds the stored record of the object that `path` names. `view` is a snapshot of the store.
