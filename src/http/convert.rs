@@ -9,7 +9,6 @@ use serde_json::Value;
 
 use super::context::Context;
 use super::flow::Flow;
-use crate::actors::protocol::messages::Consistency;
 use crate::resource::Status;
 use crate::resource::custom::Resource;
 use crate::resource::kinds::registry::AnyKind;
@@ -74,8 +73,7 @@ async fn convert_batch(
     let Some(request) = resource.conversion_request(&objects, None, (id, &uid)) else {
         return Ok(());
     };
-    let view = context.view(Consistency::AtLeast(0)).await?;
-    let response = context.state.admission.webhooks().ask(&view, &request);
+    let response = context.state.admission.webhooks().ask(&request);
     let response = flow.without_seat(Box::pin(response)).await?;
     let owned_resource = resource.clone();
     let cache_response = move || owned_resource.cache_conversions(&objects, &uid, &response);

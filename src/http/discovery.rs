@@ -71,7 +71,7 @@ async fn list_groups(
     let (cache_key, extension_groups) = match form {
         DiscoveryForm::Legacy => ("list", extensions::group_entries(&servers)),
         DiscoveryForm::Aggregated(version) => {
-            let extension_groups = extension::aggregated_groups(context, &view, &servers).await;
+            let extension_groups = extension::aggregated_groups(context, &servers).await;
             (version, extension_groups)
         }
     };

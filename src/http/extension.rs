@@ -36,7 +36,6 @@ use crate::actors::api::extension::{connect, set_request_headers};
 use crate::resource::Status;
 use crate::resource::discovery::extensions::Extension;
 use crate::resource::rbac::User;
-use crate::store::View;
 
 /// How long a server may take to start its response. This is Kubernetes' timeout for a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,15 +51,14 @@ const IDENTITY_HEADER_PREFIXES: [&str; 4] = [
     "sec-websocket-",
 ];
 
-/// Forwards a request and returns the server's response. The server's Service is looked up in `view`, a snapshot of the
-/// store. The request waits for a seat (a concurrency slot) like any other, but releases the seat before it is
-/// forwarded.
+/// Forwards a request and returns the server's response. The request waits for a seat (a concurrency slot) like any
+/// other, but releases the seat before it is forwarded.
 pub(super) async fn forward(
     context: web::Data<Context>,
     identity: Identity,
     request: &HttpRequest,
     body: CompleteBody,
-    (view, extension): (View, Extension),
+    extension: Extension,
 ) -> Result<HttpResponse, Status> {
     // Uses the normalised URI, so that the extension server sees the same path that is authorized here.
     let uri = request.uri();
@@ -88,7 +86,7 @@ pub(super) async fn forward(
             extension.name
         ))
     };
-    let sending = send(&context, &view, &extension, &identity.user, outgoing);
+    let sending = send(&context, &extension, &identity.user, outgoing);
     let Ok(upstream) = tokio::time::timeout(HEAD_TIMEOUT, sending).await else {
         let seconds = HEAD_TIMEOUT.as_secs();
         return Err(unavailable(&format!("it took {seconds} s")));
@@ -153,7 +151,6 @@ fn remove_identity_headers(headers: &mut HeaderMap) {
 /// Sends a request to a server on behalf of a user.
 async fn send(
     context: &Context,
-    view: &View,
     extension: &Extension,
     user: &User,
     mut request: hyper::Request<Full<Bytes>>,
@@ -164,7 +161,7 @@ async fn send(
         .signer
         .front_proxy_certificate(context.wall_time().into(), &state.entropy)?;
     let webhooks = state.admission.webhooks();
-    let stream = connect(webhooks, view, extension, certificate.as_deref()).await?;
+    let stream = connect(webhooks, extension, certificate.as_deref()).await?;
     proxy::send(stream, request).await
 }
 

@@ -173,12 +173,13 @@ async fn extension_document(
 ) -> Option<Result<HttpResponse, Status>> {
     let view = context.definitions_view().await.ok()?;
     let server = Extension::for_path(&view, path)?;
+    drop(view);
     let identity = match Identity::of(request) {
         Ok(identity) => identity,
         Err(status) => return Some(Err(status)),
     };
     let body = CompleteBody::default();
-    Some(extension::forward(context.clone(), identity, request, body, (view, server)).await)
+    Some(extension::forward(context.clone(), identity, request, body, server).await)
 }
 
 /// The document of a group and version of custom resources. Also returns its hash. The server does not cache the

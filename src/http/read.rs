@@ -19,16 +19,17 @@ use crate::store::{Record, Revision, View};
 pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
     let form = accept::form(call.accept())?;
     let view = call.view(consistency(&call.query)?).await?;
-    let record = find(&view, &call.path)?;
+    let record = find(&view, &call.path)?.clone();
+    drop(view); // it keeps replaced objects in memory, and the request may wait for a webhook
     let values = std::iter::once(record.value.clone());
     convert_and_cache(&call.context, &call.flow, &call.path.kind, values).await?;
     if call.path.subresource.as_deref() == Some("scale") {
         let kind = call.path.kind.clone();
         let scale = move |object: &Value| Ok(scale_of(&kind.info(), object));
-        return Ok(answer::value(&extract(call, record.clone(), scale).await?));
+        return Ok(answer::value(&extract(call, record, scale).await?));
     }
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
-    let (value, revision) = (record.value.clone(), record.mod_revision);
+    let (value, revision) = (record.value, record.mod_revision);
     // The estimated cost decides whether `render` runs on another thread.
     let work_bytes = if renderer.needs_decoding() {
         call.path.kind.decode_work_bytes(value.len())

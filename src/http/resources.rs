@@ -68,8 +68,9 @@ async fn dispatch(
     } else {
         Some(context.definitions_view().await?)
     };
-    if let Some(view_and_server) = find_extension(path, view.as_ref())? {
-        return extension::forward(context, identity, request, body, view_and_server).await;
+    if let Some(server) = find_extension(path, view.as_ref())? {
+        drop(view);
+        return extension::forward(context, identity, request, body, server).await;
     }
     let mut resource_path = match route::parse(path, view.as_ref())? {
         Route::ResourcePath(resource_path) => resource_path,
@@ -79,11 +80,11 @@ async fn dispatch(
         }
         Route::Version(group, version) => {
             context.authorize_path(&identity, request, path).await?;
-            let (method, version) = (request.method(), Some(version));
-            return discovery::group(&context, method, view, group, version).await;
+            return discovery::group(&context, request.method(), view, group, Some(version)).await;
         }
         Route::Usage(target) => return usage::get(&context, &identity, request, target).await,
     };
+    drop(view); // it keeps replaced objects in memory, and the request may wait for a webhook
     let mut query = match resource_path.subresource.as_deref() {
         // The query string is meant for the server in the pod, so it is not parsed here.
         Some("proxy") => Query::default(),
@@ -143,12 +144,10 @@ fn convert_watch_path(
     Ok(())
 }
 
-/// Returns the extension API server that serves `path`, if there is one. Also returns the view (a snapshot of the
-/// store) in which to look up the Service of that server.
-fn find_extension(path: &str, view: Option<&View>) -> Result<Option<(View, Extension)>, Status> {
+/// Returns the extension API server that serves `path`, if there is one.
+fn find_extension(path: &str, view: Option<&View>) -> Result<Option<Extension>, Status> {
     route::check_length(path)?;
-    let found = view.and_then(|view| Some((view.clone(), Extension::for_path(view, path)?)));
-    Ok(found)
+    Ok(view.and_then(|view| Extension::for_path(view, path)))
 }
 
 /// Parses a custom resource's schema on another thread, unless the schema is already cached. Fails if the schemas in

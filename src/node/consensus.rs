@@ -150,6 +150,7 @@ impl OutboundActors {
         let webhooks = Webhooks::new(
             network,
             pod_connector.clone().recipient(),
+            store_service.clone().recipient(),
             env.workers.clone(),
         );
         let admission = Admission::new(

@@ -164,7 +164,7 @@ impl Handler<Submit> for Backend {
 }
 
 impl Handler<GetWebhookCalls> for Backend {
-    type Result = Result<(Vec<Question>, View), Status>;
+    type Result = Result<Vec<Question>, Status>;
 
     fn handle(
         &mut self,
@@ -177,7 +177,7 @@ impl Handler<GetWebhookCalls> for Backend {
             pod_security: PodSecurity::default(),
         };
         let view = self.store.view();
-        Ok((questions(&view, &request, &mut inputs)?, view))
+        questions(&view, &request, &mut inputs)
     }
 }
 
@@ -466,7 +466,12 @@ impl Handler<SetLog> for Backend {
 pub fn state(backend: &Addr<Backend>) -> State {
     let (clock, workers) = (Rc::new(SystemClock::new()), WorkerThreads::with_threads());
     let streams = backend.clone().recipient();
-    let webhooks = Webhooks::new(Rc::new(Tcp), streams, workers.clone());
+    let webhooks = Webhooks::new(
+        Rc::new(Tcp),
+        streams,
+        backend.clone().recipient(),
+        workers.clone(),
+    );
     State {
         submit: backend.clone().recipient(),
         admission: Admission::new(

@@ -208,7 +208,7 @@ impl Admission {
                     .send(GetWebhookCalls(request.clone(), consistency))
                     .await
             };
-            let (questions, view) = planning_result.map_err(|_| stopping())??;
+            let questions = planning_result.map_err(|_| stopping())??;
             if questions.is_empty() {
                 return Ok(());
             }
@@ -216,7 +216,7 @@ impl Admission {
             questions_memory.add(questions.iter().map(question_bytes).sum())?;
             let calls = stream::iter(&questions);
             let calls = calls.map(async |question| {
-                let answer = self.webhooks.ask(&view, question).await;
+                let answer = self.webhooks.ask(question).await;
                 (question.id, answer)
             });
             let answers = async {

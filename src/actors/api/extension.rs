@@ -11,7 +11,6 @@ use super::webhooks::Webhooks;
 use crate::env::network::BoxStream;
 use crate::resource::discovery::extensions::Extension;
 use crate::resource::rbac::User;
-use crate::store::View;
 
 fn service_host_name(server: &Extension) -> String {
     let (namespace, name) = &server.service;
@@ -24,15 +23,12 @@ fn service_host_name(server: &Extension) -> String {
 /// `webhooks` is used here only as a client that can reach a Service.
 pub async fn connect(
     webhooks: &Webhooks,
-    view: &View,
     server: &Extension,
     client_certificate: Option<&ChainAndKey>,
 ) -> io::Result<BoxStream> {
     let (namespace, name) = &server.service;
     let port = server.port.to_string();
-    let stream = webhooks
-        .connect_to_service(view, namespace, name, &port)
-        .await?;
+    let stream = webhooks.connect_to_service(namespace, name, &port).await?;
     let authorities = server.authorities.as_deref();
     webhooks
         .start_tls(

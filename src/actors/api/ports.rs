@@ -7,7 +7,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
 
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};
 use crate::env::exec::{Exec, ExecOutput};
-use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::resource::Status;
 use crate::resource::cache::SERVICE_NAME_LABEL;
 use crate::resource::kinds::registry::{self, KindInfo};
@@ -112,20 +111,6 @@ fn slices_prefix(namespace: &str) -> String {
     format!("endpointslices.discovery.k8s.io/{namespace}/")
 }
 
-/// Estimates the work of [`service_endpoint`] as the size of the namespace's EndpointSlices. The caller uses this
-/// estimate to choose a thread. Stops counting at [`LONG_BYTES_MIN`], because from that size on the work runs on
-/// another thread anyway.
-pub fn endpoint_work_bytes(view: &View, namespace: &str) -> usize {
-    let (prefix, mut bytes) = (slices_prefix(namespace), 0);
-    for (_, record) in view.range(&prefix) {
-        bytes += record.value.len();
-        if bytes >= LONG_BYTES_MIN {
-            break;
-        }
-    }
-    bytes
-}
-
 /// Returns a ready endpoint of a Service port. `port` is the port's name or number. If several endpoints are ready,
 /// `call_number` selects one of them, round-robin.
 pub fn service_endpoint(
@@ -207,7 +192,7 @@ mod tests {
     use crate::store::Store;
 
     #[test]
-    fn searching_many_endpoints_counts_as_long_work_and_stops_early() {
+    fn searching_many_endpoints_stops_early() {
         let mut store = Store::default();
         write(&mut store, "services/default/s", Some("{}"));
         for n in 0..2 {
@@ -219,7 +204,6 @@ mod tests {
             write(&mut store, &key, Some(&slice.to_string()));
         }
         let view = store.view();
-        assert!(endpoint_work_bytes(&view, "default") >= LONG_BYTES_MIN);
         // Call number 1,500 would select an endpoint of the second slice, if the search had read that slice.
         let backend = service_endpoint(&view, "default", "s", "", 1_500).unwrap();
         assert_eq!(backend, Backend::Address("10.0.0.0:80".into()));

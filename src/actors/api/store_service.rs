@@ -445,7 +445,7 @@ impl Handler<Submit> for StoreService {
 }
 
 impl Handler<GetWebhookCalls> for StoreService {
-    type Result = LocalBoxFuture<'static, Result<(Vec<Question>, View), Status>>;
+    type Result = LocalBoxFuture<'static, Result<Vec<Question>, Status>>;
 
     fn handle(&mut self, message: GetWebhookCalls, _: &mut Self::Context) -> Self::Result {
         let GetWebhookCalls(request, _) = &message;

@@ -21,15 +21,15 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use url::Url;
 
-use super::ports::{Backend, endpoint_work_bytes, into_stream, service_endpoint};
+use super::ports::{Backend, into_stream, service_endpoint};
 use crate::actors::protocol::errors::stopping;
+use crate::actors::protocol::messages::{Consistency, GetView};
 use crate::actors::protocol::streams::OpenStream;
 use crate::env::network::{BoxStream, Network};
 use crate::env::tls::TlsClient;
-use crate::env::worker_threads::WorkerThreads;
+use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::external_calls::{Address, Answer, Question};
 use crate::resource::schema::document;
-use crate::store::View;
 
 /// The maximum size of a response, in bytes. It is enough for a base64-encoded patch that replaces the largest possible
 /// object.
@@ -44,6 +44,7 @@ const RESPONSES_BUDGET_KIB: usize = 32 << 10;
 pub struct Webhooks {
     network: Rc<dyn Network>,
     pod_connector: Recipient<OpenStream>,
+    store_reader: Recipient<GetView>,
     workers: WorkerThreads,
     /// The memory that is still available for large responses. One permit stands for one KiB.
     budget: Rc<Semaphore>,
@@ -52,26 +53,28 @@ pub struct Webhooks {
 }
 
 impl Webhooks {
-    /// Connects to URLs through `network`, and to pods through `pod_connector`.
+    /// Connects to URLs through `network`, and to pods through `pod_connector`. Looks up Services through
+    /// `store_reader`, so that callers keep no view while they wait: a view keeps replaced objects in memory.
     pub fn new(
         network: Rc<dyn Network>,
         pod_connector: Recipient<OpenStream>,
+        store_reader: Recipient<GetView>,
         workers: WorkerThreads,
     ) -> Self {
         Self {
             network,
             pod_connector,
+            store_reader,
             workers,
             budget: Rc::new(Semaphore::new(RESPONSES_BUDGET_KIB)),
             call_count: Rc::default(),
         }
     }
 
-    /// Sends `question`, which is the request for one webhook. The call fails after the webhook's timeout. `view` is
-    /// used to find the endpoints of a Service.
-    pub async fn ask(&self, view: &View, question: &Question) -> Answer {
+    /// Sends `question`, which is the request for one webhook. The call fails after the webhook's timeout.
+    pub async fn ask(&self, question: &Question) -> Answer {
         let limit = Duration::from_secs(question.timeout_seconds.into());
-        match timeout(limit, self.send_question(view, question)).await {
+        match timeout(limit, self.send_question(question)).await {
             Ok(answer) => answer.map_err(|error| error.to_string()),
             Err(_) => Err(format!(
                 "context deadline exceeded: no answer within {} s",
@@ -80,11 +83,11 @@ impl Webhooks {
         }
     }
 
-    async fn send_question(&self, view: &View, question: &Question) -> io::Result<Value> {
+    async fn send_question(&self, question: &Question) -> io::Result<Value> {
         let url = Url::parse(&question.server.url()).map_err(io::Error::other)?;
         let host = url.host_str().unwrap_or_default();
         let host = host.trim_matches(['[', ']']).to_owned();
-        let stream = self.connect(view, &question.server.address, &url).await?;
+        let stream = self.connect(&question.server.address, &url).await?;
         let network = self.network.clone();
         let tls = TlsClient::new(network, &question.server.ca_bundle, None, &host)?;
         let stream = tls.handshake(stream).await?;
@@ -159,17 +162,23 @@ impl Webhooks {
     /// Connects to a port of a Service, without TLS.
     pub async fn connect_to_service(
         &self,
-        view: &View,
         namespace: &str,
         name: &str,
         port: &str,
     ) -> io::Result<BoxStream> {
         let call_number = self.call_count.get();
         self.call_count.set(call_number.wrapping_add(1));
-        let (bytes, view) = (endpoint_work_bytes(view, namespace), view.clone());
+        let view = self
+            .store_reader
+            .send(GetView(Consistency::AtLeast(0)))
+            .await;
+        let view = view
+            .unwrap_or_else(|_| Err(stopping()))
+            .map_err(io::Error::other)?;
         let [namespace, name, port] = [namespace, name, port].map(str::to_owned);
         let find_endpoint = move || service_endpoint(&view, &namespace, &name, &port, call_number);
-        let backend = self.workers.run(bytes, find_endpoint).await;
+        // The search may decode a large Service, a large pod, and all EndpointSlices of the namespace.
+        let backend = self.workers.run(LONG_BYTES_MIN, find_endpoint).await;
         let backend = backend.map_err(io::Error::other)?;
         self.connect_backend(backend.map_err(io::Error::other)?)
             .await
@@ -214,7 +223,7 @@ impl Webhooks {
     }
 
     /// Connects to a webhook server, without TLS.
-    async fn connect(&self, view: &View, server: &Address, url: &Url) -> io::Result<BoxStream> {
+    async fn connect(&self, server: &Address, url: &Url) -> io::Result<BoxStream> {
         let backend = match server {
             Address::Url(_) => {
                 let port = url.port_or_known_default().unwrap_or_default();
@@ -227,7 +236,7 @@ impl Webhooks {
                 ..
             } => {
                 return self
-                    .connect_to_service(view, namespace, name, &port.to_string())
+                    .connect_to_service(namespace, name, &port.to_string())
                     .await;
             }
         };

@@ -58,7 +58,7 @@ pub struct MetricsClient {
 }
 
 impl MetricsClient {
-    /// Reads a metric. `view` is used to find the APIService and the endpoints of its Service.
+    /// Reads a metric. `view` is used to find the APIService.
     pub async fn read(&self, view: &View, query: &MetricQuery) -> Readings {
         let (server, path) = query.server_and_path(view)?;
         let fetch = async {
@@ -73,13 +73,8 @@ impl MetricsClient {
             let client_certificate = self
                 .signer
                 .front_proxy_certificate(self.clock.wall_time().into(), &self.entropy)?;
-            let stream = connect(
-                &self.webhook_client,
-                view,
-                &server,
-                client_certificate.as_deref(),
-            )
-            .await?;
+            let stream =
+                connect(&self.webhook_client, &server, client_certificate.as_deref()).await?;
             self.webhook_client.request_json(stream, request).await
         };
         let answer: io::Result<Value> = fetch.await;

@@ -25,10 +25,10 @@ use crate::store::{Event, Revision, View};
 #[rtype(result = "Vec<Result<Reply, Status>>")]
 pub struct Submit(pub Vec<Request>);
 
-/// Get the webhook calls (each is a `Question`) that must be made before this write. Also get a view of the state in
-/// which to look up the webhooks' servers. If the answer is an error, the write fails with that error.
+/// Get the webhook calls (each is a `Question`) that must be made before this write. If the answer is an error, the
+/// write fails with that error.
 #[derive(Message, Debug)]
-#[rtype(result = "Result<(Vec<Question>, View), Status>")]
+#[rtype(result = "Result<Vec<Question>, Status>")]
 pub struct GetWebhookCalls(pub Arc<Request>, pub Consistency);
 
 /// The maximum number of requests in one [`Submit`]. The caller must split longer lists.

@@ -19,7 +19,6 @@ use super::{Context, send};
 use crate::http::discovery_cache::ServerResources;
 use crate::resource::discovery::extensions::{self, Extension};
 use crate::resource::rbac::{MASTERS, User};
-use crate::store::View;
 
 /// The timeout for fetching the lists of all servers.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,7 +39,6 @@ const USER: &str = "system:kube-aggregator";
 /// The API groups of the extension servers, each with its resources, for the aggregated form of `/apis`.
 pub(in crate::http) async fn aggregated_groups(
     context: &web::Data<Context>,
-    view: &View,
     servers: &[Extension],
 ) -> Vec<Value> {
     if servers.is_empty() {
@@ -63,7 +61,7 @@ pub(in crate::http) async fn aggregated_groups(
     let servers_to_refresh: Vec<&Extension> = listed_servers.iter().filter(needs_refresh).collect();
     let mut results = BTreeMap::new();
     let fetches = stream::iter(&servers_to_refresh).map(|server| async move {
-        let resources = fetch_resources(context, view, server).await;
+        let resources = fetch_resources(context, server).await;
         (&server.name, resources, started_at.elapsed())
     });
     let fetches = fetches.buffer_unordered(CONCURRENT_FETCHES_MAX);
@@ -101,17 +99,11 @@ pub(in crate::http) async fn aggregated_groups(
 }
 
 /// Fetches the resources of a server. Returns `None` if the request fails or the response is invalid.
-async fn fetch_resources(context: &Context, view: &View, server: &Extension) -> Option<Vec<Value>> {
+async fn fetch_resources(context: &Context, server: &Extension) -> Option<Vec<Value>> {
     let request = hyper::Request::get(format!("/apis/{}", server.group_version()));
     let request = request.header("accept", "application/json");
     let user = User::new(USER, &[MASTERS]);
-    let response = send(
-        context,
-        view,
-        server,
-        &user,
-        request.body(Full::default()).ok()?,
-    );
+    let response = send(context, server, &user, request.body(Full::default()).ok()?);
     let response = response.await.inspect_err(|error| {
         tracing::debug!(server = server.name, %error, "cannot fetch the resources of an API server");
     });

@@ -1,21 +1,18 @@
 //! Finds out which webhooks must be called for a write. To do so, it plans the write (computes its changes to the
 //! store), but commits nothing.
 
-use std::sync::Arc;
-
 use super::LeaderClient;
 use crate::actors::protocol::messages::{Consistency, GetWebhookCalls};
 use crate::resource::external_calls::Question;
 use crate::resource::plan::{questions, work_bytes};
 use crate::resource::{PlanInputs, Status};
-use crate::store::View;
 
 impl LeaderClient {
-    /// Returns the webhook calls (questions) that the write still needs, and the state on which the write was planned.
+    /// Returns the webhook calls (questions) that the write still needs.
     pub(in crate::actors) async fn find_webhook_calls(
         self,
         GetWebhookCalls(request, consistency): GetWebhookCalls,
-    ) -> Result<(Vec<Question>, View), Status> {
+    ) -> Result<Vec<Question>, Status> {
         let view = match consistency {
             Consistency::Linearizable => self.clone().read_linearizable().await?,
             Consistency::AtLeast(revision) => self.clone().read_at_least(revision).await?,
@@ -24,16 +21,14 @@ impl LeaderClient {
         let pod_security = self.pod_security;
         // If planning has to read many bytes, `workers` runs the job on another thread.
         let bytes = work_bytes(&view, &request);
-        let (job_view, request) = (view.clone(), Arc::clone(&request));
         let job = move || {
             let mut inputs = PlanInputs {
                 now,
                 entropy: &mut entropy,
                 pod_security,
             };
-            questions(&job_view, &request, &mut inputs)
+            questions(&view, &request, &mut inputs)
         };
-        let questions = self.workers.run(bytes, job).await??;
-        Ok((questions, view))
+        self.workers.run(bytes, job).await?
     }
 }
