@@ -1,8 +1,8 @@
 //! Role-based access control (RBAC), as a pure function of the stored roles and bindings, a [`User`] and the requested
 //! [`Access`].
 //!
-//! Rules can only grant permissions; there are no deny rules. [`Policy`] indexes roles and bindings by user and group,
-//! so a check takes microseconds even with many bindings. A long-lived policy is kept up to date with
+//! Rules can only grant permissions; there are no deny rules. [`Policy`] indexes ClusterRoleBindings by subject and
+//! RoleBindings by namespace, so a usual check takes microseconds. A long-lived policy is kept up to date with
 //! [`Policy::update`]. [`Authorizer`] is a short-lived alternative for the checks of a single request.
 //!
 //! `escalation` decides what a user may grant to others, and `refusal` builds the message of a 403.
@@ -74,6 +74,11 @@ impl User {
             &format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}"),
             &groups,
         )
+    }
+
+    /// The groups without repetitions. A SubjectAccessReview may list the same group thousands of times.
+    fn group_set(&self) -> BTreeSet<&str> {
+        self.groups.iter().map(String::as_str).collect()
     }
 
     /// Whether the user may do everything, as a member of [`MASTERS`] or [`ADMINS`].
@@ -279,7 +284,7 @@ struct Subject {
     namespace: String,
 }
 
-/// A RoleBinding or ClusterRoleBinding. [`Policy`] indexes it under each of its users and groups.
+/// A RoleBinding or ClusterRoleBinding.
 #[derive(Clone, Debug)]
 struct Binding {
     role: ObjectKey,
@@ -287,13 +292,22 @@ struct Binding {
     groups: Vec<Arc<str>>,
 }
 
+impl Binding {
+    /// Whether the user with this name, or one of these groups, is a subject.
+    fn applies_to(&self, user: &str, groups: &BTreeSet<&str>) -> bool {
+        self.users.iter().any(|subject| **subject == *user)
+            || self.groups.iter().any(|group| groups.contains(&**group))
+    }
+}
+
 /// The keys of the bindings of one user or group. A binding may have a thousand subjects, so they share its key.
 type BindingKeys = BTreeSet<Arc<ObjectKey>>;
 
-/// All roles and bindings, indexed by their subjects. The namespace of a ClusterRole or ClusterRoleBinding is "".
+/// All roles and bindings. The namespace of a ClusterRole or ClusterRoleBinding is "".
 ///
-/// Invariant: `bindings_by_user` maps each user to the keys of exactly those bindings that have the user as a subject.
-/// `bindings_by_group` does the same for each group.
+/// Invariant: `bindings_by_user` maps each user to the keys of exactly those ClusterRoleBindings that have the user as a
+/// subject. `bindings_by_group` does the same for each group. RoleBindings are not in these indexes: all namespaces
+/// together may have millions of subjects, so updates would take seconds. A check reads those of one namespace.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
     roles: BTreeMap<ObjectKey, Vec<Rule>>,
@@ -382,7 +396,8 @@ impl Policy {
     }
 
     fn set_binding(&mut self, key: ObjectKey, binding: Option<StoredBinding>) {
-        if let Some(old_binding) = self.bindings.remove(&key) {
+        let is_indexed = key.namespace.is_empty();
+        if let Some(old_binding) = self.bindings.remove(&key).filter(|_| is_indexed) {
             remove_from_index(&mut self.bindings_by_user, &old_binding.users, &key);
             remove_from_index(&mut self.bindings_by_group, &old_binding.groups, &key);
         }
@@ -405,15 +420,10 @@ impl Policy {
                 _ => {}
             }
         }
-        let shared_key = Arc::new(key.clone());
-        for (index, names) in [
-            (&mut self.bindings_by_user, &users),
-            (&mut self.bindings_by_group, &groups),
-        ] {
-            for name in names {
-                let keys = index.entry(name.clone()).or_default();
-                keys.insert(shared_key.clone());
-            }
+        if is_indexed {
+            let shared_key = Arc::new(key.clone());
+            add_to_index(&mut self.bindings_by_user, &users, &shared_key);
+            add_to_index(&mut self.bindings_by_group, &groups, &shared_key);
         }
         let role = role_ref.key(&key.namespace);
         let binding = Binding {
@@ -424,31 +434,24 @@ impl Policy {
         self.bindings.insert(key, binding);
     }
 
-    /// Returns the set of the user's own bindings, and one set of bindings for each of the user's groups. A
-    /// SubjectAccessReview may list the same group thousands of times, so each group is looked up only once.
-    fn binding_sets<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a BindingKeys> {
-        let mut seen = BTreeSet::new();
-        let groups = user.groups.iter().filter(move |group| seen.insert(*group));
-        let group_bindings =
-            groups.filter_map(move |group| self.bindings_by_group.get(group.as_str()));
-        let user_bindings = self.bindings_by_user.get(user.name.as_str());
-        user_bindings.into_iter().chain(group_bindings)
-    }
-
     /// A user's ClusterRoleBindings, and the user's RoleBindings in one namespace. A key may be repeated.
     fn bindings_of<'a>(
         &'a self,
         user: &'a User,
         namespace: &'a str,
     ) -> impl Iterator<Item = &'a ObjectKey> {
-        let namespace_start = ObjectKey::new(namespace, "");
-        self.binding_sets(user).flat_map(move |keys| {
-            let cluster_wide = keys.iter().take_while(|key| key.namespace.is_empty());
-            let in_this_namespace = keys.range::<ObjectKey, _>(&namespace_start..);
-            let in_this_namespace =
-                in_this_namespace.take_while(move |key| key.namespace == namespace);
-            cluster_wide.chain(in_this_namespace).map(|key| &**key)
-        })
+        let groups = user.group_set();
+        let of_groups = groups
+            .iter()
+            .filter_map(|group| self.bindings_by_group.get(*group));
+        let of_user = self.bindings_by_user.get(user.name.as_str());
+        let key_sets: Vec<&BindingKeys> = of_user.into_iter().chain(of_groups).collect();
+        let in_namespace = self.bindings.range(ObjectKey::new(namespace, "")..);
+        let in_namespace = in_namespace
+            .take_while(move |(key, _)| !namespace.is_empty() && key.namespace == namespace)
+            .filter(move |(_, binding)| binding.applies_to(&user.name, &groups));
+        let cluster_wide = key_sets.into_iter().flatten().map(|key| &**key);
+        cluster_wide.chain(in_namespace.map(|(key, _)| key))
     }
 
     /// The rules that apply to a user in a namespace. If `namespace` is "", returns the cluster-wide rules.
@@ -497,12 +500,10 @@ impl Policy {
         last_binding: &mut Option<ObjectKey>,
     ) -> bool {
         let still_allows = |key: &ObjectKey| {
-            let rules = self
-                .bindings
-                .get(key)
-                .and_then(|binding| self.roles.get(&binding.role));
+            let binding = self.bindings.get(key);
+            let rules = binding.and_then(|binding| self.roles.get(&binding.role));
             (key.namespace.is_empty() || key.namespace == access.namespace())
-                && self.binding_sets(user).any(|keys| keys.contains(key))
+                && binding.is_some_and(|binding| binding.applies_to(&user.name, &user.group_set()))
                 && rules.into_iter().flatten().any(|rule| rule.allows(access))
         };
         if user.is_superuser() || last_binding.as_ref().is_some_and(still_allows) {
@@ -522,6 +523,16 @@ impl Policy {
     /// The rules of a role; `None` if it does not exist.
     pub fn rules_of(&self, role: &RoleRef, namespace: &str) -> Option<&[Rule]> {
         self.roles.get(&role.key(namespace)).map(Vec::as_slice)
+    }
+}
+
+fn add_to_index(
+    index: &mut BTreeMap<Arc<str>, BindingKeys>,
+    names: &[Arc<str>],
+    key: &Arc<ObjectKey>,
+) {
+    for name in names {
+        index.entry(name.clone()).or_default().insert(key.clone());
     }
 }
 

@@ -405,7 +405,18 @@ fn a_repeated_check_tries_the_previous_binding_first() {
 #[test]
 fn the_subjects_of_a_binding_share_its_key() {
     let subjects = json!([{"kind": "User", "name": "ann"}, {"kind": "User", "name": "bob"}]);
-    let policy = policy(&[("rolebindings shop/a", binding("Role", "a", subjects))]);
+    let policy = policy(&[(
+        "clusterrolebindings /a",
+        binding("ClusterRole", "a", subjects),
+    )]);
     let key_of = |user: &str| policy.bindings_by_user[user].first().unwrap();
     assert!(Arc::ptr_eq(key_of("ann"), key_of("bob")));
+}
+
+#[test]
+fn role_bindings_are_found_without_an_index_of_their_subjects() {
+    let (policy, [ann, _, _]) = (team_policy(), users());
+    assert!(policy.bindings_by_user.is_empty());
+    assert_eq!(policy.bindings_of(&ann, "shop").count(), 2);
+    assert_eq!(policy.bindings_of(&ann, "bank").count(), 0);
 }
