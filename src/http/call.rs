@@ -84,6 +84,7 @@ impl Call {
         if !may_need_webhooks(&view, &request) {
             return Ok(());
         }
+        drop(view); // it keeps replaced objects in memory
         self.context.state.admission.check_connect(request).await
     }
 

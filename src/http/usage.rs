@@ -133,7 +133,7 @@ pub(super) async fn get(
 }
 
 /// Returns the objects that match `labels`. If `is_exact_key` is set, `key` is the store key of one object. Otherwise
-/// `key` is a key prefix. The objects are decoded one at a time, because decoded labels take ten times their stored size.
+/// `key` is a key prefix. The objects are decoded one at a time, because labels then take ten times their stored size.
 fn find_objects<'a>(
     view: &'a View,
     key: &'a str,
