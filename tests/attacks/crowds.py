@@ -1,6 +1,7 @@
 """Attacks with many requests at once. Each request alone is harmless."""
 
 import json
+import socket
 import time
 
 from admission import ADMISSION, DEFAULT, SECRETS, bind, named, policy
@@ -8,6 +9,7 @@ from admission import rule as admission_rule
 from attacker import MERGE_PATCH
 from cluster import MAPS, expect, until
 from judge import WAIT_SECONDS_MAX
+from requests import running_pod
 from rights import AS_EVE, EVE, RBAC, grant, rule
 
 TEMPLATES = f"{DEFAULT}/podtemplates"
@@ -140,3 +142,54 @@ def permission_checks_in_many_namespaces(attacker):
 
     attacker.repeat(create_binding, 400, seconds=12)
     attacker.repeat(lambda _: attacker.ask("POST", f"{SECRETS}?dryRun=All", named("s")), 4, threads=4)
+
+
+def logs_of_a_pod_on_a_large_node(attacker):
+    """Each request for a log reads the address of the pod's node from a Node with 45,000 values."""
+    pod = running_pod(attacker)
+    node = attacker.must("GET", pod)["spec"]["nodeName"]
+    attacker.must("PATCH", f"/api/v1/nodes/{node}/status", {"status": {"images": [{"names": ["a" * 25] * 1_000}] * 45}}, MERGE_PATCH)
+    clients = connections(attacker, 1_000)
+    send_on_all(clients, 2, "GET", f"{pod}/log")
+    time.sleep(6)
+
+
+def bindings_of_many_namespaces_deleted_at_once(attacker):
+    """RoleBindings with 1,000 subjects fill 30 namespaces. Then all are deleted at once."""
+    namespaces = [f"{number:063}" for number in range(30)]
+    for namespace in namespaces:
+        attacker.must("POST", "/api/v1/namespaces", named(namespace))
+
+    def create_binding(number):
+        subjects = ",".join(f'{{"kind":"ServiceAccount","name":"{n}x{number}"}}' for n in range(1_000))
+        binding = f'{{"metadata":{{"name":"b{number}"}},"roleRef":{{"kind":"ClusterRole","name":"view"}},"subjects":[{subjects}]}}'
+        attacker.ask("POST", f"{RBAC}/namespaces/{namespaces[number % 30]}/rolebindings", binding)
+
+    attacker.repeat(create_binding, 1_400, seconds=14)
+    for client, namespace in zip(clients := connections(attacker, 30, nodes=(1, 2, 3)), namespaces):
+        client.send("DELETE", f"/api/v1/namespaces/{namespace}")
+    time.sleep(5)
+
+
+def silent_webhook(attacker, resource):
+    """Registers a webhook whose server accepts connections and never answers. Returns the server's socket."""
+    server = socket.create_server(("127.0.0.1", 0), backlog=4_096)
+    hook = {"name": "h.a.b", "clientConfig": {"url": f"https://127.0.0.1:{server.getsockname()[1]}/"}, "rules": [admission_rule(resource)],
+            "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 30}
+    attacker.must("POST", f"{ADMISSION}/validatingwebhookconfigurations", named("w", webhooks=[hook]))
+    return server
+
+
+def old_states_of_writes_that_wait_for_a_webhook(attacker):
+    """Writes wait for a webhook while large objects are replaced. Each write has seen another state."""
+    clients = []
+
+    def replace(number):
+        body = '{"metadata":{"name":"m%d"},"data":{"a":"%s"}}' % (number % 20, f"{number:010}" * 100_000)
+        attacker.ask(*(("POST", MAPS) if number < 20 else ("PUT", f"{MAPS}/m{number % 20}")), body)
+        if number % 10 == 0:
+            clients.append(client := connections(attacker, 1, nodes=(attacker.follower,))[0])
+            client.send("POST", SECRETS, json.dumps(named("s")))
+
+    with silent_webhook(attacker, "secrets"):
+        attacker.repeat(replace, 1_500, threads=3, seconds=18)
