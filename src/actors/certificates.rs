@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use actix::Recipient;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_trust::{Authorities, CertificateRequest, Realm, certificate_pem};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -62,7 +63,8 @@ impl CertificateSigner {
     pub async fn run(self) {
         let mut replica = Replica::new(self.cluster_view.clone());
         let prefix = "certificatesigningrequests.certificates.k8s.io";
-        let mut requests = Objects::<CertificateSigningRequest>::new(prefix);
+        let mut requests =
+            Objects::<CertificateSigningRequest>::new(prefix).trimmed_by(trim_request);
         let mut unsigned_keys = BTreeSet::new();
         loop {
             match tokio::time::timeout(CHECK_INTERVAL, replica.next()).await {
@@ -141,6 +143,18 @@ impl CertificateSigner {
             .request(resource, "", Some(&key.name), verb)
             .on("status")
     }
+}
+
+/// Keeps only what the signer reads. While the leader's signer waits for a write, it decodes no requests. So the leader
+/// would not notice that the decoded requests fill the memory of the other members.
+fn trim_request(request: &mut CertificateSigningRequest) {
+    if !needs_signing(request) {
+        *request = CertificateSigningRequest::default();
+    }
+    request.metadata = ObjectMeta {
+        uid: request.metadata.uid.take(),
+        ..ObjectMeta::default()
+    };
 }
 
 /// Whether the request is approved, is for this signer, and has not been answered yet.
@@ -308,6 +322,21 @@ mod tests {
             error.starts_with("no request makes members of system:masters"),
             "{error}"
         );
+    }
+
+    #[test]
+    fn only_the_parts_that_the_signer_reads_are_kept() {
+        let mut waiting = request("", &["client auth"]);
+        let metadata = json!({"uid": "1", "annotations": {"a": "b"}});
+        waiting.metadata = serde_json::from_value(metadata).unwrap();
+        let mut approved = waiting.clone();
+        let status = json!({"conditions": [{"type": "Approved", "status": "True"}]});
+        approved.status = serde_json::from_value(status).unwrap();
+        trim_request(&mut waiting);
+        trim_request(&mut approved);
+        assert_eq!(waiting, CertificateSigningRequest::default());
+        assert!(needs_signing(&approved));
+        assert_eq!(json!(approved.metadata), json!({"uid": "1"}));
     }
 
     #[test]
