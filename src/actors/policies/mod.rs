@@ -13,7 +13,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
-use k8s_openapi::api::networking::v1::NetworkPolicy;
 use serde::de::DeserializeOwned;
 
 use self::pod_policies::{Cluster, Namespace, Pod, pod_policies};
@@ -22,6 +21,10 @@ use super::services::{nodes_on_same_machine, trim_node};
 use crate::env::data_plane::{DataPlane, PodPolicies};
 use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::ObjectKey;
+use crate::resource::cache::split_key;
+use crate::store::View;
+
+const POLICIES_PREFIX: &str = "networkpolicies.networking.k8s.io/";
 
 /// The task that enforces NetworkPolicies. Invariant: `sent_rules` holds the rules that the data plane (the machine's
 /// packet filter) last received.
@@ -31,7 +34,6 @@ pub struct PolicyEnforcer {
     replica: Replica,
     data_plane: Rc<dyn DataPlane>,
     worker_threads: WorkerThreads,
-    policies: Objects<NetworkPolicy>,
     nodes: Objects<Node>,
     /// The nodes on this machine, including this one.
     local_nodes: BTreeSet<String>,
@@ -94,7 +96,6 @@ impl PolicyEnforcer {
             replica,
             data_plane,
             worker_threads,
-            policies: Objects::new("networkpolicies.networking.k8s.io"),
             nodes: Objects::new("nodes").trimmed_by(trim_node),
             peers: None,
             sent_rules: Arc::default(),
@@ -105,17 +106,16 @@ impl PolicyEnforcer {
     /// Keeps the data plane's rules up to date until the node stops.
     pub async fn run(mut self) {
         while let Some(state_update) = self.replica.next().await {
-            let mut has_changed = !self
-                .policies
-                .update_yielding(&state_update)
-                .await
-                .is_empty();
+            let mut has_changed = state_update.changes().is_none_or(|changes| {
+                let first = changes.range(POLICIES_PREFIX.to_owned()..).next();
+                first.is_some_and(|(key, _)| key.starts_with(POLICIES_PREFIX))
+            });
             if !self.nodes.update_yielding(&state_update).await.is_empty() {
                 let local_nodes = nodes_on_same_machine(&self.nodes, &self.node);
                 has_changed |= local_nodes != self.local_nodes;
                 self.local_nodes = local_nodes;
             }
-            if self.policies.iter().next().is_none() {
+            if state_update.view.range(POLICIES_PREFIX).next().is_none() {
                 self.peers = None;
             } else if let Some(peers) = &mut self.peers {
                 has_changed |= peers.update(&state_update).await;
@@ -126,12 +126,12 @@ impl PolicyEnforcer {
                 has_changed = true;
             }
             if has_changed || !self.has_sent_rules {
-                self.update_data_plane().await;
+                self.update_data_plane(&state_update.view).await;
             }
         }
     }
 
-    async fn update_data_plane(&mut self) {
+    async fn update_data_plane(&mut self, view: &View) {
         fn snapshot<T: DeserializeOwned>(objects: &Objects<T>) -> pod_policies::ObjectList<T> {
             let entries = objects.iter();
             entries
@@ -139,7 +139,10 @@ impl PolicyEnforcer {
                 .collect()
         }
         let cluster = self.peers.as_ref().map(|peers| Cluster {
-            policies: snapshot(&self.policies),
+            policies: view
+                .range(POLICIES_PREFIX)
+                .filter_map(|(key, record)| Some((split_key(key)?.1, record.value.clone())))
+                .collect(),
             pods: snapshot(&peers.pods),
             namespaces: snapshot(&peers.namespaces),
             nodes: self.local_nodes.clone(),

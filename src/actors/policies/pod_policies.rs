@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
+use bytes::Bytes;
+use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::Deserialize;
@@ -108,7 +109,8 @@ pub(super) type ObjectList<T> = Vec<(ObjectKey, Arc<T>)>;
 
 /// The part of the cluster's state that policies depend on.
 pub(super) struct Cluster {
-    pub(super) policies: ObjectList<NetworkPolicy>,
+    /// The NetworkPolicies as stored. They are decoded one at a time, because decoded policies are up to 16 times larger.
+    pub(super) policies: Vec<(ObjectKey, Bytes)>,
     pub(super) pods: ObjectList<Pod>,
     pub(super) namespaces: ObjectList<Namespace>,
     /// The names of the nodes on this machine.
@@ -172,8 +174,7 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
     let mut sets = AddressSets::default();
     let (mut budget, mut over_budget) = (SelectorBudget::default(), BTreeSet::new());
     let mut rule_counts = RuleCounts::default();
-    for (key, policy) in &cluster.policies {
-        let Some(spec) = &policy.spec else { continue };
+    for (key, spec) in cluster.policies_for(&local_pods) {
         let selector = spec.pod_selector.as_ref().map(Labels::of);
         // Validation rejects invalid selectors. If one is stored anyway, it selects and isolates all pods.
         let selector = selector.and_then(Result::ok);
@@ -350,6 +351,30 @@ impl Cluster {
         local
             .flat_map(|(key, pod)| pod.addresses().map(move |address| (key, pod, address)))
             .collect()
+    }
+
+    /// Decodes the policies in the namespaces of these pods.
+    fn policies_for<'a>(
+        &'a self,
+        pods: &[(&'a ObjectKey, &'a Arc<Pod>, IpAddr)],
+    ) -> impl Iterator<Item = (&'a ObjectKey, NetworkPolicySpec)> + use<'a> {
+        #[derive(Deserialize)]
+        struct Policy {
+            spec: Option<NetworkPolicySpec>,
+        }
+        let namespaces: BTreeSet<&'a str> = pods
+            .iter()
+            .map(|&(key, ..)| key.namespace.as_str())
+            .collect();
+        let policies = self.policies.iter();
+        let policies = policies.filter(move |(key, _)| namespaces.contains(key.namespace.as_str()));
+        policies.filter_map(|(key, json)| match serde_json::from_slice::<Policy>(json) {
+            Ok(policy) => Some((key, policy.spec?)),
+            Err(error) => {
+                tracing::error!(%key, %error, "a stored NetworkPolicy cannot be read and is ignored");
+                None
+            }
+        })
     }
 
     /// Finds the pods and addresses that a rule allows. `namespace` is the namespace of the rule's policy.

@@ -17,18 +17,14 @@ fn pod(namespace: &str, name: &str, last_octet: u8, port: u16) -> (ObjectKey, Ar
 /// Evaluates one policy in namespace `a` for three pods: `a/db`, `a/web` and `b/web`. Their addresses end in 2, 3 and
 /// 4.
 fn evaluate_policy(spec: Value) -> PodPolicies {
-    let spec = serde_json::from_value(spec).unwrap();
-    let policy = NetworkPolicy {
-        spec: Some(spec),
-        ..NetworkPolicy::default()
-    };
+    let policy = Value::from_iter([("spec", spec)]).to_string();
     let namespace = |name: &str| {
         let json = json!({"metadata": {"labels": {"team": name}}});
         let namespace = serde_json::from_value(json).unwrap();
         (ObjectKey::new("", name), Arc::new(namespace))
     };
     pod_policies(&Cluster {
-        policies: vec![(ObjectKey::new("a", "p"), Arc::new(policy))],
+        policies: vec![(ObjectKey::new("a", "p"), policy.into())],
         pods: vec![
             pod("a", "db", 2, 5432),
             pod("a", "web", 3, 80),
@@ -37,6 +33,20 @@ fn evaluate_policy(spec: Value) -> PodPolicies {
         namespaces: vec![namespace("a"), namespace("b")],
         nodes: ["n1".to_owned()].into(),
     })
+}
+
+#[test]
+fn only_the_policies_in_the_namespaces_of_local_pods_are_decoded() {
+    let policy = |namespace: &str| (ObjectKey::new(namespace, "p"), r#"{"spec":{}}"#.into());
+    let cluster = Cluster {
+        policies: vec![policy("a"), policy("b")],
+        pods: vec![pod("b", "web", 2, 80)],
+        namespaces: Vec::new(),
+        nodes: ["n1".to_owned()].into(),
+    };
+    let decoded = cluster.policies_for(&cluster.local_pods());
+    let namespaces: Vec<_> = decoded.map(|(key, _)| key.namespace.as_str()).collect();
+    assert_eq!(namespaces, ["b"]);
 }
 
 #[test]
