@@ -17,6 +17,7 @@ use serde::Deserialize;
 use super::annotations::{
     self, AnnotationSettings, BasicAuthSettings, HttpsRedirect, REASON_BYTES_MAX,
 };
+use super::certificates::tls_secrets_of;
 use super::passwords::UsersResult;
 use crate::actors::services::slices::Slice;
 use crate::agent::CLUSTER_DOMAIN;
@@ -39,6 +40,8 @@ const RULE_BYTES: usize = 512;
 /// The approximate memory for one item of an annotation that lists headers or addresses, in bytes. The item's text may
 /// have only two bytes.
 const LIST_ITEM_BYTES: usize = 64;
+/// The approximate memory for one host or Secret in `spec.tls`, without its name, in bytes.
+const TLS_ITEM_BYTES: usize = 128;
 
 /// A Service, without its metadata and status.
 #[derive(Deserialize)]
@@ -159,7 +162,8 @@ impl<'a> RulesBuilder<'a> {
         self.push_rules(key, ingress);
         let added = self.path_rules[paths..].iter();
         let added = added.chain(&self.default_backend_rules[defaults..]);
-        let bytes = added.map(rule_bytes).sum::<usize>() + list_bytes(ingress);
+        let bytes =
+            added.map(rule_bytes).sum::<usize>() + list_bytes(ingress) + tls_bytes(key, ingress);
         self.free_bytes = self.free_bytes.saturating_sub(bytes);
     }
 
@@ -401,6 +405,15 @@ fn list_bytes(ingress: &Ingress) -> usize {
     let lists = annotations.filter(|(name, _)| name.starts_with(NGINX_PREFIX));
     let items: usize = lists.map(|(_, text)| text.matches(',').count()).sum();
     items * LIST_ITEM_BYTES
+}
+
+/// The approximate memory for looking up an Ingress's TLS Secrets and the certificates of its hosts, in bytes.
+fn tls_bytes(key: &ObjectKey, ingress: &Ingress) -> usize {
+    let secrets = tls_secrets_of(key, ingress);
+    let names = secrets
+        .iter()
+        .flat_map(|(secret, hosts)| hosts.iter().chain([&secret.name]));
+    names.map(|name| TLS_ITEM_BYTES + name.len()).sum()
 }
 
 /// The access restrictions for all paths of an Ingress.

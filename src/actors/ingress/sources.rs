@@ -119,6 +119,7 @@ impl Sources {
         });
         self.users.read(view, basic_auth_settings);
         let (mut rules, mut used_services) = (RulesBuilder::new(&*self), BTreeSet::new());
+        let mut added_ingresses = Vec::new();
         for &(key, ingress) in &served_ingresses {
             if rules.is_full() {
                 tracing::warn!(ingress = %key, "the Ingresses have too many rules; this Ingress and all newer ones are not served");
@@ -126,6 +127,7 @@ impl Sources {
             }
             used_services.extend(routes::used_services(key, ingress, &*self));
             rules.add(key, ingress);
+            added_ingresses.push((key, ingress));
         }
         let (table, invalid_patterns) = Table::new(rules.into_rules());
         self.used_services = used_services;
@@ -140,7 +142,7 @@ impl Sources {
         self.challenges_revision = revision;
         let (certificates, unusable) = self
             .tls_secrets
-            .certificates(view, served_ingresses.iter().copied());
+            .certificates(view, added_ingresses.into_iter());
         let state = State {
             table,
             certificates,

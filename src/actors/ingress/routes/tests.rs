@@ -366,3 +366,15 @@ fn the_lists_in_annotations_count_towards_the_memory_of_the_rules() {
     builder.add(&ObjectKey::new("default", "web"), &ingress);
     assert!(builder.is_full());
 }
+
+#[test]
+fn tls_hosts_and_secrets_count_towards_the_memory_of_the_rules() {
+    let tls = json!([{"secretName": "one", "hosts": ["a", "b"]}]);
+    let object = json!({"metadata": {}, "spec": {"tls": tls}});
+    let ingress: Ingress = serde_json::from_value(object).unwrap();
+    let services = web_service(&[]);
+    let mut builder = RulesBuilder::new(&services);
+    builder.free_bytes = 3 * TLS_ITEM_BYTES;
+    builder.add(&ObjectKey::new("default", "web"), &ingress);
+    assert!(builder.is_full());
+}
