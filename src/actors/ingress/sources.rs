@@ -45,6 +45,17 @@ pub(super) fn trim_ingress(ingress: &mut Ingress) {
     if let Some(annotations) = &mut ingress.metadata.annotations {
         annotations.retain(|name, _| name.starts_with(NGINX_PREFIX) || name == CLASS_ANNOTATION);
     }
+    // An empty item has no effect, but takes 16 times more memory when decoded.
+    if let Some(spec) = &mut ingress.spec {
+        if let Some(rules) = &mut spec.rules {
+            rules.retain(|rule| rule.host.is_some() || rule.http.is_some());
+            rules.shrink_to_fit();
+        }
+        if let Some(items) = &mut spec.tls {
+            items.retain(|tls| tls.hosts.is_some() || tls.secret_name.is_some());
+            items.shrink_to_fit();
+        }
+    }
     ingress.metadata.labels = None;
     ingress.status = None;
 }

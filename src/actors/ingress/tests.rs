@@ -185,3 +185,12 @@ async fn the_server_binds_a_busy_port_once_it_becomes_free() {
     drop(other_listener);
     node.wait_for_response("mine").await;
 }
+
+#[test]
+fn empty_rules_and_tls_items_are_not_kept() {
+    let spec = json!({"rules": [{}, {"host": "a"}], "tls": [{}, {"secretName": "b"}]});
+    let mut ingress = serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
+    sources::trim_ingress(&mut ingress);
+    let expected = json!({"rules": [{"host": "a"}], "tls": [{"secretName": "b"}]});
+    assert_eq!(json!(ingress.spec), expected);
+}
