@@ -145,8 +145,7 @@ impl CertificateSigner {
     }
 }
 
-/// Keeps only what the signer reads. While the leader's signer waits for a write, it decodes no requests. So the leader
-/// would not notice that the decoded requests fill the memory of the other members.
+/// Keeps only what the signer reads. Every member holds these requests, and annotations are much larger when decoded.
 fn trim_request(request: &mut CertificateSigningRequest) {
     if !needs_signing(request) {
         *request = CertificateSigningRequest::default();
