@@ -71,7 +71,11 @@ impl PodState {
         let Some(assignment) = self.desired.take_if(|_| !is_deleted) else {
             return false;
         };
+        // A pod that was rejected without its definition has no containers, so it would count as succeeded.
+        let has_definition = self.definition_bytes.is_some();
+        let rejection = self.terminal_phase.take_if(|_| !has_definition);
         *self = Self {
+            definition_bytes: self.definition_bytes,
             last_operation_number: self.last_operation_number,
             leased_until: self.leased_until,
             reads: std::mem::take(&mut self.reads),
@@ -79,6 +83,7 @@ impl PodState {
             ..Self::new(self.pod.clone(), step.wall_time)
         };
         self.store_assignment(assignment);
+        self.terminal_phase = self.terminal_phase.take().or(rejection);
         self.restore_from_status(step.now, step.wall_time);
         true
     }

@@ -457,3 +457,25 @@ fn a_pod_fails_if_the_node_has_no_room_for_its_definition() {
     assert_eq!(world.pods["b"]["status"]["reason"], "OutOfdefinitions");
     assert_eq!(world.agent.definition("b", "c"), None);
 }
+
+#[test]
+fn a_pod_without_its_definition_still_fails_after_its_deletion_is_undone() {
+    let mut world = World::new();
+    world.feed(world.inventory_input());
+    world.send_desired(true, &[], Vec::new());
+    let pod = pod_json("p", r#"{"containers":[{"name":"c","image":"i:1"}]}"#).unwrap();
+    let mut deleted_pod = pod.clone();
+    deleted_pod["metadata"]["deletionTimestamp"] = json!("1970-01-01T00:00:00Z");
+    let json = vec![b'{'; bounds::NODE_DEFINITION_BYTES_MIN as usize / 32];
+    for pod in [deleted_pod, pod] {
+        world.pods.insert("p".into(), pod.clone());
+        let pod = serde_json::from_value(pod).unwrap();
+        let mut room = world.agent.definition_room(&["p".to_owned()], false);
+        world.feed(Input::Desired(Desired {
+            leader_term: world.leader_term,
+            upsert: vec![room.admit(pod, &json, false)],
+            ..Desired::default()
+        }));
+    }
+    assert_eq!(world.pods["p"]["status"]["reason"], "OutOfdefinitions");
+}
