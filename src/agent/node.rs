@@ -278,8 +278,8 @@ impl Agent {
         actions
     }
 
-    /// Calls [`Self::advance`] for one pod, or for all pods if `affected_uid` is `None`. If [`CONTAINERS_PER_TICK_MAX`]
-    /// containers were checked since the last tick, the work is deferred to the next tick, which advances all pods.
+    /// Calls [`Self::advance`] for one pod, or for the pods that `rounds.rs` chooses if `affected_uid` is `None`. If
+    /// [`CONTAINERS_PER_TICK_MAX`] containers were checked since the last tick, the work is deferred to the next ticks.
     fn advance_or_defer(
         &mut self,
         affected_uid: Option<Uid>,
