@@ -307,15 +307,16 @@ impl Handler<AssignPods> for NodeAgent {
                         error!(%error, "assigned pods cannot be read");
                         DecodedAssignment::unreadable(uids)
                     });
+                    let remove = assign.remove.clone();
+                    agent.known_pods.record(assign, &decoded.unreadable);
                     let mut desired = Desired {
                         leader_term,
                         full,
                         maps: decoded.maps,
                         upsert: decoded.pods,
-                        remove: assign.remove.clone(),
+                        remove,
                         unreadable: [decoded.unreadable, skipped].concat(),
                     };
-                    agent.known_pods.record(assign);
                     agent
                         .tokens
                         .add_pod_data_to(&mut desired, agent.clock.wall_time());

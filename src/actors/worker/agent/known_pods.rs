@@ -19,8 +19,9 @@ pub(super) struct KnownPods {
 }
 
 impl KnownPods {
-    /// Records an assignment that the agent has accepted.
-    pub(super) fn record(&mut self, assign: AssignPods) {
+    /// Records an assignment that the agent has accepted. The agent has not seen the `unreadable` pods in this version,
+    /// so the next full assignment must decode them.
+    pub(super) fn record(&mut self, assign: AssignPods, unreadable: &[Uid]) {
         self.epoch = assign.epoch;
         if assign.full {
             self.json_by_uid.clear();
@@ -30,6 +31,9 @@ impl KnownPods {
         }
         let pods = assign.upsert.into_iter();
         self.json_by_uid.extend(pods.map(|pod| (pod.uid, pod.pod)));
+        for uid in unreadable {
+            self.json_by_uid.remove(uid);
+        }
     }
 
     /// Returns the pods to decode, and the UIDs of the other pods. `is_compact` says whether a pod has ended and the
@@ -77,12 +81,24 @@ mod tests {
     #[test]
     fn only_unchanged_ended_pods_of_the_same_epoch_are_skipped() {
         let mut known = KnownPods::default();
-        known.record(full_set(0, &[("a", "1"), ("b", "1"), ("running", "1")]));
+        known.record(
+            full_set(0, &[("a", "1"), ("b", "1"), ("running", "1")]),
+            &[],
+        );
         let pods = [("a", "1"), ("b", "2"), ("running", "1"), ("new", "1")];
         let is_compact = |uid: &str| uid != "running";
         let (to_decode, skipped) = known.split(&full_set(0, &pods), is_compact);
         assert_eq!((to_decode.len(), skipped), (3, vec!["a".to_owned()]));
         let (to_decode, skipped) = known.split(&full_set(1, &pods), is_compact);
         assert_eq!((to_decode.len(), skipped.len()), (4, 0));
+    }
+
+    #[test]
+    fn a_pod_that_was_unreadable_is_decoded_again() {
+        let mut known = KnownPods::default();
+        let pods = [("a", "1"), ("b", "1")];
+        known.record(full_set(0, &pods), &["a".to_owned()]);
+        let (_, skipped) = known.split(&full_set(0, &pods), |_| true);
+        assert_eq!(skipped, ["b"]);
     }
 }
