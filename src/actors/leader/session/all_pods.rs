@@ -4,6 +4,7 @@
 use actix::prelude::*;
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::Pod;
+use tokio::time::Instant;
 
 use super::{Assign, NodeSession};
 use crate::actors::protocol::node_messages::{WireMap, WirePod};
@@ -61,7 +62,10 @@ impl Handler<AssignAll> for NodeSession {
 
     fn handle(&mut self, all: AssignAll, ctx: &mut Self::Context) {
         let encoding = encode_all(all).into_actor(self);
-        ctx.wait(encoding.map(|assign, session, ctx| {
+        let began = Instant::now();
+        ctx.wait(encoding.map(move |assign, session, ctx| {
+            // The session has neither polled the node nor read its messages, so this time does not count as silence.
+            session.last_heard += began.elapsed();
             <Self as Handler<Assign>>::handle(session, assign, ctx);
         }));
     }
