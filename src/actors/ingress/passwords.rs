@@ -39,16 +39,19 @@ pub(super) struct UserLists {
     /// The users for each Ingress's settings. Each list also has the Ingress's realm, which is the text in the
     /// browser's password dialog.
     by_settings: BTreeMap<ListKey, (Revision, UsersResult)>,
+    /// The Secrets that were not read because of [`ALL_SECRETS_BYTES_MAX`]. After a change, such a Secret may fit.
+    skipped_secrets: BTreeSet<ObjectKey>,
 }
 
 impl UserLists {
-    /// Whether one of these Secrets has changed since it was cached. Secrets that are not cached are ignored.
+    /// Whether one of these Secrets has changed since it was cached or skipped. `secrets` are the changed Secrets.
     pub(super) fn has_stale_entry(&self, view: &View, secrets: &BTreeSet<ObjectKey>) -> bool {
         secrets.iter().any(|secret| {
             let entries = [false, true]
                 .map(|has_key_per_user| self.by_secret.get(&(secret.clone(), has_key_per_user)));
             let mut entries = entries.into_iter().flatten();
-            entries.any(|(cached_revision, _)| *cached_revision != revision(view, secret))
+            self.skipped_secrets.contains(secret)
+                || entries.any(|(cached_revision, _)| *cached_revision != revision(view, secret))
         })
     }
 
@@ -72,7 +75,10 @@ impl UserLists {
                 let bytes = record.map_or(0, |record| record.value.len());
                 if read_bytes + bytes > ALL_SECRETS_BYTES_MAX {
                     let reason = "the password Secrets of all Ingresses are too large".to_owned();
-                    self.by_settings.insert(list_key, (0, Err(reason)));
+                    // No Secret has this revision, so the next call does not reuse the error.
+                    let entry = (Revision::MAX, Err(reason));
+                    self.by_settings.insert(list_key, entry);
+                    self.skipped_secrets.insert(cache_key.0);
                     continue;
                 }
                 read_bytes += bytes;
@@ -153,7 +159,7 @@ mod tests {
     use crate::store::Store;
 
     #[test]
-    fn secrets_beyond_the_total_size_are_not_read() {
+    fn a_secret_beyond_the_total_size_is_not_read_until_it_fits() {
         let (mut store, mut lists) = (Store::new(), UserLists::default());
         let secret =
             json!({"data": {"auth": ""}, "padding": "x".repeat(ALL_SECRETS_BYTES_MAX / 2)});
@@ -170,9 +176,18 @@ mod tests {
             }
         });
         let keys = settings.iter().map(|auth| ("a".to_owned(), auth.clone()));
-        lists.read(&store.view(), keys);
+        lists.read(&store.view(), keys.clone());
         assert!(lists.get("a", &settings[0]).is_ok());
         assert!(lists.get("a", &settings[1]).is_err());
+        write(
+            &mut store,
+            "secrets/a/two",
+            Some(r#"{"data": {"auth": ""}}"#),
+        );
+        let changed = BTreeSet::from([ObjectKey::new("a", "two")]);
+        assert!(lists.has_stale_entry(&store.view(), &changed));
+        lists.read(&store.view(), keys);
+        assert!(lists.get("a", &settings[1]).is_ok());
     }
 
     #[test]
