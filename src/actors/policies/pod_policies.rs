@@ -353,7 +353,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Decodes the policies in the namespaces of these pods.
+    /// Decodes the policies in the namespaces of these pods. A policy that cannot be decoded selects all pods of its
+    /// namespace, and allows nothing.
     fn policies_for<'a>(
         &'a self,
         pods: &[(&'a ObjectKey, &'a Arc<Pod>, IpAddr)],
@@ -371,8 +372,12 @@ impl Cluster {
         policies.filter_map(|(key, json)| match serde_json::from_slice::<Policy>(json) {
             Ok(policy) => Some((key, policy.spec?)),
             Err(error) => {
-                tracing::error!(%key, %error, "a stored NetworkPolicy cannot be read and is ignored");
-                None
+                tracing::error!(%key, %error, "a stored NetworkPolicy cannot be read, so it isolates all pods of its namespace");
+                let deny_all = NetworkPolicySpec {
+                    policy_types: Some(vec!["Ingress".to_owned(), "Egress".to_owned()]),
+                    ..NetworkPolicySpec::default()
+                };
+                Some((key, deny_all))
             }
         })
     }

@@ -50,6 +50,17 @@ fn only_the_policies_in_the_namespaces_of_local_pods_are_decoded() {
 }
 
 #[test]
+fn an_unreadable_policy_isolates_the_pods_of_its_namespace() {
+    let result = evaluate_policy(json!({"ingress": "not a list"}));
+    let isolated = PodPolicy {
+        ingress: Some(BTreeSet::new()),
+        egress: Some(BTreeSet::new()),
+    };
+    assert_eq!(result[&address(2)], isolated);
+    assert_eq!(result[&address(4)], PodPolicy::default());
+}
+
+#[test]
 fn pods_are_blocked_if_their_namespace_needs_too_many_kernel_rules() {
     // Returns the number of ingress rules of each of the three pods.
     let allowed = |count: u16| {
