@@ -2,8 +2,8 @@
 //! responses that have not been read yet.
 //!
 //! The size limit for one body (`body.rs`) is not enough: 4,096 connections could then use 12 GB. Nothing is queued: a
-//! request that does not fit is refused with 429, and clients retry such requests automatically. While the
-//! node has little memory left, most limits are lower ([`MemoryShortage`]).
+//! request that does not fit is refused with 429, and clients retry such requests automatically. While the node has
+//! little memory left, most limits are lower ([`MemoryShortage`]).
 
 mod shared;
 

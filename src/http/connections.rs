@@ -26,8 +26,8 @@ const OLD_BYTES_MAX: usize = 256 << 20;
 /// got a response, is about to send a request: on a slow machine or network that takes a second or two.
 const IDLE_THRESHOLD: Duration = Duration::from_secs(3);
 
-/// How many connections one new connection or request may close. Each search for a victim reads all connections. With
-/// this number, a lowered limit is reached before more requests have begun than that limit allows.
+/// How many connections one new connection or request may close. The number is small, because each search for a victim
+/// reads all connections. It is still enough: a node with 4,096 connections is down to 512 after 448 requests.
 const CLOSED_AT_ONCE_MAX: usize = LIMIT_DIVISOR;
 
 /// All connections of a server. Cheap to clone.

@@ -307,7 +307,8 @@ type BindingKeys = BTreeSet<Arc<ObjectKey>>;
 ///
 /// Invariant: `bindings_by_user` maps each user to the keys of exactly those ClusterRoleBindings that have the user as
 /// a subject. `bindings_by_group` does the same for each group. RoleBindings are not in these indexes: all namespaces
-/// together may have millions of subjects, so updates would take seconds. A check reads those of one namespace.
+/// together may have millions of subjects, so updates would take seconds. Instead, a check goes through the
+/// RoleBindings of one namespace.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
     roles: BTreeMap<ObjectKey, Vec<Rule>>,
