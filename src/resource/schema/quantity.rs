@@ -12,11 +12,14 @@ pub struct Quantity {
 /// Why a text is not a quantity.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuantityError {
-    /// The text is not a number with a known suffix, or it is too long.
+    /// The text is not a number with a known suffix.
     #[error(
         "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"
     )]
     Syntax,
+    /// The text has more than 128 bytes.
+    #[error("a quantity may have at most {TEXT_BYTES_MAX} bytes")]
+    TooLong,
     /// The value exceeds 2⁶³ − 1.
     #[error("the quantity is beyond 2^63-1")]
     Range,
@@ -36,7 +39,7 @@ impl Quantity {
     /// Parses a quantity.
     pub fn parse(text: &str) -> Result<Self, QuantityError> {
         if text.len() > TEXT_BYTES_MAX {
-            return Err(QuantityError::Syntax);
+            return Err(QuantityError::TooLong);
         }
         let (is_negative, rest) = match text.as_bytes().first() {
             Some(b'-') => (true, &text[1..]),
@@ -348,7 +351,7 @@ mod tests {
     fn the_length_of_the_text_has_a_limit() {
         let parse = |bytes: usize| Quantity::parse(&format!("{:0>bytes$}", "1e9"));
         assert_eq!(parse(TEXT_BYTES_MAX), Quantity::parse("1G"));
-        assert_eq!(parse(TEXT_BYTES_MAX + 1), Err(QuantityError::Syntax));
+        assert_eq!(parse(TEXT_BYTES_MAX + 1), Err(QuantityError::TooLong));
     }
 
     #[test]

@@ -153,11 +153,17 @@ impl<'a> Checker<'a> {
         match leaf {
             Leaf::Object(id) => return self.check_object(value, id.get(), parent_type),
             Leaf::Quantity => {
-                // A number that is out of range still has the right type, so it is not reported here.
-                let is_number = value.is_number()
-                    || text.is_some_and(|t| Quantity::parse(t) != Err(QuantityError::Syntax));
-                if !is_number || text.is_some_and(has_huge_exponent) {
-                    self.report_parse_error(QuantityError::Syntax.to_string());
+                let error = match text.map(Quantity::parse) {
+                    Some(Err(QuantityError::TooLong)) => Some(QuantityError::TooLong),
+                    Some(Err(QuantityError::Syntax)) => Some(QuantityError::Syntax),
+                    // A number that is out of range still has the right type, so it is not reported here.
+                    Some(_) => text
+                        .is_some_and(has_huge_exponent)
+                        .then_some(QuantityError::Syntax),
+                    None => (!value.is_number()).then_some(QuantityError::Syntax),
+                };
+                if let Some(error) = error {
+                    self.report_parse_error(error.to_string());
                 }
                 return;
             }
