@@ -6,6 +6,9 @@
 //! object was added since. So a thousand concurrent writes could all pass the check, and together far exceed the limit.
 //! With these locks, only writes on different nodes run concurrently, so each node adds at most about one object too
 //! many.
+//!
+//! Creations that count towards a ResourceQuota take the lock of their namespace's quotas. They all update those quotas,
+//! so only one of them can commit at a time. Without the lock, all others would be planned again after each commit.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

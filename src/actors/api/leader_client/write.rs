@@ -12,6 +12,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::ResourceQuota;
 use tokio::time::{Instant, timeout_at};
 
 use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in};
@@ -20,6 +21,7 @@ use crate::actors::protocol::errors::{no_leader, not_leader, outcome_forgotten, 
 use crate::actors::raft::cluster_view::ClusterView;
 use crate::env::worker_threads::{LONG_BYTES_MIN, catch_panic};
 use crate::raft::{Rejected, Term};
+use crate::resource::cache::Cached;
 use crate::resource::plan::kind_limits::limited_prefix;
 use crate::resource::plan::{charged_namespace, plan_again, work_bytes};
 use crate::resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
@@ -81,10 +83,9 @@ impl LeaderClient {
         mut self,
         requests: Vec<Request>,
     ) -> Vec<Result<Reply, Status>> {
-        // Some kinds have a limit on all their objects together, so their writes take a lock. Checking the first
-        // request is enough: only Kagero's own components send several, and the limits do not apply to them.
-        let Some(prefix) = requests.first().and_then(limited_prefix) else {
-            return self.write(requests.into(), Committer::AnyLeader, 0).await;
+        let requests: Arc<[Request]> = requests.into();
+        let Some(prefix) = self.prefix_to_lock(&requests).await else {
+            return self.write(requests, Committer::AnyLeader, 0).await;
         };
         let lock = self.prefix_locks.get(prefix);
         // This timeout covers only the wait for the lock. The write below must not be cancelled, because the next
@@ -96,11 +97,44 @@ impl LeaderClient {
             return vec![Err(error); requests.len()];
         };
         let replies = self
-            .write(requests.into(), Committer::AnyLeader, *last_revision)
+            .write(requests, Committer::AnyLeader, *last_revision)
             .await;
         let revisions = replies.iter().flatten().map(|reply| reply.revision);
         *last_revision = revisions.fold(*last_revision, Revision::max);
         replies
+    }
+
+    /// The key prefix whose lock a write needs (see `prefix_locks.rs`). Checking the first request is enough: only
+    /// Kagero's own components send several, and they need no lock.
+    async fn prefix_to_lock(&self, requests: &Arc<[Request]>) -> Option<String> {
+        let request = requests.first()?;
+        if let Some(prefix) = limited_prefix(request) {
+            return Some(prefix);
+        }
+        if !matches!(request.verb, Verb::Create(_))
+            || request.options.dry_run
+            || request.is_internal()
+        {
+            return None;
+        }
+        let quotas = format!(
+            "{}/{}/",
+            ResourceQuota::KIND_PREFIX,
+            request.namespace.as_ref()?
+        );
+        let view = self.cluster_view.borrow().as_ref()?.view.clone();
+        let bytes = view
+            .range(&quotas)
+            .map(|(_, quota)| quota.value.len())
+            .sum();
+        if bytes == 0 {
+            return None;
+        }
+        let requests = requests.clone();
+        let is_charged = move || charged_namespace(&view, &requests[0]).is_some();
+        // After a panic, planning fails in the same way, and reports it.
+        let is_charged = self.workers.run(bytes, is_charged).await.unwrap_or(false);
+        is_charged.then_some(quotas)
     }
 
     /// Estimates how long this thread will plan the first request. A large request is planned on another thread, so its
