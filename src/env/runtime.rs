@@ -243,8 +243,9 @@ pub struct LogQuery {
 /// Pieces of a log. The channel closes at the end of the log; an error is the last item.
 pub type LogPieces = mpsc::Receiver<Result<Bytes, LogError>>;
 
-/// Capacity of a log stream's channel, in pieces. When it is full, reading waits for the client.
-pub const LOG_PIECES_MAX: usize = 16;
+/// Capacity of a log stream's channel, in pieces. When it is full, reading waits for the client. It is
+/// small, because every other node may pass on hundreds of clients that do not read.
+pub const LOG_PIECES_MAX: usize = 2;
 
 /// Parses the content of pull secrets, and merges their credentials.
 pub(super) fn credentials_of(secrets: &[Vec<u8>]) -> Result<Credentials, PullError> {

@@ -19,13 +19,17 @@ use crate::actors::protocol::registration::decode_registered_node;
 use crate::actors::protocol::wire::{Contact, FromDialler, FromListener};
 use crate::env::frames::{ConnectionError, Inbox, Outbox};
 use crate::env::network::Network;
+use crate::env::runtime::LOG_PIECES_MAX;
 use crate::env::worker_threads::WorkerThreads;
 use crate::resource::Status;
 
 /// How long the pod's node may take to open the log. This time is exceeded only if the container engine hangs.
 const OPEN_TIMEOUT_MS: u64 = 10_000;
-/// The maximum number of chunks in flight to one client. At this limit, the sending node waits for the client.
-const CHUNKS_IN_FLIGHT_MAX: usize = 16;
+/// The maximum number of chunks in flight to one client. At this limit, the sending node waits for the client. Four
+/// chunks allow 5 MB/s between nodes that are 50 ms apart.
+const CHUNKS_IN_FLIGHT_MAX: usize = 4;
+/// The maximum number of chunks that the receiving node queues for one client. Older versions send this many at once.
+const QUEUED_CHUNKS_MAX: usize = 16;
 
 /// The actor that connects to a pod's node. It answers [`OpenLog`] and
 /// [`OpenStream`](crate::actors::protocol::streams::OpenStream).
@@ -101,7 +105,7 @@ async fn open_log(
     let opened = timeout(Duration::from_millis(OPEN_TIMEOUT_MS), opening).await;
     let (outbox, inbox, first_frame) =
         opened.map_err(|_| unreachable_error("no answer".to_owned()))??;
-    let (chunks, stream) = mpsc::channel(CHUNKS_IN_FLIGHT_MAX);
+    let (chunks, stream) = mpsc::channel(LOG_PIECES_MAX);
     match first_frame {
         Some(Ok(FromListener::LogEnded(Some(status)))) => return Err(status),
         Some(Ok(FromListener::LogEnded(None))) => return Ok(stream),
@@ -137,7 +141,7 @@ async fn forward_chunks(
                 drop(outbox.send(&FromDialler::LogAck(1)));
             }
             frame = inbox.next(), if final_status.is_none() => match frame {
-                Some(Ok(FromListener::Log(chunk))) if queued_chunks.len() < CHUNKS_IN_FLIGHT_MAX => {
+                Some(Ok(FromListener::Log(chunk))) if queued_chunks.len() < QUEUED_CHUNKS_MAX => {
                     queued_chunks.push_back(chunk);
                 }
                 frame => final_status = Some(end_error_of(frame)),
