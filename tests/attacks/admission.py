@@ -145,26 +145,30 @@ def writes_that_wait_for_a_webhook(attacker):
         attacker.repeat(lambda _: attacker.ask("PATCH", f"{DEFAULT}/podtemplates/t?dryRun=All", {}, MERGE_PATCH), 100, threads=100)
 
 
-def large_answers_of_webhooks(attacker):
-    """Each answer of 3 MB takes 300 MB when it is decoded, and stays until the write ends."""
+def serve_webhook(attacker, answer_to):
+    """Starts a server whose answers come from `answer_to(request's body)`. Returns its `clientConfig`."""
     key, certificate = attacker.cluster.folder / "hook.key", attacker.cluster.folder / "hook.crt"
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=hook", "-keyout", key,
                     "-out", certificate, "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"], check=True, capture_output=True)
-    answers = [json.dumps([{"": 0}] * count, separators=(",", ":")).encode() for count in (24_000, 420_000)]
 
     class Hook(http.server.BaseHTTPRequestHandler):
         def do_POST(self):
-            answer = answers[b'"name":"large"' in self.rfile.read(int(self.headers["Content-Length"]))]
+            answer = answer_to(self.rfile.read(int(self.headers["Content-Length"])))
             self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(answer) + answer)
 
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificate, key)
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Hook, bind_and_activate=False)
-    server.socket = tls.wrap_socket(socket.create_server(("127.0.0.1", 0)), server_side=True)
+    server.socket = tls.wrap_socket(socket.create_server(("127.0.0.1", 0), backlog=1_000), server_side=True)
     server.handle_error = lambda *_: None
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    url = f"https://127.0.0.1:{server.socket.getsockname()[1]}/"
-    webhooks(attacker, "w", 100, "secrets", url, caBundle=base64.b64encode(certificate.read_bytes()).decode())
+    return {"url": f"https://127.0.0.1:{server.socket.getsockname()[1]}/", "caBundle": base64.b64encode(certificate.read_bytes()).decode()}
+
+
+def large_answers_of_webhooks(attacker):
+    """Each answer of 3 MB takes 300 MB when it is decoded, and stays until the write ends."""
+    answers = [json.dumps([{"": 0}] * count, separators=(",", ":")).encode() for count in (24_000, 420_000)]
+    webhooks(attacker, "w", 100, "secrets", **serve_webhook(attacker, lambda request: answers[b'"name":"large"' in request]))
     for name in ("small", "large"):
         attacker.ask("POST", SECRETS, named(name))
 

@@ -4,10 +4,11 @@ import json
 import socket
 import time
 
-from admission import ADMISSION, DEFAULT, SECRETS, bind, named, policy
+from admission import ADMISSION, DEFAULT, SECRETS, bind, named, policy, serve_webhook
 from admission import rule as admission_rule
-from attacker import MERGE_PATCH
-from cluster import MAPS, expect, until
+from attacker import MERGE_PATCH, PODS, pod_spec
+from cluster import MAPS, NODES, expect, until
+from custom_resources import DEFINITIONS, definition, things
 from judge import WAIT_SECONDS_MAX
 from requests import running_pod
 from rights import AS_EVE, EVE, RBAC, grant, rule
@@ -193,3 +194,59 @@ def old_states_of_writes_that_wait_for_a_webhook(attacker):
 
     with silent_webhook(attacker, "secrets"):
         attacker.repeat(replace, 1_500, threads=3, seconds=18)
+
+
+def creations_under_many_quotas(attacker):
+    """600 connections create objects in the other client's namespace. Each creation updates the same 100 quotas."""
+    hard = dict.fromkeys(["pods", "configmaps", "requests.cpu", "count/configmaps"], "1M")
+    attacker.repeat(lambda n: attacker.must("POST", f"{DEFAULT}/resourcequotas", named(f"q{n}", spec={"hard": hard})), 100)
+    until("the quotas are counted", lambda: attacker.ask("POST", MAPS, named("first"))[0] == 201)
+    attacker.repeat(lambda n: attacker.ask("POST", MAPS, named(f"m{n}")), 50_000, threads=600, seconds=8)
+
+
+def unread_logs_through_all_nodes(attacker):
+    """A pod on the leader has a long log. Each node passes on as many clients as it allows, and none of them reads."""
+    talker = {"name": "c", "image": "i", "command": ["head", "-c", "30000000", "/dev/urandom"]}
+    attacker.must("POST", PODS, named("p", spec=pod_spec(nodeName=f"n{attacker.leader}", restartPolicy="Never", containers=[talker])))
+    until("the pod has ended", lambda: attacker.must("GET", f"{PODS}/p")["status"]["phase"] == "Succeeded")
+    clients = connections(attacker, 768, nodes=NODES)
+    send_on_all(clients, 1, "GET", f"{PODS}/p/log")
+    time.sleep(8)
+
+
+def costly_namespace_and_many_creations(attacker):
+    """The other client's namespace has the largest LimitRanges. Another user creates pods there on 600 connections."""
+    limits = [{"type": "Container", "max": {f"a.b/r{number}": "1" for number in range(15)}}]
+    attacker.repeat(lambda n: attacker.ask("POST", f"{DEFAULT}/limitranges", named(f"l{n}", spec={"limits": limits})), 100)
+    pod = json.dumps(named("p", spec=pod_spec(containers=[{"name": f"c{number}", "image": "i"} for number in range(12)])))
+    attacker.repeat(lambda _: attacker.ask("POST", f"{PODS}?dryRun=All", pod, headers=AS_MALLORY), 50_000, threads=600, seconds=7)
+
+
+def patches_of_one_object(attacker):
+    """Another user patches one object on 1,500 connections, so that nearly every write conflicts."""
+    attacker.must("POST", MAPS, named("m", data={str(number): "" for number in range(300)}))
+    patch = lambda n: attacker.ask("PATCH", f"{MAPS}/m", {"data": {"a": str(n)}}, MERGE_PATCH, AS_MALLORY, NODES[n % len(NODES)])
+    attacker.repeat(patch, 90_000, threads=1_500, seconds=8)
+
+
+def conversions_that_enlarge_objects(attacker):
+    """A conversion webhook turns tiny objects into objects of 45,000 values. 400 clients list or watch them."""
+    nested = [json.loads('{"":' * 50 + "0" + "}" * 50)] * 900
+    spec = json.dumps({"x": nested}, separators=(",", ":"))
+
+    def convert(body):
+        request = json.loads(body)["request"]
+        objects = [one | {"apiVersion": request["desiredAPIVersion"], "spec": "SPEC"} for one in request["objects"]]
+        response = {"uid": request["uid"], "result": {"status": "Success"}, "convertedObjects": objects}
+        return json.dumps({"response": response}).replace('"SPEC"', spec).encode()
+
+    two_versions = definition(versions=2)
+    webhook = {"clientConfig": serve_webhook(attacker, convert), "conversionReviewVersions": ["v1"]}
+    two_versions["spec"]["conversion"] = {"strategy": "Webhook", "webhook": webhook}
+    attacker.must("POST", DEFINITIONS, two_versions)
+    attacker.repeat(lambda n: attacker.must("POST", things(), named(f"t{n}", apiVersion="a.test/v1", kind="Thing0", spec={})), 3)
+    path, clients = things().replace("v1", "v2"), connections(attacker, 400)
+    attacker.must("GET", path)
+    send_on_all(clients[:200], 1, "GET", f"{path}?watch=1")
+    send_on_all(clients[200:], 1, "GET", path)
+    time.sleep(10)
