@@ -302,8 +302,8 @@ fn a_pod_beyond_the_container_limit_fails_even_if_a_client_wrote_its_start_time(
     assert_eq!(world.pods["b"]["status"]["reason"], "OutOfcontainers");
 }
 
-#[test]
-fn the_status_of_an_ended_pod_is_built_again_only_after_a_change() {
+/// A node on which the only container of the pod `p` has exited with 0.
+fn world_with_ended_pod() -> World {
     let mut world = World::new();
     let spec = r#"{"restartPolicy":"Never","containers":[{"name":"c","image":"i:1"}]}"#;
     world.pods.insert("p".into(), pod_json("p", spec).unwrap());
@@ -311,6 +311,12 @@ fn the_status_of_an_ended_pod_is_built_again_only_after_a_change() {
     world.send_desired(true, &["p"], Vec::new());
     world.exit_containers(|_| true, 0);
     world.feed(world.inventory_input());
+    world
+}
+
+#[test]
+fn the_status_of_an_ended_pod_is_built_again_only_after_a_change() {
+    let mut world = world_with_ended_pod();
     assert_eq!(world.pods["p"]["status"]["phase"], "Succeeded");
     let start_time = |world: &World| world.pods["p"]["status"]["startTime"].clone();
     let before = start_time(&world);
@@ -351,13 +357,7 @@ fn ephemeral_containers_beyond_the_container_limit_are_not_started() {
 
 #[test]
 fn the_definition_of_an_ended_pod_is_not_kept() {
-    let mut world = World::new();
-    let spec = r#"{"restartPolicy":"Never","containers":[{"name":"c","image":"i:1"}]}"#;
-    world.pods.insert("p".into(), pod_json("p", spec).unwrap());
-    world.feed(world.inventory_input());
-    world.send_desired(true, &["p"], Vec::new());
-    world.exit_containers(|_| true, 0);
-    world.feed(world.inventory_input());
+    let mut world = world_with_ended_pod();
     let status = world.pods["p"]["status"].clone();
     world.output.clear();
     // The leader sends the pod with its final status, and later sends the same pod again.
