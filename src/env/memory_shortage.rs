@@ -15,7 +15,7 @@ use super::machine::Machine;
 pub(crate) const LIMIT_DIVISOR: usize = 8;
 /// Memory is not short while the process may still take this many bytes, because all requests together need less.
 const AMPLE_BYTES: u64 = 2 << 30;
-/// How long a reading of the process's memory usage is used. A reading takes a quarter of a small request's time.
+/// How long a reading of the process's memory usage is used. Otherwise each request could read a file in /proc.
 const READING_TTL: Duration = Duration::from_millis(10);
 
 /// Tells whether memory is short. With the default value it never is. Cheap to clone.

@@ -24,7 +24,7 @@ const RECENT_CHANGES_MAX: usize = 500;
 /// milliseconds.
 const PODS_PER_CALL_MAX: usize = 500;
 
-/// Decoded, the released pods may take the process's memory divided by this number. With 16 GB these are 150,000 pods.
+/// Decoded, the released pods may take the process's memory divided by this number.
 const MEMORY_DIVISOR: u64 = 10;
 
 /// Decides which pods are released. The default value has no limit on their memory.

@@ -15,7 +15,7 @@ use crate::store::{Command, Outcome, ProposalId, RecallResult, Revision, Transac
 
 /// While a member lags far behind, the leader refuses transactions of at least this many bytes. Otherwise the member
 /// would need a snapshot, and its clients would wait for seconds. Smaller transactions are nearly all of a cluster's
-/// work, and a member applies them faster than a client can send them. CockroachDB's "quota pool" has the same purpose.
+/// work, so they are never refused for this reason. CockroachDB's "quota pool" has the same purpose.
 const LARGE_TRANSACTION_BYTES: usize = 16 << 10;
 
 /// Replicate these transactions, in order. Leader only.
