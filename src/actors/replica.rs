@@ -27,6 +27,7 @@ use tokio::sync::watch;
 
 use super::protocol::registration;
 use super::raft::cluster_view::ClusterView;
+use crate::env::pace::Pace;
 use crate::raft::PeerId;
 use crate::resource::ObjectKey;
 use crate::resource::cache::split_key;
@@ -35,9 +36,8 @@ use crate::store::{Record, Revision, View};
 /// The delay after a change before the state is read. With this delay, a reader gets at most a hundred updates a second,
 /// even if there are thousands of writes a second.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(10);
-/// The maximum number and total size of the objects decoded between two yields. One such batch takes a few milliseconds.
-const BATCH_OBJECTS_MAX: usize = 100;
-const BATCH_BYTES_MAX: usize = 128 << 10;
+/// How long a reader may decode objects without a pause. This is short, because several readers decode the same change.
+const DECODE_TIME_MAX: Duration = Duration::from_millis(2);
 
 impl StateUpdate {
     /// The changed keys with their records; `None` if all of the state is new to the reader.
@@ -224,20 +224,15 @@ impl<T: DeserializeOwned> Objects<T> {
             .collect()
     }
 
-    /// Like [`Self::update`], but yields to other tasks regularly. Use it for kinds that users can write, which may have
+    /// Like [`Self::update`], but pauses for other tasks regularly. Use it for kinds that users can write, which may have
     /// thousands of objects, or large ones.
     pub async fn update_yielding(&mut self, state_update: &StateUpdate) -> BTreeSet<ObjectKey> {
         let mut changed = BTreeSet::new();
         let prefix = format!("{}/", self.prefix);
-        let (mut count, mut bytes) = (0, 0);
+        let mut pace = Pace::pausing_after(DECODE_TIME_MAX);
         for (key, record) in self.changed_records(state_update, &prefix) {
-            count += 1;
-            bytes += record.map_or(0, |record| record.value.len());
-            if count == BATCH_OBJECTS_MAX || bytes >= BATCH_BYTES_MAX {
-                (count, bytes) = (0, 0);
-                tokio::task::yield_now().await;
-            }
             changed.extend(self.set(key, record));
+            pace.pause_if_due().await;
         }
         changed
     }

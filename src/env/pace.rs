@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-/// How long a task may compute without a pause: a fifth of Raft's heartbeat interval.
+/// How long a task may usually compute without a pause: a fifth of Raft's heartbeat interval.
 const WORK_TIME_MAX: Duration = Duration::from_millis(10);
 /// The longest pause. Work may seem to have taken much longer, for example if the process was stopped.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -15,21 +15,28 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Measures how long a task has computed since its last pause. All time counts as computing, so the task should await
 /// nothing else while it uses a `Pace`.
 pub struct Pace {
+    work_time_max: Duration,
     working_since: Instant,
 }
 
 impl Pace {
-    /// Starts to measure.
+    /// Starts to measure. A pause is due after 10 ms of work.
     pub fn start() -> Self {
+        Self::pausing_after(WORK_TIME_MAX)
+    }
+
+    /// Starts to measure. A pause is due after `work_time_max` of work.
+    pub fn pausing_after(work_time_max: Duration) -> Self {
         Self {
+            work_time_max,
             working_since: Instant::now(),
         }
     }
 
-    /// Call this after each piece of work. After 10 ms of work or more, it pauses for as long as the work took.
+    /// Call this after each piece of work. If a pause is due, it pauses for as long as the work took.
     pub async fn pause_if_due(&mut self) {
         let worked = self.working_since.elapsed();
-        if worked >= WORK_TIME_MAX {
+        if worked >= self.work_time_max {
             sleep(worked.min(PAUSE_MAX)).await;
             self.working_since = Instant::now();
         }
