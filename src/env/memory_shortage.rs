@@ -2,6 +2,8 @@
 //!
 //! All limits for requests in progress add up to about 2 GB. That is more than a small machine has, and the cluster's
 //! state may already take half of its memory.
+//!
+//! The leader's check of writes (`actors/raft/state_quota/pressure.rs`) reads the memory usage here too.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -24,10 +26,26 @@ pub struct MemoryShortage(Option<Rc<Monitor>>);
 
 struct Monitor {
     machine: Rc<dyn Machine>,
-    /// Memory is short while the process takes more than this many bytes.
-    threshold_bytes: u64,
-    /// The time of the last reading, and whether memory was short.
-    last_reading: Cell<Option<(Instant, bool)>>,
+    /// The bytes of memory that the process may use.
+    limit_bytes: u64,
+    /// The time of the last reading, and the bytes that the process took.
+    last_reading: Cell<Option<(Instant, u64)>>,
+}
+
+/// A reading of the process's memory usage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MemoryUsage {
+    /// Bytes that the process takes; 0 if the machine does not report them.
+    pub(crate) resident: u64,
+    /// Bytes that it may use.
+    pub(crate) limit: u64,
+}
+
+impl MemoryUsage {
+    /// Whether the process takes more than this percentage of its limit.
+    pub(crate) fn is_above(self, percent: u64) -> bool {
+        self.resident > self.limit / 100 * percent
+    }
 }
 
 impl MemoryShortage {
@@ -36,7 +54,7 @@ impl MemoryShortage {
     pub fn new(machine: Rc<dyn Machine>, limit_bytes: u64) -> Self {
         Self(Some(Rc::new(Monitor {
             machine,
-            threshold_bytes: limit_bytes - AMPLE_BYTES.min(limit_bytes / 2),
+            limit_bytes,
             last_reading: Cell::default(),
         })))
     }
@@ -56,17 +74,32 @@ impl MemoryShortage {
         amount <= limit / LIMIT_DIVISOR || amount <= self.current_limit(limit)
     }
 
-    fn is_short(&self) -> bool {
-        let Some(monitor) = &self.0 else { return false };
-        if let Some((read_at, is_short)) = monitor.last_reading.get()
+    /// The process's memory usage. The reading is at most [`READING_TTL`] old.
+    pub(crate) fn usage(&self) -> MemoryUsage {
+        let Some(monitor) = &self.0 else {
+            return MemoryUsage::default();
+        };
+        let limit = monitor.limit_bytes;
+        if let Some((read_at, resident)) = monitor.last_reading.get()
             && read_at.elapsed() < READING_TTL
         {
-            return is_short;
+            return MemoryUsage { resident, limit };
         }
-        let resident = monitor.machine.resident_bytes();
-        let is_short = resident.is_some_and(|resident| resident > monitor.threshold_bytes);
-        monitor.last_reading.set(Some((Instant::now(), is_short)));
-        is_short
+        let resident = monitor.machine.resident_bytes().unwrap_or(0);
+        monitor.last_reading.set(Some((Instant::now(), resident)));
+        MemoryUsage { resident, limit }
+    }
+
+    /// Makes the next call of [`Self::usage`] take a new reading.
+    pub(crate) fn forget_reading(&self) {
+        if let Some(monitor) = &self.0 {
+            monitor.last_reading.set(None);
+        }
+    }
+
+    fn is_short(&self) -> bool {
+        let MemoryUsage { resident, limit } = self.usage();
+        resident > limit - AMPLE_BYTES.min(limit / 2)
     }
 }
 
@@ -76,10 +109,10 @@ impl MemoryShortage {
     pub(crate) fn for_test() -> (Self, impl Fn(bool)) {
         let machine = Rc::new(super::machine::FakeMachine::default());
         let shortage = Self::new(machine.clone(), 1_000);
-        let monitor = shortage.0.clone().unwrap();
+        let shared = shortage.clone();
         let set_short = move |is_short| {
             machine.0.set(if is_short { 600 } else { 0 });
-            monitor.last_reading.set(None);
+            shared.forget_reading();
         };
         (shortage, set_short)
     }

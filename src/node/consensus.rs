@@ -121,7 +121,7 @@ impl Consensus {
             let config = options.consensus.clone();
             RaftPeer::new(id, config, clock, entropy, listeners, metrics.raft.clone())
                 .with_history(options.history)
-                .with_memory_limit(env.machine.clone(), options.process_memory_bytes)
+                .with_shortage(options.memory_shortage(env))
         });
         let (store_service, membership, archive_owner, save_now, outbound) =
             actors.expect("`create` has already run the closure that sets `actors`");

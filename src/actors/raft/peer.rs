@@ -27,7 +27,7 @@ use crate::actors::protocol::recovery::Promise;
 use crate::actors::protocol::wire::Contact;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::env::machine::Machine;
+use crate::env::memory_shortage::MemoryShortage;
 use crate::env::timers;
 use crate::raft::{
     self, Change, ClusterId, Config, Configuration, Envelope, Input, PeerId, Ready, Rejected, Role,
@@ -245,10 +245,10 @@ impl RaftPeer {
         self
     }
 
-    /// Sets how many bytes of memory this process may use.
+    /// Sets the source of this process's memory usage and memory limit.
     #[must_use]
-    pub fn with_memory_limit(mut self, machine: Rc<dyn Machine>, memory_bytes: u64) -> Self {
-        self.quota = self.quota.with_memory_limit(machine, memory_bytes);
+    pub fn with_shortage(mut self, shortage: MemoryShortage) -> Self {
+        self.quota = self.quota.with_shortage(shortage);
         self
     }
 

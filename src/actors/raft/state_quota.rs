@@ -7,7 +7,6 @@
 //! `leader/state_alarm.rs` warns about a full state, in the log and with Events.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,14 +18,14 @@ use serde_json::Value;
 
 use crate::actors::protocol::commit::{EVENTS_MAX, Refused};
 use crate::actors::protocol::wire::Contact;
-use crate::env::machine::Machine;
+use crate::env::memory_shortage::MemoryShortage;
 use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::raft::{Configuration, PeerId};
 use crate::resource::cache::Cached;
 use crate::resource::rbac::REVOKED_KEY;
 use crate::store::{Event as StoreChange, Operation, RECORD_BYTES, Transaction, View};
 
-use pressure::MemoryMonitor;
+use pressure::{CRITICAL_MEMORY_PERCENT, MemoryMonitor};
 
 mod pressure;
 
@@ -148,9 +147,9 @@ pub(super) struct StateQuota {
 }
 
 impl StateQuota {
-    /// Sets how many bytes of memory this process may use.
-    pub(super) fn with_memory_limit(self, machine: Rc<dyn Machine>, memory_bytes: u64) -> Self {
-        let memory = MemoryMonitor::new(machine, memory_bytes);
+    /// Sets the source of this process's memory usage and memory limit.
+    pub(super) fn with_shortage(self, shortage: MemoryShortage) -> Self {
+        let memory = MemoryMonitor::new(shortage);
         Self { memory, ..self }
     }
 
@@ -207,7 +206,7 @@ impl StateQuota {
         }
         // A client's write may shrink the stored object and still enlarge the decoded object a hundred times.
         if let Some(pressure) = pressure
-            && pressure.is_critical()
+            && pressure.is_above(CRITICAL_MEMORY_PERCENT)
             && origin == WriteOrigin::Client
             && !cannot_fill_memory(view, operations)
         {

@@ -7,10 +7,8 @@
 //! Checking the leader is enough. Other nodes decode only the objects of their own pods. The next leader will decode
 //! the same objects as this leader, and so will need the same amount of memory.
 
-use std::rc::Rc;
-
 use crate::actors::protocol::commit::Refused;
-use crate::env::machine::Machine;
+use crate::env::memory_shortage::{MemoryShortage, MemoryUsage};
 
 /// Above this percentage of its memory limit, the process rejects writes that make the state larger. The remaining
 /// memory is needed for work in progress, and for one encoded snapshot of the state. Also, another node may become the
@@ -18,84 +16,62 @@ use crate::env::machine::Machine;
 const MEMORY_PERCENT_MAX: u64 = 50;
 /// Above this percentage, the process rejects most updates by clients too. Without this second limit, a
 /// client could fill the memory with updates that do not make the stored objects larger.
-const CRITICAL_MEMORY_PERCENT: u64 = 60;
-/// The process's memory usage is read again after this many bytes of writes. The interval is short, because decoded
-/// objects may be a few hundred times larger than the written bytes.
+pub(super) const CRITICAL_MEMORY_PERCENT: u64 = 60;
+/// The process's memory usage is read again after this many bytes of writes, even if the last reading is recent. The
+/// interval is short, because decoded objects may be a few hundred times larger than the written bytes.
 const CHECK_INTERVAL_BYTES: u64 = 64 << 10;
 
 /// Tracks the process's memory usage. If the machine does not report it, all writes are allowed.
 #[derive(Default)]
 pub(super) struct MemoryMonitor {
-    machine: Option<Rc<dyn Machine>>,
-    /// The bytes of memory that the process may use.
-    limit: u64,
-    /// The bytes of memory that the process used at the last reading.
-    resident: u64,
-    /// Bytes written since the memory usage was last read.
+    shortage: MemoryShortage,
+    /// Bytes written in the current interval of [`CHECK_INTERVAL_BYTES`].
     bytes_since_check: u64,
 }
 
-/// The process has too little memory left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct MemoryPressure {
-    /// Bytes that the process takes.
-    pub(super) resident: u64,
-    /// Bytes that it may use.
-    pub(super) limit: u64,
-}
-
-impl MemoryPressure {
-    /// Whether the memory usage is above [`CRITICAL_MEMORY_PERCENT`].
-    pub(super) fn is_critical(self) -> bool {
-        self.resident > self.limit / 100 * CRITICAL_MEMORY_PERCENT
-    }
-}
-
-impl From<MemoryPressure> for Refused {
-    fn from(MemoryPressure { resident, limit }: MemoryPressure) -> Self {
+impl From<MemoryUsage> for Refused {
+    fn from(MemoryUsage { resident, limit }: MemoryUsage) -> Self {
         Self::NoMemory { resident, limit }
     }
 }
 
 impl MemoryMonitor {
-    /// Creates a monitor for a process that may use `limit` bytes. The memory usage is first read at the first write.
-    pub(super) fn new(machine: Rc<dyn Machine>, limit: u64) -> Self {
+    /// Creates a monitor that gets the memory usage and its limit from `shortage`.
+    pub(super) fn new(shortage: MemoryShortage) -> Self {
         Self {
-            machine: Some(machine),
-            limit,
-            resident: 0,
-            bytes_since_check: CHECK_INTERVAL_BYTES,
+            shortage,
+            bytes_since_check: 0,
         }
     }
 
     /// Counts a write of this many bytes. Fails if the process uses too much memory.
-    pub(super) fn record_write(&mut self, bytes: u64) -> Result<(), MemoryPressure> {
+    pub(super) fn record_write(&mut self, bytes: u64) -> Result<(), MemoryUsage> {
         self.bytes_since_check += bytes;
-        if self.bytes_since_check >= CHECK_INTERVAL_BYTES || self.is_usage_high() {
+        if self.bytes_since_check >= CHECK_INTERVAL_BYTES {
             self.bytes_since_check = 0;
-            let machine = self.machine.as_ref();
-            self.resident = machine.and_then(|m| m.resident_bytes()).unwrap_or(0);
+            self.shortage.forget_reading();
         }
-        let (resident, limit) = (self.resident, self.limit);
-        (!self.is_usage_high())
-            .then_some(())
-            .ok_or(MemoryPressure { resident, limit })
-    }
-
-    fn is_usage_high(&self) -> bool {
-        self.resident > self.limit / 100 * MEMORY_PERCENT_MAX
+        let usage = self.shortage.usage();
+        if usage.is_above(MEMORY_PERCENT_MAX) {
+            // While the usage is high, each write takes a new reading.
+            self.shortage.forget_reading();
+            return Err(usage);
+        }
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::rc::Rc;
+
     use super::*;
     use crate::env::machine::FakeMachine;
 
-    #[test]
-    fn writes_are_refused_while_memory_usage_is_high() {
+    #[tokio::test(start_paused = true)]
+    async fn writes_are_refused_while_memory_usage_is_high() {
         let machine = Rc::new(FakeMachine::default());
-        let mut monitor = MemoryMonitor::new(machine.clone(), 1_000);
+        let mut monitor = MemoryMonitor::new(MemoryShortage::new(machine.clone(), 1_000));
         assert_eq!(monitor.record_write(1), Ok(()));
         machine.0.set(501);
         assert_eq!(
@@ -103,7 +79,7 @@ mod tests {
             Ok(()),
             "the memory usage is not read for every write"
         );
-        let error = MemoryPressure {
+        let error = MemoryUsage {
             resident: 501,
             limit: 1_000,
         };

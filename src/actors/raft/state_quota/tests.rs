@@ -1,6 +1,8 @@
 //! These tests fill the cluster's state up to its quota, and check which writes are still accepted. The *reserve* is
 //! extra space beyond the quota, for writes that keep the cluster running.
 
+use std::rc::Rc;
+
 use serde_json::json;
 
 use super::*;
@@ -251,7 +253,8 @@ fn a_worker_can_be_revoked_even_if_the_quota_and_the_reserve_are_full() {
 fn a_clients_update_is_refused_but_not_its_deletion_while_the_leaders_memory_is_almost_full() {
     let machine = Rc::new(FakeMachine::default());
     let mut cluster = cluster();
-    cluster.quota = cluster.quota.with_memory_limit(machine.clone(), 1_000);
+    let shortage = MemoryShortage::new(machine.clone(), 1_000);
+    cluster.quota = cluster.quota.with_shortage(shortage);
     let (key, large) = ("replicasets.apps/a/r", 100_000);
     cluster.write(put(key, object(large))).unwrap();
     machine.0.set(600);
