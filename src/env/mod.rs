@@ -32,6 +32,7 @@ pub mod pace;
 pub mod pod_key;
 pub mod probe;
 pub mod process;
+pub(crate) mod reservation;
 pub mod runtime;
 pub mod sealed;
 pub mod signer;

@@ -19,6 +19,8 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
 use crate::env::memory_shortage::MemoryShortage;
+use crate::env::reservation::Limit;
+pub(super) use crate::env::reservation::Reservation;
 use crate::resource::Status;
 
 /// The limit for all request heads (request line and headers) that are still arriving. It fits 600 heads of maximum size.
@@ -320,18 +322,6 @@ impl Drop for CountedText {
     }
 }
 
-/// A share of a limit, released when this is dropped.
-pub(super) struct Reservation {
-    shortage: MemoryShortage,
-    total: Rc<Cell<usize>>,
-    amount: usize,
-    /// How much of `amount` is not counted.
-    uncounted: usize,
-    limit: usize,
-    /// The error message if the limit is reached.
-    message: &'static str,
-}
-
 impl MemoryBudget {
     /// Creates a budget of which nothing is used.
     pub(super) fn new(shortage: MemoryShortage) -> Self {
@@ -414,48 +404,18 @@ impl MemoryBudget {
         total: &Rc<Cell<usize>>,
         amount: usize,
         uncounted: usize,
-        limit: usize,
+        max: usize,
         message: &'static str,
     ) -> Result<Reservation, Status> {
-        let mut reservation = Reservation {
-            shortage: self.shortage.clone(),
-            total: total.clone(),
-            amount: 0,
-            uncounted,
-            limit,
+        let limit = Limit {
+            max,
+            always_allowed: uncounted,
+            is_strict: false,
             message,
         };
+        let mut reservation = Reservation::new(limit, total, &self.shortage);
         reservation.grow(amount)?;
         Ok(reservation)
-    }
-}
-
-impl Reservation {
-    /// Counts more objects or bytes. Fails if the limit is reached.
-    pub(super) fn grow(&mut self, extra: usize) -> Result<(), Status> {
-        let (total, counted_before) = (self.total.get(), self.counted());
-        self.amount += extra;
-        let counted = self.counted() - counted_before;
-        // A reservation may exceed the limit if it is the only one that counts, because a response cannot be split.
-        if counted > 0
-            && total > counted_before
-            && !self.shortage.allows(total + counted, self.limit)
-        {
-            self.amount -= extra;
-            return Err(Status::too_many_requests(self.message, 1));
-        }
-        self.total.set(total + counted);
-        Ok(())
-    }
-
-    fn counted(&self) -> usize {
-        self.amount.saturating_sub(self.uncounted)
-    }
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.total.set(self.total.get() - self.counted());
     }
 }
 

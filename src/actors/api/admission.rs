@@ -22,6 +22,7 @@ use crate::actors::protocol::messages::{Consistency, GetWebhookCalls, Submit};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::memory_shortage::MemoryShortage;
+use crate::env::reservation::{Limit, Reservation};
 use crate::resource::external_calls::{Answers, Question};
 use crate::resource::schema::json::memory_bytes;
 use crate::resource::{Reply, Request, Status};
@@ -38,45 +39,13 @@ const RESERVED_BYTES_MAX: usize = 192 << 20;
 /// One reservation may hold this many bytes even if other writes have used up [`RESERVED_BYTES_MAX`].
 const ALWAYS_ALLOWED_BYTES: usize = 64 << 10;
 
-/// The memory that all writes on this node hold.
-#[derive(Default)]
-struct ReservedMemory {
-    bytes: Cell<usize>,
-    shortage: MemoryShortage,
-}
-
-/// Memory that one write holds. Dropping the reservation subtracts its bytes from the node's total.
-struct MemoryReservation {
-    total: Rc<ReservedMemory>,
-    bytes: usize,
-}
-
-impl MemoryReservation {
-    fn new(total: &Rc<ReservedMemory>) -> Self {
-        let total = total.clone();
-        Self { total, bytes: 0 }
-    }
-
-    /// Reserves more bytes. Fails if both the node's limit and [`ALWAYS_ALLOWED_BYTES`] are exceeded.
-    fn add(&mut self, bytes: usize) -> Result<(), Status> {
-        self.bytes += bytes;
-        let total = self.total.bytes.get() + bytes;
-        self.total.bytes.set(total);
-        if self.bytes > ALWAYS_ALLOWED_BYTES
-            && !self.total.shortage.allows(total, RESERVED_BYTES_MAX)
-        {
-            let reason = "the requests to admission webhooks and their answers take too much memory on this node";
-            return Err(Status::too_many_requests(reason, 1));
-        }
-        Ok(())
-    }
-}
-
-impl Drop for MemoryReservation {
-    fn drop(&mut self) {
-        self.total.bytes.set(self.total.bytes.get() - self.bytes);
-    }
-}
+/// The limit is strict, because one write may collect many large answers.
+const MEMORY_LIMIT: Limit = Limit {
+    max: RESERVED_BYTES_MAX,
+    always_allowed: ALWAYS_ALLOWED_BYTES,
+    is_strict: true,
+    message: "the requests to admission webhooks and their answers take too much memory on this node",
+};
 
 fn question_bytes(question: &Question) -> usize {
     memory_bytes(&question.body) + question.server.ca_bundle.len()
@@ -91,7 +60,8 @@ pub struct Admission {
     clock: Rc<dyn Clock>,
     entropy: Entropy,
     /// The memory of all questions and answers.
-    reserved_memory: Rc<ReservedMemory>,
+    reserved_bytes: Rc<Cell<usize>>,
+    shortage: MemoryShortage,
 }
 
 impl Admission {
@@ -109,19 +79,19 @@ impl Admission {
             webhooks,
             clock,
             entropy,
-            reserved_memory: Rc::default(),
+            reserved_bytes: Rc::default(),
+            shortage: MemoryShortage::default(),
         }
     }
 
     /// Lowers the memory limit for waiting writes while memory is short. Call it before the service is cloned.
     #[must_use]
     pub fn with_shortage(self, shortage: MemoryShortage) -> Self {
-        let bytes = Cell::default();
-        let reserved_memory = Rc::new(ReservedMemory { bytes, shortage });
-        Self {
-            reserved_memory,
-            ..self
-        }
+        Self { shortage, ..self }
+    }
+
+    fn empty_reservation(&self) -> Reservation {
+        Reservation::new(MEMORY_LIMIT, &self.reserved_bytes, &self.shortage)
     }
 
     /// The client that calls the webhooks.
@@ -145,7 +115,7 @@ impl Admission {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let mut request = Arc::new(request);
         let mut consistency = Consistency::AtLeast(0);
-        let mut answers_memory = MemoryReservation::new(&self.reserved_memory);
+        let mut answers_memory = self.empty_reservation();
         for _ in 0..SUBMIT_ATTEMPTS_MAX {
             self.call_webhooks(
                 &mut request,
@@ -175,7 +145,7 @@ impl Admission {
     pub async fn check_connect(&self, request: Request) -> Result<(), Status> {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let (mut request, consistency) = (Arc::new(request), Consistency::AtLeast(0));
-        let mut answers_memory = MemoryReservation::new(&self.reserved_memory);
+        let mut answers_memory = self.empty_reservation();
         self.call_webhooks(
             &mut request,
             &mut answers_memory,
@@ -191,7 +161,7 @@ impl Admission {
     async fn call_webhooks<T>(
         &self,
         request: &mut Arc<Request>,
-        answers_memory: &mut MemoryReservation,
+        answers_memory: &mut Reservation,
         consistency: Consistency,
         deadline: Instant,
         acquire_permit: &impl AsyncFn() -> Result<T, Status>,
@@ -212,8 +182,8 @@ impl Admission {
             if questions.is_empty() {
                 return Ok(());
             }
-            let mut questions_memory = MemoryReservation::new(&self.reserved_memory);
-            questions_memory.add(questions.iter().map(question_bytes).sum())?;
+            let mut questions_memory = self.empty_reservation();
+            questions_memory.grow(questions.iter().map(question_bytes).sum())?;
             let calls = stream::iter(&questions);
             let calls = calls.map(async |question| {
                 let answer = self.webhooks.ask(question).await;
@@ -223,7 +193,7 @@ impl Admission {
                 let mut calls = pin!(calls.buffer_unordered(CONCURRENT_CALLS_MAX));
                 let mut answers = Vec::new();
                 while let Some((id, answer)) = calls.next().await {
-                    answers_memory.add(answer.as_ref().map_or(0, memory_bytes))?;
+                    answers_memory.grow(answer.as_ref().map_or(0, memory_bytes))?;
                     answers.push((id, answer));
                 }
                 Ok::<_, Status>(answers)
@@ -250,15 +220,15 @@ mod tests {
 
     #[test]
     fn only_small_writes_may_exceed_the_memory_limit() {
-        let total = Rc::<ReservedMemory>::default();
-        let (mut large, mut small) = (
-            MemoryReservation::new(&total),
-            MemoryReservation::new(&total),
-        );
-        large.add(RESERVED_BYTES_MAX).unwrap();
-        small.add(ALWAYS_ALLOWED_BYTES).unwrap();
-        assert_eq!(small.add(1).unwrap_err().code, 429);
+        let (total, shortage) = (Rc::new(Cell::new(0)), MemoryShortage::default());
+        let reserve = || Reservation::new(MEMORY_LIMIT, &total, &shortage);
+        let (mut large, mut small) = (reserve(), reserve());
+        large.grow(RESERVED_BYTES_MAX).unwrap();
+        assert!(large.grow(1).is_err(), "one write alone has the same limit");
+        small.grow(ALWAYS_ALLOWED_BYTES).unwrap();
+        assert_eq!(small.grow(1).unwrap_err().code, 429);
+        assert_eq!(total.get(), RESERVED_BYTES_MAX + ALWAYS_ALLOWED_BYTES);
         drop((large, small));
-        assert_eq!(total.bytes.get(), 0);
+        assert_eq!(total.get(), 0);
     }
 }

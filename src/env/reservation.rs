@@ -1,0 +1,78 @@
+//! [`Reservation`] is one request's share of a [`Limit`] that applies to all requests of a node together.
+//!
+//! Nothing is queued: a request that does not fit is refused with 429.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use super::memory_shortage::MemoryShortage;
+use crate::resource::Status;
+
+/// A limit for a total of bytes, objects or connections.
+#[derive(Clone, Copy)]
+pub(crate) struct Limit {
+    /// The largest total. It is lower while memory is short.
+    pub(crate) max: usize,
+    /// A reservation may hold this much even if other reservations have used up the limit.
+    pub(crate) always_allowed: usize,
+    /// If true, `always_allowed` is the only exception. If false, that part of each reservation is not counted. Also,
+    /// a reservation may then exceed the limit if it is the only one that counts, because a response cannot be split.
+    pub(crate) is_strict: bool,
+    /// The error message if the limit is reached.
+    pub(crate) message: &'static str,
+}
+
+impl Limit {
+    /// How much a reservation of this amount adds to the total.
+    fn counted(self, amount: usize) -> usize {
+        if self.is_strict {
+            amount
+        } else {
+            amount.saturating_sub(self.always_allowed)
+        }
+    }
+}
+
+/// A share of a limit, released when this is dropped.
+///
+/// Invariant: `total` is the sum of the counted amounts of all reservations that share it.
+pub(crate) struct Reservation {
+    limit: Limit,
+    total: Rc<Cell<usize>>,
+    shortage: MemoryShortage,
+    amount: usize,
+}
+
+impl Reservation {
+    /// Creates an empty reservation. All reservations of one limit must share one `total`.
+    pub(crate) fn new(limit: Limit, total: &Rc<Cell<usize>>, shortage: &MemoryShortage) -> Self {
+        Self {
+            limit,
+            total: total.clone(),
+            shortage: shortage.clone(),
+            amount: 0,
+        }
+    }
+
+    /// Reserves more. Fails, and reserves nothing, if the limit is reached.
+    pub(crate) fn grow(&mut self, extra: usize) -> Result<(), Status> {
+        let (limit, amount) = (self.limit, self.amount + extra);
+        let others = self.total.get() - limit.counted(self.amount);
+        let total = others + limit.counted(amount);
+        let is_exempt =
+            extra == 0 || amount <= limit.always_allowed || (others == 0 && !limit.is_strict);
+        if !is_exempt && !self.shortage.allows(total, limit.max) {
+            return Err(Status::too_many_requests(limit.message, 1));
+        }
+        self.amount = amount;
+        self.total.set(total);
+        Ok(())
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let counted = self.limit.counted(self.amount);
+        self.total.set(self.total.get() - counted);
+    }
+}
