@@ -9,6 +9,38 @@ use super::super::types::{Assignment, ContainerRecord, SandboxRecord};
 use super::{PodState, Slot, TerminalPhase};
 use crate::resource::cache::pods::is_terminated;
 
+/// Whether a pod needs more reports, and whether it is *compact*: its definition was replaced by an empty one.
+///
+/// A `u64` is the hash of the last reported status. It is only set while the report itself is dropped to save memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReportState {
+    /// The status may differ from the last report.
+    Open(Option<u64>),
+    /// The pod has ended, and nothing has changed since the last report was built.
+    Final,
+    /// The pod is compact, so no status can be built until the leader sends the definition again.
+    Compact(Option<u64>),
+    /// The last report says that the pod is gone, so no more reports are needed.
+    Gone,
+    /// Like `Gone`, and the pod is compact.
+    GoneAndCompact,
+}
+
+impl ReportState {
+    /// The leader has sent the pod's definition, so the pod is not compact any more.
+    pub(super) fn on_definition_stored(&mut self) {
+        *self = match *self {
+            Self::Open(hash) | Self::Compact(hash) => Self::Open(hash),
+            Self::Final => Self::Open(None),
+            Self::Gone | Self::GoneAndCompact => Self::Gone,
+        };
+    }
+
+    fn is_compact(self) -> bool {
+        matches!(self, Self::Compact(_) | Self::GoneAndCompact)
+    }
+}
+
 impl PodState {
     /// Ends the pod with `OutOfpods`, `OutOfcontainers` or `OutOfdefinitions`: the node is full.
     pub(crate) fn reject(&mut self, resource: &str, requested: u64, used: u64, capacity: u64) {
@@ -41,20 +73,20 @@ impl PodState {
         }
         let assignment = self.desired.as_ref();
         let is_stored = assignment.is_some_and(|assignment| is_terminated(&assignment.pod));
-        if !self.is_report_final || !is_stored || self.is_deleted() || !self.in_flight.is_empty() {
+        let is_final = self.report_state == ReportState::Final;
+        if !is_final || !is_stored || self.is_deleted() || !self.in_flight.is_empty() {
             return;
         }
         let Some(report) = self.reported.take() else {
             return;
         };
-        self.reported_hash = Some(fingerprint(&report.status));
+        self.report_state = ReportState::Compact(Some(fingerprint(&report.status)));
         self.desired = Some(Assignment::default());
         self.drop_derived_data();
     }
 
-    /// Marks the pod as compact, and drops the data that only a pod with a definition needs.
+    /// Drops the data that only a pod with a definition needs.
     fn drop_derived_data(&mut self) {
-        self.is_compact = true;
         self.reads.clear();
         self.pull_secrets = None;
         self.slots.retain(|_, slot| {
@@ -65,7 +97,7 @@ impl PodState {
     /// Keeps only the deletion timestamp of a pod that was reported as gone. A finalizer may keep such a pod in the
     /// store for any time, and the pod does not count towards the node's limits.
     fn compact_if_reported_gone(&mut self) {
-        if !self.is_reported_gone || self.is_compact {
+        if self.report_state != ReportState::Gone {
             return;
         }
         let Some(assignment) = &mut self.desired else {
@@ -75,37 +107,49 @@ impl PodState {
         *assignment = Assignment::default();
         assignment.pod.metadata.deletion_timestamp = deleted_at;
         self.reported = None;
+        self.report_state = ReportState::GoneAndCompact;
         self.spec_hashes.clear();
         self.drop_derived_data();
     }
 
     /// Whether the pod is wanted, and its definition was dropped.
     pub(crate) fn is_compact(&self) -> bool {
-        self.is_compact && self.desired.is_some()
+        self.report_state.is_compact() && self.desired.is_some()
     }
 
     /// Whether the pod's status must be built, because it may differ from the last report.
     pub(crate) fn should_build_status(&self) -> bool {
-        let is_unchanged = self.is_compact || (self.is_report_final && self.reported.is_some());
-        self.is_state_known && !is_unchanged && !self.is_reported_gone
+        self.is_state_known && matches!(self.report_state, ReportState::Open(_))
     }
 
     /// Records the newest report. Returns whether it differs from the previous report.
     pub(crate) fn record_report(&mut self, report: &Report) -> bool {
-        self.is_report_final = self.has_fully_ended();
-        self.is_reported_gone = report.gone;
+        let has_same_hash = matches!(
+            self.report_state,
+            ReportState::Open(Some(hash)) if hash == fingerprint(&report.status)
+        );
+        self.report_state = if report.gone {
+            ReportState::Gone
+        } else if self.has_fully_ended() {
+            ReportState::Final
+        } else {
+            ReportState::Open(None)
+        };
         if self.reported.as_ref() == Some(report) {
             return false;
         }
         self.reported = Some(report.clone());
-        let hash = self.reported_hash.take();
-        report.gone || hash.is_none_or(|hash| hash != fingerprint(&report.status))
+        report.gone || !has_same_hash
     }
 
     /// Makes the next report count as a change.
     pub(crate) fn forget_report(&mut self) {
-        (self.reported, self.reported_hash) = (None, None);
-        self.is_reported_gone = false;
+        self.reported = None;
+        self.report_state = if self.report_state.is_compact() {
+            ReportState::Compact(None)
+        } else {
+            ReportState::Open(None)
+        };
     }
 
     /// Whether the pod has ended and has no sandbox or running container left. Its status then changes only with a new

@@ -16,7 +16,7 @@ mod slot;
 mod unique;
 mod watch;
 
-use ended::terminal_phase_of;
+use ended::{ReportState, terminal_phase_of};
 use evicted::FilesState;
 pub(super) use plan::should_restart;
 pub(super) use render_limit::RenderLimiter;
@@ -125,14 +125,8 @@ pub(super) struct PodState {
     pub(super) gone: bool,
     /// The last report to the leader.
     pub(super) reported: Option<Report>,
-    /// The pod has ended, and nothing has changed since `reported` was built (see `ended.rs`).
-    is_report_final: bool,
-    /// The last report says that the pod is gone, so no more reports are needed.
-    is_reported_gone: bool,
-    /// The pod has ended, and `desired` was replaced by an empty definition to save memory (see `ended.rs`).
-    is_compact: bool,
-    /// The hash of the last reported status, if `reported` was dropped to save memory.
-    reported_hash: Option<u64>,
+    /// Whether more reports are needed, and what was dropped to save memory (see `ended.rs`).
+    report_state: ReportState,
     /// The CPU and memory that the node has allocated to the pod.
     allocated: Option<Requests>,
     /// The resources that the pod's current definition requests.
@@ -189,10 +183,7 @@ impl PodState {
             started_at: wall_time,
             gone: false,
             reported: None,
-            is_report_final: false,
-            is_reported_gone: false,
-            is_compact: false,
-            reported_hash: None,
+            report_state: ReportState::Open(None),
             files_state: FilesState::default(),
             sandbox_attempt: 0,
             stale_sandboxes: BTreeSet::new(),
@@ -266,8 +257,7 @@ impl PodState {
             self.update_requests(&assignment);
         }
         self.desired = Some(assignment);
-        self.is_compact = false;
-        self.is_report_final = false;
+        self.report_state.on_definition_stored();
         if has_changed {
             self.request_rendering();
         }
@@ -353,8 +343,10 @@ impl PodState {
             return false;
         }
         self.needs_inventory = false;
-        self.is_report_final =
-            self.is_report_final && self.is_unchanged_in(&sandboxes, &containers);
+        if self.report_state == ReportState::Final && !self.is_unchanged_in(&sandboxes, &containers)
+        {
+            self.report_state = ReportState::Open(None);
+        }
         self.observe_sandboxes(sandboxes);
         self.observe_containers(containers, now, wall_time);
         if !self.is_state_known {
@@ -483,7 +475,9 @@ impl PodState {
             return false;
         }
         self.last_operation_number = ended_operation_count;
-        self.is_report_final = false;
+        if self.report_state == ReportState::Final {
+            self.report_state = ReportState::Open(None);
+        }
         if let Outcome::Failed { failure, message } = outcome {
             self.on_failed(entry, failure, message, now, wall_time);
             return true;
