@@ -39,6 +39,9 @@ const UNBUDGETED_BYTES_MAX: usize = 16 << 10;
 /// The memory limit for all responses together, in KiB.
 const RESPONSES_BUDGET_KIB: usize = 32 << 10;
 
+/// The body of a response, and the permits that reserve its memory until they are dropped.
+pub type ResponseText<'a> = (Bytes, Vec<SemaphorePermit<'a>>);
+
 /// The HTTP client for webhooks. Cheap to clone.
 #[derive(Clone)]
 pub struct Webhooks {
@@ -73,8 +76,23 @@ impl Webhooks {
 
     /// Sends `question`, which is the request for one webhook. The call fails after the webhook's timeout.
     pub async fn ask(&self, question: &Question) -> Answer {
+        let body = Bytes::from(question.body.to_string());
+        let (text, _permits) = self.ask_with_text(question, body).await?;
+        // An AdmissionReview concerns one object, so the limits for a client's request body apply to its answer. A
+        // ConversionReview has higher limits, because its answer may contain many objects.
+        let is_admission_review = question.body["kind"] == "AdmissionReview";
+        let answer = self.parse(text, is_admission_review).await;
+        answer.map_err(|error| error.to_string())
+    }
+
+    /// Like [`Self::ask`], but sends `body` instead of the question's body, and does not parse the answer.
+    pub async fn ask_with_text(
+        &self,
+        question: &Question,
+        body: Bytes,
+    ) -> Result<ResponseText<'_>, String> {
         let limit = Duration::from_secs(question.timeout_seconds.into());
-        match timeout(limit, self.send_question(question)).await {
+        match timeout(limit, self.send_question(question, body)).await {
             Ok(answer) => answer.map_err(|error| error.to_string()),
             Err(_) => Err(format!(
                 "context deadline exceeded: no answer within {} s",
@@ -83,7 +101,11 @@ impl Webhooks {
         }
     }
 
-    async fn send_question(&self, question: &Question) -> io::Result<Value> {
+    async fn send_question(
+        &self,
+        question: &Question,
+        body: Bytes,
+    ) -> io::Result<ResponseText<'_>> {
         let url = Url::parse(&question.server.url()).map_err(io::Error::other)?;
         let host = url.host_str().unwrap_or_default();
         let host = host.trim_matches(['[', ']']).to_owned();
@@ -91,7 +113,6 @@ impl Webhooks {
         let network = self.network.clone();
         let tls = TlsClient::new(network, &question.server.ca_bundle, None, &host)?;
         let stream = tls.handshake(stream).await?;
-        let body = question.body.to_string();
         let request = hyper::Request::post(format!(
             "{}?timeout={}s",
             url.path(),
@@ -102,12 +123,9 @@ impl Webhooks {
             .header(ACCEPT, "application/json")
             .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, "kagero-admission")
-            .body(Full::new(Bytes::from(body)))
+            .body(Full::new(body))
             .map_err(io::Error::other)?;
-        // An AdmissionReview concerns one object, so the limits for a client's request body apply to its answer. A
-        // ConversionReview has higher limits, because its answer may contain many objects.
-        let is_admission_review = question.body["kind"] == "AdmissionReview";
-        self.request(stream, request, is_admission_review).await
+        self.request(stream, request).await
     }
 
     /// Sends a request over a connection, and reads the JSON of its answer.
@@ -116,45 +134,49 @@ impl Webhooks {
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
     ) -> io::Result<Value> {
+        let (text, _permits) = self.request(stream, request).await?;
         let is_one_object = false;
-        self.request(stream, request, is_one_object).await
+        self.parse(text, is_one_object).await
     }
 
-    /// Like [`Self::request_json`]. If `is_one_object` is true, the answer must meet the same size limits as a client's
-    /// request body. Otherwise the higher limits for lists apply (see `resource/limits.rs`).
+    /// Parses an answer. If `is_one_object` is true, the answer must meet the same size limits as a client's request
+    /// body. Otherwise the higher limits for lists apply (see `resource/limits.rs`).
+    async fn parse(&self, text: Bytes, is_one_object: bool) -> io::Result<Value> {
+        let bytes = text.len();
+        let parse = move || {
+            let document = if is_one_object {
+                document::from_json(&text)
+            } else {
+                document::list_from_json(&text)
+            };
+            document
+                .map(|document| document.value)
+                .map_err(io::Error::other)
+        };
+        let parsed = self.workers.run(bytes, parse).await;
+        parsed.map_err(io::Error::other)?
+    }
+
+    /// Sends a request over a connection, and reads its answer.
     async fn request(
         &self,
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
-        is_one_object: bool,
-    ) -> io::Result<Value> {
+    ) -> io::Result<ResponseText<'_>> {
         let handshake_result = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = handshake_result.map_err(io::Error::other)?;
-        let response_json = async {
+        let response_text = async {
             let response = sender.send_request(request).await;
             let response = response.map_err(io::Error::other)?;
             if response.status() != hyper::StatusCode::OK {
                 let status = response.status();
                 return Err(io::Error::other(format!("the server answered {status}")));
             }
-            let (body, _permits) = self.read_body(response.into_body()).await?;
-            let bytes = body.len();
-            let parse = move || {
-                let document = if is_one_object {
-                    document::from_json(&body)
-                } else {
-                    document::list_from_json(&body)
-                };
-                document
-                    .map(|document| document.value)
-                    .map_err(io::Error::other)
-            };
-            let parsed = self.workers.run(bytes, parse).await;
-            parsed.map_err(io::Error::other)?
+            self.read_body(response.into_body()).await
         };
         tokio::select! {
             biased;
-            result = response_json => result,
+            result = response_text => result,
             Err(error) = connection => Err(io::Error::other(error)),
         }
     }
@@ -254,9 +276,8 @@ impl Webhooks {
         }
     }
 
-    /// Reads a response. Fails if it is too large, or if all responses together use too much memory. The returned
-    /// permits reserve the response's memory until they are dropped.
-    async fn read_body(&self, mut body: Incoming) -> io::Result<(Bytes, Vec<SemaphorePermit<'_>>)> {
+    /// Reads a response. Fails if it is too large, or if all responses together use too much memory.
+    async fn read_body(&self, mut body: Incoming) -> io::Result<ResponseText<'_>> {
         let (mut buffer, mut permits) = (BytesMut::new(), Vec::new());
         while let Some(frame) = body.frame().await {
             let Ok(chunk) = frame.map_err(io::Error::other)?.into_data() else {
