@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use kagero::agent::{File, Volume, VolumeContent};
 use kagero::env::clock::SystemClock;
+use kagero::env::exec::{ExecOutput, ExecSpec};
 use kagero::env::process::ProcessRuntime;
 use kagero::env::runtime::{ContainerRuntime, LogQuery, StartError};
 use rustix::process::{Pid, Signal, kill_process};
@@ -52,6 +53,40 @@ async fn background_processes_end_with_their_container() {
     let id = runtime.start_container(&spec).await.unwrap().id;
     assert_eq!(wait_for_exit(&runtime, &id).await.code, 4);
     wait_until_gone(log(&runtime, &id, LogQuery::default()).await.trim()).await;
+    runtime.remove_container(&id).await.unwrap();
+}
+
+/// The page faults of this thread that needed no disk: the tenth field of its `stat` file.
+fn minor_faults() -> usize {
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+    let (_, after_name) = stat.rsplit_once(") ").unwrap();
+    after_name.split(' ').nth(7).unwrap().parse().unwrap()
+}
+
+/// After a fork, the first write to each page causes a fault. The largest pages have 2 MiB.
+#[actix_web::test]
+async fn a_command_starts_without_a_fork_and_its_children_end_with_its_client() {
+    const PAGES: usize = 32;
+    let dir = RuntimeDir::new();
+    let runtime = runtime(dir.path());
+    let spec = container("forkless", "forkless.0", "exec sleep 3600");
+    let id = runtime.start_container(&spec).await.unwrap().id;
+    let mut memory = std::hint::black_box(vec![1_u8; PAGES * (2 << 20)]);
+    let command = ExecSpec {
+        command: ["sh", "-c", "sleep 3600 & echo $!; wait"]
+            .map(str::to_owned)
+            .to_vec(),
+        ..ExecSpec::default()
+    };
+    let mut exec = runtime.exec(&id, &command).await.unwrap();
+    let faults_before = minor_faults();
+    std::hint::black_box(&mut memory).fill(2);
+    assert!(minor_faults() - faults_before < PAGES);
+    let Some(ExecOutput::Stdout(child_pid)) = exec.output.recv().await else {
+        panic!("the command should print the pid of its child");
+    };
+    drop(exec);
+    wait_until_gone(std::str::from_utf8(&child_pid).unwrap().trim()).await;
     runtime.remove_container(&id).await.unwrap();
 }
 

@@ -16,6 +16,8 @@ pub(crate) const CONTAINER: &str = "container";
 pub(crate) const RUNTIME: &str = "runtime";
 /// Executes a command as a plain process of the host, without a container.
 pub(crate) const PLAIN_PROCESS: &str = "plain";
+/// Executes an additional command for a plain process.
+pub(crate) const PLAIN_EXEC: &str = "plain-exec";
 /// Runs an additional command in a running container.
 pub(crate) const EXEC: &str = "exec";
 /// Creates a sandbox: the namespaces that the containers of a pod share.

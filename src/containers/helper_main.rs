@@ -7,9 +7,10 @@ use std::io;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 
+use crate::containers::exec::plain::become_command;
 use crate::helper::{
-    CONTAINER, EXEC, KEEPER, KEEPER_LOG, PAUSE, PLAIN_PROCESS, RUNTIME, SANDBOX, START_KEEPER,
-    arguments_before,
+    CONTAINER, EXEC, KEEPER, KEEPER_LOG, PAUSE, PLAIN_EXEC, PLAIN_PROCESS, RUNTIME, SANDBOX,
+    START_KEEPER, arguments_before,
 };
 use crate::{inside, keeper, pause, plain, sandbox};
 
@@ -32,6 +33,7 @@ pub fn run_helper(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         Some(RUNTIME) => Err(inside::become_external_runtime(directory, &arguments[2..])),
         // Runs a command directly on the host, without a container.
         Some(PLAIN_PROCESS) => plain::become_process(directory),
+        Some(PLAIN_EXEC) => become_command(),
         Some(EXEC) => inside::exec_in_container(directory),
         Some(SANDBOX) => sandbox::hold_namespaces(&cgroup.to_string_lossy()),
         Some(PAUSE) => pause::run_pause(),

@@ -55,7 +55,7 @@ pub use app_armor::load_app_armor;
 pub use capabilities::UnknownCapability;
 pub use cgroup::{Usage, limit_cgroup};
 pub use config::ConfigError;
-pub use containers::exec::{Exec, ExecDescription, give_terminal, resize};
+pub use containers::exec::{Exec, ExecDescription, resize};
 pub use containers::{AttachedStreams, Containers, Output, Settings};
 pub use description::{
     CPU_PERIOD_US, ContainerDescription, Group, ImageConfig, Mount, MountSource, NamespaceChoice,

@@ -45,6 +45,29 @@ pub struct PlainCommand {
     pub cgroups: Vec<PathBuf>,
 }
 
+impl PlainCommand {
+    /// Moves the calling helper process into the cgroups, and returns the command that the helper must execute.
+    pub(crate) fn prepare(self) -> io::Result<Command> {
+        let mut command = Command::new(&self.argv[0]);
+        command
+            .args(&self.argv[1..])
+            .env_clear()
+            .envs(self.env)
+            .current_dir(self.working_dir);
+        if let Some((uid, gid)) = self.user {
+            command.uid(uid);
+            if let Some(gid) = gid {
+                command.gid(gid);
+            }
+        }
+        for cgroup in self.cgroups {
+            // The pid 0 stands for the writing process.
+            fs::write(cgroup.join("cgroup.procs"), "0")?;
+        }
+        Ok(command)
+    }
+}
+
 /// A client for the keeper of a node's plain processes. Each process has its own directory, which the caller removes.
 #[derive(Clone, Debug)]
 pub struct PlainProcesses {
@@ -157,24 +180,7 @@ fn load_command(directory: &Path) -> io::Result<Command> {
     let description: PlainCommand =
         bundle::read(directory, COMMAND_FILE)?.ok_or(io::ErrorKind::NotFound)?;
     fs::remove_file(directory.join(COMMAND_FILE))?;
-    let mut command = Command::new(&description.argv[0]);
-    command
-        .args(&description.argv[1..])
-        .env_clear()
-        .envs(description.env);
-    command
-        .current_dir(description.working_dir)
-        .stdin(Stdio::null())
-        .process_group(0);
-    if let Some((uid, gid)) = description.user {
-        command.uid(uid);
-        if let Some(gid) = gid {
-            command.gid(gid);
-        }
-    }
-    for cgroup in description.cgroups {
-        // The pid 0 stands for the writing process.
-        fs::write(cgroup.join("cgroup.procs"), "0")?;
-    }
+    let mut command = description.prepare()?;
+    command.stdin(Stdio::null()).process_group(0);
     Ok(command)
 }

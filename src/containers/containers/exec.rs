@@ -1,17 +1,20 @@
 //! Runs additional commands in a running container, for `kubectl exec`. Supports standard input, a resizable terminal
 //! and exit codes. A *helper process* enters the container and starts the command there.
 
-use std::io;
+pub(crate) mod plain;
+
+use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::fs::MemfdFlags;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::pipe::{PipeFlags, pipe_with};
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
-use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 use rustix::termios::{Winsize, tcsetwinsize};
+use serde::Serialize;
 
 use super::Containers;
 use crate::bundle::{self, Plan};
@@ -52,10 +55,12 @@ pub struct Exec {
     /// The master side of the command's terminal.
     terminal: Option<OwnedFd>,
     /// The helper process, which is the command's parent. With an external OCI runtime, this is the runtime's process,
-    /// which exits with the command's exit code.
+    /// which exits with the command's exit code. For a plain process, the helper has become the command.
     helper: Child,
-    /// The connection to the helper process; `None` with an external OCI runtime.
+    /// The connection to the helper process; `None` with an external OCI runtime and for a plain process.
     connection: Option<Wire>,
+    /// Whether the command and its children are in a process group that has the id of `helper`.
+    leads_process_group: bool,
 }
 
 impl Exec {
@@ -63,8 +68,9 @@ impl Exec {
     pub fn wait(&mut self) -> Result<i32, Error> {
         let mut wait = || -> io::Result<i32> {
             let Some(connection) = &self.connection else {
-                // The runtime has no exit code if a signal killed it. Report 255 in that case.
-                return Ok(self.helper.wait()?.code().unwrap_or(255));
+                let status = self.helper.wait()?;
+                let by_signal = status.signal().map(|signal| 128 + signal);
+                return Ok(status.code().or(by_signal).unwrap_or(255));
             };
             match connection.receive()? {
                 Some((ExecReport::Ended(code), _)) => Ok(code),
@@ -99,6 +105,11 @@ impl Exec {
 
 impl Drop for Exec {
     fn drop(&mut self) {
+        // Once the helper has been waited for, its id may belong to another process.
+        if self.leads_process_group && matches!(self.helper.try_wait(), Ok(None)) {
+            // An error means that the helper has not created the group yet.
+            let _ = kill_process_group(Pid::from_child(&self.helper), Signal::KILL);
+        }
         // Killing the helper also ends the command. Errors are ignored, because the helper may already have ended.
         let _ = self.helper.kill();
         let _ = self.helper.wait();
@@ -114,21 +125,6 @@ pub fn resize(terminal: &OwnedFd, rows: u16, columns: u16) -> Result<(), Error> 
         ws_ypixel: 0,
     };
     tcsetwinsize(terminal, size).context(|| "cannot resize the terminal".to_owned())
-}
-
-/// Configures `command`, which runs on the host, to start in a new session with a new controlling terminal. Returns the
-/// master side.
-pub fn give_terminal(command: &mut Command) -> io::Result<OwnedFd> {
-    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
-    let master = openpt(flags)?;
-    unlockpt(&master)?;
-    let slave = ioctl_tiocgptpeer(&master, flags)?;
-    command
-        .stdin(slave.try_clone()?)
-        .stdout(slave.try_clone()?)
-        .stderr(slave);
-    kagero_system_calls::give_terminal(command);
-    Ok(master)
 }
 
 /// The pipes for a command's standard input, output and error. `child_ends` go to the command, and this process keeps
@@ -158,10 +154,10 @@ fn create_pipes(has_stdin: bool) -> io::Result<Pipes> {
 }
 
 /// Writes the request to an in-memory file, because the request may be too long for one message to the helper.
-fn write_to_memfd(request: &ExecRequest) -> io::Result<OwnedFd> {
+fn write_to_memfd(request: &impl Serialize) -> io::Result<OwnedFd> {
     let file = rustix::fs::memfd_create("command", MemfdFlags::CLOEXEC)?;
     let mut file = std::fs::File::from(file);
-    serde_json::to_writer(&mut file, request)?;
+    file.write_all(&serde_json::to_vec(request)?)?;
     io::Seek::rewind(&mut file)?;
     Ok(file.into())
 }
@@ -206,6 +202,7 @@ pub(crate) fn start(
         terminal: None,
         helper,
         connection: None,
+        leads_process_group: false,
     };
     // The message is empty, because the files contain the whole request.
     connection.send(&(), &files).context(context)?;
@@ -273,5 +270,6 @@ fn start_with_external_runtime(
         terminal: None,
         helper: command.spawn().context(context)?,
         connection: None,
+        leads_process_group: false,
     })
 }

@@ -20,7 +20,7 @@ use crate::env::exec::{
     AttachSpec, EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, ExecSpec, TerminalSize,
     exec_from_stream, forward_stdin,
 };
-use crate::env::native::{dial, exec_from_socket};
+use crate::env::native::exec::{dial, exec_from_socket};
 use crate::env::network::Network;
 use crate::env::tcp::Tcp;
 use crate::env::volumes::run_blocking;

@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use kagero_containers::{ExecDescription, StartError, State, resize};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::unix::pipe;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use super::{NativeRuntime, run_blocking};
 use crate::env::exec::{
@@ -25,17 +28,56 @@ use crate::env::tcp;
 /// thread for 20 seconds. With this limit, even a full node (110 pods) cannot use up all of tokio's 512 blocking
 /// threads.
 const STARTS_PER_POD_MAX: usize = 3;
+/// The maximum number of commands that can be starting in all pods together. Each start runs a helper process, and
+/// Raft's thread must still get the CPU.
+const STARTS_MAX: usize = 8;
+/// After this time a start no longer counts towards [`STARTS_MAX`]. So the suspended starts of 110 pods delay another
+/// pod's probe by less than a second.
+const SLOW_START_TIME: Duration = Duration::from_millis(20);
 
-/// Limits how many commands start at once, with one semaphore for each pod UID. A pod's semaphore exists only while
-/// some command holds or awaits one of its permits.
-#[derive(Default)]
-pub(super) struct ExecLimiter(RefCell<BTreeMap<String, Weak<Semaphore>>>);
+/// Limits how many commands start at once.
+pub(in crate::env) struct ExecLimiter {
+    /// One semaphore for each pod UID. It exists only while some command holds or awaits one of its permits.
+    pods: RefCell<BTreeMap<String, Weak<Semaphore>>>,
+    node: Semaphore,
+}
+
+impl Default for ExecLimiter {
+    fn default() -> Self {
+        Self {
+            pods: RefCell::default(),
+            node: Semaphore::new(STARTS_MAX),
+        }
+    }
+}
 
 impl ExecLimiter {
+    /// Runs `start` on a blocking thread, as soon as the limits allow another command to start in `container`.
+    pub(in crate::env) async fn start<T: Send + 'static>(
+        &self,
+        container: &str,
+        start: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let pod_permit = self.for_container(container).acquire_owned().await;
+        let pod_permit = pod_permit.expect("nothing closes a semaphore");
+        let node_permit = self.node.acquire().await;
+        let mut started = pin!(run_blocking(move || {
+            // The blocking thread holds the permit, because the thread keeps running if the caller, such as a probe,
+            // times out.
+            let _permit = pod_permit;
+            start()
+        }));
+        if let Ok(result) = timeout(SLOW_START_TIME, &mut started).await {
+            return result;
+        }
+        drop(node_permit);
+        started.await
+    }
+
     /// The semaphore of this container's pod. A container's id begins with the UID of its pod (see `labels.rs`).
     fn for_container(&self, container: &str) -> Arc<Semaphore> {
         let pod_uid = container.split('.').next().unwrap_or_default();
-        let mut pods = self.0.borrow_mut();
+        let mut pods = self.pods.borrow_mut();
         pods.retain(|_, semaphore| semaphore.strong_count() > 0);
         let existing = pods.get(pod_uid).and_then(Weak::upgrade);
         let semaphore = existing.unwrap_or_else(|| Arc::new(Semaphore::new(STARTS_PER_POD_MAX)));
@@ -44,12 +86,19 @@ impl ExecLimiter {
     }
 }
 
-fn engine_error(error: impl std::fmt::Display) -> ExecError {
+pub(in crate::env) fn engine_error(error: impl std::fmt::Display) -> ExecError {
     ExecError::Engine(error.to_string())
 }
 
+pub(in crate::env) fn start_error(error: StartError) -> ExecError {
+    match error {
+        StartError::Command(text) => ExecError::Command(text),
+        other => engine_error(other),
+    }
+}
+
 /// Makes a pipe or a terminal non-blocking, so that async code can use it.
-pub(in crate::env) fn non_blocking(file: OwnedFd) -> io::Result<OwnedFd> {
+fn non_blocking(file: OwnedFd) -> io::Result<OwnedFd> {
     fcntl_setfl(&file, fcntl_getfl(&file)? | OFlags::NONBLOCK)?;
     Ok(file)
 }
@@ -62,26 +111,14 @@ impl NativeRuntime {
             stdin: spec.stdin,
             terminal: spec.terminal,
         };
-        let permit = self
-            .exec_limiter
-            .for_container(id)
-            .acquire_owned()
-            .await
-            .map_err(engine_error)?;
-        let (inner, id) = (Arc::clone(&self.inner), id.to_owned());
-        let started = run_blocking(move || {
-            let state = inner.containers.state(&id).map_err(engine_error)?;
+        let (inner, owned_id) = (Arc::clone(&self.inner), id.to_owned());
+        let started = self.exec_limiter.start(id, move || {
+            let state = inner.containers.state(&owned_id).map_err(engine_error)?;
             if !matches!(state, Some(State::Running { .. })) {
-                return Err(ExecError::NotRunning(id));
+                return Err(ExecError::NotRunning(owned_id));
             }
-            let started = inner.containers.exec(&id, &description);
-            // The blocking thread holds the permit, because the thread keeps running if the caller, such as a probe,
-            // times out.
-            drop(permit);
-            started.map_err(|error| match error {
-                StartError::Command(text) => ExecError::Command(text),
-                other => engine_error(other),
-            })
+            let started = inner.containers.exec(&owned_id, &description);
+            started.map_err(start_error)
         });
         connect_command(started.await?, spec).map_err(engine_error)
     }
@@ -176,13 +213,16 @@ fn async_writer(file: OwnedFd) -> io::Result<Box<dyn AsyncWrite + Unpin>> {
 }
 
 /// The environment variables for a terminal, as containerd sets them.
-fn terminal_variables(has_terminal: bool) -> Vec<(String, String)> {
+pub(in crate::env) fn terminal_variables(has_terminal: bool) -> Vec<(String, String)> {
     let term = has_terminal.then(|| ("TERM".to_owned(), "xterm".to_owned()));
     term.into_iter().collect()
 }
 
 /// Connects a started command's input and output to a client.
-fn connect_command(mut command: kagero_containers::Exec, spec: &ExecSpec) -> io::Result<Exec> {
+pub(in crate::env) fn connect_command(
+    mut command: kagero_containers::Exec,
+    spec: &ExecSpec,
+) -> io::Result<Exec> {
     let terminal = command.stdout.as_ref().filter(|_| spec.terminal);
     let terminal = terminal.map(OwnedFd::try_clone).transpose()?;
     let stdin = command.stdin.take().filter(|_| spec.stdin);
@@ -203,7 +243,7 @@ fn connect_command(mut command: kagero_containers::Exec, spec: &ExecSpec) -> io:
 }
 
 /// Returns a function that changes the terminal's size.
-pub(in crate::env) fn resizer(terminal: OwnedFd) -> Box<dyn Fn(TerminalSize)> {
+fn resizer(terminal: OwnedFd) -> Box<dyn Fn(TerminalSize)> {
     // An error means that the command has ended.
     Box::new(move |size| drop(resize(&terminal, size.rows, size.columns)))
 }
@@ -222,13 +262,39 @@ impl Drop for KillOnDrop {
     #[expect(clippy::disallowed_methods, reason = "no simulation has containers")]
     fn drop(&mut self) {
         let command = self.0.take();
-        tokio::task::spawn_blocking(move || drop(command));
+        // A runtime that is shutting down has no threads left. The command is then killed on this thread.
+        if tokio::runtime::Handle::try_current().is_ok() {
+            tokio::task::spawn_blocking(move || drop(command));
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::future::join_all;
+
     use super::*;
+
+    #[actix::test]
+    async fn starts_in_all_pods_share_a_limit_that_slow_starts_do_not_use_up() {
+        let exec_limiter = ExecLimiter::default();
+        let permits = exec_limiter
+            .node
+            .try_acquire_many(STARTS_MAX as u32)
+            .unwrap();
+        let refused = timeout(2 * SLOW_START_TIME, exec_limiter.start("a.c.0", || ()));
+        assert!(refused.await.is_err());
+        drop(permits);
+
+        // Each of these starts ends only when all of them have begun.
+        let ids: Vec<String> = (0..=STARTS_MAX).map(|pod| format!("{pod}.c.0")).collect();
+        let barrier = Arc::new(std::sync::Barrier::new(ids.len()));
+        let starts = ids.iter().map(|id| {
+            let barrier = Arc::clone(&barrier);
+            exec_limiter.start(id, move || barrier.wait())
+        });
+        join_all(starts).await;
+    }
 
     #[test]
     fn concurrent_starts_are_limited_for_each_pod_separately() {
@@ -248,7 +314,7 @@ mod tests {
         drop(permits);
         assert!(try_acquire("a.c0.0").is_some());
         assert_eq!(
-            exec_limiter.0.borrow().len(),
+            exec_limiter.pods.borrow().len(),
             1,
             "idle pods should be removed"
         );

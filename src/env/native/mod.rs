@@ -3,7 +3,7 @@
 //! This module connects the agent to the crates `kagero-images`, `kagero-containers` and `kagero-pod-network`. They
 //! keep their state in files and in the kernel, so the state survives a restart of the agent. The runtime needs root.
 
-mod exec;
+pub(super) mod exec;
 mod labels;
 mod limits;
 mod own_image;
@@ -47,7 +47,6 @@ use crate::agent::{
     PodDiskUse, PodRef, PodUsage, SandboxRecord, SandboxSpec, SharedLimits, Supply, Volume,
 };
 
-pub(super) use exec::{dial, exec_from_socket, non_blocking, resizer};
 pub use own_image::import_program;
 pub use probe::probe;
 

@@ -2,11 +2,7 @@
 //! are no limits.
 //!
 //! Only CPU and memory are limited.
-//!
-//! An `exec` command is moved into its cgroup right after it has started, because running code between fork and exec
-//! would need `unsafe`. The command may already have children by then, so its whole process group is moved.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -101,38 +97,6 @@ impl Cgroups {
             _ => {}
         }
         Ok(())
-    }
-
-    /// Moves a process group into the cgroup. Fails only if the group's leader cannot be moved. Errors for the other
-    /// processes are ignored, because those processes may have exited meanwhile.
-    pub(super) fn move_process_group(self, id: &str, leader_pid: i32) -> io::Result<()> {
-        let dirs = self.dirs(id);
-        let move_process = |pid: i32| {
-            let mut procs_files = dirs.iter().map(|dir| dir.join("cgroup.procs"));
-            procs_files.try_for_each(|file| fs::write(file, pid.to_string()))
-        };
-        let leader_result = move_process(leader_pid);
-        let mut seen_pids = BTreeSet::from([leader_pid]);
-        if dirs.is_empty() {
-            return leader_result;
-        }
-        loop {
-            let processes = procfs::process::all_processes().into_iter().flatten();
-            let stats = processes.filter_map(|process| process.ok()?.stat().ok());
-            let members = stats.filter(|stat| stat.pgrp == leader_pid);
-            let new_pids: Vec<i32> = members
-                .map(|stat| stat.pid)
-                .filter(|pid| seen_pids.insert(*pid))
-                .collect();
-            if new_pids.is_empty() {
-                break;
-            }
-            // Children that these processes start after the move are in the cgroup automatically.
-            for pid in new_pids {
-                let _ = move_process(pid);
-            }
-        }
-        leader_result
     }
 
     /// The cgroup's usage; `None` if there is no cgroup.

@@ -45,7 +45,8 @@ use self::state::{
 use super::clock::Clock;
 use super::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use super::machine::os_image;
-use super::native::{HELPER_SUBCOMMAND, dial, exec_from_socket};
+use super::native::HELPER_SUBCOMMAND;
+use super::native::exec::{ExecLimiter, dial, exec_from_socket};
 use super::runtime::{
     ContainerRuntime, ListError, LogError, LogPieces, LogQuery, PullError, RemoveError,
     ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer, StartedSandbox,
@@ -79,6 +80,7 @@ pub struct ProcessRuntime {
     /// Starts processes through the keeper, which is the parent process of all containers.
     keeper: PlainProcesses,
     cgroups: Cgroups,
+    exec_limiter: ExecLimiter,
     clock: Rc<dyn Clock>,
     supervision: Rc<Supervision>,
     /// Held while a process is prepared, so that starts run one at a time and other tasks can run between them.
@@ -125,6 +127,7 @@ impl ProcessRuntime {
             },
             executable: kagero,
             cgroups: cgroup::detect(),
+            exec_limiter: ExecLimiter::default(),
             clock,
             supervision: Rc::new(Supervision {
                 supervised: RefCell::default(),
@@ -411,7 +414,7 @@ impl ContainerRuntime for ProcessRuntime {
         let process = directory.as_ref().and_then(process_without_saved_exit);
         let process = process.filter(|process| process.is_alive());
         let process = process.ok_or_else(|| ExecError::NotRunning(id.to_owned()))?;
-        exec::start(process, id, self.cgroups, spec).await
+        self.exec_command(process, id, spec).await
     }
 
     async fn attach(&self, _: &str, _: &AttachSpec) -> Result<Exec, ExecError> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::{Deserialize, Serialize};
 
-use crate::agent::{EXIT_CODE_UNKNOWN, Usage};
+use crate::agent::Usage;
 
 /// Clock ticks per second in `/proc/<pid>/stat`: 100 on all current Linux systems (`getconf CLK_TCK`).
 const TICKS_PER_SECOND: u64 = 100;
@@ -52,13 +52,6 @@ fn stat(pid: i32) -> Option<Stat> {
     })
 }
 
-/// The exit code, or 128 + the signal's number.
-pub(super) fn exit_code(status: std::process::ExitStatus) -> i32 {
-    use std::os::unix::process::ExitStatusExt;
-    let by_signal = status.signal().map(|signal| 128 + signal);
-    status.code().or(by_signal).unwrap_or(EXIT_CODE_UNKNOWN)
-}
-
 /// Reads `VmRSS` from `/proc/<pid>/status`. The file `stat` is not used, because it counts in pages, whose size varies.
 fn resident_bytes(pid: i32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
@@ -68,12 +61,6 @@ fn resident_bytes(pid: i32) -> Option<u64> {
 }
 
 impl Process {
-    /// The process that has this pid now.
-    pub(super) fn with_pid(pid: i32) -> Option<Self> {
-        let start_ticks = stat(pid)?.start_ticks;
-        Some(Self { pid, start_ticks })
-    }
-
     fn stat(self) -> Option<Stat> {
         stat(self.pid).filter(|stat| stat.start_ticks == self.start_ticks)
     }
