@@ -12,6 +12,7 @@ use super::budget::{
 };
 use super::connections::Connections;
 use super::continuation::ViewCache;
+use super::convert::ConversionPermits;
 use super::discovery_cache::{CustomDiscoveryCache, ExtensionDiscoveryCache};
 use super::documents::Documents;
 use super::extension_calls::ExtensionCalls;
@@ -48,6 +49,8 @@ pub(super) struct Context {
     pub(super) delete_collection_permits: Semaphore,
     /// Limits how many bodies are decoded on other threads at once.
     decoding_permits: DecodingPermits,
+    /// Limits how many reads call each conversion webhook at once.
+    pub(super) conversion_permits: ConversionPermits,
     /// The clients that are reading containers' logs.
     pub(super) log_readers: Connections,
     /// Counts the memory of responses that clients have not read yet.
@@ -81,6 +84,7 @@ impl Context {
             large_body_permits: Semaphore::new(LARGE_BODIES_MAX),
             delete_collection_permits: Semaphore::new(1),
             decoding_permits: DecodingPermits::new(),
+            conversion_permits: ConversionPermits::default(),
             log_readers: Connections::new(LOG_READERS_MAX).with_shortage(shortage.clone()),
             budget: MemoryBudget::new(shortage),
             openapi_documents: Documents::default(),

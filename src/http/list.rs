@@ -3,6 +3,9 @@
 //! First the records are selected from a view (a snapshot of the store), without copying them. Then they are rendered
 //! in chunks while the client reads. Other tasks run between two chunks, because Raft uses the same thread. Records
 //! that must be decoded, for a selector or for kubectl's Table format, are processed on other threads.
+//!
+//! A conversion webhook is called for each chunk, so that a list never holds all its converted objects. If the webhook
+//! fails after the first chunk, the response is aborted.
 
 use std::sync::Arc;
 use std::vec;
@@ -22,6 +25,7 @@ use super::connection::{STALL_TIMEOUT, WriteTimeoutGuard};
 use super::context::Context;
 use super::continuation::ContinueToken;
 use super::convert::convert_and_cache;
+use super::flow::Flow;
 use super::read;
 use super::render::Renderer;
 use super::selection::Selection;
@@ -183,11 +187,14 @@ async fn select_page(
     let mut reservation = context.budget.reserve_objects(0)?;
     loop {
         let (batch_len, bytes) = selection.batch_size(view, &start, selection.needs_decoding());
+        // Only a selector needs the converted objects here.
         let values = view
             .range_from(selection.scan_prefix(), &start)
-            .take(batch_len);
+            .take(batch_len)
+            .take_while(|_| selection.needs_decoding());
         let values = values.map(|(_, record)| record.value.clone());
-        convert_and_cache(context, &call.flow, selection.kind(), values).await?;
+        let conversions = convert_and_cache(context, &call.flow, selection.kind(), values).await?;
+        let bytes = bytes + conversions.work_bytes();
         let (items_max, owned_view) = (limit - items.len(), view.clone());
         let owned_selection = selection.clone();
         let scan = move || scan(&owned_view, &owned_selection, &start, batch_len, items_max);
@@ -282,8 +289,9 @@ struct ListWriter {
 }
 
 impl ListWriter {
-    /// Renders the next chunk, by appending items to `out`. Returns `None` after the last chunk.
-    async fn next_chunk(&mut self, mut out: Text) -> Result<Option<Pieces>, Status> {
+    /// Renders the next chunk, by appending items to `out`. Returns `None` after the last chunk. `flow` has the
+    /// request's seat, which is given up while a conversion webhook works.
+    async fn next_chunk(&mut self, mut out: Text, flow: &Flow) -> Result<Option<Pieces>, Status> {
         let Some(tail) = self.tail else {
             return Ok(None);
         };
@@ -294,11 +302,14 @@ impl ListWriter {
                 self.tail = None;
                 break;
             }
+            let values = items.iter().map(|(_, value)| value.clone());
+            let conversions =
+                convert_and_cache(&self.context, flow, self.renderer.kind(), values).await?;
             let (renderer, now) = (self.renderer.clone(), self.context.wall_time());
             let has_written_items = std::mem::replace(&mut self.has_written_items, true);
             let render = move || renderer.put_items(out, &items, has_written_items, now);
             let work_bytes = if self.renderer.needs_decoding() {
-                bytes
+                bytes + conversions.work_bytes()
             } else {
                 0
             };
@@ -318,7 +329,11 @@ impl ListWriter {
                 return Ok(Some(piece));
             }
             tokio::task::yield_now().await;
-            match self.next_chunk(Text::with_chunk_capacity()).await? {
+            let no_seat = Flow::default();
+            match self
+                .next_chunk(Text::with_chunk_capacity(), &no_seat)
+                .await?
+            {
                 Some(next) => *chunk = next,
                 None => return Ok(None),
             }
@@ -347,7 +362,8 @@ async fn respond(
 ) -> Result<HttpResponse, Status> {
     let mut text = Text::default();
     text.put(head.as_bytes());
-    let first = writer.next_chunk(text).await?.unwrap_or_default();
+    let first = writer.next_chunk(text, &call.flow).await?;
+    let first = first.unwrap_or_default();
     if writer.tail.is_none() {
         return Ok(answer::in_pieces(first));
     }

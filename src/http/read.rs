@@ -22,17 +22,20 @@ pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
     let record = find(&view, &call.path)?.clone();
     drop(view); // it keeps replaced objects in memory, and the request may wait for a webhook
     let values = std::iter::once(record.value.clone());
-    convert_and_cache(&call.context, &call.flow, &call.path.kind, values).await?;
+    let conversions = convert_and_cache(&call.context, &call.flow, &call.path.kind, values).await?;
+    // The estimated cost decides whether the object is decoded on another thread.
+    let work_bytes =
+        call.path.kind.decode_work_bytes(record.value.len()) + conversions.work_bytes();
     if call.path.subresource.as_deref() == Some("scale") {
         let kind = call.path.kind.clone();
         let scale = move |object: &Value| Ok(scale_of(&kind.info(), object));
-        return Ok(answer::value(&extract(call, record, scale).await?));
+        let scale = extract(call, record, work_bytes, scale).await?;
+        return Ok(answer::value(&scale));
     }
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
     let (value, revision) = (record.value, record.mod_revision);
-    // The estimated cost decides whether `render` runs on another thread.
     let work_bytes = if renderer.needs_decoding() {
-        call.path.kind.decode_work_bytes(value.len())
+        work_bytes
     } else {
         0
     };
@@ -69,7 +72,8 @@ pub(super) async fn extract_newest<T: Send + 'static>(
     let view = call.context.view(Consistency::Linearizable).await?;
     let record = find(&view, &call.path)?.clone();
     drop(view);
-    extract(call, record, select).await
+    let work_bytes = call.path.kind.decode_work_bytes(record.value.len());
+    extract(call, record, work_bytes, select).await
 }
 
 /// Decodes a record, and returns what `select` takes from the object. A large record is decoded on another thread. The
@@ -77,11 +81,11 @@ pub(super) async fn extract_newest<T: Send + 'static>(
 async fn extract<T: Send + 'static>(
     call: &Call,
     record: Record,
+    work_bytes: usize,
     select: impl FnOnce(&Value) -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {
     let (value, revision) = (record.value, record.mod_revision);
     let kind = call.path.kind.clone();
-    let work_bytes = kind.decode_work_bytes(value.len());
     let decode = move || select(&render::decode(&kind, &value, revision));
     let workers = &call.context.state.workers;
     workers.run(work_bytes, decode).await?

@@ -35,7 +35,6 @@ use super::selection::Selection;
 use super::text::{CHUNK_BYTES, Pieces, Text};
 use crate::actors::protocol::messages::Consistency;
 use crate::resource::Status;
-use crate::resource::kinds::registry::AnyKind;
 use crate::store::{Event, Record, Revision, View};
 
 /// A watch without `timeoutSeconds` lasts at least this long and at most twice as long, as in Kubernetes. The duration
@@ -517,7 +516,8 @@ impl Watcher {
         let values = records.map(|record| record.value.clone());
         let kind = self.encoder.selection.kind().clone();
         // Call the conversion webhook, if the kind is a custom resource that has one.
-        convert_and_cache(&self.context, &Flow::default(), &kind, values).await?;
+        let conversions = convert_and_cache(&self.context, &Flow::default(), &kind, values).await?;
+        let bytes = bytes + conversions.work_bytes();
         let mut encoder = self.encoder.clone();
         let (now, mut text) = (self.context.wall_time(), std::mem::take(out));
         let work_bytes = if encoder.needs_decoding() {
@@ -532,9 +532,6 @@ impl Watcher {
             (encoder, text)
         };
         (self.encoder, *out) = self.context.state.workers.run(work_bytes, render).await?;
-        if let AnyKind::Custom(resource) = kind {
-            resource.clear_conversions();
-        }
         Ok(())
     }
 

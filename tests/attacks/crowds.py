@@ -16,6 +16,8 @@ from rights import AS_EVE, EVE, RBAC, grant, rule
 TEMPLATES = f"{DEFAULT}/podtemplates"
 # Another administrator. Administrators need no seats.
 AS_MALLORY = "Impersonate-User: mallory\r\nImpersonate-Group: system:masters\r\n"
+# 45,000 values: 227 KB as JSON, and 30 MB when decoded.
+DENSE_SPEC = {"x": [json.loads('{"":' * 50 + "0" + "}" * 50)] * 900}
 
 
 def connections(attacker, count, headers="", content_type="application/json", nodes=(None,)):
@@ -229,12 +231,12 @@ def patches_of_one_object(attacker):
     attacker.repeat(patch, 90_000, threads=1_500, seconds=8)
 
 
-def conversions_that_enlarge_objects(attacker):
-    """A conversion webhook turns tiny objects into objects of 45,000 values. 400 clients list or watch them."""
-    nested = [json.loads('{"":' * 50 + "0" + "}" * 50)] * 900
-    spec = json.dumps({"x": nested}, separators=(",", ":"))
+def converted_things(attacker, stored_spec, converted_spec, seconds=0):
+    """Creates three objects whose conversion webhook takes `seconds`. Returns their path in the version that is not stored."""
+    spec = json.dumps(converted_spec, separators=(",", ":"))
 
     def convert(body):
+        time.sleep(seconds)
         request = json.loads(body)["request"]
         objects = [one | {"apiVersion": request["desiredAPIVersion"], "spec": "SPEC"} for one in request["objects"]]
         response = {"uid": request["uid"], "result": {"status": "Success"}, "convertedObjects": objects}
@@ -244,9 +246,23 @@ def conversions_that_enlarge_objects(attacker):
     webhook = {"clientConfig": serve_webhook(attacker, convert), "conversionReviewVersions": ["v1"]}
     two_versions["spec"]["conversion"] = {"strategy": "Webhook", "webhook": webhook}
     attacker.must("POST", DEFINITIONS, two_versions)
-    attacker.repeat(lambda n: attacker.must("POST", things(), named(f"t{n}", apiVersion="a.test/v1", kind="Thing0", spec={})), 3)
-    path, clients = things().replace("v1", "v2"), connections(attacker, 400)
+    for n in range(3):
+        attacker.must("POST", things(), named(f"t{n}", apiVersion="a.test/v1", kind="Thing0", spec=stored_spec))
+    return things().replace("v1", "v2")
+
+
+def conversions_that_enlarge_objects(attacker):
+    """A conversion webhook turns tiny objects into objects of 45,000 values. 400 clients list or watch them."""
+    path, clients = converted_things(attacker, {}, DENSE_SPEC), connections(attacker, 400)
     attacker.must("GET", path)
     send_on_all(clients[:200], 1, "GET", f"{path}?watch=1")
     send_on_all(clients[200:], 1, "GET", path)
     time.sleep(10)
+
+
+def slow_conversions(attacker):
+    """400 clients get or list objects of 45,000 values, and the conversion webhook takes 8 s."""
+    path, clients = converted_things(attacker, DENSE_SPEC, DENSE_SPEC, seconds=8), connections(attacker, 400)
+    send_on_all(clients[:200], 1, "GET", f"{path}/t0")
+    send_on_all(clients[200:], 1, "GET", path)
+    time.sleep(12)

@@ -191,6 +191,22 @@ async fn a_list_converts_all_objects_to_the_requested_version() {
     );
 }
 
+#[actix::test]
+async fn a_long_list_is_converted_chunk_by_chunk() {
+    let ((_backend, api), hooks) = (start().await, WebhookServer::start(convert).await);
+    create_definition(&api, &hooks).await;
+    let (uri, host) = (format!("{GROUP_URI}/v1/servers"), "x".repeat(70_000));
+    for name in ["a", "b", "c"] {
+        assert_created(&post(&api, &uri, &server_v1(name, &format!("{host}:80"))).await);
+    }
+    let calls_before = hooks.paths().len();
+    let list = get(&api, &format!("{GROUP_URI}/v2/servers")).await.json();
+    assert_eq!(hooks.paths().len(), calls_before + 3);
+    for index in 0..3 {
+        assert_eq!(list["items"][index]["port"], "80");
+    }
+}
+
 /// Conformance: `crd-selectable-fields`.
 #[actix::test]
 async fn lists_and_watches_select_by_the_selectable_fields_of_each_version() {

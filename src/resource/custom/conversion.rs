@@ -14,6 +14,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Resource, coerce};
@@ -69,19 +70,25 @@ fn content_hash(object: &Value) -> u64 {
     hasher.finish()
 }
 
+/// The `apiVersion` of an object. Reading only this field needs no memory for the other fields.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct TypeMeta {
+    api_version: String,
+}
+
 impl Resource {
     /// Whether the definition has a conversion webhook.
     pub fn has_conversion_webhook(&self) -> bool {
         self.definition.conversion_webhook.is_some()
     }
 
-    /// Whether an object must be converted before clients of this version can see it.
-    pub fn needs_conversion(&self, object: &Value) -> bool {
+    /// Whether the webhook must convert a stored object before clients of this version can see it.
+    pub fn needs_conversion(&self, stored: &[u8]) -> bool {
+        let is_in_this_version =
+            |object: TypeMeta| object.api_version == self.api_version(self.version_index);
         self.has_conversion_webhook()
-            && object["apiVersion"] != self.api_version(self.version_index)
-            && !self
-                .conversions
-                .with_lock(|conversions| conversions.contains_key(&content_hash(object)))
+            && !serde_json::from_slice::<TypeMeta>(stored).is_ok_and(is_in_this_version)
     }
 
     /// Switches this resource to the `apiVersion` of `object`. Uses the storage version if the definition does not have
@@ -128,7 +135,7 @@ impl Resource {
         })
     }
 
-    /// Caches the converted objects from the webhook's answer.
+    /// Caches the converted objects from the webhook's answer. Returns their total length as JSON, in bytes.
     ///
     /// # Errors
     /// The answer is a failure, or does not match the request.
@@ -137,15 +144,16 @@ impl Resource {
         objects: &[Value],
         uid: &str,
         answer: &Answer,
-    ) -> Result<(), String> {
+    ) -> Result<usize, String> {
         let resource_api_version = self.api_version(self.version_index);
-        let converted = self.read_answer(objects, &resource_api_version, uid, answer)?;
-        self.conversions.with_lock(|conversions| {
-            for (original, conversion) in objects.iter().zip(converted) {
-                conversions.insert(content_hash(original), conversion.to_string().into());
-            }
-        });
-        Ok(())
+        let encode = |object: Value| Bytes::from(object.to_string());
+        let texts = self.read_answer(objects, &resource_api_version, uid, answer, encode)?;
+        let bytes: usize = texts.iter().map(Bytes::len).sum();
+        // Hash before locking, because Raft's thread takes the lock too.
+        let entries: Vec<_> = objects.iter().map(content_hash).zip(texts).collect();
+        self.conversions
+            .with_lock(|conversions| conversions.extend(entries));
+        Ok(bytes)
     }
 
     /// Forgets all objects that were converted.
@@ -154,14 +162,15 @@ impl Resource {
     }
 
     /// Extracts the converted objects from the webhook's answer. Within `metadata`, only changes of labels and
-    /// annotations are kept.
-    pub(crate) fn read_answer(
+    /// annotations are kept. Each object passes through `finish` before the next object is copied.
+    pub(crate) fn read_answer<T>(
         &self,
         objects: &[Value],
         api_version: &str,
         uid: &str,
         answer: &Answer,
-    ) -> Result<Vec<Value>, String> {
+        finish: impl Fn(Value) -> T,
+    ) -> Result<Vec<T>, String> {
         let kind = &self.definition.kind;
         let failure = |why: &str| {
             let from = objects.first().map(|object| object["apiVersion"].clone());
@@ -206,7 +215,7 @@ impl Resource {
             for field in ["labels", "annotations"] {
                 copy_field(&mut object["metadata"], &conversion["metadata"], field);
             }
-            Ok(object)
+            Ok(finish(object))
         });
         objects_with_metadata.collect()
     }
@@ -265,7 +274,8 @@ mod tests {
         let resource = resource();
         let object = |version: &str| json!({"apiVersion": version, "kind": "A", "metadata": {"name": "x", "uid": "u"}});
         let stored = object("a.com/v1");
-        assert!(resource.needs_conversion(&stored));
+        assert!(resource.needs_conversion(stored.to_string().as_bytes()));
+        assert!(!resource.needs_conversion(object("a.com/v2").to_string().as_bytes()));
         let request = resource
             .conversion_request(std::slice::from_ref(&stored), None, (1, "q"))
             .unwrap();
@@ -287,10 +297,10 @@ mod tests {
         resource
             .cache_conversions(&objects, "other", &answer(&converted))
             .unwrap_err();
-        resource
+        let cached_bytes = resource
             .cache_conversions(&objects, "q", &answer(&converted))
             .unwrap();
-        assert!(!resource.needs_conversion(&stored));
+        assert!(cached_bytes > stored.to_string().len());
         let mut client_object = stored;
         client_object["metadata"]["resourceVersion"] = json!("7");
         resource.convert_for_client(&mut client_object);

@@ -86,7 +86,7 @@ pub(super) fn convert(
         ctx.questions.borrow_mut().extend(question);
         return Err(Status::awaiting_webhook());
     };
-    let converted = resource.read_answer(&objects, api_version, &uid, &answer);
+    let converted = resource.read_answer(&objects, api_version, &uid, &answer, |object| object);
     let converted = converted.map_err(Status::internal)?.pop();
     converted.ok_or_else(|| Status::internal("a converted object is missing"))
 }
