@@ -36,7 +36,7 @@ use crate::actors::raft::cluster_view::ClusterView;
 use crate::actors::raft::peer::RaftPeer;
 use crate::actors::recovery::{Dependencies, RecoveryCoordinator};
 use crate::actors::registry::image_service::ImageService;
-use crate::actors::server::{self, PeerRouter};
+use crate::actors::server::{self, PeerRouter, PodStreams};
 use crate::actors::worker::agent::{LeaseStore, NodeAgent, TokenIssuer};
 use crate::actors::worker::session::assigning::IsDrained;
 use crate::actors::worker::session::{LeaderSession, TerminationNotice};
@@ -287,7 +287,7 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
     env.machine.measure_event_loop_lag(&metrics_registry)?;
     let actors = NodeActors::start(&env, &options, id, &contact, &metrics_registry)?;
     let image_service = registry::start(&env, &options, &actors).await?;
-    let peer_router = actors.peer_router(&env, id, contact, image_service);
+    let peer_router = actors.peer_router(&env, &options, id, contact, image_service);
     tokio::task::spawn_local(server::serve(peer_listener, peer_router));
     background::start_folders(&env, &options.name, &actors.store_service);
     let has_unsaved_volumes =
@@ -553,12 +553,14 @@ impl NodeActors {
     fn peer_router(
         &self,
         env: &Env,
+        options: &Options,
         id: PeerId,
         contact: Contact,
         images: ImageService,
     ) -> PeerRouter {
         PeerRouter {
             images,
+            pod_streams: PodStreams::new(env.clock.clone(), options.memory_shortage(env)),
             workers: WorkerService {
                 network: env.network.clone(),
                 signer: Signer::new(env.network.clone()),

@@ -5,6 +5,8 @@
 //!
 //! A *member* is a node that has the cluster's secret. A *worker* is a less trusted node that joined with a token.
 
+mod pod_streams;
+
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,11 +16,9 @@ use actix::prelude::*;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 
-use super::api::logs::serve_log;
 use super::api::store_service::{
     GetClusterView, GetStatusIfLeading, GetUsageIfLeading, StoreService,
 };
-use super::api::streams::serve_stream;
 use super::follow::serve_follower;
 use super::mailbox_window::MailboxWindow;
 use super::membership::admission::Admit;
@@ -51,6 +51,8 @@ use crate::env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
 use crate::env::network::{Listener, PeerRole};
 use crate::raft::{ClusterId, PeerId};
 use crate::resource::Status;
+
+pub use pod_streams::PodStreams;
 
 /// Timeout of a join request that this node forwards to the leader.
 const FORWARD_JOIN_TIMEOUT_MS: u64 = 4_000;
@@ -99,6 +101,8 @@ pub struct PeerRouter {
     pub leader_session: Addr<LeaderSession>,
     /// Runs the containers.
     pub agent: Addr<NodeAgent>,
+    /// Serves the logs and streams of this node's pods.
+    pub pod_streams: PodStreams,
     /// Serves nodes without the cluster's secret.
     pub workers: WorkerService,
     /// Serves pushed images.
@@ -218,6 +222,7 @@ async fn serve_connection(
     let call_permits = Arc::new(Semaphore::new(CALLS_MAX));
     let (closed, mut has_warned) = (Rc::new(Notify::new()), false);
     let mut window = MailboxWindow::default();
+    let (agent, streams) = (peer_router.agent.clone(), peer_router.pod_streams.clone());
     let (leader_session, mut session_id) = (peer_router.leader_session.clone(), None);
     loop {
         let frame = tokio::select! {
@@ -261,11 +266,10 @@ async fn serve_connection(
                 });
             }
             Some(Ok(FromDialler::ReadLog(open))) => {
-                return serve_log(peer_router.agent.recipient(), open, &outbox, &mut inbox).await;
+                return streams.serve_log(agent, open, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::Stream(ToPod::Open(open)))) => {
-                let agent = peer_router.agent.recipient();
-                return serve_stream(agent, open, &outbox, &mut inbox).await;
+                return streams.serve_stream(agent, open, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::WatchState)) => {
                 return serve_follower(peer_router.workers, &outbox, &mut inbox).await;

@@ -15,9 +15,10 @@ use tokio::sync::{mpsc, watch};
 
 use super::network::BoxStream;
 
-/// The capacity of each channel, as a number of pieces (chunks of bytes).
-pub const EXEC_PIECES_MAX: usize = 16;
-/// The longest piece of output, in bytes. A full channel of [`EXEC_PIECES_MAX`] pieces holds at most 256 KiB.
+/// The capacity of each channel, as a number of pieces (chunks of bytes). A stream copies about this many pieces in one
+/// pass over the ready tasks, and a node may have a thousand streams.
+pub const EXEC_PIECES_MAX: usize = 2;
+/// The longest piece of output, in bytes. A full channel of [`EXEC_PIECES_MAX`] pieces holds at most 32 KiB.
 const PIECE_BYTES_MAX: usize = 16 << 10;
 /// After a command has exited, its stdout and stderr are closed once they have been idle for this long. Waiting for
 /// EOF is not enough, because the command's background processes may keep the pipes open forever.

@@ -38,7 +38,7 @@ const PLAIN_SPDY: &str = "portforward.k8s.io";
 const PORTS_MAX: usize = 128;
 /// How many pieces of data a queue holds. There is one queue to the client, and one queue to the pod for each
 /// connection.
-const QUEUED_PIECES_MAX: usize = 16;
+const QUEUED_PIECES_MAX: usize = 4;
 /// The most bytes that are buffered between the SPDY frames and the WebSocket messages that carry them.
 const TUNNEL_BYTES_MAX: usize = 64 << 10;
 /// The most bytes of SPDY data in one WebSocket message.

@@ -1,0 +1,217 @@
+//! [`PodStreams`] limits the time and memory that a node spends on the logs and streams (`exec`, `attach`,
+//! `port-forward`, proxy) of its own pods.
+//!
+//! The API limits the clients of each node. But the clients of all nodes may use the pods of one node.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::Poll;
+
+use actix::Addr;
+use futures::FutureExt;
+
+use crate::actors::api::logs::serve_log;
+use crate::actors::api::streams::serve_stream;
+use crate::actors::protocol::messages::OpenLog;
+use crate::actors::protocol::streams::{FromPod, OpenStream};
+use crate::actors::protocol::wire::{FromDialler, FromListener};
+use crate::actors::worker::agent::NodeAgent;
+use crate::env::clock::Clock;
+use crate::env::exec::{ExecError, ExecOutput};
+use crate::env::frames::{Inbox, Outbox};
+use crate::env::memory_shortage::MemoryShortage;
+use crate::env::turns::Turns;
+use crate::resource::Status;
+
+/// How many logs and streams a node serves for its pods. Each may buffer about 500 KB: 500 MB in all.
+const STREAMS_MAX: usize = 1_024;
+/// Each pod may have this many streams even above [`STREAMS_MAX`]. So the clients of one pod cannot block the others,
+/// such as a webhook's pod.
+const STREAMS_PER_POD_MIN: usize = 4;
+const LIMIT_MESSAGE: &str = "too many logs and streams are open on the pod's node";
+
+/// Serves logs and streams. Cheap to clone.
+#[derive(Clone)]
+pub struct PodStreams {
+    /// Without turns, hundreds of streams would all copy their data in each pass over the ready tasks.
+    turns: Turns,
+    shortage: MemoryShortage,
+    counts: Rc<Counts>,
+}
+
+/// Invariant: `total` is the sum of the values of `by_pod`, and none of these values is 0.
+#[derive(Default)]
+struct Counts {
+    total: Cell<usize>,
+    by_pod: RefCell<BTreeMap<String, usize>>,
+}
+
+/// Counts one stream until it is dropped.
+struct Slot {
+    streams: PodStreams,
+    pod_uid: String,
+}
+
+impl PodStreams {
+    /// `clock` measures how long the streams use the thread.
+    pub fn new(clock: Rc<dyn Clock>, shortage: MemoryShortage) -> Self {
+        Self {
+            turns: Turns::new(clock),
+            shortage,
+            counts: Rc::default(),
+        }
+    }
+
+    /// Sends a log to another node, until the log ends or exceeds the limit.
+    pub(super) async fn serve_log(
+        &self,
+        agent: Addr<NodeAgent>,
+        open: OpenLog,
+        outbox: &Outbox<FromListener>,
+        inbox: &mut Inbox<FromDialler>,
+    ) {
+        let slot = self.add(&open.uid);
+        let serving = Box::pin(serve_log(agent.recipient(), open, outbox, inbox));
+        if !slot.run(serving).await {
+            let status = Status::too_many_requests(LIMIT_MESSAGE, 1);
+            // An error means that the client has disconnected.
+            let _ = outbox.send(&FromListener::LogEnded(Some(status)));
+        }
+    }
+
+    /// Relays between a pod and another node, until the stream ends or exceeds the limit.
+    pub(super) async fn serve_stream(
+        &self,
+        agent: Addr<NodeAgent>,
+        open: OpenStream,
+        outbox: &Outbox<FromListener>,
+        inbox: &mut Inbox<FromDialler>,
+    ) {
+        let slot = self.add(&open.uid);
+        let last_frame = if slot.is_allowed() {
+            let serving = Box::pin(serve_stream(agent.recipient(), open, outbox, inbox));
+            if slot.run(serving).await {
+                return;
+            }
+            let error = ExecError::Engine(LIMIT_MESSAGE.to_owned());
+            FromPod::Output(ExecOutput::Ended(Err(error)))
+        } else {
+            FromPod::Refused(Status::too_many_requests(LIMIT_MESSAGE, 1))
+        };
+        // An error means that the client has disconnected.
+        let _ = outbox.send(&FromListener::Stream(last_frame));
+    }
+
+    fn add(&self, pod_uid: &str) -> Slot {
+        self.counts.total.set(self.counts.total.get() + 1);
+        let mut by_pod = self.counts.by_pod.borrow_mut();
+        *by_pod.entry(pod_uid.to_owned()).or_default() += 1;
+        Slot {
+            streams: self.clone(),
+            pod_uid: pod_uid.to_owned(),
+        }
+    }
+}
+
+impl Slot {
+    fn is_allowed(&self) -> bool {
+        let (counts, shortage) = (&self.streams.counts, &self.streams.shortage);
+        shortage.allows(counts.total.get(), STREAMS_MAX)
+            || counts.by_pod.borrow()[&self.pod_uid] <= STREAMS_PER_POD_MIN
+    }
+
+    /// Runs `serving` in turns with the other streams. Returns false if the limit has ended it.
+    ///
+    /// The limit is checked in each poll, because it is lower while memory is short. A client could otherwise open its
+    /// streams first and fill their buffers later.
+    async fn run(self, mut serving: impl Future<Output = ()> + Unpin) -> bool {
+        if !self.is_allowed() {
+            return false;
+        }
+        let turn = self.streams.turns.enter_as(&self.pod_uid);
+        let limited = poll_fn(|cx| {
+            if self.is_allowed() {
+                serving.poll_unpin(cx).map(|()| true)
+            } else {
+                Poll::Ready(false)
+            }
+        });
+        turn.take(limited).await
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let counts = &self.streams.counts;
+        counts.total.set(counts.total.get() - 1);
+        let mut by_pod = counts.by_pod.borrow_mut();
+        let count = by_pod
+            .get_mut(&self.pod_uid)
+            .expect("`add` has counted the slot");
+        *count -= 1;
+        if *count == 0 {
+            by_pod.remove(&self.pod_uid);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::time::Duration;
+
+    use futures::future::join_all;
+
+    use super::*;
+    use crate::env::clock::SystemClock;
+    use crate::env::memory_shortage::LIMIT_DIVISOR;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shortage_ends_the_streams_above_the_lowered_limit_but_not_those_of_another_pod() {
+        let (shortage, set_short) = MemoryShortage::for_test();
+        let streams = PodStreams::new(Rc::new(SystemClock::new()), shortage);
+        let open = |pod_uid: &str| Box::pin(streams.add(pod_uid).run(pending()));
+        let mut busy: Vec<_> = (0..STREAMS_MAX).map(|_| open("busy")).collect();
+        assert!(busy.iter_mut().all(|one| one.now_or_never().is_none()));
+        assert_eq!(open("busy").now_or_never(), Some(false));
+
+        let mut quiet = open("quiet");
+        set_short(true);
+        assert_eq!(quiet.as_mut().now_or_never(), None);
+        busy.retain_mut(|one| one.now_or_never().is_none());
+        assert_eq!(busy.len() + 1, STREAMS_MAX / LIMIT_DIVISOR);
+        drop((busy, quiet));
+        assert!(streams.counts.by_pod.borrow().is_empty());
+    }
+
+    /// Each reading is 3 ms later than the one before.
+    struct SteppingClock(Cell<Duration>);
+
+    impl Clock for SteppingClock {
+        fn now(&self) -> Duration {
+            self.0.replace(self.0.get() + Duration::from_millis(3))
+        }
+
+        fn wall_time(&self) -> jiff::Timestamp {
+            jiff::Timestamp::UNIX_EPOCH
+        }
+
+        fn since_boot(&self) -> Duration {
+            self.now()
+        }
+    }
+
+    #[actix::test]
+    async fn streams_that_have_used_up_their_time_let_other_tasks_run() {
+        let clock = Rc::new(SteppingClock(Cell::default()));
+        let streams = PodStreams::new(clock, MemoryShortage::default());
+        let finished = Cell::new(0);
+        let copy = || Box::pin(async { finished.set(finished.get() + 1) });
+        let mut all = join_all((0..20).map(|_| streams.add("pod").run(copy())));
+        assert_eq!((&mut all).now_or_never(), None);
+        assert_eq!(finished.get(), 4);
+        assert_eq!(all.await, [true; 20]);
+    }
+}
