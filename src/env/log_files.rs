@@ -24,8 +24,8 @@ use super::volumes::run_blocking_with_permit;
 
 /// How often a followed log is checked for new entries.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The maximum number of bytes that are read at once.
-const PIECE_BYTES: usize = 64 << 10;
+/// The maximum number of bytes that are read at once. Nodes keep about eight pieces for a client that does not read.
+const PIECE_BYTES: usize = 32 << 10;
 /// The longest entry in bytes. Docker splits lines after 16 KiB, and JSON escaping can turn each byte into six bytes.
 const ENTRY_BYTES_MAX: usize = 256 << 10;
 /// How many threads read logs at once. Hundreds of clients may ask for logs, and Raft's thread must still get the CPU.

@@ -72,7 +72,7 @@ const TEXTS_BYTES_MAX: usize = 128 << 20;
 /// responses and all pieces of lists are shorter. The uncounted texts of all connections add up to 384 MiB.
 pub(super) const SMALL_TEXT_BYTES: usize = 96 << 10;
 
-/// How many container logs are read at once. A client may pause for hours with about 8 buffered pieces of 64 KiB: 128
+/// How many container logs are read at once. A client may pause for hours with about 8 buffered pieces of 32 KiB: 64
 /// MiB in total. At the limit, a new reader evicts an existing reader. `connections.rs` has the rule that selects the
 /// victim.
 pub(super) const LOG_READERS_MAX: usize = 256;

@@ -25,7 +25,7 @@ use crate::env::memory_shortage::MemoryShortage;
 use crate::env::turns::Turns;
 use crate::resource::Status;
 
-/// How many logs and streams a node serves for its pods. Each may buffer about 500 KB: 500 MB in all.
+/// How many logs and streams a node serves for its pods. Each may buffer about 400 KB: 400 MB in all.
 const STREAMS_MAX: usize = 1_024;
 /// Each pod may have this many streams even above [`STREAMS_MAX`]. So the clients of one pod cannot block the others,
 /// such as a webhook's pod.

@@ -31,8 +31,8 @@ use super::state::ContainerDirectory;
 const LOG_BYTES_KEPT: u64 = 4 << 20;
 /// How often the length of a running container's log is checked, with one `fstat`.
 const TRIM_INTERVAL: Duration = Duration::from_millis(100);
-/// The maximum number of bytes that are read at once.
-const PIECE_BYTES: usize = 64 << 10;
+/// The maximum number of bytes that are read at once. Nodes keep about eight pieces for a client that does not read.
+const PIECE_BYTES: usize = 32 << 10;
 /// How often a followed file is checked for new lines.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The largest page size, in bytes. Only whole pages can be freed.
