@@ -1,8 +1,13 @@
 """Attacks on what a node does and keeps for the pods that are bound to it."""
 
+import json
 import time
 
 from attacker import MERGE_PATCH, PODS, pod_spec
+from cluster import NODES, until
+from crowds import connections, send_on_all
+from judge import peak_mb
+from outsider import APPS, UPGRADE
 from pods import MISSING, named, projected, real_node
 
 
@@ -123,3 +128,32 @@ def ended_containers_removed_at_once(attacker):
     attacker.repeat(add, 300, 2, 11)
     attacker.ask("DELETE", f"{PODS}?gracePeriodSeconds=30")
     time.sleep(6)
+
+
+def pod_on_leader(attacker, phase, **fields):
+    attacker.must("POST", PODS, named("p", spec=pod_spec(nodeName=f"n{attacker.leader}", **fields)))
+    until(f"the pod's phase is {phase}", lambda: attacker.must("GET", f"{PODS}/p")["status"]["phase"] == phase)
+    return f"{PODS}/p"
+
+
+def unread_commands_through_all_nodes(attacker):
+    """Each node passes on as many `exec` sessions as it allows to a pod on the leader. The commands print much, and no client reads."""
+    path = pod_on_leader(attacker, "Running") + "/exec?stdout=true&command=head&command=-c&command=20000000&command=/dev/zero"
+    clients = connections(attacker, 768, UPGRADE, nodes=NODES)
+    send_on_all(clients, 1, "GET", path)
+    time.sleep(10)
+
+
+def unread_logs_of_a_full_leader(attacker):
+    """Objects fill almost half of the leader's memory. Then clients of all nodes request a long log of its pod, and none of them reads."""
+    pod = pod_on_leader(attacker, "Succeeded", restartPolicy="Never", containers=containers(1, command=["head", "-c", "9000000", "/dev/urandom"]))
+    data = {"x": [json.loads('{"":' * 50 + "0" + "}" * 50)] * 200}
+    for number in range(200):
+        if peak_mb(attacker.cluster.processes[attacker.leader].pid) < 720:
+            attacker.ask("POST", f"{APPS}/controllerrevisions", named(f"r{number}", revision=1, data=data))
+            time.sleep(0.04)
+    clients = []
+    for node in [node for node in NODES if node != attacker.leader] + [attacker.leader]:
+        clients += connections(attacker, 400, nodes=[node])
+        send_on_all(clients[-400:], 1, "GET", f"{pod}/log?timestamps=true")
+        time.sleep(2)
