@@ -152,6 +152,9 @@ def serve_webhook(attacker, answer_to):
                     "-out", certificate, "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"], check=True, capture_output=True)
 
     class Hook(http.server.BaseHTTPRequestHandler):
+        # Keeps the connection open. Python closes it without ending TLS, and then a call with a large answer may fail.
+        protocol_version = "HTTP/1.1"
+
         def do_POST(self):
             answer = answer_to(self.rfile.read(int(self.headers["Content-Length"])))
             self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(answer) + answer)
