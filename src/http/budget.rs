@@ -77,11 +77,11 @@ pub(super) const SMALL_TEXT_BYTES: usize = 96 << 10;
 /// victim.
 pub(super) const LOG_READERS_MAX: usize = 256;
 
-/// How many clients have a stream to a pod at once (`exec`, `attach`, `port-forward`, proxy). Each may keep up to 48
-/// pieces of 16 KiB waiting: 192 MiB in all.
+/// How many clients have a stream to a pod at once (`exec`, `attach`, `port-forward`, proxy). Each may keep about 20
+/// pieces of 16 KiB waiting: 80 MiB in all.
 const STREAMS_MAX: usize = 256;
 /// How many connections all clients of `port-forward` may have at once. One client may have 256. Each connection may
-/// keep up to 48 pieces of 16 KiB waiting: 384 MiB in all.
+/// keep about 24 pieces of 16 KiB waiting: 192 MiB in all.
 const FORWARDED_CONNECTIONS_MAX: usize = 512;
 
 /// Counts the heads that are still arriving, for all connections. Cheap to clone.

@@ -26,7 +26,7 @@ use crate::resource::Status;
 /// How long the pod's node may take to open the log. This time is exceeded only if the container engine hangs.
 const OPEN_TIMEOUT_MS: u64 = 10_000;
 /// The maximum number of chunks in flight to one client. At this limit, the sending node waits for the client. Four
-/// chunks allow 5 MB/s between nodes that are 50 ms apart.
+/// chunks allow 2.5 MB/s between nodes that are 50 ms apart.
 const CHUNKS_IN_FLIGHT_MAX: usize = 4;
 /// The maximum number of chunks that the receiving node queues for one client. Older versions send this many at once.
 const QUEUED_CHUNKS_MAX: usize = 16;

@@ -21,7 +21,7 @@ use crate::actors::protocol::streams::{
     ConnectStream, FromPod, OpenStream, STREAM_CHUNKS_MAX, ToPod,
 };
 use crate::actors::protocol::wire::{Contact, FromDialler, FromListener};
-use crate::env::exec::{Exec, ExecError, ExecOutput, TerminalSize};
+use crate::env::exec::{EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, TerminalSize};
 use crate::env::frames::{Inbox, Outbox};
 use crate::resource::Status;
 
@@ -73,9 +73,9 @@ fn start_relay(
     has_stdin: bool,
     has_terminal: bool,
 ) -> Exec {
-    let (stdin, inputs) = mpsc::channel(STREAM_CHUNKS_MAX);
+    let (stdin, inputs) = mpsc::channel(EXEC_PIECES_MAX);
     let (size, size_changes) = watch::channel(TerminalSize::default());
-    let (outputs, output) = mpsc::channel(STREAM_CHUNKS_MAX);
+    let (outputs, output) = mpsc::channel(EXEC_PIECES_MAX);
     let client_end = ClientEnd {
         inputs: has_stdin.then_some(inputs),
         size_changes: has_terminal.then_some(size_changes),
