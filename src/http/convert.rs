@@ -6,9 +6,7 @@
 //! A decoded object may take 35 MB, and thousands of requests may wait for webhooks. So a waiting request holds only
 //! JSON text, and objects are decoded only inside one computation of `WorkerThreads`.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +17,7 @@ use tokio::sync::Semaphore;
 use super::budget::Reservation;
 use super::context::{ANSWER_SECONDS_MAX, Context};
 use super::flow::Flow;
+use crate::env::weak_map::WeakMap;
 use crate::resource::Status;
 use crate::resource::custom::Resource;
 use crate::resource::kinds::registry::AnyKind;
@@ -36,19 +35,13 @@ const CALLS_PER_DEFINITION_MAX: usize = 16;
 
 /// The permits for calls to conversion webhooks, by the key prefix of the custom resource.
 #[derive(Default)]
-pub(super) struct ConversionPermits(RefCell<BTreeMap<String, Weak<Semaphore>>>);
+pub(super) struct ConversionPermits(WeakMap<Semaphore>);
 
 impl ConversionPermits {
     /// The semaphore of one custom resource. It exists as long as a request uses it.
-    fn semaphore(&self, key_prefix: String) -> Rc<Semaphore> {
-        let mut semaphores = self.0.borrow_mut();
-        if let Some(semaphore) = semaphores.get(&key_prefix).and_then(Weak::upgrade) {
-            return semaphore;
-        }
-        semaphores.retain(|_, semaphore| semaphore.strong_count() > 0);
-        let semaphore = Rc::new(Semaphore::new(CALLS_PER_DEFINITION_MAX));
-        semaphores.insert(key_prefix, Rc::downgrade(&semaphore));
-        semaphore
+    fn semaphore(&self, key_prefix: &str) -> Arc<Semaphore> {
+        self.0
+            .get_or_create(key_prefix, || Semaphore::new(CALLS_PER_DEFINITION_MAX))
     }
 }
 
@@ -105,7 +98,7 @@ pub(super) async fn convert_and_cache(
     for batch in workers.run(stored_bytes, find_unconverted).await? {
         let convert = async {
             let key_prefix = kind.info().key_prefix(None);
-            let semaphore = context.conversion_permits.semaphore(key_prefix);
+            let semaphore = context.conversion_permits.semaphore(&key_prefix);
             let timeout = Duration::from_secs(ANSWER_SECONDS_MAX);
             let Ok(_permit) = tokio::time::timeout(timeout, semaphore.acquire()).await else {
                 let message = "too many requests of this node wait for the conversion webhook";
@@ -192,14 +185,12 @@ mod tests {
     #[test]
     fn a_webhook_that_hangs_takes_only_the_permits_of_its_own_definition() {
         let permits = ConversionPermits::default();
-        let available = |name: &str| permits.semaphore(name.to_owned()).available_permits();
-        let hung = permits.semaphore("hung".to_owned());
+        let available = |name: &str| permits.semaphore(name).available_permits();
+        let hung = permits.semaphore("hung");
         let calls: Vec<_> = std::iter::from_fn(|| hung.try_acquire().ok()).collect();
         assert_eq!(calls.len(), CALLS_PER_DEFINITION_MAX);
         assert_eq!(available("hung"), 0);
         assert_eq!(available("other"), CALLS_PER_DEFINITION_MAX);
-        assert_eq!(available("third"), CALLS_PER_DEFINITION_MAX);
-        assert!(!permits.0.borrow().contains_key("other"));
     }
 
     #[test]

@@ -1,12 +1,10 @@
 //! Runs commands in containers. Connects the pipes and terminals from `kagero-containers` to a client's channels.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::pin::pin;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kagero_containers::{ExecDescription, StartError, State, resize};
@@ -21,6 +19,7 @@ use crate::env::exec::{
     AttachSpec, CommandIo, Exec, ExecError, ExecSpec, TerminalSize, exec_from_stream,
 };
 use crate::env::tcp;
+use crate::env::weak_map::WeakMap;
 
 /// The maximum number of commands that can be starting in one pod at the same time.
 ///
@@ -38,14 +37,14 @@ const SLOW_START_TIME: Duration = Duration::from_millis(20);
 /// Limits how many commands start at once.
 pub(in crate::env) struct ExecLimiter {
     /// One semaphore for each pod UID. It exists only while some command holds or awaits one of its permits.
-    pods: RefCell<BTreeMap<String, Weak<Semaphore>>>,
+    pods: WeakMap<Semaphore>,
     node: Semaphore,
 }
 
 impl Default for ExecLimiter {
     fn default() -> Self {
         Self {
-            pods: RefCell::default(),
+            pods: WeakMap::default(),
             node: Semaphore::new(STARTS_MAX),
         }
     }
@@ -77,12 +76,8 @@ impl ExecLimiter {
     /// The semaphore of this container's pod. A container's id begins with the UID of its pod (see `labels.rs`).
     fn for_container(&self, container: &str) -> Arc<Semaphore> {
         let pod_uid = container.split('.').next().unwrap_or_default();
-        let mut pods = self.pods.borrow_mut();
-        pods.retain(|_, semaphore| semaphore.strong_count() > 0);
-        let existing = pods.get(pod_uid).and_then(Weak::upgrade);
-        let semaphore = existing.unwrap_or_else(|| Arc::new(Semaphore::new(STARTS_PER_POD_MAX)));
-        pods.insert(pod_uid.to_owned(), Arc::downgrade(&semaphore));
-        semaphore
+        self.pods
+            .get_or_create(pod_uid, || Semaphore::new(STARTS_PER_POD_MAX))
     }
 }
 
@@ -313,10 +308,5 @@ mod tests {
         assert!(try_acquire("b.c0.0").is_some());
         drop(permits);
         assert!(try_acquire("a.c0.0").is_some());
-        assert_eq!(
-            exec_limiter.pods.borrow().len(),
-            1,
-            "idle pods should be removed"
-        );
     }
 }

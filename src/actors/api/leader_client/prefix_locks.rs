@@ -10,32 +10,26 @@
 //! Creations that count towards a ResourceQuota take the lock of their namespace's quotas. They all update those quotas,
 //! so only one of them can commit at a time. Without the lock, all others would be planned again after each commit.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::{Instant, timeout_at};
 
+use crate::env::weak_map::WeakMap;
 use crate::store::Revision;
 
-/// The mutex stores the revision of the last write that held it. The next write must be checked on a state that has
-/// reached this revision.
-type Lock = Mutex<Revision>;
+/// A held lock. It stores the revision of the last write that held it. The next write must be planned on a state that
+/// has reached this revision.
+pub(super) type Lock = OwnedMutexGuard<Revision>;
 
 /// The locks that writes hold or wait for, by key prefix. Clones share the locks.
 #[derive(Clone, Default)]
-pub(in crate::actors) struct PrefixLocks(Rc<RefCell<BTreeMap<String, Weak<Lock>>>>);
+pub(in crate::actors) struct PrefixLocks(Rc<WeakMap<Mutex<Revision>>>);
 
 impl PrefixLocks {
-    /// The lock of a key prefix.
-    pub(super) fn get(&self, prefix: String) -> Rc<Lock> {
-        let mut locks = self.0.borrow_mut();
-        if let Some(lock) = locks.get(&prefix).and_then(Weak::upgrade) {
-            return lock;
-        }
-        locks.retain(|_, lock| lock.strong_count() > 0);
-        let lock = Rc::new(Lock::new(0));
-        locks.insert(prefix, Rc::downgrade(&lock));
-        lock
+    /// Waits for the lock of a key prefix. Returns `None` if other writes hold it until the deadline.
+    pub(super) async fn lock(&self, prefix: &str, deadline: Instant) -> Option<Lock> {
+        let mutex = self.0.get_or_create(prefix, Mutex::default);
+        timeout_at(deadline, mutex.lock_owned()).await.ok()
     }
 }

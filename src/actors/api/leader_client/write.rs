@@ -15,6 +15,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::ResourceQuota;
 use tokio::time::{Instant, timeout_at};
 
+use super::prefix_locks::Lock;
 use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in};
 use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
@@ -84,24 +85,16 @@ impl LeaderClient {
         requests: Vec<Request>,
     ) -> Vec<Result<Reply, Status>> {
         let requests: Arc<[Request]> = requests.into();
-        let Some(prefix) = self.prefix_to_lock(&requests).await else {
-            return self.write(requests, Committer::AnyLeader, 0).await;
-        };
-        let lock = self.prefix_locks.get(prefix);
-        // This timeout covers only the wait for the lock. The write below must not be cancelled, because the next
-        // holder of the lock needs its revision.
-        let Ok(mut last_revision) = timeout_at(deadline_in(SUBMIT_TIMEOUT_MS), lock.lock()).await
-        else {
-            let error =
-                Status::too_many_requests("this node is busy with other writes of this kind", 1);
-            return vec![Err(error); requests.len()];
-        };
-        let replies = self
-            .write(requests, Committer::AnyLeader, *last_revision)
-            .await;
-        let revisions = replies.iter().flatten().map(|reply| reply.revision);
-        *last_revision = revisions.fold(*last_revision, Revision::max);
-        replies
+        let mut lock = None;
+        if let Some(prefix) = self.prefix_to_lock(&requests).await {
+            let deadline = deadline_in(SUBMIT_TIMEOUT_MS);
+            lock = self.prefix_locks.lock(&prefix, deadline).await;
+            if lock.is_none() {
+                let message = "this node is busy with other writes of this kind";
+                return vec![Err(Status::too_many_requests(message, 1)); requests.len()];
+            }
+        }
+        self.write(requests, Committer::AnyLeader, lock).await
     }
 
     /// The key prefix whose lock a write needs (see `prefix_locks.rs`). Checking the first request is enough: only
@@ -168,28 +161,32 @@ impl LeaderClient {
             .and_then(term_if_leading);
         match term {
             Some(term) => {
-                self.write(requests.into(), Committer::ThisNode(term), 0)
+                self.write(requests.into(), Committer::ThisNode(term), None)
                     .await
             }
             None => vec![Err(not_leader()); requests.len()],
         }
     }
 
-    /// Plans the requests on a state that has at least `min_revision`, and commits them.
+    /// Plans the requests, and commits them. With a `lock`, they are planned on a state that has the lock's last write.
     async fn write(
         &mut self,
         requests: Arc<[Request]>,
         committer: Committer,
-        min_revision: Revision,
+        mut lock: Option<Lock>,
     ) -> Vec<Result<Reply, Status>> {
         let deadline = deadline_in(SUBMIT_TIMEOUT_MS);
         let mut replies = vec![None; requests.len()];
         let write_future =
-            self.write_in_rounds(&requests, committer, min_revision, deadline, &mut replies);
+            self.write_in_rounds(&requests, committer, &mut lock, deadline, &mut replies);
         let fallback_error = match write_future.await {
             Ok(()) => Status::unavailable("the object changes too fast to be written; try again"),
             Err(status) => status,
         };
+        if let Some(last_revision) = lock.as_deref_mut() {
+            let written = replies.iter().flatten().flatten();
+            *last_revision = written.fold(*last_revision, |last, reply| last.max(reply.revision));
+        }
         let replies = replies.into_iter();
         let replies = replies.map(|reply| reply.unwrap_or_else(|| Err(fallback_error.clone())));
         replies.collect()
@@ -201,11 +198,11 @@ impl LeaderClient {
         &mut self,
         requests: &Arc<[Request]>,
         committer: Committer,
-        mut min_revision: Revision,
+        lock: &mut Option<Lock>,
         deadline: Instant,
         replies: &mut Replies,
     ) -> Result<(), Status> {
-        let mut start = None;
+        let (mut start, mut min_revision) = (None, lock.as_deref().copied().unwrap_or(0));
         if committer == Committer::AnyLeader && requests.iter().any(deletes_collection) {
             // On a stale copy of the state, the selector could miss objects whose creation was already acknowledged,
             // and no precondition would detect that.
