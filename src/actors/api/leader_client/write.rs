@@ -12,18 +12,15 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::ResourceQuota;
 use tokio::time::{Instant, timeout_at};
 
-use super::prefix_locks::Lock;
+use super::prefix_locks::{Lock, object_to_lock};
 use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in};
 use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
 use crate::actors::raft::cluster_view::ClusterView;
 use crate::env::worker_threads::{LONG_BYTES_MIN, catch_panic};
 use crate::raft::{Rejected, Term};
-use crate::resource::cache::Cached;
-use crate::resource::plan::kind_limits::limited_prefix;
 use crate::resource::plan::{charged_namespace, plan_again, work_bytes};
 use crate::resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
 use crate::store::{Outcome, Revision, View};
@@ -95,39 +92,6 @@ impl LeaderClient {
             }
         }
         self.write(requests, Committer::AnyLeader, lock).await
-    }
-
-    /// The key prefix whose lock a write needs (see `prefix_locks.rs`). Checking the first request is enough: only
-    /// Kagero's own components send several, and they need no lock.
-    async fn prefix_to_lock(&self, requests: &Arc<[Request]>) -> Option<String> {
-        let request = requests.first()?;
-        if let Some(prefix) = limited_prefix(request) {
-            return Some(prefix);
-        }
-        if !matches!(request.verb, Verb::Create(_))
-            || request.options.dry_run
-            || request.is_internal()
-        {
-            return None;
-        }
-        let quotas = format!(
-            "{}/{}/",
-            ResourceQuota::KIND_PREFIX,
-            request.namespace.as_ref()?
-        );
-        let view = self.cluster_view.borrow().as_ref()?.view.clone();
-        let bytes = view
-            .range(&quotas)
-            .map(|(_, quota)| quota.value.len())
-            .sum();
-        if bytes == 0 {
-            return None;
-        }
-        let requests = requests.clone();
-        let is_charged = move || charged_namespace(&view, &requests[0]).is_some();
-        // After a panic, planning fails in the same way, and reports it.
-        let is_charged = self.workers.run(bytes, is_charged).await.unwrap_or(false);
-        is_charged.then_some(quotas)
     }
 
     /// Estimates how long this thread will plan the first request. A large request is planned on another thread, so its
@@ -254,15 +218,33 @@ impl LeaderClient {
             if Instant::now() >= deadline {
                 return Ok(());
             }
-            min_revision = min_revision.max(conflicts.revision);
-            if conflicts.has_deletion && committer == Committer::AnyLeader {
-                // A conflict on a deleted key does not report the revision of the deletion. Without this read, the node
-                // would plan again after every commit until it has applied the deletion.
-                min_revision =
-                    min_revision.max(self.newest_view(committer, deadline).await?.revision());
+            if let Some(object) = object_to_lock(requests).filter(|_| lock.is_none()) {
+                *lock = self.prefix_locks.lock(&object, deadline).await;
+                let Some(last_revision) = lock.as_deref() else {
+                    return Ok(());
+                };
+                min_revision = min_revision.max(*last_revision);
             }
+            min_revision =
+                min_revision.max(self.revision_after(&conflicts, committer, deadline).await?);
         }
         Ok(())
+    }
+
+    /// A revision that includes the writes that caused `conflicts`.
+    async fn revision_after(
+        &mut self,
+        conflicts: &Conflicts,
+        committer: Committer,
+        deadline: Instant,
+    ) -> Result<Revision, Status> {
+        if !conflicts.has_deletion || committer != Committer::AnyLeader {
+            return Ok(conflicts.revision);
+        }
+        // A conflict on a deleted key does not report the revision of the deletion. Without this read, the node would
+        // plan again after every commit until it has applied the deletion.
+        let newest = self.newest_view(committer, deadline).await?;
+        Ok(conflicts.revision.max(newest.revision()))
     }
 
     /// Waits until this node's copy of the state has reached `min_revision`, and returns the copy.

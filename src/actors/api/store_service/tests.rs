@@ -1,5 +1,6 @@
 //! Tests of [`StoreService`]: when a node counts as a replica, and what happens to writes that no leader accepts.
 
+mod locks;
 mod turns;
 
 use std::time::Duration;
@@ -57,6 +58,27 @@ fn published(members: &[u16], leader: Option<u64>) -> Published {
             is_leading: false,
         },
     }
+}
+
+/// A state with one ConfigMap.
+fn view_at_revision_one() -> View {
+    let mut store = Store::new();
+    let put = Operation::Put {
+        key: "configmaps/default/a".into(),
+        value: r#"{"metadata":{"name":"a","namespace":"default"}}"#.into(),
+    };
+    store.apply(&Command {
+        id: ProposalId {
+            origin: 1,
+            sequence: 1,
+        },
+        time_ms: 0,
+        transaction: Transaction {
+            operations: vec![put],
+            ..Transaction::default()
+        },
+    });
+    store.view()
 }
 
 fn create_request() -> Request {
@@ -248,30 +270,6 @@ async fn an_unanswered_transaction_is_sent_to_the_next_leader_with_the_same_id()
     assert_eq!(created["metadata"]["resourceVersion"], "7");
 }
 
-/// All PriorityClasses share one limit. Two writes that are checked on the same state could together exceed it.
-#[actix::test]
-async fn writes_that_share_a_limit_wait_until_the_previous_write_is_applied() {
-    tokio::time::pause();
-    let net = TestNet::default();
-    let mut leader = net.network().listen(&contact(2).address).await.unwrap();
-    let (service, _) = service(&net);
-    service.send(published(&[1, 2], Some(2))).await.unwrap();
-    for name in ["a", "b"] {
-        service.do_send(Submit(vec![Request {
-            resource: ResourceName::new("scheduling.k8s.io", "v1", "priorityclasses"),
-            verb: Verb::Create(serde_json::json!({"metadata": {"name": name}, "value": 1})),
-            ..create_request()
-        }]));
-    }
-    let (mut node, id, _) = accept_call(&mut leader).await;
-    let answer = Ok(Answer::Committed(vec![Ok(Outcome::Committed {
-        revision: 7,
-    })]));
-    (node.outbox.send(&FromListener::Answer { id, answer })).unwrap();
-    let second_call = timeout(Duration::from_millis(200), node.inbox.next()).await;
-    assert!(second_call.is_err(), "this node has not applied revision 7");
-}
-
 /// The leader receives only transactions. So a request that could crash a process is parsed only on the node that
 /// received it.
 #[actix::test]
@@ -297,24 +295,8 @@ async fn deleting_a_collection_needs_an_up_to_date_state() {
     let net = TestNet::default();
     let mut leader = net.network().listen(&contact(2).address).await.unwrap();
     let (service, _) = service(&net);
-    let mut store = Store::new();
-    let put = Operation::Put {
-        key: "configmaps/default/a".into(),
-        value: r#"{"metadata":{"name":"a","namespace":"default"}}"#.into(),
-    };
-    store.apply(&Command {
-        id: ProposalId {
-            origin: 1,
-            sequence: 1,
-        },
-        time_ms: 0,
-        transaction: Transaction {
-            operations: vec![put],
-            ..Transaction::default()
-        },
-    });
     let mut publication = published(&[1, 2], Some(2));
-    publication.view = store.view();
+    publication.view = view_at_revision_one();
     service.send(publication).await.unwrap();
     let mut delete_request = create_request();
     delete_request.resource = ResourceName::new("", "v1", "configmaps");
