@@ -13,6 +13,7 @@ mod queue;
 use std::any::{Any, TypeId};
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
 use std::rc::Rc;
@@ -53,7 +54,11 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// Runs computations. Clones share the threads. The threads are started up front, because creating one later may fail.
 #[derive(Clone, Debug, Default)]
-pub struct WorkerThreads(Option<Arc<Pool>>);
+pub struct WorkerThreads {
+    pool: Option<Arc<Pool>>,
+    /// The hash of the value that [`Self::with_topic`] got.
+    topic: u64,
+}
 
 /// The threads end when this value is dropped. Invariant: `wakeups` gets one message for each job in `queue`.
 #[derive(Debug)]
@@ -63,10 +68,10 @@ struct Pool {
 }
 
 impl Pool {
-    fn add(&self, kind: JobKind, job: Job) {
+    fn add(&self, kind: JobKind, topic: u64, job: Job) {
         let owner = OWNER.with_borrow(|owner| owner.as_deref().unwrap_or_default().to_owned());
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        queue.push(kind, owner, job);
+        queue.push(kind, owner, topic, job);
         drop(queue);
         self.wakeups.send(()).expect("the threads never end");
     }
@@ -131,19 +136,29 @@ impl WorkerThreads {
     /// Starts no threads: each computation runs immediately on the caller's thread. For simulations, which must be
     /// repeatable.
     pub fn none() -> Self {
-        Self(None)
+        Self::default()
     }
 
     /// Runs long computations on threads.
     pub fn with_threads() -> Self {
-        Self(Some(Arc::new(start_threads())))
+        let pool = Some(Arc::new(start_threads()));
+        Self { pool, topic: 0 }
     }
 
     /// Creates a second pool, whose computations do not wait for those of `self`. If `self` has no threads, the new
     /// pool has none either.
     #[must_use]
     pub fn separate_pool(&self) -> Self {
-        Self(self.0.as_ref().map(|_| Arc::new(start_threads())))
+        self.pool
+            .as_ref()
+            .map_or_else(Self::none, |_| Self::with_threads())
+    }
+
+    /// Says what the computations are about, such as a resource in a namespace. One owner's topics take turns.
+    #[must_use]
+    pub fn with_topic(self, topic: impl Hash) -> Self {
+        let topic = BuildHasherDefault::<DefaultHasher>::new().hash_one(topic);
+        Self { topic, ..self }
     }
 
     /// Runs a computation. `bytes` is roughly the size of its input, and decides whether it runs on another thread.
@@ -152,7 +167,7 @@ impl WorkerThreads {
         bytes: usize,
         job: F,
     ) -> Result<T, Panicked> {
-        let Some(pool) = self.0.as_ref().filter(|_| bytes >= LONG_BYTES_MIN) else {
+        let Some(pool) = self.pool.as_ref().filter(|_| bytes >= LONG_BYTES_MIN) else {
             return catch_panic(job);
         };
         let (result_sender, result) = oneshot::channel();
@@ -162,7 +177,11 @@ impl WorkerThreads {
                 drop(result_sender.send(catch_panic(job)));
             }
         };
-        pool.add(JobKind::new(TypeId::of::<F>(), bytes), Box::new(job));
+        pool.add(
+            JobKind::new(TypeId::of::<F>(), bytes),
+            self.topic,
+            Box::new(job),
+        );
         // The sender is dropped without a result only if a panic ends the thread, which needs debug assertions.
         result.await.unwrap_or(Err(Panicked))
     }
@@ -170,9 +189,9 @@ impl WorkerThreads {
     /// Drops a value on one of the pool's threads, because freeing a large value takes long. A pool without threads
     /// drops the value at once.
     pub fn discard<T: Send + 'static>(&self, value: T) {
-        if let Some(pool) = &self.0 {
+        if let Some(pool) = &self.pool {
             let kind = JobKind::new(TypeId::of::<T>(), LONG_BYTES_MIN);
-            pool.add(kind, Box::new(move || drop(value)));
+            pool.add(kind, self.topic, Box::new(move || drop(value)));
         }
     }
 }
@@ -242,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_does_not_wait_for_all_jobs_of_another_owner_or_size() {
+    fn a_job_does_not_wait_for_all_jobs_of_another_owner_size_or_topic() {
         // The pool has no threads, so the test runs the jobs.
         let (wakeups, _receiver) = channel();
         let queue = Arc::new(Mutex::new(JobQueue::default()));
@@ -250,10 +269,19 @@ mod tests {
             queue: queue.clone(),
             wakeups,
         };
-        let workers = WorkerThreads(Some(Arc::new(pool)));
+        let workers = WorkerThreads {
+            pool: Some(Arc::new(pool)),
+            topic: 0,
+        };
+        let other_topic = workers.clone().with_topic("other");
         let (done, order) = channel();
         let start = |name: &'static str, owner: &str, bytes: usize| {
             let done = done.clone();
+            let workers = if name == "topic" {
+                &other_topic
+            } else {
+                &workers
+            };
             let mut result = Box::pin(workers.run(bytes, move || done.send(name).unwrap()));
             let mut cx = Context::from_waker(std::task::Waker::noop());
             let polled = with_owner(&Rc::from(owner), || result.as_mut().poll(&mut cx));
@@ -264,6 +292,7 @@ mod tests {
             start("a1", "a", 1 << 20),
             start("a2", "a", 1 << 20),
             start("a3", "a", 1 << 20),
+            start("topic", "a", 1 << 20),
             start("b", "b", 1 << 20),
             start("short", "a", LONG_BYTES_MIN),
         ];
@@ -272,7 +301,7 @@ mod tests {
             job();
         }
         let order: Vec<_> = order.try_iter().collect();
-        assert_eq!(order, ["a1", "short", "b", "a2", "a3"]);
+        assert_eq!(order, ["a1", "short", "b", "topic", "a2", "a3"]);
     }
 
     #[test]

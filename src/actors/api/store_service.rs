@@ -252,11 +252,19 @@ impl StoreService {
     }
 
     /// Like [`Self::leader_client`], but uses `internal_workers` if the request comes from one of Kagero's components.
+    /// A user's many expensive writes do not delay that user's writes with another verb, resource or namespace.
     fn leader_client_for(&self, request: Option<&Request>) -> LeaderClient {
         let mut client = self.leader_client();
-        if request.is_some_and(Request::is_internal) {
+        let Some(request) = request else {
+            return client;
+        };
+        if request.is_internal() {
             client.workers = self.internal_workers.clone();
         }
+        let verb = std::mem::discriminant(&request.verb);
+        client.workers = client
+            .workers
+            .with_topic((verb, &request.resource, &request.namespace));
         client
     }
 

@@ -1,8 +1,8 @@
 //! [`JobQueue`]: decides which computation a worker thread runs next.
 //!
-//! Each job has a kind ([`JobKind`]) and an owner (the address or user of a client). The kinds take turns, and within
-//! one kind the owners take turns. So a short job does not wait for many long ones, and a client's job does not wait
-//! for all jobs of another client.
+//! Each job has a kind ([`JobKind`]), an owner (the address or user of a client) and a topic. The kinds take turns,
+//! within one kind the owners take turns, and within one owner the topics. So a short job does not wait for many long
+//! ones, and a client's job does not wait for all jobs of another client. More topics give an owner no more turns.
 
 use std::any::TypeId;
 use std::collections::VecDeque;
@@ -35,27 +35,37 @@ impl JobKind {
 /// A round-robin queue of keys with their values. The key at the front has the next turn.
 type Rotation<K, V> = VecDeque<(K, V)>;
 
-/// The waiting jobs, by kind and by owner. Invariant: no inner queue is empty.
+/// The waiting jobs of one owner, by topic.
+type Topics = Rotation<u64, VecDeque<Job>>;
+
+/// The waiting jobs, by kind, owner and topic. Invariant: no inner queue is empty.
 #[derive(Default)]
-pub(super) struct JobQueue(Rotation<JobKind, Rotation<String, VecDeque<Job>>>);
+pub(super) struct JobQueue(Rotation<JobKind, Rotation<String, Topics>>);
 
 impl JobQueue {
-    pub(super) fn push(&mut self, kind: JobKind, owner: String, job: Job) {
-        get_or_insert(get_or_insert(&mut self.0, kind), owner).push_back(job);
+    pub(super) fn push(&mut self, kind: JobKind, owner: String, topic: u64, job: Job) {
+        let topics = get_or_insert(get_or_insert(&mut self.0, kind), owner);
+        get_or_insert(topics, topic).push_back(job);
     }
 
     pub(super) fn pop(&mut self) -> Option<Job> {
-        let (kind, mut owners) = self.0.pop_front()?;
-        let (owner, mut jobs) = owners.pop_front()?;
-        let job = jobs.pop_front();
-        if !jobs.is_empty() {
-            owners.push_back((owner, jobs));
-        }
-        if !owners.is_empty() {
-            self.0.push_back((kind, owners));
-        }
-        job
+        take_turn(&mut self.0, |owners| {
+            take_turn(owners, |topics| take_turn(topics, VecDeque::pop_front))
+        })
     }
+}
+
+/// Takes a job from the queue that has the next turn. That queue then goes to the end, unless it is empty.
+fn take_turn<K, T>(
+    rotation: &mut Rotation<K, VecDeque<T>>,
+    pop: impl FnOnce(&mut VecDeque<T>) -> Option<Job>,
+) -> Option<Job> {
+    let (key, mut queue) = rotation.pop_front()?;
+    let job = pop(&mut queue);
+    if !queue.is_empty() {
+        rotation.push_back((key, queue));
+    }
+    job
 }
 
 impl fmt::Debug for JobQueue {
