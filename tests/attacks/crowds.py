@@ -217,17 +217,17 @@ def unread_logs_through_all_nodes(attacker):
 
 
 def costly_namespace_and_many_creations(attacker):
-    """The other client's namespace has the largest LimitRanges. Another user creates pods there on 600 connections."""
+    """The other client's namespace has the largest LimitRanges. 600 connections create pods there."""
     limits = [{"type": "Container", "max": {f"a.b/r{number}": "1" for number in range(15)}}]
     attacker.repeat(lambda n: attacker.ask("POST", f"{DEFAULT}/limitranges", named(f"l{n}", spec={"limits": limits})), 100)
     pod = json.dumps(named("p", spec=pod_spec(containers=[{"name": f"c{number}", "image": "i"} for number in range(12)])))
-    attacker.repeat(lambda _: attacker.ask("POST", f"{PODS}?dryRun=All", pod, headers=AS_MALLORY), 50_000, threads=600, seconds=7)
+    attacker.repeat(lambda _: attacker.ask("POST", f"{PODS}?dryRun=All", pod), 50_000, threads=600, seconds=7)
 
 
 def patches_of_one_object(attacker):
-    """Another user patches one object on 1,500 connections, so that nearly every write conflicts."""
+    """1,500 connections patch one object, so that nearly every write conflicts."""
     attacker.must("POST", MAPS, named("m", data={str(number): "" for number in range(300)}))
-    patch = lambda n: attacker.ask("PATCH", f"{MAPS}/m", {"data": {"a": str(n)}}, MERGE_PATCH, AS_MALLORY, NODES[n % len(NODES)])
+    patch = lambda n: attacker.ask("PATCH", f"{MAPS}/m", {"data": {"a": str(n)}}, MERGE_PATCH, node=NODES[n % len(NODES)])
     attacker.repeat(patch, 90_000, threads=1_500, seconds=8)
 
 
