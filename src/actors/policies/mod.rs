@@ -7,6 +7,7 @@
 mod packed_labels;
 mod pod_policies;
 mod selector_budget;
+mod shared_limit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

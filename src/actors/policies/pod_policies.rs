@@ -13,6 +13,7 @@ use serde::Deserialize;
 
 use super::packed_labels::PackedLabels;
 use super::selector_budget::{SELECTORS_MAX, SelectorBudget};
+use super::shared_limit::SharedLimit;
 use crate::env::data_plane::{AllowRule, Peers, PodPolicies, PodPolicy, PortRange, Protocol};
 use crate::resource::ObjectKey;
 use crate::resource::selector::Labels;
@@ -123,25 +124,32 @@ pub(super) struct Cluster {
 const ADDRESSES_MAX: usize = 4_000_000;
 
 /// Sets of addresses. Equal sets are stored once, because a thousand policies may have the same selector.
-#[derive(Default)]
 struct AddressSets {
     interned: BTreeSet<Arc<BTreeSet<IpAddr>>>,
-    address_count: usize,
+    limit: SharedLimit,
 }
 
 impl AddressSets {
-    /// Returns the shared copy of `set`, or an empty set if `set` would exceed [`ADDRESSES_MAX`].
-    fn intern(&mut self, set: BTreeSet<IpAddr>) -> Arc<BTreeSet<IpAddr>> {
+    fn new(namespaces: &BTreeSet<&str>) -> Self {
+        Self {
+            interned: BTreeSet::new(),
+            limit: SharedLimit::new(ADDRESSES_MAX, namespaces),
+        }
+    }
+
+    /// Returns the shared copy of `set`, or an empty set if `set` would exceed the namespace's part of
+    /// [`ADDRESSES_MAX`].
+    fn intern(&mut self, namespace: &str, set: BTreeSet<IpAddr>) -> Arc<BTreeSet<IpAddr>> {
         if let Some(interned) = self.interned.get(&set) {
             return interned.clone();
         }
-        if self.address_count + set.len() > ADDRESSES_MAX {
+        if !self.limit.try_spend(namespace, set.len()) {
             tracing::error!(
-                "the selectors of all NetworkPolicies find too many pods; some of them now match no pods"
+                namespace,
+                "the selectors of the namespace's NetworkPolicies find too many pods; some of them now match no pods"
             );
             return Arc::default();
         }
-        self.address_count += set.len();
         let set = Arc::new(set);
         self.interned.insert(set.clone());
         set
@@ -171,9 +179,10 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
         .iter()
         .map(|(.., address)| (*address, PodPolicy::default()))
         .collect();
-    let mut sets = AddressSets::default();
+    let namespaces = namespaces_of(&local_pods);
+    let mut sets = AddressSets::new(&namespaces);
     let (mut budget, mut over_budget) = (SelectorBudget::default(), BTreeSet::new());
-    let mut rule_counts = RuleCounts::default();
+    let mut rule_counts = RuleCounts::new(&namespaces);
     for (key, spec) in cluster.policies_for(&local_pods) {
         let selector = spec.pod_selector.as_ref().map(Labels::of);
         // Validation rejects invalid selectors. If one is stored anyway, it selects and isolates all pods.
@@ -204,7 +213,8 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
                     break;
                 }
                 let rule = cluster.resolve_rule(namespace, peers, ports, &mut sets);
-                let named_port_rules = is_egress.then(|| rule.allowed_by_port_name(&mut sets));
+                let named_port_rules =
+                    is_egress.then(|| rule.allowed_by_port_name(namespace, &mut sets));
                 for (_, pod, address) in &selected {
                     let target: Option<&Pod> = if is_egress { None } else { Some(pod) };
                     let additions = rule
@@ -219,55 +229,78 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
         }
     }
     for (namespace, address, is_egress) in over_budget {
-        tracing::error!(namespace, %address, "a pod is cut off: its namespace's NetworkPolicies have more than {SELECTORS_MAX} selectors, or the pods of this machine have too many rules together");
+        tracing::error!(namespace, %address, "a pod is cut off: its namespace's NetworkPolicies have more than {SELECTORS_MAX} selectors, or need more than its part of this machine's rules");
         isolate(&mut result, address, is_egress).clear();
     }
-    let pods = local_pods
-        .iter()
-        .map(|(key, _, address)| (key.namespace.as_str(), *address));
-    enforce_rule_limit(&mut result, pods);
+    enforce_rule_limit(&mut result, &local_pods);
     result
 }
 
-/// The maximum number of kernel rules for one namespace's pods on a machine. All rules are written in one batch of at
-/// most about 35,000 rules. If the batch overflowed, the policies of all namespaces would stop being updated.
+/// A pod of this machine, with one of its addresses.
+type LocalPod<'a> = (&'a ObjectKey, &'a Arc<Pod>, IpAddr);
+
+fn namespaces_of<'a>(pods: &[LocalPod<'a>]) -> BTreeSet<&'a str> {
+    pods.iter()
+        .map(|&(key, ..)| key.namespace.as_str())
+        .collect()
+}
+
+/// The maximum number of kernel rules on a machine. All rules are written in one batch of at most about 35,000 rules. If
+/// the batch overflowed, the policies of all namespaces would stop being updated.
+const ALL_KERNEL_RULES_MAX: usize = 30_000;
+/// The maximum number of kernel rules for one namespace's pods on a machine.
 const KERNEL_RULES_MAX: usize = 5_000;
 
 /// The maximum number of rules of all pods on a machine. Pods share equal rules in the kernel, but each pod has its own
 /// copy in memory. This many rules take about 60 MB, and a node holds up to four such sets during a change.
 const ALL_POD_RULES_MAX: usize = 250_000;
-/// The part of [`ALL_POD_RULES_MAX`] that the pods of one namespace may use: 110 pods with more than 1,000 rules each.
-const NAMESPACE_POD_RULES_MAX: usize = ALL_POD_RULES_MAX / 2;
 
 /// The number of kernel rules so far. A rule counts once for each pod that has it.
-#[derive(Default)]
-struct RuleCounts<'a> {
+struct RuleCounts {
     /// The key is (pod address, is_egress).
     by_pod: BTreeMap<(IpAddr, bool), usize>,
-    by_namespace: BTreeMap<&'a str, usize>,
-    total: usize,
+    limit: SharedLimit,
 }
 
-impl<'a> RuleCounts<'a> {
-    /// Adds `additions` to a pod's allowed connections in one direction. Returns false, and adds nothing, if
-    /// [`NAMESPACE_POD_RULES_MAX`] or [`ALL_POD_RULES_MAX`] is reached.
+impl RuleCounts {
+    fn new(namespaces: &BTreeSet<&str>) -> Self {
+        Self {
+            by_pod: BTreeMap::new(),
+            limit: SharedLimit::new(ALL_POD_RULES_MAX, namespaces),
+        }
+    }
+
+    /// Adds `additions` to a pod's allowed connections in one direction. Stops and returns false if the namespace has
+    /// used its part of [`ALL_POD_RULES_MAX`].
+    ///
+    /// Also stops once the pod has more than [`KERNEL_RULES_MAX`] rules, because the pod will be blocked anyway, and all
+    /// combinations of one policy's peers and ports could take gigabytes.
     fn try_allow(
         &mut self,
         result: &mut PodPolicies,
-        (namespace, address, is_egress): (&'a str, IpAddr, bool),
+        (namespace, address, is_egress): (&str, IpAddr, bool),
         additions: impl Iterator<Item = AllowRule>,
     ) -> bool {
-        let in_namespace = self.by_namespace.entry(namespace).or_default();
-        if *in_namespace >= NAMESPACE_POD_RULES_MAX || self.total >= ALL_POD_RULES_MAX {
-            return false;
-        }
         let count = self.by_pod.entry((address, is_egress)).or_default();
-        let before = *count;
-        allow(isolate(result, address, is_egress), count, additions);
-        // One allowed connection may need a million kernel rules, but takes little memory.
-        let added = (*count - before).min(KERNEL_RULES_MAX);
-        *in_namespace += added;
-        self.total += added;
+        let allowed_set = isolate(result, address, is_egress);
+        for allowed in additions {
+            if *count > KERNEL_RULES_MAX {
+                break;
+            }
+            if allowed_set.contains(&allowed) {
+                continue;
+            }
+            let needed = kernel_rule_count(&allowed);
+            // One allowed connection may need a million kernel rules, but takes little memory.
+            if !self
+                .limit
+                .try_spend(namespace, needed.min(KERNEL_RULES_MAX))
+            {
+                return false;
+            }
+            *count += needed;
+            allowed_set.insert(allowed);
+        }
         true
     }
 }
@@ -291,32 +324,15 @@ fn isolate(result: &mut PodPolicies, address: IpAddr, is_egress: bool) -> &mut B
     }
 }
 
-/// Adds `additions` to a pod's allowed connections, and adds the number of their kernel rules to `rules`. Stops once
-/// `rules` exceeds [`KERNEL_RULES_MAX`], because the pod will be blocked anyway, and all combinations of one policy's
-/// peers and ports could take gigabytes.
-fn allow(
-    allowed_set: &mut BTreeSet<AllowRule>,
-    rules: &mut usize,
-    additions: impl Iterator<Item = AllowRule>,
-) {
-    for allowed in additions {
-        if *rules > KERNEL_RULES_MAX {
-            return;
-        }
-        let needed = kernel_rule_count(&allowed);
-        if allowed_set.insert(allowed) {
-            *rules += needed;
-        }
-    }
-}
-
-/// Enforces [`KERNEL_RULES_MAX`]. If a pod's rules for one direction do not fit, all of the pod's connections in that
-/// direction are blocked.
-fn enforce_rule_limit<'a>(result: &mut PodPolicies, pods: impl Iterator<Item = (&'a str, IpAddr)>) {
+/// Enforces [`KERNEL_RULES_MAX`] and [`ALL_KERNEL_RULES_MAX`]. If a pod's rules for one direction do not fit, all of the
+/// pod's connections in that direction are blocked.
+fn enforce_rule_limit(result: &mut PodPolicies, pods: &[LocalPod<'_>]) {
+    let mut limit = SharedLimit::new(ALL_KERNEL_RULES_MAX, &namespaces_of(pods));
     let mut used = BTreeMap::<&str, usize>::new();
     // Pods with the same allowed connections share their rules. An entry is (namespace, is_egress, connections).
     let mut already_counted = BTreeSet::<(&str, bool, BTreeSet<AllowRule>)>::new();
-    for (namespace, address) in pods {
+    for &(key, _, address) in pods {
+        let namespace = key.namespace.as_str();
         let Some(policy) = result.get_mut(&address) else {
             continue;
         };
@@ -330,11 +346,11 @@ fn enforce_rule_limit<'a>(result: &mut PodPolicies, pods: impl Iterator<Item = (
             }
             let rules: usize = allowed_set.iter().map(kernel_rule_count).sum();
             let used_rules = used.entry(namespace).or_default();
-            if *used_rules + rules <= KERNEL_RULES_MAX {
+            if *used_rules + rules <= KERNEL_RULES_MAX && limit.try_spend(namespace, rules) {
                 *used_rules += rules;
                 already_counted.insert(entry);
             } else {
-                tracing::error!(namespace, %address, "a pod is cut off: its namespace's NetworkPolicies need more than {KERNEL_RULES_MAX} rules");
+                tracing::error!(namespace, %address, "a pod is cut off: its namespace's NetworkPolicies need more than {KERNEL_RULES_MAX} rules, or more than its part of this machine's rules");
                 allowed_set.clear();
             }
         }
@@ -343,7 +359,7 @@ fn enforce_rule_limit<'a>(result: &mut PodPolicies, pods: impl Iterator<Item = (
 
 impl Cluster {
     /// The pods of this machine, once for each of their addresses.
-    fn local_pods(&self) -> Vec<(&ObjectKey, &Arc<Pod>, IpAddr)> {
+    fn local_pods(&self) -> Vec<LocalPod<'_>> {
         let local = self.pods.iter().filter(|(_, pod)| {
             let node = pod.spec.node_name.as_ref();
             node.is_some_and(|node| self.nodes.contains(node))
@@ -357,16 +373,13 @@ impl Cluster {
     /// namespace, and allows nothing.
     fn policies_for<'a>(
         &'a self,
-        pods: &[(&'a ObjectKey, &'a Arc<Pod>, IpAddr)],
+        pods: &[LocalPod<'a>],
     ) -> impl Iterator<Item = (&'a ObjectKey, NetworkPolicySpec)> + use<'a> {
         #[derive(Deserialize)]
         struct Policy {
             spec: Option<NetworkPolicySpec>,
         }
-        let namespaces: BTreeSet<&'a str> = pods
-            .iter()
-            .map(|&(key, ..)| key.namespace.as_str())
-            .collect();
+        let namespaces = namespaces_of(pods);
         let policies = self.policies.iter();
         let policies = policies.filter(move |(key, _)| namespaces.contains(key.namespace.as_str()));
         policies.filter_map(|(key, json)| match serde_json::from_slice::<Policy>(json) {
@@ -394,7 +407,10 @@ impl Cluster {
         for peer in peers.unwrap_or_default() {
             addresses.insert(match self.resolve_peer(namespace, peer) {
                 ResolvedPeer::Pods(found) => {
-                    let set = sets.intern(found.iter().map(|(address, _)| *address).collect());
+                    let set = sets.intern(
+                        namespace,
+                        found.iter().map(|(address, _)| *address).collect(),
+                    );
                     pods.extend(found);
                     Peers::Pods(set)
                 }
@@ -473,7 +489,7 @@ impl ResolvedRule {
     }
 
     /// The connections that an egress rule allows to named ports. The number of a named port may differ between pods.
-    fn allowed_by_port_name(&self, sets: &mut AddressSets) -> Vec<AllowRule> {
+    fn allowed_by_port_name(&self, namespace: &str, sets: &mut AddressSets) -> Vec<AllowRule> {
         let mut addresses_by_port: BTreeMap<PortRange, BTreeSet<IpAddr>> = BTreeMap::new();
         let named_ports = self
             .ports
@@ -489,7 +505,7 @@ impl ResolvedRule {
         let all = addresses_by_port
             .into_iter()
             .map(|(ports, pods)| AllowRule {
-                peers: Peers::Pods(sets.intern(pods)),
+                peers: Peers::Pods(sets.intern(namespace, pods)),
                 ports: [ports].into(),
             });
         all.collect()

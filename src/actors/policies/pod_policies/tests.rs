@@ -97,29 +97,67 @@ fn no_more_allow_rules_are_added_once_the_limit_is_exceeded() {
         peers: Peers::All,
         ports: tcp([(port, port)]),
     };
-    let (mut rules, mut rule_count) = (BTreeSet::new(), 0);
-    allow(&mut rules, &mut rule_count, [1, 1].into_iter().map(to_port));
-    assert_eq!(rule_count, 1, "equal rules count once");
-    allow(&mut rules, &mut rule_count, (1..=u16::MAX).map(to_port));
+    let (mut counts, mut result) = (RuleCounts::new(&["a"].into()), PodPolicies::new());
+    let direction = ("a", address(2), false);
+    counts.try_allow(&mut result, direction, [1, 1].into_iter().map(to_port));
+    assert_eq!(
+        counts.by_pod[&(address(2), false)],
+        1,
+        "equal rules count once"
+    );
+    counts.try_allow(&mut result, direction, (1..=u16::MAX).map(to_port));
+    let rules = isolate(&mut result, address(2), false);
     assert_eq!(rules.len(), KERNEL_RULES_MAX + 1);
 }
 
+/// Evaluates one policy in each of several namespaces, which are given as (pods, ports that the policy allows). Returns
+/// how many pods of each namespace are not cut off.
+fn reachable_pods(namespaces: &[(u8, u16)]) -> Vec<usize> {
+    let (mut policies, mut pods, mut octets) = (Vec::new(), Vec::new(), Vec::new());
+    let mut first_octet = 0;
+    for (index, &(pod_count, port_count)) in namespaces.iter().enumerate() {
+        let namespace = format!("n{index}");
+        let ports: Vec<Value> = (1..=port_count).map(|port| json!({"port": port})).collect();
+        let policy = json!({"spec": {"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{"ports": ports}]}});
+        policies.push((
+            ObjectKey::new(&namespace, "p"),
+            Bytes::from(policy.to_string()),
+        ));
+        let own_octets = first_octet..first_octet + pod_count;
+        pods.extend(
+            own_octets
+                .clone()
+                .map(|octet| pod(&namespace, &octet.to_string(), octet, 80)),
+        );
+        octets.push(own_octets);
+        first_octet += pod_count;
+    }
+    let result = pod_policies(&Cluster {
+        policies,
+        pods,
+        namespaces: Vec::new(),
+        nodes: ["n1".to_owned()].into(),
+    });
+    let is_reachable = |octet: &u8| result[&address(*octet)].ingress != Some(BTreeSet::new());
+    octets
+        .into_iter()
+        .map(|own_octets| own_octets.filter(is_reachable).count())
+        .collect()
+}
+
 #[test]
-fn the_rules_of_all_pods_are_limited_for_a_namespace_and_for_the_machine() {
-    let (mut counts, mut result) = (RuleCounts::default(), PodPolicies::new());
-    let rule = AllowRule {
-        peers: Peers::All,
-        ports: (1..=5_000).flat_map(|port| tcp([(port, port)])).collect(),
-    };
-    let allowed_pods =
-        [("a", 0..50), ("b", 50..100), ("c", 100..150)].map(|(namespace, octets)| {
-            let fits = |octet: &u8| {
-                let direction = (namespace, address(*octet), false);
-                counts.try_allow(&mut result, direction, std::iter::once(rule.clone()))
-            };
-            octets.filter(fits).count()
-        });
-    assert_eq!(allowed_pods, [25, 25, 0]);
+fn a_small_namespace_keeps_its_rules_when_the_pods_of_others_have_too_many() {
+    // Each namespace has 41,666 rules for itself. The first also takes the 125,000 that are not reserved.
+    let namespaces = [(50, 5_000), (50, 5_000), (10, 10)];
+    assert_eq!(reachable_pods(&namespaces), [33, 8, 10]);
+}
+
+#[test]
+fn a_small_namespace_keeps_its_rules_when_others_need_too_many_kernel_rules() {
+    // Each namespace has 1,500 rules for itself. The other 15,000 are enough for four of the large namespaces.
+    let mut namespaces = vec![(1, 5_000); 9];
+    namespaces.push((1, 1_500));
+    assert_eq!(reachable_pods(&namespaces), [1, 1, 1, 1, 0, 0, 0, 0, 0, 1]);
 }
 
 fn address(last_octet: u8) -> IpAddr {
