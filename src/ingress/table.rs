@@ -2,11 +2,15 @@
 //!
 //! An exact host takes precedence over `*.host`, which takes precedence over rules for any host. Within a host, the
 //! longest path wins. If the lengths are equal, an exact path wins. If there is still a tie, the earlier rule wins.
+//!
+//! If a rule does not fit into a limit, its requests are refused. They must not go to a less specific rule, which may
+//! lead to the same backend without authentication.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hasher};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use hyper::header::HeaderName;
@@ -33,6 +37,15 @@ const HOST_PATTERN_BYTES_MAX: usize = 256 << 10;
 /// The maximum memory for the patterns of all hosts, in bytes. Ten thousand typical patterns fit. Without this
 /// limit, one Ingress with a thousand hosts could take hundreds of megabytes.
 const ALL_PATTERN_BYTES_MAX: usize = 128 << 20;
+
+/// The route for the requests of rules that do not fit into a limit.
+static OVER_LIMIT_ROUTE: LazyLock<Arc<Route>> = LazyLock::new(|| {
+    Arc::new(Route {
+        name: "an Ingress".to_owned(),
+        closed_reason: Some("closed: the Ingresses have too many rules".to_owned()),
+        ..Route::default()
+    })
+});
 
 /// Which hosts and paths belong to a route.
 #[derive(Clone, Debug)]
@@ -176,11 +189,14 @@ impl AddressRanges {
 pub struct Table {
     /// The rules of each host, in the order in which they are tried.
     hosts: BTreeMap<String, Vec<CompiledRule>>,
+    /// See [`Self::close_host`]. There may be millions of such hosts, so only their hashes are kept.
+    closed_hosts: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
 struct CompiledRule {
     path: PathMatch,
+    /// `None` for a [`PathMatch::Pattern`] that did not fit into a limit.
     pattern: Option<Regex>,
     rewrite: Option<String>,
     route: Arc<Route>,
@@ -195,37 +211,39 @@ pub(crate) struct RouteMatch<'a> {
 }
 
 impl Table {
-    /// Builds a table from `rules`. A rule whose pattern is invalid or too large is left out, and an error message for it is
-    /// returned.
+    /// Builds a table from `rules`. A rule whose pattern is invalid is left out. A rule whose pattern does not fit
+    /// together with the others refuses all requests that it might match. An error message for each is returned.
     pub fn new(rules: Vec<Rule>) -> (Self, Vec<String>) {
         let (mut hosts, mut errors) = (BTreeMap::<String, Vec<CompiledRule>>::new(), Vec::new());
         let mut bytes_by_host = BTreeMap::<String, usize>::new();
         let mut free_bytes = ALL_PATTERN_BYTES_MAX;
-        for rule in rules {
+        for mut rule in rules {
             let pattern = match &rule.path {
                 PathMatch::Pattern(text) => match compile(text) {
                     Ok((pattern, bytes)) => {
                         let host_bytes = bytes_by_host.entry(rule.host.clone()).or_default();
+                        // During a search, regex-lite stores the position of each capture group for each state of the
+                        // pattern. So each group needs about as much memory as the pattern itself. The whole match
+                        // counts as a group.
+                        let memory_bytes = bytes * (1 + pattern.captures_len());
                         if *host_bytes + bytes > HOST_PATTERN_BYTES_MAX {
                             let host = &rule.host;
                             errors.push(format!(
                                 "{text}: the patterns of host {host:?} are too large together"
                             ));
-                            continue;
-                        }
-                        // During a search, regex-lite stores the position of each capture group for each state of the
-                        // pattern. So each group needs about as much memory as the pattern itself. The whole match
-                        // counts as a group.
-                        let memory_bytes = bytes * (1 + pattern.captures_len());
-                        if memory_bytes > free_bytes {
+                            rule.route = OVER_LIMIT_ROUTE.clone();
+                            None
+                        } else if memory_bytes > free_bytes {
                             errors.push(format!(
                                 "{text}: the patterns of all hosts are too large together"
                             ));
-                            continue;
+                            rule.route = OVER_LIMIT_ROUTE.clone();
+                            None
+                        } else {
+                            free_bytes -= memory_bytes;
+                            *host_bytes += bytes;
+                            Some(pattern)
                         }
-                        free_bytes -= memory_bytes;
-                        *host_bytes += bytes;
-                        Some(pattern)
                     }
                     Err(error) => {
                         errors.push(format!("{text}: {error}"));
@@ -248,7 +266,17 @@ impl Table {
                 Reverse((rule.path.text().len(), is_exact))
             });
         }
-        (Self { hosts }, errors)
+        let table = Self {
+            hosts,
+            closed_hosts: BTreeSet::new(),
+        };
+        (table, errors)
+    }
+
+    /// Refuses every request that reaches the rules of `host`, because some of these rules are missing. `host` has the
+    /// form of [`Rule::host`].
+    pub fn close_host(&mut self, host: &str) {
+        self.closed_hosts.insert(hash_of(host));
     }
 
     /// Finds the route of a request. `path` must be [normalized](crate::path::normalize). `host` must be in lower case
@@ -269,9 +297,35 @@ impl Table {
 
     /// Searches the rules whose `host` field is exactly `host`.
     fn find_in_rules_of(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
+        if !self.closed_hosts.is_empty() && self.closed_hosts.contains(&hash_of(host)) {
+            return Some(RouteMatch {
+                route: LazyLock::force(&OVER_LIMIT_ROUTE),
+                path: None,
+            });
+        }
         let mut compiled_rules = self.hosts.get(host)?.iter();
         compiled_rules.find_map(|rule| rule.match_path(path))
     }
+}
+
+fn hash_of(host: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(host.as_bytes());
+    hasher.finish()
+}
+
+/// Whether a pattern might match a path. Compares only the plain text at the pattern's start.
+fn might_match(pattern: &str, path: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/-_".contains(c);
+    let rest = pattern.trim_start_matches(is_plain);
+    // `/a|/b` has two starts. The usual `(/|$)` has not.
+    if rest.split("(/|$)").any(|part| part.contains('|')) {
+        return true;
+    }
+    let is_last_optional = rest.starts_with(['?', '*', '{']);
+    let length = (pattern.len() - rest.len()).saturating_sub(usize::from(is_last_optional));
+    let start = path.get(..length);
+    start.is_some_and(|start| start.eq_ignore_ascii_case(&pattern[..length]))
 }
 
 /// Compiles a pattern. Also returns its size: the smallest of [`PATTERN_SIZE_LIMITS`] that it fits into.
@@ -292,11 +346,12 @@ fn compile(pattern: &str) -> Result<(Regex, usize), regex_lite::Error> {
 impl CompiledRule {
     fn match_path(&self, path: &str) -> Option<RouteMatch<'_>> {
         // If the path does not match, a `?` returns `None` from this function. Otherwise `captures` is `Some` for a
-        // pattern, and `None` for the other kinds of rule.
+        // compiled pattern, and `None` for the other kinds of rule.
         let captures = match (&self.path, &self.pattern) {
             (_, Some(pattern)) => Some(pattern.captures(path)?),
             (PathMatch::Exact(text), _) => (path == text).then_some(None)?,
-            (PathMatch::Prefix(text) | PathMatch::Pattern(text), _) => {
+            (PathMatch::Pattern(text), None) => might_match(text, path).then_some(None)?,
+            (PathMatch::Prefix(text), _) => {
                 let rest = path.strip_prefix(text.trim_end_matches('/'))?;
                 (rest.is_empty() || rest.starts_with('/')).then_some(None)?
             }
@@ -336,193 +391,4 @@ fn brace_group_numbers(target: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    pub(crate) fn route(name: &str) -> Arc<Route> {
-        Arc::new(Route {
-            name: name.to_owned(),
-            ..Route::default()
-        })
-    }
-
-    fn rule(host: &str, path: PathMatch, name: &str) -> Rule {
-        Rule {
-            host: host.to_owned(),
-            path,
-            rewrite: None,
-            route: route(name),
-        }
-    }
-
-    /// Builds a table in which each route's name is the index of its rule.
-    fn table(rules: &[(&str, PathMatch)]) -> Table {
-        let rules = rules.iter().enumerate();
-        let rules = rules.map(|(index, (host, path))| rule(host, path.clone(), &index.to_string()));
-        let (table, errors) = Table::new(rules.collect());
-        assert!(errors.is_empty(), "{errors:?}");
-        table
-    }
-
-    fn prefix(text: &str) -> PathMatch {
-        PathMatch::Prefix(text.to_owned())
-    }
-
-    fn exact(text: &str) -> PathMatch {
-        PathMatch::Exact(text.to_owned())
-    }
-
-    fn route_name(table: &Table, host: &str, path: &str) -> Option<String> {
-        table.find(host, path).map(|found| found.route.name.clone())
-    }
-
-    /// The examples of Kubernetes' documentation.
-    #[test]
-    fn exact_and_prefix_paths_match_as_in_kubernetes() {
-        let cases = [
-            (prefix("/"), "/any", true),
-            (exact("/foo"), "/foo", true),
-            (exact("/foo"), "/bar", false),
-            (exact("/foo"), "/foo/", false),
-            (exact("/foo/"), "/foo", false),
-            (prefix("/foo"), "/foo", true),
-            (prefix("/foo"), "/foo/", true),
-            (prefix("/foo/"), "/foo", true),
-            (prefix("/foo/"), "/foo/", true),
-            (prefix("/aaa/bb"), "/aaa/bbb", false),
-            (prefix("/aaa/bbb"), "/aaa/bbb/ccc", true),
-            (prefix("/aaa/bbb"), "/aaa/bbbxyz", false),
-        ];
-        for (path, request_path, expected) in cases {
-            let table = table(&[("", path.clone())]);
-            assert_eq!(
-                route_name(&table, "h", request_path).is_some(),
-                expected,
-                "{path:?} {request_path}"
-            );
-        }
-    }
-
-    #[test]
-    fn the_most_specific_host_and_then_the_longest_path_win() {
-        let table = table(&[
-            ("", prefix("/")),
-            ("*.example.com", prefix("/")),
-            ("a.example.com", prefix("/long")),
-            ("a.example.com", prefix("/long/er")),
-            ("a.example.com", exact("/long/er")),
-            ("", prefix("/any/long")),
-            ("", prefix("/any/long")),
-        ]);
-        let cases = [
-            ("a.example.com", "/long/er", "4"),
-            ("a.example.com", "/long/er/x", "3"),
-            ("a.example.com", "/long", "2"),
-            ("a.example.com", "/", "1"),
-            ("b.example.com", "/long", "1"),
-            ("c.b.example.com", "/", "0"),
-            ("example.com", "/", "0"),
-            ("other", "/any/long", "5"),
-        ];
-        for (host, path, expected) in cases {
-            assert_eq!(
-                route_name(&table, host, path).as_deref(),
-                Some(expected),
-                "{host}{path}"
-            );
-        }
-    }
-
-    #[test]
-    fn patterns_rewrite_paths_as_in_nginx() {
-        let rewrite_rule = |path: &str, target: &str| Rule {
-            rewrite: Some(target.to_owned()),
-            ..rule("", PathMatch::Pattern(path.to_owned()), "r")
-        };
-        let cases = [
-            ("/something(/|$)(.*)", "/$2", "/something", Some("/")),
-            (
-                "/something(/|$)(.*)",
-                "/$2",
-                "/Something/new x",
-                Some("/new%20x"),
-            ),
-            ("/something(/|$)(.*)", "/$2", "/somethings", None),
-            ("/a/(.*)", "/b$1c", "/a/x", Some("/bxc")),
-            ("/a", "/", "/a/b", Some("/")),
-            ("/a/(.*)", "$1", "/a/@127.0.0.1/b", Some("/@127.0.0.1/b")),
-        ];
-        for (path, target, request_path, expected) in cases {
-            let (table, _) = Table::new(vec![rewrite_rule(path, target)]);
-            let found = table
-                .find("h", request_path)
-                .map(|found| found.path.unwrap());
-            assert_eq!(found.as_deref(), expected, "{path} {request_path}");
-        }
-        let (table, errors) = Table::new(vec![rewrite_rule("/a(", "/"), rewrite_rule("/b", "/")]);
-        assert_eq!(errors.len(), 1, "{errors:?}");
-        assert!(table.find("h", "/a(").is_none() && table.find("h", "/b").is_some());
-    }
-
-    /// Without the limit, a user who may write an Ingress could keep the proxy busy for minutes with one request.
-    #[test]
-    fn the_total_size_of_the_patterns_of_one_host_is_limited() {
-        let huge_rule = |host: &str, number: usize| {
-            rule(
-                host,
-                PathMatch::Pattern(format!("/{number}(.{{500}})+")),
-                "r",
-            )
-        };
-        let rules = (0..100).map(|number| huge_rule("a", number));
-        let (table, errors) = Table::new(rules.chain([huge_rule("b", 0)]).collect());
-        assert!((1..100).contains(&table.hosts["a"].len()));
-        assert_eq!(table.hosts["a"].len() + errors.len(), 100);
-        assert_eq!(table.hosts["b"].len(), 1);
-        let small_rules =
-            (0..100).map(|n| rule("a", PathMatch::Pattern(format!("/app{n}(/|$)(.*)")), "r"));
-        let (_, errors) = Table::new(small_rules.collect());
-        assert!(errors.is_empty(), "{errors:?}");
-    }
-
-    #[test]
-    fn address_ranges_accept_cidr_ranges_and_single_addresses() {
-        let ranges = AddressRanges::parse("10.0.0.0/8, 192.168.1.7,fd00::/16").unwrap();
-        for (client, expected) in [
-            ("10.9.9.9", true),
-            ("::ffff:10.9.9.9", true),
-            ("11.0.0.1", false),
-            ("192.168.1.7", true),
-            ("192.168.1.8", false),
-            ("fd00::1", true),
-            ("fd01::1", false),
-        ] {
-            assert_eq!(
-                ranges.contains(client.parse().unwrap()),
-                expected,
-                "{client}"
-            );
-        }
-        let all = AddressRanges::parse("0.0.0.0/0").unwrap();
-        assert!(all.contains("8.8.8.8".parse().unwrap()));
-        for invalid in ["", "10.0.0.0/33", "a", "10.0.0.1;10.0.0.2"] {
-            assert_eq!(AddressRanges::parse(invalid), None, "{invalid}");
-        }
-    }
-
-    #[test]
-    fn clones_of_address_ranges_share_their_list() {
-        let ranges = AddressRanges::parse("10.0.0.0/8").unwrap();
-        let clone = ranges.clone();
-        assert!(Arc::ptr_eq(&ranges.0, &clone.0));
-    }
-
-    #[test]
-    fn the_memory_for_the_patterns_of_all_hosts_is_limited() {
-        let many_groups = PathMatch::Pattern("(a)".repeat(300));
-        let rules = (0..100).map(|host| rule(&format!("h{host}"), many_groups.clone(), "r"));
-        let (table, errors) = Table::new(rules.collect());
-        assert!((1..50).contains(&table.hosts.len()));
-        assert!(errors[0].contains("all hosts"), "{errors:?}");
-    }
-}
+mod tests;

@@ -12,6 +12,7 @@ mod annotations;
 mod certificates;
 mod passwords;
 mod routes;
+mod rule_limit;
 mod secrets;
 mod sources;
 #[cfg(test)]
@@ -47,8 +48,7 @@ use crate::resource::cache::ingresses::{SERVES_INGRESS, serves_ingresses};
 use crate::resource::cache::nodes::INCARNATION;
 use crate::resource::{ObjectKey, Request, Writer};
 use crate::store::{Revision, View};
-use certificates::UnusableSecret;
-use sources::Sources;
+use sources::{Sources, Warning};
 
 /// How often the server tries again to bind a busy port, and checks that its Node object says whether it serves
 /// Ingresses.
@@ -223,14 +223,14 @@ impl IngressServer {
         let Ok(build_result) = build_result else {
             return tracing::error!("Ingresses cannot be read; the previous routes stay in use");
         };
-        let Some((state, unusable)) = build_result else {
+        let Some((state, warnings)) = build_result else {
             return self.stop_proxy();
         };
         match &self.proxy {
             Some(proxy) => proxy.set(state),
             None => self.start_proxy(state, view),
         }
-        self.report_unusable_secrets(&unusable).await;
+        self.report_warnings(&warnings).await;
     }
 
     fn stop_proxy(&mut self) {
@@ -347,22 +347,20 @@ impl IngressServer {
         Some(node.metadata)
     }
 
-    /// Writes an Event for each unusable Secret. Only the leader does so, because all nodes see the same Secrets.
-    async fn report_unusable_secrets(&mut self, unusable: &[UnusableSecret]) {
+    /// Writes an Event for each warning. Only the leader does so, because all nodes see the same objects.
+    async fn report_warnings(&mut self, warnings: &[Warning]) {
         let is_leader = {
             let cluster_view = self.deps.cluster_view.borrow();
             cluster_view
                 .as_ref()
                 .is_some_and(|cluster_view| cluster_view.soft_state.is_leading)
         };
-        for UnusableSecret {
-            secret,
+        for Warning {
             ingress,
             reason,
-        } in unusable.iter().filter(|_| is_leader)
+            message,
+        } in warnings.iter().filter(|_| is_leader)
         {
-            let message =
-                format!("Secret {secret} does not contain a certificate and its key: {reason}");
             tracing::warn!(%ingress, message);
             let Some(object) = self.sources.lock().await.ingress(ingress) else {
                 continue;
@@ -371,8 +369,8 @@ impl IngressServer {
                 "Ingress",
                 "networking.k8s.io/v1",
                 &object.metadata,
-                "BadCertificate",
-                &message,
+                reason,
+                message,
             );
         }
     }

@@ -17,13 +17,11 @@ use serde::Deserialize;
 use super::annotations::{
     self, AnnotationSettings, BasicAuthSettings, HttpsRedirect, REASON_BYTES_MAX,
 };
-use super::certificates::tls_secrets_of;
 use super::passwords::UsersResult;
 use crate::actors::services::slices::Slice;
 use crate::agent::CLUSTER_DOMAIN;
 use crate::resource::ObjectKey;
 use crate::resource::limits::without_middle;
-use crate::resource::validate::ingress::NGINX_PREFIX;
 
 /// The timeout for the external authentication server.
 const AUTH_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,16 +30,6 @@ const AUTH_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
 const ALL_ENDPOINTS_MAX: usize = 1_000_000;
 /// A Service port may list this many endpoints even after [`ALL_ENDPOINTS_MAX`] is reached.
 const PORT_ENDPOINTS_MIN: usize = 16;
-/// The memory for the rules of all Ingresses, in bytes. It is enough for 100,000 typical paths. Without a limit, an
-/// Ingress of 20 KB with a thousand hosts and a long annotation would take 2 MB.
-const ALL_RULES_BYTES_MAX: usize = 64 << 20;
-/// The approximate memory for one rule, its route and its place in the proxy's table, without their texts, in bytes.
-const RULE_BYTES: usize = 512;
-/// The approximate memory for one item of an annotation that lists headers or addresses, in bytes. The item's text may
-/// have only two bytes.
-const LIST_ITEM_BYTES: usize = 64;
-/// The approximate memory for one host or Secret in `spec.tls`, without its name, in bytes.
-const TLS_ITEM_BYTES: usize = 128;
 
 /// A Service, without its metadata and status.
 #[derive(Deserialize)]
@@ -126,8 +114,6 @@ pub(super) struct RulesBuilder<'a> {
     endpoints: RefCell<EndpointsByPort>,
     /// How many more endpoints may be listed before [`ALL_ENDPOINTS_MAX`] is reached.
     endpoint_budget: Cell<usize>,
-    /// How many more bytes rules may take before [`ALL_RULES_BYTES_MAX`] is reached.
-    free_bytes: usize,
 }
 
 impl<'a> RulesBuilder<'a> {
@@ -139,7 +125,6 @@ impl<'a> RulesBuilder<'a> {
             default_backend_rules: Vec::new(),
             endpoints: RefCell::default(),
             endpoint_budget: Cell::new(ALL_ENDPOINTS_MAX),
-            free_bytes: ALL_RULES_BYTES_MAX,
         }
     }
 
@@ -151,23 +136,8 @@ impl<'a> RulesBuilder<'a> {
         self.path_rules
     }
 
-    /// Whether the rules have reached [`ALL_RULES_BYTES_MAX`], so that no more Ingresses may be added.
-    pub(super) fn is_full(&self) -> bool {
-        self.free_bytes == 0
-    }
-
-    /// Adds all rules of an Ingress. With only some of its rules, a request could reach the wrong backend.
+    /// Adds all rules of an Ingress.
     pub(super) fn add(&mut self, key: &ObjectKey, ingress: &Ingress) {
-        let (paths, defaults) = (self.path_rules.len(), self.default_backend_rules.len());
-        self.push_rules(key, ingress);
-        let added = self.path_rules[paths..].iter();
-        let added = added.chain(&self.default_backend_rules[defaults..]);
-        let bytes =
-            added.map(rule_bytes).sum::<usize>() + list_bytes(ingress) + tls_bytes(key, ingress);
-        self.free_bytes = self.free_bytes.saturating_sub(bytes);
-    }
-
-    fn push_rules(&mut self, key: &ObjectKey, ingress: &Ingress) {
         let Some(spec) = &ingress.spec else { return };
         let mut settings = annotations::read(ingress.metadata.annotations.as_ref());
         // If the access restrictions cannot be built, the Ingress is closed: it refuses all requests.
@@ -385,35 +355,6 @@ impl<'a> RulesBuilder<'a> {
         }
         Ok(())
     }
-}
-
-/// The approximate memory that a rule takes, in bytes.
-fn rule_bytes(rule: &Rule) -> usize {
-    let (PathMatch::Exact(path) | PathMatch::Prefix(path) | PathMatch::Pattern(path)) = &rule.path;
-    let route = &rule.route;
-    let optional = [&rule.rewrite, &route.host, &route.closed_reason];
-    let texts = optional
-        .into_iter()
-        .flatten()
-        .chain([&rule.host, path, &route.name]);
-    RULE_BYTES + texts.map(String::len).sum::<usize>()
-}
-
-/// The approximate memory for the lists in an Ingress's annotations, in bytes. All its rules share the lists.
-fn list_bytes(ingress: &Ingress) -> usize {
-    let annotations = ingress.metadata.annotations.iter().flatten();
-    let lists = annotations.filter(|(name, _)| name.starts_with(NGINX_PREFIX));
-    let items: usize = lists.map(|(_, text)| text.matches(',').count()).sum();
-    items * LIST_ITEM_BYTES
-}
-
-/// The approximate memory for looking up an Ingress's TLS Secrets and the certificates of its hosts, in bytes.
-fn tls_bytes(key: &ObjectKey, ingress: &Ingress) -> usize {
-    let secrets = tls_secrets_of(key, ingress);
-    let names = secrets
-        .iter()
-        .flat_map(|(secret, hosts)| hosts.iter().chain([&secret.name]));
-    names.map(|name| TLS_ITEM_BYTES + name.len()).sum()
 }
 
 /// The access restrictions for all paths of an Ingress.

@@ -10,7 +10,7 @@ use kagero_ingress::{CertificateError, State, Table};
 use super::certificates::{TlsSecretCache, UnusableSecret};
 use super::passwords::{UserLists, UsersResult};
 use super::routes::{self, RulesBuilder, Service};
-use super::{acme, annotations, secrets};
+use super::{acme, annotations, rule_limit, secrets};
 use crate::actors::replica::{Objects, StateUpdate};
 use crate::actors::services::slices::{Slice, SliceIndex};
 use crate::resource::ObjectKey;
@@ -22,6 +22,43 @@ use crate::store::{Revision, View};
 /// How many invalid regular expressions [`Sources::build`] logs at most. There may be thousands, and each call finds
 /// them again.
 const LOGGED_PATTERNS_MAX: usize = 10;
+
+/// How many Ingresses that are not served get an Event from one call of [`Sources::build`]. There may be thousands.
+const LEFT_OUT_WARNINGS_MAX: usize = 100;
+
+/// A problem of an Ingress, for an Event.
+pub(super) struct Warning {
+    pub(super) ingress: ObjectKey,
+    pub(super) reason: &'static str,
+    pub(super) message: String,
+}
+
+impl Warning {
+    fn unusable_secret(unusable: UnusableSecret) -> Self {
+        let UnusableSecret {
+            secret,
+            ingress,
+            reason,
+        } = unusable;
+        Self {
+            ingress,
+            reason: "BadCertificate",
+            message: format!(
+                "Secret {secret} does not contain a certificate and its key: {reason}"
+            ),
+        }
+    }
+
+    fn left_out(ingress: ObjectKey) -> Self {
+        let message = "this Ingress is not served, and its hosts respond with 503: all Ingresses together have too many \
+            rules, and this namespace has more than its part";
+        Self {
+            ingress,
+            reason: "TooManyRules",
+            message: message.to_owned(),
+        }
+    }
+}
 
 /// The Ingresses, and the objects that they refer to.
 pub(super) struct Sources {
@@ -38,6 +75,8 @@ pub(super) struct Sources {
     users: UserLists,
     /// The revision of the ACME challenge responses that the proxy has.
     challenges_revision: Revision,
+    /// The Ingresses that are not served, and for which [`Self::build`] has returned a warning.
+    reported_left_out: BTreeSet<ObjectKey>,
 }
 
 /// Removes the parts of an Ingress that neither the proxy nor the ACME client reads.
@@ -72,6 +111,7 @@ impl Sources {
             tls_secrets: TlsSecretCache::new()?,
             users: UserLists::default(),
             challenges_revision: 0,
+            reported_left_out: BTreeSet::new(),
         })
     }
 
@@ -114,9 +154,9 @@ impl Sources {
             || !self.used_services.is_disjoint(&changed_services)
     }
 
-    /// Builds the proxy's state, and lists the Secrets that were newly found to be unusable. `None` if Kagero serves no
-    /// Ingress. This may take seconds, so it must not run on the node's main thread.
-    pub(super) fn build(&mut self, view: &View) -> Option<(State, Vec<UnusableSecret>)> {
+    /// Builds the proxy's state, and lists the problems that were newly found. `None` if Kagero serves no Ingress.
+    /// This may take seconds, so it must not run on the node's main thread.
+    pub(super) fn build(&mut self, view: &View) -> Option<(State, Vec<Warning>)> {
         let classes = &self.classes;
         let find_class = |class: &str| classes.get(&ObjectKey::new("", class)).map(AsRef::as_ref);
         let served_ingresses = self
@@ -124,23 +164,26 @@ impl Sources {
             .iter()
             .filter(|(_, ingress)| is_served_by_kagero(ingress, find_class));
         let served_ingresses = routes::oldest_first(served_ingresses.collect());
-        let basic_auth_settings = served_ingresses.iter().filter_map(|(key, ingress)| {
+        let left_out = rule_limit::left_out(&served_ingresses, rule_limit::ALL_RULES_BYTES_MAX);
+        let mut added_ingresses = served_ingresses.clone();
+        added_ingresses.retain(|(key, _)| !left_out.contains(*key));
+        let basic_auth_settings = added_ingresses.iter().filter_map(|(key, ingress)| {
             let settings = annotations::read(ingress.metadata.annotations.as_ref());
             Some((key.namespace.clone(), settings.basic_auth?))
         });
         self.users.read(view, basic_auth_settings);
         let (mut rules, mut used_services) = (RulesBuilder::new(&*self), BTreeSet::new());
-        let mut added_ingresses = Vec::new();
-        for &(key, ingress) in &served_ingresses {
-            if rules.is_full() {
-                tracing::warn!(ingress = %key, "the Ingresses have too many rules; this Ingress and all newer ones are not served");
-                break;
-            }
+        for &(key, ingress) in &added_ingresses {
             used_services.extend(routes::used_services(key, ingress, &*self));
             rules.add(key, ingress);
-            added_ingresses.push((key, ingress));
         }
-        let (table, invalid_patterns) = Table::new(rules.into_rules());
+        let (mut table, invalid_patterns) = Table::new(rules.into_rules());
+        // Otherwise another Ingress would get the requests, and would not ask for the same authentication.
+        for ingress in left_out.iter().filter_map(|key| self.ingresses.get(key)) {
+            for (host, _) in rule_limit::hosts_and_paths(ingress) {
+                table.close_host(&host.to_ascii_lowercase());
+            }
+        }
         self.used_services = used_services;
         for pattern in invalid_patterns.into_iter().take(LOGGED_PATTERNS_MAX) {
             let pattern = without_middle(pattern, CAUSE_BYTES_MAX);
@@ -159,7 +202,23 @@ impl Sources {
             certificates,
             challenges,
         };
-        (!served_ingresses.is_empty()).then_some((state, unusable))
+        let has_ingresses = !served_ingresses.is_empty();
+        let mut warnings = self.warn_about_left_out(&left_out);
+        warnings.extend(unusable.into_iter().map(Warning::unusable_secret));
+        has_ingresses.then_some((state, warnings))
+    }
+
+    /// Logs how many Ingresses are not served. Returns warnings for those that have not had one yet.
+    fn warn_about_left_out(&mut self, left_out: &BTreeSet<ObjectKey>) -> Vec<Warning> {
+        if let Some(first) = left_out.first() {
+            let count = left_out.len();
+            tracing::warn!(count, %first, "the Ingresses have too many rules, so some are not served");
+        }
+        self.reported_left_out.retain(|key| left_out.contains(key));
+        let new_keys = left_out.difference(&self.reported_left_out);
+        let new_keys: Vec<_> = new_keys.take(LEFT_OUT_WARNINGS_MAX).cloned().collect();
+        self.reported_left_out.extend(new_keys.iter().cloned());
+        new_keys.into_iter().map(Warning::left_out).collect()
     }
 }
 

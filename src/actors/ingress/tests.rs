@@ -186,6 +186,33 @@ async fn the_server_binds_a_busy_port_once_it_becomes_free() {
     node.wait_for_response("mine").await;
 }
 
+#[actix::test]
+async fn an_ingress_that_does_not_fit_closes_its_hosts_and_gets_an_event() {
+    let mut node = TestNode::start(free_address().await).await;
+    node.add_ingress(start_backend("open").await);
+    node.wait_for_response("open").await;
+    // Each of the rules has a copy of the annotation.
+    let annotations = json!({"nginx.ingress.kubernetes.io/upstream-vhost": "a".repeat(1_024)});
+    let metadata = json!({"name": "large", "namespace": "other", "annotations": annotations});
+    let paths =
+        vec![json!({"pathType": "Prefix", "backend": {}}); rule_limit::ALL_RULES_BYTES_MAX / 1_024];
+    let spec = json!({"rules": [{"host": "a", "http": {"paths": paths}}]});
+    let (key, ingress) = (
+        "ingresses.networking.k8s.io/other/large",
+        json!({"metadata": metadata, "spec": spec}),
+    );
+    node.set(key, Some(&ingress));
+    node.wait_for_response("too many rules").await;
+    loop {
+        let verb = node.writes.recv().await.unwrap().verb;
+        if matches!(verb, Verb::Create(event) if event["reason"] == "TooManyRules") {
+            break;
+        }
+    }
+    node.set(key, None);
+    node.wait_for_response("open").await;
+}
+
 #[test]
 fn empty_rules_and_tls_items_are_not_kept() {
     let spec = json!({"rules": [{}, {"host": "a"}], "tls": [{}, {"secretName": "b"}]});

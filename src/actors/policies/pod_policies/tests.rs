@@ -114,7 +114,7 @@ fn no_more_allow_rules_are_added_once_the_limit_is_exceeded() {
 /// how many pods of each namespace are not cut off.
 fn reachable_pods(namespaces: &[(u8, u16)]) -> Vec<usize> {
     let (mut policies, mut pods, mut octets) = (Vec::new(), Vec::new(), Vec::new());
-    let mut first_octet = 0;
+    let mut first_octet = 0_u8;
     for (index, &(pod_count, port_count)) in namespaces.iter().enumerate() {
         let namespace = format!("n{index}");
         let ports: Vec<Value> = (1..=port_count).map(|port| json!({"port": port})).collect();
