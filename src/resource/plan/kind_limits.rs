@@ -5,7 +5,8 @@
 //! APIServices. Each write in a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies
 //! against all pods. Each write of a Service reads all ServiceCIDRs. Creating a pod, a PersistentVolumeClaim or an
 //! Ingress reads all PriorityClasses, StorageClasses or IngressClasses to find the default class. A permission check
-//! may read all ClusterRoles and their bindings, and all Roles and RoleBindings of one namespace.
+//! may read all ClusterRoles and their bindings, and all Roles and RoleBindings of one namespace. A node that
+//! starts reads the Roles and RoleBindings of all namespaces.
 
 use serde_json::Value;
 
@@ -16,6 +17,7 @@ use crate::resource::rbac;
 use crate::resource::request::{Request, Verb};
 use crate::resource::validate::Causes;
 use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP as ADMISSION_GROUP, expressions};
+use crate::store::View;
 
 /// The maximum number of CustomResourceDefinitions. For comparison, a cluster with the operators of all large cloud
 /// providers has about two thousand.
@@ -70,6 +72,11 @@ const CLUSTER_RBAC_BYTES_MAX: usize = 8 << 20;
 /// The maximum total size of a namespace's Roles, and also of its RoleBindings, in bytes. About three thousand typical
 /// objects fit.
 const NAMESPACE_RBAC_BYTES_MAX: usize = 2 << 20;
+/// The maximum total size of the Roles of all namespaces, in bytes. About ten thousand typical objects fit. A node that starts
+/// decodes all of them at once on Raft's thread; for 64 MiB of the densest Roles that took 2.7 s.
+const ALL_ROLES_BYTES_MAX: usize = 8 << 20;
+/// The same for RoleBindings. Clusters have more of them than Roles, because many refer to a ClusterRole.
+const ALL_ROLE_BINDINGS_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of lines in the ConfigMap of revoked names. After each change, every node sorts these names on
 /// Raft's thread.
 const REVOKED_LINES_MAX: usize = 20_000;
@@ -99,6 +106,15 @@ fn limits(kind: &KindInfo<'_>) -> Option<(usize, usize)> {
     }
 }
 
+/// The limit on the total size of a kind's objects in all namespaces together, in bytes.
+fn all_namespaces_bytes_max(kind: &KindInfo<'_>) -> Option<usize> {
+    match kind.built_in_kind() {
+        "Role" => Some(ALL_ROLES_BYTES_MAX),
+        "RoleBinding" => Some(ALL_ROLE_BINDINGS_BYTES_MAX),
+        _ => None,
+    }
+}
+
 /// If the request could exceed the limits of its kind, returns the key prefix of the objects that count towards those
 /// limits. Requests with the same prefix must be planned one after the other. Otherwise each request could pass the
 /// check alone, although together they exceed a limit.
@@ -112,7 +128,9 @@ pub fn limited_prefix(request: &Request) -> Option<String> {
     }
     let resource = &request.resource;
     let kind = registry::find(&resource.group, &resource.version, &resource.plural)?;
-    limits(kind).map(|_| kind.key_prefix(request.namespace.as_deref()))
+    let namespace = request.namespace.as_deref();
+    let namespace = namespace.filter(|_| all_namespaces_bytes_max(kind).is_none());
+    limits(kind).map(|_| kind.key_prefix(namespace))
 }
 
 /// Adds an error if storing the object would exceed the limit on the number or total size of its kind.
@@ -155,8 +173,30 @@ pub(super) fn check(
         );
         causes.forbidden("metadata.name", &why);
     }
+    if is_larger {
+        check_all_namespaces(ctx.view, ctx.kind, new_bytes - old_bytes, causes);
+    }
     if ctx.kind.built_in_kind() == "CustomResourceDefinition" {
         check_versions(ctx, object, stored, causes);
+    }
+}
+
+/// Adds an error if `added_bytes` do not fit into the kind's limit for all namespaces together.
+fn check_all_namespaces(view: &View, kind: &KindInfo<'_>, added_bytes: usize, causes: &mut Causes) {
+    let Some(bytes_max) = all_namespaces_bytes_max(kind) else {
+        return;
+    };
+    let prefix = kind.key_prefix(None);
+    let total_bytes: usize = view
+        .range(&prefix)
+        .map(|(_, record)| record.value.len())
+        .sum();
+    if total_bytes + added_bytes > bytes_max {
+        let why = format!(
+            "the {} of all namespaces together may have at most {bytes_max} bytes, because every node reads them",
+            kind.plural
+        );
+        causes.forbidden("metadata.name", &why);
     }
 }
 

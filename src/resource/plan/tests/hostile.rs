@@ -253,6 +253,21 @@ fn the_total_size_of_roles_is_limited() {
 }
 
 #[test]
+fn the_total_size_of_the_roles_of_all_namespaces_is_limited() {
+    let rules =
+        json!([{"verbs": ["v".repeat(1_000_000)], "apiGroups": [""], "resources": ["pods"]}]);
+    let mut cluster = Cluster::new();
+    let first_refused = (0..10).find(|n| {
+        let namespace = format!("n{n}");
+        cluster.create("namespaces", json!({"metadata": {"name": namespace}}));
+        let mut request = post("roles", json!({"metadata": {"name": "r"}, "rules": rules}));
+        request.namespace = Some(namespace);
+        cluster.send(&request).is_err()
+    });
+    assert_eq!(first_refused, Some(8));
+}
+
+#[test]
 fn a_status_counts_towards_the_total_size_of_flow_schemas() {
     let mut cluster = Cluster::new();
     let meta = json!({"name": "a", "annotations": {"padding": "x".repeat(200_000)}});
