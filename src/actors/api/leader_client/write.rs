@@ -220,13 +220,11 @@ impl LeaderClient {
             }
             if let Some(object) = object_to_lock(requests).filter(|_| lock.is_none()) {
                 *lock = self.prefix_locks.lock(&object, deadline).await;
-                let Some(last_revision) = lock.as_deref() else {
-                    return Ok(());
-                };
-                min_revision = min_revision.max(*last_revision);
+                let Some(lock) = lock else { return Ok(()) };
+                min_revision = min_revision.max(**lock);
             }
-            min_revision =
-                min_revision.max(self.revision_after(&conflicts, committer, deadline).await?);
+            let after_conflicts = self.revision_after(&conflicts, committer, deadline).await?;
+            min_revision = min_revision.max(after_conflicts);
         }
         Ok(())
     }
