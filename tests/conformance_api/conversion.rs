@@ -191,6 +191,7 @@ async fn a_list_converts_all_objects_to_the_requested_version() {
     );
 }
 
+/// Conformance: `crd-convert-mixed-list`.
 #[actix::test]
 async fn a_long_list_is_converted_chunk_by_chunk() {
     let ((_backend, api), hooks) = (start().await, WebhookServer::start(convert).await);
