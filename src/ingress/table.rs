@@ -3,8 +3,8 @@
 //! An exact host takes precedence over `*.host`, which takes precedence over rules for any host. Within a host, the
 //! longest path wins. If the lengths are equal, an exact path wins. If there is still a tie, the earlier rule wins.
 //!
-//! If a rule does not fit into a limit, its requests are refused. They must not go to a less specific rule, which may
-//! lead to the same backend without authentication.
+//! If a rule is invalid or does not fit into a limit, its requests are refused. They must not go to a less specific
+//! rule, which may lead to the same backend without authentication.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,13 +39,11 @@ const HOST_PATTERN_BYTES_MAX: usize = 256 << 10;
 const ALL_PATTERN_BYTES_MAX: usize = 128 << 20;
 
 /// The route for the requests of rules that do not fit into a limit.
-static OVER_LIMIT_ROUTE: LazyLock<Arc<Route>> = LazyLock::new(|| {
-    Arc::new(Route {
-        name: "an Ingress".to_owned(),
-        closed_reason: Some("closed: the Ingresses have too many rules".to_owned()),
-        ..Route::default()
-    })
-});
+static OVER_LIMIT_ROUTE: LazyLock<Arc<Route>> =
+    LazyLock::new(|| closed_route("closed: the Ingresses have too many rules"));
+/// The route for the requests of rules whose pattern cannot be compiled.
+static INVALID_PATTERN_ROUTE: LazyLock<Arc<Route>> =
+    LazyLock::new(|| closed_route("closed: an Ingress has an invalid regular expression"));
 
 /// Which hosts and paths belong to a route.
 #[derive(Clone, Debug)]
@@ -196,7 +194,7 @@ pub struct Table {
 #[derive(Debug)]
 struct CompiledRule {
     path: PathMatch,
-    /// `None` for a [`PathMatch::Pattern`] that did not fit into a limit.
+    /// `None` for a [`PathMatch::Pattern`] that is invalid or did not fit into a limit.
     pattern: Option<Regex>,
     rewrite: Option<String>,
     route: Arc<Route>,
@@ -211,8 +209,8 @@ pub(crate) struct RouteMatch<'a> {
 }
 
 impl Table {
-    /// Builds a table from `rules`. A rule whose pattern is invalid is left out. A rule whose pattern does not fit
-    /// together with the others refuses all requests that it might match. An error message for each is returned.
+    /// Builds a table from `rules`. A rule whose pattern is invalid or does not fit into a limit refuses all requests
+    /// that it might match. An error message for each such rule is returned.
     pub fn new(rules: Vec<Rule>) -> (Self, Vec<String>) {
         let (mut hosts, mut errors) = (BTreeMap::<String, Vec<CompiledRule>>::new(), Vec::new());
         let mut bytes_by_host = BTreeMap::<String, usize>::new();
@@ -247,7 +245,8 @@ impl Table {
                     }
                     Err(error) => {
                         errors.push(format!("{text}: {error}"));
-                        continue;
+                        rule.route = INVALID_PATTERN_ROUTE.clone();
+                        None
                     }
                 },
                 _ => None,
@@ -306,6 +305,14 @@ impl Table {
         let mut compiled_rules = self.hosts.get(host)?.iter();
         compiled_rules.find_map(|rule| rule.match_path(path))
     }
+}
+
+fn closed_route(reason: &str) -> Arc<Route> {
+    Arc::new(Route {
+        name: "an Ingress".to_owned(),
+        closed_reason: Some(reason.to_owned()),
+        ..Route::default()
+    })
 }
 
 fn hash_of(host: &str) -> u64 {

@@ -83,6 +83,18 @@ fn no_other_rule_gets_the_requests_of_a_pattern_that_does_not_fit() {
     }
 }
 
+/// nginx supports the look-ahead in the second pattern, but regex-lite does not. The third pattern is too large.
+#[test]
+fn no_other_rule_gets_the_requests_of_a_pattern_that_cannot_be_compiled() {
+    for text in ["/admin/(", "/admin/(?!public)", "/admin/(.{900}){900}"] {
+        let invalid = rule("a", PathMatch::Pattern(text.to_owned()), "r");
+        let (table, errors) = Table::new(vec![rule("a", prefix("/"), "open"), invalid]);
+        assert_eq!(errors.len(), 1, "{text}");
+        assert!(is_closed(&table, "a", "/admin/x"), "{text}");
+        assert!(!is_closed(&table, "a", "/other"), "{text}");
+    }
+}
+
 /// The examples of Kubernetes' documentation.
 #[test]
 fn exact_and_prefix_paths_match_as_in_kubernetes() {
@@ -166,9 +178,6 @@ fn patterns_rewrite_paths_as_in_nginx() {
             .map(|found| found.path.unwrap());
         assert_eq!(found.as_deref(), expected, "{path} {request_path}");
     }
-    let (table, errors) = Table::new(vec![rewrite_rule("/a(", "/"), rewrite_rule("/b", "/")]);
-    assert_eq!(errors.len(), 1, "{errors:?}");
-    assert!(table.find("h", "/a(").is_none() && table.find("h", "/b").is_some());
 }
 
 /// Without the limit, a user who may write an Ingress could keep the proxy busy for minutes with one request.
