@@ -12,7 +12,10 @@
 //!
 //! For the same reason, a client's write to an existing object takes that object's lock once it has lost to another
 //! write. Most writes never lose, and so take no lock.
+//!
+//! Writes with the same user, verb and namespace wait for a lock in one queue. The queues take turns.
 
+use std::mem::discriminant;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -28,19 +31,57 @@ use crate::resource::plan::kind_limits::limited_prefix;
 use crate::resource::{Request, ResourceName, Verb};
 use crate::store::Revision;
 
-/// A held lock. It stores the revision of the last write that held it. The next write must be planned on a state that
-/// has reached this revision.
-pub(super) type Lock = OwnedMutexGuard<Revision>;
+/// A held lock.
+pub(super) struct Lock {
+    /// The revision of the last write that held the lock. The next write must be planned on a state that has reached it.
+    pub(super) last_revision: OwnedMutexGuard<Revision>,
+    /// Keeps the other writes of the same queue waiting.
+    head_of_queue: OwnedMutexGuard<()>,
+}
 
-/// The locks that writes hold or wait for, by key prefix. Clones share the locks.
+/// The locks that writes hold or wait for. Clones share the locks.
 #[derive(Clone, Default)]
-pub(in crate::actors) struct PrefixLocks(Rc<WeakMap<Mutex<Revision>>>);
+pub(in crate::actors) struct PrefixLocks {
+    by_prefix: Rc<WeakMap<Mutex<Revision>>>,
+    queues: Rc<WeakMap<Mutex<()>>>,
+}
 
 impl PrefixLocks {
     /// Waits for the lock of a key prefix. Returns `None` if other writes hold it until the deadline.
-    pub(super) async fn lock(&self, prefix: &str, deadline: Instant) -> Option<Lock> {
-        let mutex = self.0.get_or_create(prefix, Mutex::default);
-        timeout_at(deadline, mutex.lock_owned()).await.ok()
+    pub(super) async fn lock(
+        &self,
+        prefix: &str,
+        request: &Request,
+        deadline: Instant,
+    ) -> Option<Lock> {
+        let verb = discriminant(&request.verb);
+        let queue = format!("{:?}", (prefix, &request.user, verb, &request.namespace));
+        let queue = self.queues.get_or_create(&queue, Mutex::default);
+        let mutex = self.by_prefix.get_or_create(prefix, Mutex::default);
+        let head_of_queue = timeout_at(deadline, queue.lock_owned()).await.ok()?;
+        Lock::acquire(mutex, head_of_queue, deadline).await
+    }
+}
+
+impl Lock {
+    /// Lets the first write of each other queue have the lock, and then takes it again. A write calls this when it has
+    /// lost, because a slow write may lose many times. Returns `None` at the deadline.
+    pub(super) async fn yield_to_others(self, deadline: Instant) -> Option<Self> {
+        let mutex = OwnedMutexGuard::mutex(&self.last_revision).clone();
+        drop(self.last_revision);
+        Self::acquire(mutex, self.head_of_queue, deadline).await
+    }
+
+    async fn acquire(
+        mutex: Arc<Mutex<Revision>>,
+        head_of_queue: OwnedMutexGuard<()>,
+        deadline: Instant,
+    ) -> Option<Self> {
+        let last_revision = timeout_at(deadline, mutex.lock_owned()).await.ok()?;
+        Some(Self {
+            last_revision,
+            head_of_queue,
+        })
     }
 }
 
@@ -88,4 +129,46 @@ pub(super) fn object_to_lock(requests: &[Request]) -> Option<String> {
         "{plural}.{group}/{namespace}/{}",
         request.name.as_ref()?
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::super::deadline_in;
+    use super::*;
+    use crate::resource::Options;
+
+    fn request(user: &str) -> Request {
+        Request {
+            resource: ResourceName::new("", "v1", "configmaps"),
+            namespace: None,
+            name: None,
+            subresource: None,
+            verb: Verb::Create(serde_json::Value::Null),
+            options: Options::default(),
+            user: user.to_owned(),
+            groups: Vec::new(),
+        }
+    }
+
+    /// Regression test: a write waited behind hundreds of another client's writes to the same object.
+    #[tokio::test(start_paused = true)]
+    async fn a_write_waits_for_only_one_attempt_of_another_user() {
+        let (locks, deadline) = (PrefixLocks::default(), deadline_in(1_000));
+        let (busy, quiet) = (request("busy"), request("quiet"));
+        let first = locks.lock("a", &busy, deadline).await.unwrap();
+        let mut second = Box::pin(locks.lock("a", &busy, deadline));
+        let mut other = Box::pin(locks.lock("a", &quiet, deadline));
+        assert!(second.as_mut().now_or_never().is_none());
+        assert!(other.as_mut().now_or_never().is_none());
+
+        let mut first = Box::pin(first.yield_to_others(deadline));
+        assert!(first.as_mut().now_or_never().is_none());
+        drop(other.await.unwrap());
+        let first = first.await.unwrap();
+        assert!(second.as_mut().now_or_never().is_none());
+        drop(first);
+        assert!(second.await.is_some());
+    }
 }

@@ -85,7 +85,10 @@ impl LeaderClient {
         let mut lock = None;
         if let Some(prefix) = self.prefix_to_lock(&requests).await {
             let deadline = deadline_in(SUBMIT_TIMEOUT_MS);
-            lock = self.prefix_locks.lock(&prefix, deadline).await;
+            lock = self
+                .prefix_locks
+                .lock(&prefix, &requests[0], deadline)
+                .await;
             if lock.is_none() {
                 let message = "this node is busy with other writes of this kind";
                 return vec![Err(Status::too_many_requests(message, 1)); requests.len()];
@@ -147,7 +150,7 @@ impl LeaderClient {
             Ok(()) => Status::unavailable("the object changes too fast to be written; try again"),
             Err(status) => status,
         };
-        if let Some(last_revision) = lock.as_deref_mut() {
+        if let Some(last_revision) = lock.as_mut().map(|lock| &mut *lock.last_revision) {
             let written = replies.iter().flatten().flatten();
             *last_revision = written.fold(*last_revision, |last, reply| last.max(reply.revision));
         }
@@ -166,7 +169,9 @@ impl LeaderClient {
         deadline: Instant,
         replies: &mut Replies,
     ) -> Result<(), Status> {
-        let (mut start, mut min_revision) = (None, lock.as_deref().copied().unwrap_or(0));
+        let last_revision =
+            |lock: &Option<Lock>| lock.as_ref().map_or(0, |lock| *lock.last_revision);
+        let (mut start, mut min_revision) = (None, last_revision(lock));
         if committer == Committer::AnyLeader && requests.iter().any(deletes_collection) {
             // On a stale copy of the state, the selector could miss objects whose creation was already acknowledged,
             // and no precondition would detect that.
@@ -215,18 +220,32 @@ impl LeaderClient {
                 // Some requests were written, and the others had to wait for them. Restart the round count.
                 (rounds, min_revision) = (0, written_revision.unwrap_or(min_revision));
             }
-            if Instant::now() >= deadline {
+            if Instant::now() >= deadline || !self.wait_to_repeat(requests, lock, deadline).await {
                 return Ok(());
             }
-            if let Some(object) = object_to_lock(requests).filter(|_| lock.is_none()) {
-                *lock = self.prefix_locks.lock(&object, deadline).await;
-                let Some(lock) = lock else { return Ok(()) };
-                min_revision = min_revision.max(**lock);
-            }
             let after_conflicts = self.revision_after(&conflicts, committer, deadline).await?;
-            min_revision = min_revision.max(after_conflicts);
+            min_revision = min_revision.max(after_conflicts).max(last_revision(lock));
         }
         Ok(())
+    }
+
+    /// Waits until a write that has lost may be planned again. Returns false if the deadline came first.
+    async fn wait_to_repeat(
+        &self,
+        requests: &[Request],
+        lock: &mut Option<Lock>,
+        deadline: Instant,
+    ) -> bool {
+        *lock = match (lock.take(), object_to_lock(requests)) {
+            (Some(held), _) => held.yield_to_others(deadline).await,
+            (None, Some(object)) => {
+                self.prefix_locks
+                    .lock(&object, &requests[0], deadline)
+                    .await
+            }
+            (None, None) => return true,
+        };
+        lock.is_some()
     }
 
     /// A revision that includes the writes that caused `conflicts`.
