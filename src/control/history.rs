@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
@@ -16,8 +15,8 @@ use super::claim::{ControllerRefManager, ManagedObjects};
 use super::deployment::{next_collision_count, template_hash};
 use super::patches::{controller_reference, version_precondition};
 use super::pod_control::Workload;
-use crate::resource::cache::Cached;
 pub(crate) use crate::resource::cache::templates::REVISION_LABEL;
+use crate::resource::cache::{Cached, CachedRevision};
 use crate::resource::request::names;
 use crate::resource::{Cache, ObjectKey, ResourceName};
 
@@ -27,9 +26,9 @@ const DEFAULT_HISTORY_LIMIT: i32 = 10;
 /// The revisions of one DaemonSet or StatefulSet.
 pub(crate) struct History<'a> {
     /// All revisions, sorted from the oldest to the latest.
-    revisions: Vec<(&'a ObjectKey, &'a Arc<ControllerRevision>)>,
+    revisions: Vec<(&'a ObjectKey, &'a Arc<CachedRevision>)>,
     /// The revision of the current template.
-    latest: &'a ControllerRevision,
+    latest: &'a CachedRevision,
 }
 
 /// Finds or creates the revision of the current template. `owner` is the DaemonSet or StatefulSet. If it has returned
@@ -47,15 +46,19 @@ pub(crate) fn sync<'a, T: Cached>(
     outcome: &mut Outcome,
 ) -> Option<History<'a>> {
     // The owner's selector decides which revisions are adopted or released. The result is the owner's revisions.
-    let mut revisions: ManagedObjects<'a, ControllerRevision> =
+    let mut revisions: ManagedObjects<'a, CachedRevision> =
         owner.adopt_and_release(cache, |_| true, outcome);
     if !outcome.writes.is_empty() {
         return None;
     }
     revisions.sort_by_key(|(key, revision)| (revision.revision, *key));
     let data = template_patch(template);
-    let has_current_template =
-        |revision: &ControllerRevision| revision.data.as_ref().is_some_and(|found| found.0 == data);
+    // The templates are compared as JSON, because encoding drops the fractions of seconds in times.
+    let has_current_template = |revision: &CachedRevision| {
+        revision
+            .template()
+            .is_some_and(|found| template_patch(&found) == data)
+    };
     let latest_number = revisions
         .last()
         .map_or(0, |(_, revision)| revision.revision);
@@ -69,7 +72,7 @@ pub(crate) fn sync<'a, T: Cached>(
         }
         let metadata = version_precondition(&matching.metadata);
         let patch = json!({"metadata": metadata, "revision": latest_number.saturating_add(1)});
-        outcome.write(workload.writer.patch::<ControllerRevision>(key, patch));
+        outcome.write(workload.writer.patch::<CachedRevision>(key, patch));
         return None;
     }
     let collisions = collisions.unwrap_or_default();
@@ -79,7 +82,7 @@ pub(crate) fn sync<'a, T: Cached>(
     let name = names::with_suffix(owner_name, &format!("-{hash}"));
     let namespace = meta.namespace.as_deref().unwrap_or_default();
     let revision_key = ObjectKey::new(namespace, &name);
-    if cache.get::<ControllerRevision>(&revision_key).is_some() {
+    if cache.get::<CachedRevision>(&revision_key).is_some() {
         let status = json!({"collisionCount": next_collision_count(collisions)});
         let owner = ObjectKey::new(namespace, owner_name);
         outcome.write(workload.writer.patch_status::<T>(&owner, status));
@@ -88,7 +91,7 @@ pub(crate) fn sync<'a, T: Cached>(
     let mut revision = new_revision(workload, meta, template, &name, &hash);
     revision["data"] = data;
     revision["revision"] = json!(latest_number.saturating_add(1));
-    let resource = ResourceName::of::<ControllerRevision>();
+    let resource = ResourceName::of::<CachedRevision>();
     outcome.write(workload.writer.create(resource, namespace, revision));
     None
 }
@@ -142,12 +145,12 @@ pub(crate) fn revision_label(meta: &ObjectMeta) -> &str {
 
 impl<'a> History<'a> {
     /// The revision of the current template.
-    pub(crate) fn latest(&self) -> &'a ControllerRevision {
+    pub(crate) fn latest(&self) -> &'a CachedRevision {
         self.latest
     }
 
     /// The revision with this name.
-    pub(crate) fn named(&self, name: &str) -> Option<&'a ControllerRevision> {
+    pub(crate) fn named(&self, name: &str) -> Option<&'a CachedRevision> {
         let mut revisions = self.revisions.iter().copied();
         let (_, found) = revisions.find(|(key, _)| key.name == name)?;
         Some(found)
@@ -163,7 +166,7 @@ impl<'a> History<'a> {
         outcome: &mut Outcome,
     ) {
         let limit = usize::try_from(limit.unwrap_or(DEFAULT_HISTORY_LIMIT)).unwrap_or_default();
-        let is_unused = |(key, revision): &(&ObjectKey, &Arc<ControllerRevision>)| {
+        let is_unused = |(key, revision): &(&ObjectKey, &Arc<CachedRevision>)| {
             let is_used = in_use.contains(key.name.as_str())
                 || in_use.contains(revision_label(&revision.metadata));
             !is_used && key.name != self.latest.metadata.name.as_deref().unwrap_or_default()
@@ -173,15 +176,8 @@ impl<'a> History<'a> {
         for (key, revision) in unused.into_iter().take(excess) {
             let delete = workload
                 .writer
-                .delete::<ControllerRevision>(key, &revision.metadata);
+                .delete::<CachedRevision>(key, &revision.metadata);
             outcome.write(delete);
         }
     }
-}
-
-/// The pod template that is stored in a revision.
-pub(crate) fn template(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
-    let mut template = revision.data.as_ref()?.0.pointer("/spec/template")?.clone();
-    template.as_object_mut()?.remove("$patch");
-    serde_json::from_value(template).ok()
 }

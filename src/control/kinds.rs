@@ -29,7 +29,7 @@ macro_rules! each_kind {
         visit!(k8s_openapi::api::core::v1::ServiceAccount);
         visit!(k8s_openapi::api::apps::v1::ReplicaSet);
         visit!(k8s_openapi::api::apps::v1::Deployment);
-        visit!(k8s_openapi::api::apps::v1::ControllerRevision);
+        visit!(crate::resource::cache::CachedRevision);
         visit!(k8s_openapi::api::apps::v1::DaemonSet);
         visit!(k8s_openapi::api::apps::v1::StatefulSet);
         visit!(k8s_openapi::api::core::v1::ReplicationController);

@@ -18,6 +18,7 @@ mod pod_claims;
 pub mod pods;
 pub mod reads;
 mod release;
+mod revisions;
 pub mod storage;
 mod table;
 pub mod taints;
@@ -30,9 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use k8s_openapi::api::apps::v1::{
-    ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet,
-};
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -64,6 +63,7 @@ pub use filling::{AppliedChanges, Filling};
 use index::Index;
 pub use partial::{Decode, Partial};
 pub use release::{PodRelease, SweepResult};
+pub use revisions::CachedRevision;
 pub use table::Table;
 use usage::ClusterUsage;
 
@@ -196,7 +196,7 @@ tables! {
     service_accounts: ServiceAccount = "serviceaccounts",
     replica_sets: ReplicaSet = "replicasets.apps",
     deployments: Deployment = "deployments.apps",
-    controller_revisions: ControllerRevision = "controllerrevisions.apps",
+    controller_revisions: CachedRevision = "controllerrevisions.apps",
     daemon_sets: DaemonSet = "daemonsets.apps",
     stateful_sets: StatefulSet = "statefulsets.apps",
     replication_controllers: ReplicationController = "replicationcontrollers",
@@ -561,7 +561,7 @@ macro_rules! not_indexed {
     ($($kind:ty),+ $(,)?) => { $(impl Indexed for $kind {})+ };
 }
 not_indexed! {
-    Namespace, Node, Partial<ConfigMap>, Partial<Secret>, ServiceAccount, ControllerRevision, DaemonSet, StatefulSet,
+    Namespace, Node, Partial<ConfigMap>, Partial<Secret>, ServiceAccount, CachedRevision, DaemonSet, StatefulSet,
     ReplicationController, PodDisruptionBudget, CronJob, Job, Lease, Service, Endpoints, EndpointSlice, Ingress,
     IngressClass, PersistentVolume, PersistentVolumeClaim, StorageClass, PriorityClass, Partial<NetworkPolicy>,
     HorizontalPodAutoscaler, Partial<LimitRange>, ResourceQuota, Partial<Role>, Partial<RoleBinding>, ClusterRole,

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec};
+use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Toleration};
 use rand::RngCore;
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ use crate::resource::cache::nodes::termination_notice_of;
 use crate::resource::cache::pods::{is_terminated, is_terminating, node_name};
 use crate::resource::cache::storage::selects;
 use crate::resource::cache::taints::{taints, tolerates};
-use crate::resource::cache::{Cached, Change};
+use crate::resource::cache::{Cached, CachedRevision, Change};
 use crate::resource::schema::json::ensure_object;
 use crate::resource::{Cache, Deletion, ObjectKey, Writer};
 
@@ -67,7 +67,7 @@ impl Controller for DaemonSets {
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         match change.kind_prefix.as_str() {
             DaemonSet::KIND_PREFIX => vec![change.key.clone()],
-            Pod::KIND_PREFIX | ControllerRevision::KIND_PREFIX => {
+            Pod::KIND_PREFIX | CachedRevision::KIND_PREFIX => {
                 controlling_owners::<DaemonSet>(change)
             }
             // A node's labels and taints decide which DaemonSets run on it. There are few DaemonSets, so check all.

@@ -216,7 +216,7 @@ fn a_new_template_replaces_the_pods_one_node_at_a_time() {
     assert_eq!(images(&world), ["d:2"; 3]);
     let newest = world
         .cache
-        .list::<ControllerRevision>()
+        .list::<CachedRevision>()
         .max_by_key(|(_, r)| r.revision);
     let hash = history::revision_label(&newest.unwrap().1.metadata);
     for (key, pod) in world.pods() {
@@ -283,7 +283,7 @@ fn a_rollback_does_not_restart_pods_that_were_not_updated() {
 fn each_template_has_one_controller_revision() {
     let mut world = world(1, json!({"revisionHistoryLimit": 1}));
     let revisions = |world: &World| {
-        let all = world.cache.list::<ControllerRevision>();
+        let all = world.cache.list::<CachedRevision>();
         let mut all: Vec<i64> = all.map(|(_, revision)| revision.revision).collect();
         all.sort_unstable();
         all
@@ -308,9 +308,10 @@ fn each_template_has_one_controller_revision() {
         "the oldest revision should be deleted"
     );
     // This is the patch that `kubectl rollout undo` sends.
-    let all = world.cache.list::<ControllerRevision>();
+    let all = world.cache.list::<CachedRevision>();
     let (_, previous_revision) = all.min_by_key(|(_, revision)| revision.revision).unwrap();
-    let patch = previous_revision.data.clone().unwrap().0;
+    let stored: Value = serde_json::from_slice(&previous_revision.json).unwrap();
+    let patch = stored["data"].clone();
     let resource = ResourceName::of::<DaemonSet>();
     let verb = Verb::Patch(PatchType::StrategicMerge, patch);
     world.submit(&WRITER.request(resource, "default", Some("d"), verb));

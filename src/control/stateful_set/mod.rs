@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetSpec};
+use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use rand::RngCore;
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ use super::pod_control::{PodControl, Workload, is_namespace_terminating};
 use super::replicas::time_until_available;
 use super::{Adopters, Controller, Outcome, ReconcileError};
 use crate::resource::cache::pods::{is_terminated, is_terminating};
-use crate::resource::cache::{Cached, Change};
+use crate::resource::cache::{Cached, CachedRevision, Change};
 use crate::resource::schema::json::ensure_object;
 use crate::resource::{Cache, Deletion, ObjectKey, Writer};
 
@@ -57,7 +57,7 @@ impl Controller for StatefulSets {
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         match change.kind_prefix.as_str() {
             StatefulSet::KIND_PREFIX => vec![change.key.clone()],
-            Pod::KIND_PREFIX | ControllerRevision::KIND_PREFIX => {
+            Pod::KIND_PREFIX | CachedRevision::KIND_PREFIX => {
                 let mut keys = controlling_owners::<StatefulSet>(change);
                 // The set may be waiting for this pod's name to become free, even if the set does not own the pod.
                 let set = parse_pod_name(&change.key.name).map(|(set, _)| set);
@@ -173,12 +173,12 @@ struct StatefulPods<'a> {
     spec: &'a StatefulSetSpec,
     history: History<'a>,
     /// The revision that the pods had before the latest update began (`status.currentRevision`).
-    current_revision: &'a ControllerRevision,
+    current_revision: &'a CachedRevision,
     pods: BTreeMap<i32, OwnedPod<'a>>,
     now: Timestamp,
 }
 
-fn revision_name(revision: &ControllerRevision) -> &str {
+fn revision_name(revision: &CachedRevision) -> &str {
     revision.metadata.name.as_deref().unwrap_or_default()
 }
 
@@ -342,7 +342,7 @@ impl<'a> StatefulPods<'a> {
     fn create(&self, ordinal: i32, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         let keeps_old_template = self.is_rolling_update() && ordinal < self.partition();
         let old_template = keeps_old_template
-            .then(|| history::template(self.current_revision))
+            .then(|| self.current_revision.template())
             .flatten();
         let revision = if old_template.is_some() {
             self.current_revision_name()
