@@ -16,12 +16,10 @@
 //! }
 //! ```
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use memchr::memmem;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
@@ -30,6 +28,7 @@ use super::raft::cluster_view::ClusterView;
 use crate::env::pace::Pace;
 use crate::raft::PeerId;
 use crate::resource::ObjectKey;
+use crate::resource::cache::hide_managed_fields;
 use crate::resource::cache::split_key;
 use crate::store::{Record, Revision, View};
 
@@ -291,17 +290,6 @@ impl<T: DeserializeOwned> Objects<T> {
     pub fn iter(&self) -> impl Iterator<Item = (&ObjectKey, &Arc<T>)> {
         self.by_key.iter().map(|(key, (_, object))| (key, object))
     }
-}
-
-/// Renames `managedFields` in a stored object, so that the decoder skips it as an unknown field. Decoded, it may take a
-/// hundred times the size of its text. Labels, annotations and strings do not match: their values are not lists, and
-/// quotes inside of strings are escaped.
-fn hide_managed_fields(json: &[u8]) -> Cow<'_, [u8]> {
-    let mut hidden = Cow::Borrowed(json);
-    for start in memmem::find_iter(json, br#""managedFields":["#) {
-        hidden.to_mut()[start + 1] = b'_';
-    }
-    hidden
 }
 
 #[cfg(test)]

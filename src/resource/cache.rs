@@ -61,7 +61,7 @@ pub use entry::PodSummary;
 pub(crate) use entry::decoded_pod_bytes;
 pub use filling::{AppliedChanges, Filling};
 use index::Index;
-pub use partial::{Decode, Partial};
+pub use partial::{Decode, Partial, hide_managed_fields};
 pub use release::{PodRelease, SweepResult};
 pub use revisions::CachedRevision;
 pub use table::Table;
@@ -499,11 +499,7 @@ impl Cache {
 /// Decodes a record. Its revision becomes the object's resourceVersion, as clients see it.
 fn decode<T: Cached>(record: &Record) -> Result<T, serde_json::Error> {
     let mut object = T::decode(&record.value)?;
-    let meta = object.meta_mut();
-    meta.resource_version = Some(record.mod_revision.to_string());
-    // Only the code that handles writes needs `managedFields`, and this field may be larger than the rest of the
-    // object.
-    meta.managed_fields = None;
+    object.meta_mut().resource_version = Some(record.mod_revision.to_string());
     Ok(object)
 }
 

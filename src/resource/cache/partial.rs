@@ -4,12 +4,14 @@
 //! A `Partial` shares its JSON with the store, so the leader holds the data in memory only once. A newly elected leader
 //! also spends no time on decoding the data.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
 use k8s_openapi::Resource;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use memchr::memmem;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -59,7 +61,8 @@ impl<T: Resource> Resource for Partial<T> {
 
 /// A type in which the cache can hold objects.
 pub trait Decode: Sized {
-    /// Decodes an object from its stored JSON. Fields that this type does not have are ignored.
+    /// Decodes an object from its stored JSON. Fields that this type does not have are ignored, and so is
+    /// `managedFields`, which only the code that handles writes needs.
     fn decode(json: &Bytes) -> Result<Self, serde_json::Error>;
 }
 
@@ -67,10 +70,8 @@ impl<T: DeserializeOwned + Clone> Decode for T {
     fn decode(json: &Bytes) -> Result<Self, serde_json::Error> {
         // The types of `k8s_openapi` have no field for `podCertificate` volume sources, and would drop them. So these
         // sources are first replaced by placeholders that the types can hold.
-        let decoded: Self = match carrier::insert_placeholders(json) {
-            Some(json_with_placeholders) => serde_json::from_value(json_with_placeholders)?,
-            None => serde_json::from_slice(json)?,
-        };
+        let json = hide_managed_fields(json);
+        let decoded: Self = serde_json::from_slice(&carrier::insert_placeholders(&json))?;
         // Return a clone, because the vectors of a clone have no spare capacity. This saves about 3 KB for each pod:
         // decoding allocates room for at least four items in each `Vec`, and one `Container` takes more than 1 KB.
         Ok(decoded.clone())
@@ -84,11 +85,48 @@ struct OnlyMetadata {
 
 impl<T> Decode for Partial<T> {
     fn decode(json: &Bytes) -> Result<Self, serde_json::Error> {
-        let OnlyMetadata { metadata } = serde_json::from_slice(json)?;
+        let OnlyMetadata { metadata } = serde_json::from_slice(&hide_managed_fields(json))?;
         Ok(Self {
             metadata,
             json: json.clone(),
             kind: PhantomData,
         })
+    }
+}
+
+/// Renames `managedFields` in a stored object, so that the decoder skips it as an unknown field. Decoded, it may take a
+/// hundred times the size of its text. Labels, annotations and strings do not match: their values are not lists, and
+/// quotes inside of strings are escaped.
+pub fn hide_managed_fields(json: &[u8]) -> Cow<'_, [u8]> {
+    let mut hidden = Cow::Borrowed(json);
+    for start in memmem::find_iter(json, br#""managedFields":["#) {
+        hidden.to_mut()[start + 1] = b'_';
+    }
+    hidden
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+    use serde_json::json;
+
+    use super::super::CachedRevision;
+    use super::*;
+
+    /// Regression test: the leader decoded `managedFields` on Raft's thread, only to drop them. These are too deep for
+    /// serde_json to decode.
+    #[test]
+    fn managed_fields_are_not_decoded() {
+        let deep = (0..200).fold(json!({}), |inner, _| json!({ "f:a": inner }));
+        let metadata = json!({"name": "a", "managedFields": [{"fieldsV1": deep}]});
+        let json = Bytes::from(json!({ "metadata": metadata }).to_string());
+        let decoded = [
+            Pod::decode(&json).unwrap().metadata,
+            Partial::<ConfigMap>::decode(&json).unwrap().metadata,
+            CachedRevision::decode(&json).unwrap().metadata,
+        ];
+        for metadata in decoded {
+            assert_eq!(json!(metadata), json!({"name": "a"}));
+        }
     }
 }

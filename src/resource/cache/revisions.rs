@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{NamespaceResourceScope, Resource};
 use serde::Deserialize;
 
-use super::Decode;
+use super::{Decode, hide_managed_fields};
 
 /// A ControllerRevision whose `data` is not decoded.
 #[derive(Clone, Debug)]
@@ -52,7 +52,8 @@ impl CachedRevision {
 
 impl Decode for CachedRevision {
     fn decode(json: &Bytes) -> Result<Self, serde_json::Error> {
-        let WithoutData { metadata, revision } = serde_json::from_slice(json)?;
+        let WithoutData { metadata, revision } =
+            serde_json::from_slice(&hide_managed_fields(json))?;
         Ok(Self {
             metadata,
             revision,

@@ -8,8 +8,10 @@
 //! Before an object is written to the store, the real source is restored. Validation refuses placeholders. This file
 //! can be deleted when `k8s-openapi` has the field.
 
+use std::borrow::Cow;
+
 use k8s_openapi::api::core::v1::{Pod, VolumeProjection};
-use serde::Deserialize;
+use memchr::memmem;
 use serde_json::{Value, json};
 
 use super::Source;
@@ -25,18 +27,32 @@ const VOLUME_POINTERS: [&str; 4] = [
     "/data/spec/template/spec/volumes",
 ];
 
-/// Replaces the `podCertificate` sources in a stored object by placeholders. Returns `None` in the usual case that the
-/// object has no `podCertificate` source.
-pub(crate) fn insert_placeholders(json: &[u8]) -> Option<Value> {
-    let text = std::str::from_utf8(json).ok();
-    let text = text.filter(|text| text.contains("\"podCertificate\""))?;
-    let mut object = serde_json::from_str(text).ok()?;
-    replace_sources(&mut object, |projection| {
-        let source = Source::deserialize(projection.get("podCertificate")?).ok()?;
+/// Replaces the `podCertificate` sources in a stored object by placeholders. It edits the text, because an object that
+/// is decoded without a type may take a hundred times the size of its text.
+pub(crate) fn insert_placeholders(json: &[u8]) -> Cow<'_, [u8]> {
+    const START: &[u8] = br#""podCertificate":{"#;
+    let (mut edited, mut rest) = (Vec::new(), json);
+    while let Some(start) = memmem::find(rest, START) {
+        let value = &rest[start + START.len() - 1..];
+        let mut values = serde_json::Deserializer::from_slice(value).into_iter::<Source>();
+        // An object that has pod volumes has this key nowhere else, and its sources are valid.
+        let Some(Ok(source)) = values.next() else {
+            break;
+        };
         let name = format!("{PLACEHOLDER_PREFIX}{}", source.to_json());
-        Some(json!({"clusterTrustBundle": {"name": name, "path": ""}}))
-    });
-    Some(object)
+        let placeholder = format!(
+            r#""clusterTrustBundle":{}"#,
+            json!({"name": name, "path": ""})
+        );
+        edited.extend_from_slice(&rest[..start]);
+        edited.extend_from_slice(placeholder.as_bytes());
+        rest = &value[values.byte_offset()..];
+    }
+    if edited.is_empty() {
+        return Cow::Borrowed(json);
+    }
+    edited.extend_from_slice(rest);
+    Cow::Owned(edited)
 }
 
 /// The reverse of [`insert_placeholders`]: replaces the placeholders in an object by the real sources.
@@ -116,5 +132,16 @@ mod tests {
             VOLUME_POINTERS[2],
         );
         assert_round_trip::<ControllerRevision>(&json!({ "data": workload }), VOLUME_POINTERS[3]);
+    }
+
+    /// Regression test: the leader decoded all of an object that had this word. `unknown` is too deep for serde_json to
+    /// decode.
+    #[test]
+    fn the_rest_of_an_object_with_sources_is_not_decoded_without_a_type() {
+        let deep = (0..200).fold(json!(0), |inner, _| json!({ "": inner }));
+        let source = |path| json!({"podCertificate": {"signerName": "a/s", "keyType": "ED25519", "keyPath": path}});
+        let volume = json!({"name": "v", "projected": {"sources": [source("a"), source("b")]}});
+        let pod = json!({"spec": {"volumes": [volume]}, "unknown": deep});
+        assert_round_trip::<Pod>(&pod, VOLUME_POINTERS[0]);
     }
 }
