@@ -13,6 +13,7 @@ from judge import WAIT_SECONDS_MAX
 from requests import running_pod
 from rights import AS_EVE, EVE, RBAC, grant, rule
 
+APPLY = "application/apply-patch+yaml"
 TEMPLATES = f"{DEFAULT}/podtemplates"
 # Another administrator. Administrators need no seats.
 AS_MALLORY = "Impersonate-User: mallory\r\nImpersonate-Group: system:masters\r\n"
@@ -266,3 +267,46 @@ def slow_conversions(attacker):
     send_on_all(clients[:200], 1, "GET", f"{path}/t0")
     send_on_all(clients[200:], 1, "GET", path)
     time.sleep(12)
+
+
+def patches_of_the_other_clients_objects(attacker):
+    """300 connections patch the very objects that the other client replaces. A quarter of the patches are large."""
+    names = [one["metadata"]["name"] for one in attacker.must("GET", MAPS)["items"] if one["metadata"]["name"].startswith("m-")]
+    data = {f"k{number}": "" for number in range(20_000)}
+    large = [json.dumps(named(name, apiVersion="v1", kind="ConfigMap", data=data)) for name in names]
+
+    def patch(n):
+        path = f"{MAPS}/{names[n % len(names)]}"
+        if n % 16 < 4:
+            attacker.ask("PATCH", f"{path}?fieldManager=f{n % 640}&force=true", large[n % len(names)], APPLY)
+        else:
+            attacker.ask("PATCH", path, {"metadata": {"labels": {"a": str(n)}}}, MERGE_PATCH, node=NODES[n % len(NODES)])
+
+    attacker.repeat(patch, 90_000, threads=300, seconds=10)
+
+
+def change_all_at_once(attacker, collection):
+    """Each deletion changes all objects of the collection, because they have a finalizer."""
+    for propagation in ("Orphan", "Foreground", "Background"):
+        attacker.ask("DELETE", collection, {"propagationPolicy": propagation})
+        time.sleep(2)
+
+
+def deletion_of_dense_revisions(attacker):
+    """One request changes 60 ControllerRevisions of nested maps."""
+    revisions = "/apis/apps/v1/namespaces/default/controllerrevisions"
+    for n in range(60):
+        body = {"metadata": {"name": f"r{n}", "finalizers": ["a/b"]}, "revision": 1, "data": DENSE_SPEC}
+        attacker.ask("POST", revisions, body)
+    change_all_at_once(attacker, revisions)
+
+
+def deletion_of_dense_custom_objects(attacker):
+    """One request changes 60 objects with nested `managedFields`, and with the word for which the cache edits pods."""
+    attacker.must("POST", DEFINITIONS, definition())
+    nested = json.loads('{"a":' * 40 + "0" + "}" * 40)
+    spec = {str(number): nested for number in range(500)} | {"podCertificate": {}}
+    for n in range(60):
+        body = {"apiVersion": "a.test/v1", "kind": "Thing0", "metadata": {"name": f"t{n}", "finalizers": ["a/b"]}, "spec": spec}
+        attacker.must("PATCH", f"{things()}/t{n}?fieldManager=a", body, APPLY)
+    change_all_at_once(attacker, things())
