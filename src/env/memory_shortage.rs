@@ -1,7 +1,8 @@
 //! [`MemoryShortage`] lowers the limits on clients' requests while the node's process has little memory left.
 //!
 //! All limits for requests in progress add up to about 2 GB. That is more than a small machine has, and the cluster's
-//! state may already take half of its memory.
+//! state may already take half of its memory. The limits drop in steps before memory is short. Otherwise a client could fill
+//! nearly half of the memory, and then use all limits at once.
 //!
 //! The leader's check of writes (`actors/raft/state_quota/pressure.rs`) reads the memory usage here too.
 
@@ -59,13 +60,9 @@ impl MemoryShortage {
         })))
     }
 
-    /// Returns `limit`, or the lowered limit if memory is short.
+    /// Returns `limit`, or a lower limit if memory is short or nearly short.
     pub(crate) fn current_limit(&self, limit: usize) -> usize {
-        if self.is_short() {
-            limit / LIMIT_DIVISOR
-        } else {
-            limit
-        }
+        limit / self.divisor()
     }
 
     /// Whether `amount` is within the [current limit](Self::current_limit). A small amount needs no reading, so a node
@@ -97,9 +94,18 @@ impl MemoryShortage {
         }
     }
 
-    fn is_short(&self) -> bool {
+    fn divisor(&self) -> usize {
         let MemoryUsage { resident, limit } = self.usage();
-        resident > limit - AMPLE_BYTES.min(limit / 2)
+        let (left, needed) = (limit.saturating_sub(resident), AMPLE_BYTES.min(limit / 2));
+        if left < needed {
+            LIMIT_DIVISOR
+        } else if left < needed + needed / 4 {
+            LIMIT_DIVISOR / 2
+        } else if left < needed + needed / 2 {
+            LIMIT_DIVISOR / 4
+        } else {
+            1
+        }
     }
 }
 
@@ -124,14 +130,16 @@ mod tests {
     use crate::env::machine::FakeMachine;
 
     #[test]
-    fn memory_is_short_only_if_little_is_left() {
-        let is_short = |resident_mib: u64, limit_mib: u64| {
+    fn limits_drop_in_steps_as_less_memory_is_left() {
+        let limit_at = |resident_mib: u64, limit_mib: u64| {
             let machine = Rc::new(FakeMachine((resident_mib << 20).into()));
-            MemoryShortage::new(machine, limit_mib << 20).is_short()
+            MemoryShortage::new(machine, limit_mib << 20).current_limit(80)
         };
-        assert!(!is_short(512, 1_024) && is_short(513, 1_024));
-        assert!(!is_short(14_336, 16_384) && is_short(14_337, 16_384));
-        assert!(!MemoryShortage::default().is_short());
+        let small_machine = [256, 257, 384, 385, 512, 513, 2_000].map(|mib| limit_at(mib, 1_024));
+        assert_eq!(small_machine, [80, 40, 40, 20, 20, 10, 10]);
+        let large_machine = [13_312, 13_313, 14_336, 14_337].map(|mib| limit_at(mib, 16_384));
+        assert_eq!(large_machine, [80, 40, 20, 10]);
+        assert_eq!(MemoryShortage::default().current_limit(80), 80);
     }
 
     #[tokio::test(start_paused = true)]

@@ -310,3 +310,18 @@ def deletion_of_dense_custom_objects(attacker):
         body = {"apiVersion": "a.test/v1", "kind": "Thing0", "metadata": {"name": f"t{n}", "finalizers": ["a/b"]}, "spec": spec}
         attacker.must("PATCH", f"{things()}/t{n}?fieldManager=a", body, APPLY)
     change_all_at_once(attacker, things())
+
+
+def unread_watches_and_then_dense_writes(attacker):
+    """Unread watches fill nearly half of a follower's memory. Then 120 writes of nested maps arrive there at once."""
+    attacker.must("POST", DEFINITIONS, definition())
+    attacker.must("POST", things(), named("t", spec=DENSE_SPEC))
+    attacker.must("POST", MAPS, named("m"))
+    watches = connections(attacker, 3_800, nodes=[attacker.follower])
+    send_on_all(watches, 1, "GET", f"{MAPS}?watch=1")
+    change = lambda n: attacker.ask("PATCH", f"{MAPS}/m", {"data": {f"k{key}": str(n) for key in range(700)}}, MERGE_PATCH)
+    attacker.repeat(change, 600, threads=4, seconds=8)
+    dense = named("u", spec=DENSE_SPEC)
+    patch = ("PATCH", f"{things()}/t?dryRun=All", {"spec": {"a": 1}}, MERGE_PATCH)
+    writes = [patch, ("POST", f"{things()}?dryRun=All", json.dumps(dense, separators=(",", ":")))]
+    attacker.repeat(lambda n: attacker.ask(*writes[n % 2], node=attacker.follower), 1_200, threads=120, seconds=5)
