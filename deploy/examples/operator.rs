@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{Api, Patch, PatchParams};
-use kube::runtime::{Controller, controller::Action, watcher::Config};
+use kube::runtime::{Controller, controller::Action, utils::Backoff, watcher::Config};
 use kube::{
     Client, CustomResource, CustomResourceExt as _, Error, Resource as _, ResourceExt as _,
 };
@@ -20,6 +20,8 @@ use serde_json::json;
 
 /// The operator's name as a field manager, for server-side apply.
 const FIELD_MANAGER: &str = "site-operator";
+/// How long the operator waits after an error.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[kube(group = "example.com", version = "v1", kind = "Site")]
@@ -31,6 +33,22 @@ struct SiteSpec {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 struct SiteStatus {
     ready: i32,
+}
+
+/// Repeats a failed watch after [`RETRY_DELAY`]. By default, `kube` doubles one delay after each error of any watch, so
+/// the restart of a node can stop the operator for most of a minute.
+struct ConstantBackoff;
+
+impl Iterator for ConstantBackoff {
+    type Item = Duration;
+
+    fn next(&mut self) -> Option<Duration> {
+        Some(RETRY_DELAY)
+    }
+}
+
+impl Backoff for ConstantBackoff {
+    fn reset(&mut self) {}
 }
 
 /// Applies the Site's Deployment, and copies the number of ready replicas into the Site's status.
@@ -71,9 +89,11 @@ async fn main() -> Result<(), Error> {
     let deployments: Api<Deployment> = Api::all(client.clone());
     let on_error = |_, error: &Error, _| {
         eprintln!("{error}");
-        Action::requeue(Duration::from_secs(1))
+        Action::requeue(RETRY_DELAY)
     };
-    let operator = Controller::new(sites, Config::default()).owns(deployments, Config::default());
+    let operator = Controller::new(sites, Config::default())
+        .owns(deployments, Config::default())
+        .trigger_backoff(ConstantBackoff);
     let reconciliations = operator.run(reconcile, on_error, client.into());
     // The controller runs only while its stream of results is polled.
     reconciliations.for_each(|_| async {}).await;
