@@ -325,3 +325,20 @@ def unread_watches_and_then_dense_writes(attacker):
     patch = ("PATCH", f"{things()}/t?dryRun=All", {"spec": {"a": 1}}, MERGE_PATCH)
     writes = [patch, ("POST", f"{things()}?dryRun=All", json.dumps(dense, separators=(",", ":")))]
     attacker.repeat(lambda n: attacker.ask(*writes[n % 2], node=attacker.follower), 1_200, threads=120, seconds=5)
+
+
+def deletion_of_dense_templates(attacker):
+    """Updates of the same size fill 60 % of the leader's memory with ReplicaSets. Then one request changes them all."""
+    sets, labels = "/apis/apps/v1/namespaces/default/replicasets", {"a": "b"}
+
+    def replica_set(n, spec):
+        template = {"metadata": {"labels": labels}, "spec": spec}
+        spec = {"replicas": 0, "selector": {"matchLabels": labels}, "template": template}
+        return {"metadata": {"name": f"r{n}", "finalizers": ["a/b"]}, "spec": spec}
+
+    padded = pod_spec(containers=[{"name": "c", "image": "i", "args": ["x" * 40_000]}])
+    dense = pod_spec(volumes=[{"name": f"v{n}", "projected": {"sources": [{}] * 1_000}} for n in range(9)])
+    attacker.repeat(lambda n: attacker.must("POST", sets, replica_set(n, padded)), 300)
+    attacker.repeat(lambda n: attacker.ask("PUT", f"{sets}/r{n}", replica_set(n, dense), node=attacker.follower), 300, threads=4)
+    attacker.ask("DELETE", sets)
+    time.sleep(5)
