@@ -10,10 +10,9 @@ from attacker import MERGE_PATCH, PODS, pod_spec
 from cluster import MAPS, NODES, expect, until
 from custom_resources import DEFINITIONS, definition, things
 from judge import WAIT_SECONDS_MAX
-from requests import running_pod
+from requests import APPLY, running_pod
 from rights import AS_EVE, EVE, RBAC, grant, rule
 
-APPLY = "application/apply-patch+yaml"
 TEMPLATES = f"{DEFAULT}/podtemplates"
 # Another administrator. Administrators need no seats.
 AS_MALLORY = "Impersonate-User: mallory\r\nImpersonate-Group: system:masters\r\n"
