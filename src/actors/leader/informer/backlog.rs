@@ -4,6 +4,9 @@
 //! its readers work in proportion to the size of each deleted object. So the informer applies such changes in batches,
 //! and yields to other work in between.
 //!
+//! The same goes for many updates at once, for another reason. The readers keep the old version of each object until
+//! they have had a turn, and a few kilobytes of JSON may take megabytes when they are decoded.
+//!
 //! Written bytes do not count here. Raft already limits them, and the leader's memory guard needs new objects to be
 //! decoded at once.
 
@@ -11,17 +14,21 @@ use std::collections::VecDeque;
 
 use crate::store::{Event, Revision};
 
-/// The informer yields after its changes have removed this many bytes. That takes about 10 ms for the slowest pods.
+/// The informer yields after changes with this [`cost_bytes`]. Removing so many bytes takes about 10 ms for the slowest
+/// pods.
 const BATCH_BYTES_MIN: usize = 512 << 10;
 /// A batch has at least this fraction of the backlog, so that the cache never falls far behind.
 const BATCH_DIVISOR: usize = 32;
+/// The cost of each JSON object in an old version, such as a volume. Decoded, one takes up to about 1 KB. So the old
+/// versions of the smallest batch take at most about 32 MB.
+const OLD_OBJECT_COST_BYTES: usize = 16;
 
-/// The changes that wait. Invariant: `removed_bytes` is the sum of [`removed_bytes`] over `events`.
+/// The changes that wait. Invariant: `cost_bytes` is the sum of [`cost_bytes`] over `events`.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     events: VecDeque<Event>,
-    removed_bytes: usize,
-    /// The bytes that the changes since the last yield have removed.
+    cost_bytes: usize,
+    /// The cost of the changes since the last yield.
     batch_bytes: usize,
     /// Whether the informer must yield before it takes more changes.
     must_yield: bool,
@@ -29,7 +36,7 @@ pub(super) struct Backlog {
 
 impl Backlog {
     pub(super) fn add(&mut self, events: &[Event]) {
-        self.removed_bytes += events.iter().map(removed_bytes).sum::<usize>();
+        self.cost_bytes += events.iter().map(cost_bytes).sum::<usize>();
         self.events.extend(events.iter().cloned());
     }
 
@@ -49,7 +56,7 @@ impl Backlog {
 
     /// Takes the next changes. The changes of one revision stay together.
     pub(super) fn take_batch(&mut self) -> Vec<Event> {
-        let bytes_max = BATCH_BYTES_MIN.max(self.removed_bytes / BATCH_DIVISOR);
+        let bytes_max = BATCH_BYTES_MIN.max(self.cost_bytes / BATCH_DIVISOR);
         let mut batch: Vec<Event> = Vec::new();
         while let Some(event) = self.events.pop_front() {
             let is_same_revision = batch
@@ -59,8 +66,8 @@ impl Backlog {
                 self.events.push_front(event);
                 break;
             }
-            let bytes = removed_bytes(&event);
-            self.removed_bytes -= bytes;
+            let bytes = cost_bytes(&event);
+            self.cost_bytes -= bytes;
             self.batch_bytes += bytes;
             self.must_yield = self.batch_bytes >= bytes_max;
             batch.push(event);
@@ -69,9 +76,11 @@ impl Backlog {
     }
 }
 
-/// How many bytes smaller an object is after this change.
-fn removed_bytes(event: &Event) -> usize {
+/// How much of a batch a change takes: the bytes that it removes, and an amount for the old version that it replaces.
+fn cost_bytes(event: &Event) -> usize {
     let [before, after] = [&event.previous, &event.current]
-        .map(|record| record.as_ref().map_or(0, |record| record.value.len()));
-    before.saturating_sub(after)
+        .map(|record| record.as_ref().map_or(&[][..], |record| &record.value));
+    // Braces in texts are counted too. At worst, the informer then yields without need.
+    let old_object_count = memchr::memchr_iter(b'{', before).count();
+    before.len().saturating_sub(after.len()) + old_object_count * OLD_OBJECT_COST_BYTES
 }

@@ -207,16 +207,17 @@ async fn a_large_state_is_read_in_batches_while_it_changes() {
     assert_eq!(cache.revision(), store.revision());
 }
 
-#[actix::test]
-async fn deletions_of_large_objects_reach_the_readers_in_batches() {
+/// Stores six ConfigMaps with this text, and changes them all at once. Asserts that the changes reach the reader two at
+/// a time, and returns the size of the cache after each batch.
+async fn cache_sizes_after_batches(
+    text: &str,
+    change: fn(String, Bytes) -> Operation,
+) -> Vec<usize> {
     let mut store = Store::new();
     let keys = (0..6).map(|index| format!("configmaps/default/m{index}"));
-    let value = format!(
-        r#"{{"metadata":{{}},"data":{{"a":"{}"}}}}"#,
-        "x".repeat(300_000)
-    );
+    let value = Bytes::from(format!(r#"{{"metadata":{{}},"data":{{"a":"{text}"}}}}"#));
     for key in keys.clone() {
-        let value = Bytes::from(value.clone());
+        let value = value.clone();
         apply(&mut store, Operation::Put { key, value });
     }
     let (reader, mut received) = ForwardingReader::start();
@@ -226,16 +227,33 @@ async fn deletions_of_large_objects_reach_the_readers_in_batches() {
     while !matches!(received.recv().await.unwrap(), ReaderMessage::Completed(_)) {}
     let mut events: Vec<Event> = Vec::new();
     for key in keys {
-        events.extend_from_slice(&apply(&mut store, Operation::Delete { key }).events);
+        events.extend_from_slice(&apply(&mut store, change(key, value.clone())).events);
     }
     let (view, events) = (store.view(), Arc::new(events));
     informer.do_send(Applied { view, events });
-    for remaining_count in [4, 2, 0] {
+    let mut sizes = Vec::new();
+    for _ in 0..3 {
         let Some(ReaderMessage::Changed(cache, 2)) = received.recv().await else {
-            panic!("each batch should have two deletions");
+            panic!("each batch should have two changes");
         };
-        assert_eq!(cache.len(), remaining_count);
+        sizes.push(cache.len());
     }
+    sizes
+}
+
+#[actix::test]
+async fn deletions_of_large_objects_reach_the_readers_in_batches() {
+    let delete = |key, _| Operation::Delete { key };
+    let sizes = cache_sizes_after_batches(&"x".repeat(300_000), delete).await;
+    assert_eq!(sizes, [4, 2, 0]);
+}
+
+/// Regression test: one request changed 200 dense ReplicaSets, and the leader held both versions of 100 of them.
+#[actix::test]
+async fn updates_of_dense_objects_reach_the_readers_in_batches() {
+    let update = |key, value| Operation::Put { key, value };
+    let sizes = cache_sizes_after_batches(&"{}".repeat(20_000), update).await;
+    assert_eq!(sizes, [6, 6, 6]);
 }
 
 #[actix::test]
