@@ -16,7 +16,7 @@ use super::deployment::{next_collision_count, template_hash};
 use super::patches::{controller_reference, version_precondition};
 use super::pod_control::Workload;
 pub(crate) use crate::resource::cache::templates::REVISION_LABEL;
-use crate::resource::cache::{Cached, CachedRevision};
+use crate::resource::cache::{Cached, CachedRevision, StoredData};
 use crate::resource::request::names;
 use crate::resource::{Cache, ObjectKey, ResourceName};
 
@@ -53,18 +53,13 @@ pub(crate) fn sync<'a, T: Cached>(
     }
     revisions.sort_by_key(|(key, revision)| (revision.revision, *key));
     let data = template_patch(template);
-    // The templates are compared as JSON, because encoding drops the fractions of seconds in times.
-    let has_current_template = |revision: &CachedRevision| {
-        revision
-            .template()
-            .is_some_and(|found| template_patch(&found) == data)
-    };
+    let stored_data = StoredData::of(data.clone());
     let latest_number = revisions
         .last()
         .map_or(0, |(_, revision)| revision.revision);
     let matching = revisions
         .iter()
-        .rfind(|(_, revision)| has_current_template(revision));
+        .rfind(|(_, revision)| revision.has_data(&stored_data));
     if let Some((key, matching)) = matching.copied() {
         if matching.revision == latest_number {
             let latest = matching;

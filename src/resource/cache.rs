@@ -64,6 +64,7 @@ use index::Index;
 pub use partial::{Decode, Partial, hide_managed_fields};
 pub use release::{PodRelease, SweepResult};
 pub use revisions::CachedRevision;
+pub(crate) use revisions::StoredData;
 pub use table::Table;
 use usage::ClusterUsage;
 

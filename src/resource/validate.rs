@@ -305,7 +305,8 @@ fn has_oversized_collection(value: &Value) -> bool {
     }
 }
 
-fn check_lengths_at(value: &Value, path: &str, causes: &mut Causes) {
+/// Like [`check_lengths`], for the part of an object that is at `path`.
+pub(super) fn check_lengths_at(value: &Value, path: &str, causes: &mut Causes) {
     match value {
         Value::Array(items) => {
             check_count(ITEMS_MAX, items.len(), path, causes);

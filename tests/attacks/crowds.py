@@ -300,6 +300,18 @@ def deletion_of_dense_revisions(attacker):
     change_all_at_once(attacker, revisions)
 
 
+def revisions_with_dense_templates(attacker):
+    """A DaemonSet adopts 150 ControllerRevisions, each with a template of 45,000 empty list items."""
+    apps, labels = "/apis/apps/v1/namespaces/default", {"a": "b"}
+    sources = pod_spec(volumes=[{"name": f"v{n}", "projected": {"sources": [{}] * 1_000}} for n in range(45)])
+    for n in range(150):
+        data = {"spec": {"template": {"spec": sources if n % 2 else {"containers": [{}] * 45_000}}}}
+        attacker.ask("POST", f"{apps}/controllerrevisions", {"metadata": {"name": f"r{n}", "labels": labels}, "revision": 9, "data": data})
+    template = {"metadata": {"labels": labels}, "spec": pod_spec(nodeSelector={"no": "where"})}
+    attacker.must("POST", f"{apps}/daemonsets", {"metadata": {"name": "d"}, "spec": {"selector": {"matchLabels": labels}, "template": template}})
+    time.sleep(10)
+
+
 def deletion_of_dense_custom_objects(attacker):
     """One request changes 60 objects with nested `managedFields`, and with the word for which the cache edits pods."""
     attacker.must("POST", DEFINITIONS, definition())

@@ -6,9 +6,12 @@ use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{NamespaceResourceScope, Resource};
+use memchr::memmem;
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::{Decode, hide_managed_fields};
+use crate::resource::pod_certificate::carrier::restore_sources;
 
 /// A ControllerRevision whose `data` is not decoded.
 #[derive(Clone, Debug)]
@@ -19,6 +22,19 @@ pub struct CachedRevision {
     pub revision: i64,
     /// The whole object as stored.
     pub json: Bytes,
+}
+
+/// The field `data` as it appears in the text of a stored ControllerRevision, with its name.
+pub(crate) struct StoredData(String);
+
+impl StoredData {
+    /// Encodes `data` as the store would.
+    pub(crate) fn of(data: Value) -> Self {
+        let mut revision = json!({});
+        revision["data"] = data;
+        restore_sources(&mut revision);
+        Self(format!(r#""data":{}"#, revision["data"]))
+    }
 }
 
 #[derive(Deserialize)]
@@ -44,6 +60,12 @@ struct Spec {
 }
 
 impl CachedRevision {
+    /// Whether the revision has this `data`. It compares texts, as Kubernetes does, because decoding each revision of
+    /// a workload could take minutes.
+    pub(crate) fn has_data(&self, data: &StoredData) -> bool {
+        memmem::find(&self.json, data.0.as_bytes()).is_some()
+    }
+
     /// Decodes `data.spec.template`. Returns `None` if that is not a pod template.
     pub fn template(&self) -> Option<PodTemplateSpec> {
         Some(OnlyData::decode(&self.json).ok()?.data.spec.template)
@@ -73,10 +95,7 @@ impl Resource for CachedRevision {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
-
     use super::*;
-    use crate::resource::pod_certificate::carrier::restore_sources;
 
     fn revision(data: &Value) -> CachedRevision {
         let json = json!({"metadata": {"name": "a"}, "revision": 2, "data": data});
@@ -100,6 +119,12 @@ mod tests {
         let spec = json!({"containers": [], "volumes": [volume]});
         let data = json!({"spec": {"template": {"$patch": "replace", "spec": spec}}});
         let mut template = json!(revision(&data).template().unwrap());
+        let with_template = |template: &Value| {
+            let patch = json!({"$patch": "replace", "spec": template["spec"]});
+            StoredData::of(json!({"spec": {"template": patch}}))
+        };
+        assert!(revision(&data).has_data(&with_template(&template)));
+        assert!(!revision(&data).has_data(&with_template(&json!({"spec": {}}))));
         restore_sources(&mut template);
         assert_eq!(template["spec"], spec);
     }

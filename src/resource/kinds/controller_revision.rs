@@ -8,7 +8,7 @@ use super::workload::integer_or_zero;
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, text_column};
 use crate::resource::kinds::info::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
-use crate::resource::validate::{Causes, check_non_negative};
+use crate::resource::validate::{Causes, check_lengths_at, check_non_negative};
 
 pub(super) const KIND: Kind = Kind {
     group: "apps",
@@ -30,11 +30,18 @@ pub(super) const KIND: Kind = Kind {
     cells,
     selectable_fields: &[],
     rules: Rules {
-        validate: |object, causes| check_non_negative(object, "", "revision", causes),
+        validate,
         validate_update: check_data_is_unchanged,
         ..Rules::DEFAULT
     },
 };
+
+fn validate(object: &Value, causes: &mut Causes) {
+    check_non_negative(object, "", "revision", causes);
+    // The rest of `data` may be any JSON. But a StatefulSet may decode this part, and create pods from it.
+    let template = &object["data"]["spec"]["template"];
+    check_lengths_at(template, "data.spec.template", causes);
+}
 
 fn check_data_is_unchanged(new: &Value, current: &Value, causes: &mut Causes) {
     if new["data"] != current["data"] {
@@ -67,4 +74,26 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         json!(integer_or_zero(&object["revision"])),
         age(object, now),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resource::limits::ITEMS_MAX;
+
+    #[test]
+    fn only_the_lists_of_the_template_are_limited() {
+        let errors = |data: Value| {
+            let mut causes = Causes::default();
+            validate(&json!({"revision": 1, "data": data}), &mut causes);
+            causes.iter().map(|cause| cause.field.clone()).collect()
+        };
+        let list = vec![json!({}); ITEMS_MAX + 1];
+        let fields: Vec<String> = errors(json!({"spec": {"other": list}}));
+        assert!(fields.is_empty(), "{fields:?}");
+        assert_eq!(
+            errors(json!({"spec": {"template": {"spec": {"containers": list}}}})),
+            ["data.spec.template.spec.containers"]
+        );
+    }
 }

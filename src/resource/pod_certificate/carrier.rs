@@ -57,10 +57,15 @@ pub(crate) fn insert_placeholders(json: &[u8]) -> Cow<'_, [u8]> {
 
 /// The reverse of [`insert_placeholders`]: replaces the placeholders in an object by the real sources.
 pub fn restore_sources(object: &mut Value) {
-    replace_sources(object, |projection| {
-        let source = parse_placeholder(projection["clusterTrustBundle"]["name"].as_str()?)?;
-        Some(json!({ "podCertificate": source }))
-    });
+    for pointer in VOLUME_POINTERS {
+        let volumes = items_at(object, pointer);
+        for projection in volumes.flat_map(|volume| items_at(volume, "/projected/sources")) {
+            let name = projection["clusterTrustBundle"]["name"].as_str();
+            if let Some(source) = name.and_then(parse_placeholder) {
+                *projection = json!({ "podCertificate": source });
+            }
+        }
+    }
 }
 
 /// Decodes the `podCertificate` source from a placeholder; `None` if the projection is not a placeholder.
@@ -80,23 +85,13 @@ fn parse_placeholder(name: &str) -> Option<Source> {
     serde_json::from_str(name.strip_prefix(PLACEHOLDER_PREFIX)?).ok()
 }
 
-/// Calls `replacement` on each source of each projected volume, and replaces the source if the result is `Some`.
-fn replace_sources(object: &mut Value, replacement: impl Fn(&Value) -> Option<Value>) {
-    fn items_at<'a>(
-        value: &'a mut Value,
-        pointer: &str,
-    ) -> impl Iterator<Item = &'a mut Value> + use<'a> {
-        let list = value.pointer_mut(pointer).and_then(Value::as_array_mut);
-        list.into_iter().flatten()
-    }
-    for pointer in VOLUME_POINTERS {
-        let volumes = items_at(object, pointer);
-        for projection in volumes.flat_map(|volume| items_at(volume, "/projected/sources")) {
-            if let Some(new_projection) = replacement(projection) {
-                *projection = new_projection;
-            }
-        }
-    }
+/// The items of the list at this JSON pointer; none if there is no list.
+fn items_at<'a>(
+    value: &'a mut Value,
+    pointer: &str,
+) -> impl Iterator<Item = &'a mut Value> + use<'a> {
+    let list = value.pointer_mut(pointer).and_then(Value::as_array_mut);
+    list.into_iter().flatten()
 }
 
 #[cfg(test)]
