@@ -58,7 +58,8 @@ async fn exec_script(
 }
 
 async fn a_command_runs_in_a_container(runtime: &dyn ContainerRuntime, node: &Node) {
-    let mut spec = container_in_pod(runtime, node, "exec sleep 1000").await;
+    // A command gets the container's variables, even if the main process no longer has them.
+    let mut spec = container_in_pod(runtime, node, "unset GREETING; exec sleep 1000").await;
     spec.user = Some("1000:2000".to_owned());
     spec.working_dir = Some("/proc".to_owned());
     let id = start(runtime, &spec).await;

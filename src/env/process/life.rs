@@ -93,6 +93,7 @@ impl ProcessRuntime {
             message,
             message_from_log: spec.message_from_log,
         };
+        save(&directory.env_file(), &command.env)?;
         save(&directory.state_file(), &saved)?;
         // Creating a cgroup may block: the kernel has one lock for all cgroups, and each start of a process holds that
         // lock for some milliseconds.

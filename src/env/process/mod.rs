@@ -410,11 +410,11 @@ impl ContainerRuntime for ProcessRuntime {
     }
 
     async fn exec(&self, id: &str, spec: &ExecSpec) -> Result<Exec, ExecError> {
-        let directory = self.directory(id);
-        let process = directory.as_ref().and_then(process_without_saved_exit);
-        let process = process.filter(|process| process.is_alive());
-        let process = process.ok_or_else(|| ExecError::NotRunning(id.to_owned()))?;
-        self.exec_command(process, id, spec).await
+        let not_running = || ExecError::NotRunning(id.to_owned());
+        let directory = self.directory(id).ok_or_else(not_running)?;
+        let process = process_without_saved_exit(&directory).filter(|process| process.is_alive());
+        let process = process.ok_or_else(not_running)?;
+        self.exec_command(process, &directory, spec).await
     }
 
     async fn attach(&self, _: &str, _: &AttachSpec) -> Result<Exec, ExecError> {

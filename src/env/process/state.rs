@@ -1,11 +1,12 @@
 //! Saves the state that the process runtime needs after a restart, as small JSON files in the run directory.
 //!
-//! The files are `pods/<uid>/sandbox.json` and `pods/<uid>/containers/<name>.<attempt>/{state,exit}.json`. A
+//! The files are `pods/<uid>/sandbox.json` and `pods/<uid>/containers/<name>.<attempt>/{state,env,exit}.json`. A
 //! container's log is in the same directory as its state. Reads and writes block, but on a tmpfs they take only
 //! microseconds.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
@@ -109,6 +110,11 @@ impl ContainerDirectory {
         self.dir.join("state.json")
     }
 
+    /// The environment variables with which the container was started, as a list of names and values.
+    pub(super) fn env_file(&self) -> PathBuf {
+        self.dir.join("env.json")
+    }
+
     pub(super) fn exit_file(&self) -> PathBuf {
         self.dir.join("exit.json")
     }
@@ -166,11 +172,13 @@ pub(super) fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
     serde_json::from_slice(&fs::read(path).ok()?).ok()
 }
 
-/// Writes a file atomically.
+/// Writes a file atomically. Only its owner may read it, because environment variables may hold secrets.
 pub(super) fn save(path: &Path, value: &impl Serialize) -> io::Result<()> {
     let json = serde_json::to_vec(value)?;
     let temporary = path.with_extension("tmp");
-    fs::write(&temporary, json)?;
+    let mut options = fs::OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options.open(&temporary)?.write_all(&json)?;
     fs::rename(temporary, path)
 }
 
