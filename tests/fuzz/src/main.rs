@@ -1,17 +1,20 @@
 //! Runs one target under libFuzzer: `KAGERO_FUZZ=body fuzz FOLDER… | FILE`. The script `run` in this directory builds
 //! and starts this program.
 //!
-//! An input fails if it causes a panic, or needs more processor time or memory than allowed. The script sets two more
+//! An input fails if it causes a panic, or needs more processor time or memory than allowed. The script sets more
 //! environment variables:
 //!
 //! - `KAGERO_FUZZ_SECONDS` stops the fuzzer after that much processor time. 0 means no limit.
 //! - With `KAGERO_FUZZ_FOLDER`, the fuzzer continues after a panic, so that it can find several bugs. For each line of
 //!   code that panics, the first input is saved in the subfolder `failures`.
+//! - `KAGERO_FUZZ_UNGUIDED` lists folders of inputs, separated by `:`. It is for a build that does not measure code
+//!   coverage, in which libFuzzer keeps no input. Each series of changes then begins with one of these inputs.
 
 #![no_main]
 
 use std::alloc::System;
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
@@ -31,6 +34,8 @@ const MEMORY_PER_INPUT_BYTE_MAX: usize = 1 << 10;
 /// The maximum processor time for one input. A slow input would block the other clients of a real node. The limit is
 /// generous, because the fuzzing build is five times slower than a normal build.
 const INPUT_TIME_MAX: Duration = Duration::from_secs(10);
+/// What libFuzzer begins each series of changes with, if it has kept no input.
+const PLACEHOLDER_INPUT: &[u8] = b"\n";
 
 #[global_allocator]
 static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
@@ -43,6 +48,8 @@ struct Settings {
     target: Target,
     total_time_max: Option<Duration>,
     mutator: Mutator,
+    /// The inputs that replace [`PLACEHOLDER_INPUT`]. Empty if code coverage guides the fuzzer.
+    unguided_inputs: Vec<Vec<u8>>,
 }
 
 impl Settings {
@@ -65,8 +72,26 @@ impl Settings {
             target,
             total_time_max: (seconds > 0).then(|| Duration::from_secs(seconds)),
             mutator: Mutator::new(&string_values),
+            unguided_inputs: env::var_os("KAGERO_FUZZ_UNGUIDED")
+                .map(|folders| read_inputs(&folders))
+                .unwrap_or_default(),
         }
     }
+}
+
+/// Reads all files in these folders. They are sorted, so that a seed always chooses the same inputs.
+fn read_inputs(folders: &OsStr) -> Vec<Vec<u8>> {
+    let mut inputs: Vec<_> = env::split_paths(folders)
+        .flat_map(|folder| fs::read_dir(folder).expect("KAGERO_FUZZ_UNGUIDED must list folders"))
+        .map(|file| fs::read(file?.path()))
+        .collect::<Result<_, _>>()
+        .expect("the folders of KAGERO_FUZZ_UNGUIDED must have only readable files");
+    assert!(
+        !inputs.is_empty(),
+        "the folders of KAGERO_FUZZ_UNGUIDED are empty"
+    );
+    inputs.sort();
+    inputs
 }
 
 /// Installs a panic hook that saves the current input in `folder`. It replaces libFuzzer's hook, which would end the
@@ -122,6 +147,12 @@ fuzz_target!(|data: &[u8]| {
 });
 
 fuzz_mutator!(|data: &mut [u8], size: usize, size_max: usize, seed: u32| {
+    let (inputs, mut size) = (&SETTINGS.unguided_inputs, size);
+    if &data[..size] == PLACEHOLDER_INPUT && !inputs.is_empty() {
+        let input = &inputs[seed as usize % inputs.len()];
+        size = input.len().min(size_max);
+        data[..size].copy_from_slice(&input[..size]);
+    }
     match SETTINGS.mutator.mutate(&data[..size], seed.into()) {
         Some(changed) if changed.len() <= size_max => {
             data[..changed.len()].copy_from_slice(&changed);
