@@ -57,9 +57,18 @@ pub(crate) fn sync<'a, T: Cached>(
     let latest_number = revisions
         .last()
         .map_or(0, |(_, revision)| revision.revision);
+    // Kubernetes encodes the same template as another text. If the revisions come from there, the pods must not be
+    // replaced, so the newest revision is also compared by its content.
+    let newest_if_equivalent = || {
+        revisions.last().filter(|(_, newest)| {
+            let template = newest.template();
+            template.is_some_and(|template| template_patch(&template) == data)
+        })
+    };
     let matching = revisions
         .iter()
-        .rfind(|(_, revision)| revision.has_data(&stored_data));
+        .rfind(|(_, revision)| revision.has_data(&stored_data))
+        .or_else(newest_if_equivalent);
     if let Some((key, matching)) = matching.copied() {
         if matching.revision == latest_number {
             let latest = matching;

@@ -320,6 +320,21 @@ fn each_template_has_one_controller_revision() {
 }
 
 #[test]
+fn a_revision_that_kubernetes_has_encoded_is_kept() {
+    let mut world = world(0, json!({}));
+    let (revision_key, _) = world.cache.list::<CachedRevision>().next().unwrap();
+    let store_key = format!("controllerrevisions.apps/default/{}", revision_key.name);
+    // Kubernetes writes `creationTimestamp: null`, but a merge patch cannot add a null. Any ignored field will do.
+    let template = json!({"metadata": {"ignored": 1}});
+    world.merge(
+        &store_key,
+        json!({"data": {"spec": {"template": template}}}),
+    );
+    world.settle(&[&DaemonSets]);
+    assert_eq!(world.cache.list::<CachedRevision>().count(), 1);
+}
+
+#[test]
 fn a_selector_with_the_revision_label_is_refused_and_creates_no_revisions() {
     use crate::resource::validate::{Causes, workload};
 

@@ -63,7 +63,9 @@ impl CachedRevision {
     /// Whether the revision has this `data`. It compares texts, as Kubernetes does, because decoding each revision of
     /// a workload could take minutes.
     pub(crate) fn has_data(&self, data: &StoredData) -> bool {
-        memmem::find(&self.json, data.0.as_bytes()).is_some()
+        // Fields are stored in sorted order, so the first field with this name is the revision's own.
+        let start = memmem::find(&self.json, br#""data":"#);
+        start.is_some_and(|start| self.json[start..].starts_with(data.0.as_bytes()))
     }
 
     /// Decodes `data.spec.template`. Returns `None` if that is not a pod template.
@@ -109,6 +111,14 @@ mod tests {
         let deep = (0..200).fold(json!(0), |inner, _| json!({ "": inner }));
         let cached = revision(&deep);
         assert_eq!((cached.revision, cached.template()), (2, None));
+    }
+
+    #[test]
+    fn data_that_is_nested_in_other_data_does_not_match() {
+        let data = json!({"spec": {}});
+        let stored = StoredData::of(data.clone());
+        assert!(revision(&data).has_data(&stored));
+        assert!(!revision(&json!({ "data": data })).has_data(&stored));
     }
 
     #[test]
