@@ -248,7 +248,7 @@ async fn deletions_of_large_objects_reach_the_readers_in_batches() {
     assert_eq!(sizes, [4, 2, 0]);
 }
 
-/// Regression test: one request changed 200 dense ReplicaSets, and the leader held both versions of 100 of them.
+/// Regression test: one request changed many dense ReplicaSets, and the leader's memory grew by over 200 MB.
 #[actix::test]
 async fn updates_of_dense_objects_reach_the_readers_in_batches() {
     let update = |key, value| Operation::Put { key, value };
