@@ -339,7 +339,7 @@ def unread_watches_and_then_dense_writes(attacker):
 
 
 def deletion_of_dense_templates(attacker):
-    """Updates of the same size fill 60 % of the leader's memory with ReplicaSets. Then one request changes them all."""
+    """Updates of the same size fill 55 % of the leader's memory with ReplicaSets. Then one request changes them all."""
     sets, labels = "/apis/apps/v1/namespaces/default/replicasets", {"a": "b"}
 
     def replica_set(n, spec):

@@ -74,7 +74,7 @@ pub enum Refused {
     },
     /// The leader's process has too little memory left.
     #[error(
-        "the leader's process takes {} of the {} MiB of memory that it may use: new objects are refused, and above 60 % \
+        "the leader's process takes {} of the {} MiB of memory that it may use: new objects are refused, and above 55 % \
          also most updates. Delete objects that nobody needs, or give the nodes more memory",
         resident >> 20, limit >> 20
     )]

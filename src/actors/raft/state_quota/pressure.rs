@@ -16,7 +16,7 @@ use crate::env::memory_shortage::{MemoryShortage, MemoryUsage};
 const MEMORY_PERCENT_MAX: u64 = 50;
 /// Above this percentage, the process rejects most updates by clients too. Without this second limit, a
 /// client could fill the memory with updates that do not make the stored objects larger.
-pub(super) const CRITICAL_MEMORY_PERCENT: u64 = 60;
+pub(super) const CRITICAL_MEMORY_PERCENT: u64 = 55;
 /// The process's memory usage is read again after this many bytes of writes, even if the last reading is recent. The
 /// interval is short, because decoded objects may be a few hundred times larger than the written bytes.
 const CHECK_INTERVAL_BYTES: u64 = 64 << 10;

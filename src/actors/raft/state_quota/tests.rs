@@ -257,11 +257,11 @@ fn a_clients_update_is_refused_but_not_its_deletion_while_the_leaders_memory_is_
     cluster.quota = cluster.quota.with_shortage(shortage);
     let (key, large) = ("replicasets.apps/a/r", 100_000);
     cluster.write(put(key, object(large))).unwrap();
-    machine.0.set(600);
+    machine.0.set(550);
     cluster.write(put(key, object(large - 1))).unwrap();
-    machine.0.set(601);
+    machine.0.set(551);
     let refused = Refused::NoMemory {
-        resident: 601,
+        resident: 551,
         limit: 1_000,
     };
     let smaller = put(key, object(large - 2));
