@@ -185,9 +185,13 @@ async fn a_termination_message_behind_a_link_or_a_fifo_is_ignored() {
     for (script, message) in cases {
         let dir = RuntimeDir::new();
         let runtime = runtime(dir.path());
-        let sandbox_id = runtime.start_sandbox(&sandbox("u1")).await.unwrap().id;
+        let sandbox_id = runtime
+            .start_sandbox(&sandbox("message-link"))
+            .await
+            .unwrap()
+            .id;
         let script = format!("cd $CONTAINER_SANDBOX_MOUNT_POINT && {script} && exit 3");
-        let spec = container("u1", &sandbox_id, &script);
+        let spec = container("message-link", &sandbox_id, &script);
         let id = runtime.start_container(&spec).await.unwrap().id;
         let exit = wait_for_exit(&runtime, &id).await;
         assert_eq!((exit.code, exit.message.as_str()), (3, message), "{script}");
@@ -214,10 +218,17 @@ async fn a_termination_message_is_read_from_a_volume_but_never_from_a_host_file(
             group: None,
             content: VolumeContent::Empty { memory: true },
         };
-        runtime.write_volumes(&pod("u1"), &[volume]).await.unwrap();
-        let sandbox_id = runtime.start_sandbox(&sandbox("u1")).await.unwrap().id;
+        runtime
+            .write_volumes(&pod("message-volume"), &[volume])
+            .await
+            .unwrap();
+        let sandbox_id = runtime
+            .start_sandbox(&sandbox("message-volume"))
+            .await
+            .unwrap()
+            .id;
         let script = format!("cd $CONTAINER_SANDBOX_MOUNT_POINT && {script} && exit 3");
-        let mut spec = container("u1", &sandbox_id, &script);
+        let mut spec = container("message-volume", &sandbox_id, &script);
         spec.message_path = Some("/shared/msg".to_owned());
         spec.mounts = vec![mount("v", "/shared", "of/c")];
         let id = runtime.start_container(&spec).await.unwrap().id;

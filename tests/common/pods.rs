@@ -60,6 +60,8 @@ pub fn import_image() {
     assert!(image_id.starts_with("sha256:"), "the image import failed");
 }
 
+/// A container's cgroup is named after `uid`, and the whole machine shares these names. So each test needs its own `uid`:
+/// otherwise one test removes the cgroup of another that runs at the same time.
 pub fn pod(uid: &str) -> PodRef {
     PodRef {
         namespace: "default".to_owned(),
