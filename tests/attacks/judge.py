@@ -83,6 +83,8 @@ def peak_mb(process_id):
 
 
 def attack_in_process(attack, cluster):
+    # A real attacker has its own processors. In its own session, all its threads together get half of ours (sched(7), "autogroup").
+    os.setsid()
     attacker = Attacker(cluster)
     try:
         attack(attacker)
