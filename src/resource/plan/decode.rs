@@ -14,7 +14,7 @@ use super::super::schema::json::{min_encoded_bytes, non_empty_str, remove};
 use super::super::schema::normalize::{normalize_fields, normalize_metadata};
 use super::super::schema::prune::prune;
 use super::super::schema::strict::{self, Problem, ProblemKind};
-use super::super::validate::Causes;
+use super::super::validate::{self, Causes};
 use super::Context;
 
 /// A decoded object, and the warnings for the client.
@@ -83,7 +83,28 @@ impl Context<'_> {
         // such an object back, so the limit includes these bytes.
         let bytes_max = super::OBJECT_BYTES_MAX + super::STATUS_RESERVE_BYTES;
         super::check_size(min_encoded_bytes(&decoded.object), bytes_max)?;
+        self.refuse_long_lists(&decoded.object)?;
         Ok(decoded)
+    }
+
+    /// Refuses a client's object with too long a list before defaults are added. The validation would refuse it too,
+    /// but 49,000 empty containers take seconds to get there.
+    fn refuse_long_lists(&self, object: &Value) -> Result<(), Status> {
+        let mut causes = Causes::default();
+        // The other subresources accept what is already stored, and Kagero's own writes may have exceeded the limit.
+        let sets_lists = matches!(
+            self.request.subresource.as_deref(),
+            None | Some("ephemeralcontainers")
+        );
+        if sets_lists && self.kind.rules.custom.is_none() && !self.request.is_internal() {
+            validate::check_lengths(object, &mut causes);
+        }
+        if causes.is_empty() {
+            return Ok(());
+        }
+        let field = |name: &str| non_empty_str(&object["metadata"][name]);
+        let name = field("name").or(field("generateName")).unwrap_or_default();
+        Err(Status::invalid(self.kind, name, &causes))
     }
 
     /// Checks a configuration for server-side apply, and returns it unchanged. Unknown fields are always an error,

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::resource::kinds::registry;
 use crate::resource::kinds::table::{IncludeObject, row};
+use crate::resource::limits::ITEMS_MAX;
 use crate::resource::plan::work_bytes;
 use crate::resource::{Cache, schema};
 
@@ -279,4 +280,15 @@ fn a_status_counts_towards_the_total_size_of_flow_schemas() {
         .send(&merge("flowschemas", "a/status", change))
         .unwrap_err();
     assert!(refused.message.contains("together may have"), "{refused}");
+}
+
+#[test]
+fn a_long_list_is_refused_before_its_items_get_defaults_and_are_validated() {
+    let containers = vec![json!({}); ITEMS_MAX + 1];
+    let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": containers}});
+    let refused = Cluster::new().send(&post("pods", pod)).unwrap_err();
+    assert_eq!(
+        refused.message,
+        r#"Pod "p" is invalid: spec.containers: Invalid value: 1025: must have at most 1024 items"#
+    );
 }
