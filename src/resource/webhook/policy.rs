@@ -146,18 +146,22 @@ pub(crate) fn policies(view: &View, mutating: bool) -> Vec<Arc<Policy>> {
 
 /// The bindings of all mutating policies, or of all validating policies.
 pub(crate) fn bindings(view: &View, mutating: bool) -> Vec<Arc<Binding>> {
-    let prefix = if mutating {
+    BINDINGS.all(view, bindings_prefix(mutating), Binding::read)
+}
+
+fn bindings_prefix(mutating: bool) -> &'static str {
+    if mutating {
         "mutatingadmissionpolicybindings.admissionregistration.k8s.io/"
     } else {
         "validatingadmissionpolicybindings.admissionregistration.k8s.io/"
-    };
-    BINDINGS.all(view, prefix, Binding::read)
+    }
 }
 
 /// Whether any binding exists and the rules of any policy match `target`. Selectors are not checked here.
 pub(crate) fn any_policy_matches(view: &View, mutating: bool, target: &Target<'_>) -> bool {
     let is_match = |policy: &Arc<Policy>| policy.matching.matched_version(target).is_some();
-    !bindings(view, mutating).is_empty() && policies(view, mutating).iter().any(is_match)
+    let has_bindings = view.range(bindings_prefix(mutating)).next().is_some();
+    has_bindings && policies(view, mutating).iter().any(is_match)
 }
 
 fn string_or_empty(value: &Value) -> String {
