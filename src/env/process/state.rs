@@ -29,7 +29,7 @@ pub(super) struct SavedSandbox {
     pub(super) grace_seconds: u64,
 }
 
-/// A container that was started, or is about to be. Its environment is not saved, because it may contain secrets.
+/// A container that was started, or is about to be. Its environment is in a separate file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct SavedContainer {
     pub(super) pod: PodRef,
