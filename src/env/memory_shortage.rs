@@ -13,11 +13,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::machine::Machine;
+use crate::store::View;
 
 /// While memory is short, each limit is divided by this number.
 pub(crate) const LIMIT_DIVISOR: usize = 8;
 /// Memory is not short while the process may still take this many bytes, because all requests together need less.
 const AMPLE_BYTES: u64 = 2 << 30;
+/// A request that waits keeps old values of the cluster state in memory. So it is ended once this many bytes of the
+/// state have changed during the wait. With this limit, a client that reads 100 MB/s can list 1 GB while the state
+/// changes at 25 MB/s.
+pub(crate) const OLD_BYTES_MAX: usize = 256 << 20;
 /// How long a reading of the process's memory usage is used. Otherwise each request could read a file in /proc.
 const READING_TTL: Duration = Duration::from_millis(10);
 
@@ -69,6 +74,11 @@ impl MemoryShortage {
     /// with few requests never reads its memory usage.
     pub(crate) fn allows(&self, amount: usize, limit: usize) -> bool {
         amount <= limit / LIMIT_DIVISOR || amount <= self.current_limit(limit)
+    }
+
+    /// Whether a request may keep the view `old` any longer. See [`OLD_BYTES_MAX`].
+    pub(crate) fn allows_old_view(&self, old: &View, newest: &View) -> bool {
+        self.allows(newest.bytes_replaced_since(old) as usize, OLD_BYTES_MAX)
     }
 
     /// The process's memory usage. The reading is at most [`READING_TTL`] old.

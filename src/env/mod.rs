@@ -42,6 +42,7 @@ pub mod tls;
 mod trees;
 pub mod turns;
 pub mod volumes;
+pub(crate) mod waits;
 pub(crate) mod weak_map;
 pub mod worker_threads;
 

@@ -5,10 +5,14 @@
 //! clients and cause an election. Short computations stay on that thread, because moving them costs more than it saves.
 //! If a computation panics, on any thread, the panic is logged and only that computation ends.
 //!
+//! The callers estimate how long a computation takes. If the estimates for a kind of write are too low, it moves to
+//! the other threads (see `slow_jobs.rs`).
+//!
 //! Computations do not run in the order of their arrival. Different clients and kinds of work take turns (see
 //! `queue.rs`).
 
 mod queue;
+mod slow_jobs;
 
 use std::any::{Any, TypeId};
 use std::cell::{Cell, RefCell};
@@ -21,15 +25,20 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::thread;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use super::waits::Wait;
 use crate::resource::Status;
 use queue::{JobKind, JobQueue};
+use slow_jobs::SlowJobs;
 
 /// Computations on at least this many bytes run on another thread. A computation of this size takes about 1 ms, which
 /// is about 100 times the cost of passing it to another thread.
 pub const LONG_BYTES_MIN: usize = 32 << 10;
+/// About how long a computation takes for each byte of its input.
+pub const TIME_PER_BYTE: Duration = Duration::from_nanos(30);
 /// The minimum number of threads, even with one processor, so that one slow computation does not block all others.
 const THREADS_MIN: usize = 2;
 /// The maximum number of threads. It is low because the allocator keeps some memory for each thread.
@@ -56,7 +65,9 @@ type Job = Box<dyn FnOnce() + Send>;
 #[derive(Clone, Debug, Default)]
 pub struct WorkerThreads {
     pool: Option<Arc<Pool>>,
-    /// The hash of the value that [`Self::with_topic`] got.
+    /// The hash of the first value that [`Self::with_topic`] got.
+    operation: Option<u64>,
+    /// The hash of both values that [`Self::with_topic`] got.
     topic: u64,
 }
 
@@ -65,6 +76,7 @@ pub struct WorkerThreads {
 struct Pool {
     queue: Arc<Mutex<JobQueue>>,
     wakeups: Sender<()>,
+    slow_jobs: SlowJobs,
 }
 
 impl Pool {
@@ -142,7 +154,10 @@ impl WorkerThreads {
     /// Runs long computations on threads.
     pub fn with_threads() -> Self {
         let pool = Some(Arc::new(start_threads()));
-        Self { pool, topic: 0 }
+        Self {
+            pool,
+            ..Self::default()
+        }
     }
 
     /// Creates a second pool, whose computations do not wait for those of `self`. If `self` has no threads, the new
@@ -154,34 +169,53 @@ impl WorkerThreads {
             .map_or_else(Self::none, |_| Self::with_threads())
     }
 
-    /// Says what the computations are about, such as a resource in a namespace. One owner's topics take turns.
+    /// Says what the computations are about: an operation, such as creating pods, and a place, such as a namespace. One
+    /// owner's topics take turns. An operation that is slower than estimated moves to the other threads.
     #[must_use]
-    pub fn with_topic(self, topic: impl Hash) -> Self {
-        let topic = BuildHasherDefault::<DefaultHasher>::new().hash_one(topic);
-        Self { topic, ..self }
+    pub fn with_topic(self, operation: impl Hash, place: impl Hash) -> Self {
+        let hasher = BuildHasherDefault::<DefaultHasher>::new();
+        let operation = Some(hasher.hash_one(operation));
+        let topic = hasher.hash_one((operation, place));
+        Self {
+            operation,
+            topic,
+            ..self
+        }
     }
 
-    /// Runs a computation. `bytes` is roughly the size of its input, and decides whether it runs on another thread.
+    /// Runs a computation. `bytes` is roughly the size of its input. The computation runs on another thread if that
+    /// is at least [`LONG_BYTES_MIN`], or if its [operation](Self::with_topic) has recently been slow for such an input.
     pub async fn run<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
         &self,
         bytes: usize,
         job: F,
     ) -> Result<T, Panicked> {
-        let Some(pool) = self.pool.as_ref().filter(|_| bytes >= LONG_BYTES_MIN) else {
+        let Some(pool) = &self.pool else {
             return catch_panic(job);
         };
+        if bytes < LONG_BYTES_MIN {
+            let Some(operation) = self.operation else {
+                return catch_panic(job);
+            };
+            if !pool.slow_jobs.may_be_slow(operation, bytes) {
+                return pool
+                    .slow_jobs
+                    .measure(operation, bytes, || catch_panic(job));
+            }
+        }
         let (result_sender, result) = oneshot::channel();
-        let job = move || {
-            // The client may have disconnected; then nobody needs the result.
-            if !result_sender.is_closed() {
+        // The queue does not own the job. So if the caller gives up, the job and its inputs are freed at once.
+        let job = Arc::new(Mutex::new(Some(job)));
+        let queued_job = Arc::downgrade(&job);
+        let run_if_needed = move || {
+            let job = queued_job.upgrade().and_then(|job| job.lock().ok()?.take());
+            if let Some(job) = job {
                 drop(result_sender.send(catch_panic(job)));
             }
         };
-        pool.add(
-            JobKind::new(TypeId::of::<F>(), bytes),
-            self.topic,
-            Box::new(job),
-        );
+        let kind = JobKind::new(TypeId::of::<F>(), bytes);
+        pool.add(kind, self.topic, Box::new(run_if_needed));
+        let _wait = Wait::begin();
         // The sender is dropped without a result only if a panic ends the thread, which needs debug assertions.
         result.await.unwrap_or(Err(Panicked))
     }
@@ -211,7 +245,11 @@ fn start_threads() -> Pool {
             .spawn(move || run_jobs(&receiver, &queue))
             .expect("the system lets a process have a few threads");
     }
-    Pool { queue, wakeups }
+    Pool {
+        queue,
+        wakeups,
+        slow_jobs: SlowJobs::default(),
+    }
 }
 
 /// Runs jobs from the queue, one after the other.
@@ -238,7 +276,9 @@ fn run_jobs(wakeups: &Mutex<Receiver<()>>, queue: &Mutex<JobQueue>) {
 mod tests {
     use futures::FutureExt;
 
+    use super::slow_jobs::thread_processor_time;
     use super::*;
+    use crate::env::waits::Waits;
 
     #[tokio::test]
     async fn long_work_runs_on_another_thread() {
@@ -260,20 +300,59 @@ mod tests {
         );
     }
 
-    #[test]
-    fn a_job_does_not_wait_for_all_jobs_of_another_owner_size_or_topic() {
-        // The pool has no threads, so the test runs the jobs.
-        let (wakeups, _receiver) = channel();
+    #[tokio::test]
+    async fn after_a_small_job_was_slow_similar_jobs_run_on_another_thread() {
+        let test_thread = thread::current().id();
+        let workers = WorkerThreads::with_threads();
+        let runs_here = async |(operation, place): (&str, &str), bytes, duration| {
+            let job = move || {
+                let end = thread_processor_time() + duration;
+                while thread_processor_time() < end {}
+                thread::current().id() == test_thread
+            };
+            let workers = workers.clone().with_topic(operation, place);
+            workers.run(bytes, job).await.unwrap()
+        };
+        let (fast, slow) = (Duration::ZERO, slow_jobs::EXCESS_MAX * 2);
+        assert!(runs_here(("pods", "a"), 8_000, fast).await);
+        assert!(runs_here(("pods", "a"), 8_000, slow).await);
+        assert!(!runs_here(("pods", "b"), 8_000, fast).await);
+        assert!(runs_here(("pods", "a"), 1_000, fast).await);
+        assert!(runs_here(("secrets", "a"), 8_000, fast).await);
+    }
+
+    /// A pool whose jobs stay in its queue, and the receiver that its threads would have.
+    fn without_threads() -> (WorkerThreads, Arc<Mutex<JobQueue>>, Receiver<()>) {
+        let (wakeups, receiver) = channel();
         let queue = Arc::new(Mutex::new(JobQueue::default()));
         let pool = Pool {
             queue: queue.clone(),
             wakeups,
+            slow_jobs: SlowJobs::default(),
         };
         let workers = WorkerThreads {
             pool: Some(Arc::new(pool)),
-            topic: 0,
+            ..WorkerThreads::default()
         };
-        let other_topic = workers.clone().with_topic("other");
+        (workers, queue, receiver)
+    }
+
+    #[test]
+    fn a_queued_job_counts_as_a_wait_and_is_freed_when_its_caller_gives_up() {
+        let (workers, _queue, _receiver) = without_threads();
+        let (input, waits) = (Arc::new(()), Waits::default());
+        let captured = input.clone();
+        let mut result = Box::pin(workers.run(LONG_BYTES_MIN, move || drop(captured)));
+        assert_eq!(waits.track(|| (&mut result).now_or_never()), None);
+        assert_eq!((waits.is_waiting(), Arc::strong_count(&input)), (true, 2));
+        drop(result);
+        assert_eq!((waits.is_waiting(), Arc::strong_count(&input)), (false, 1));
+    }
+
+    #[test]
+    fn a_job_does_not_wait_for_all_jobs_of_another_owner_size_or_topic() {
+        let (workers, queue, _receiver) = without_threads();
+        let other_topic = workers.clone().with_topic("", "other");
         let (done, order) = channel();
         let start = |name: &'static str, owner: &str, bytes: usize| {
             let done = done.clone();

@@ -15,12 +15,8 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use crate::env::memory_shortage::{LIMIT_DIVISOR, MemoryShortage};
+use crate::env::waits::Waits;
 use crate::store::View;
-
-/// Limits the memory of a stalled response, which is a response that waits for its client to read. Such a response
-/// keeps old values of the cluster state in memory. So it is aborted once this many bytes of the state have changed
-/// during the stall. With this limit, a client that reads 100 MB/s can list 1 GB while the state changes at 25 MB/s.
-const OLD_BYTES_MAX: usize = 256 << 20;
 
 /// A connection without a request only counts as idle after this time. A client that has just connected, or has just
 /// got a response, is about to send a request: on a slow machine or network that takes a second or two.
@@ -49,8 +45,8 @@ struct Entry {
     /// The number of connections from the same address.
     connections_from_address: Rc<Cell<usize>>,
     activity: Rc<Activity>,
-    /// The cluster state when the connection was first seen stalled; `None` if the connection is not stalled.
-    view_at_stall: Option<View>,
+    /// If the request is stalled: when it began, and the cluster state when it was first seen stalled.
+    stall: Option<(Instant, View)>,
     abort_handle: AbortHandle,
 }
 
@@ -71,7 +67,9 @@ pub(super) struct Activity {
     /// Whether a request may still begin in the current poll of the connection's task. Each poll begins at most one.
     may_begin_request: Cell<bool>,
     /// Whether a part of a response waits until the client has read the parts before it.
-    is_stalled: Cell<bool>,
+    waits_for_reader: Cell<bool>,
+    /// The request's other waits, such as for a worker thread or a conversion webhook.
+    waits: Waits,
 }
 
 /// A guard that marks a request as in progress until the guard is dropped.
@@ -109,13 +107,14 @@ impl Connections {
             since: Cell::new(Instant::now()),
             new_request_flag: Cell::new(false),
             may_begin_request: Cell::new(true),
-            is_stalled: Cell::new(false),
+            waits_for_reader: Cell::new(false),
+            waits: Waits::default(),
         });
         let entry = Entry {
             from,
             connections_from_address,
             activity: activity.clone(),
-            view_at_stall: None,
+            stall: None,
             abort_handle,
         };
         table.last_id += 1;
@@ -130,7 +129,7 @@ impl Connections {
         (slot, registration)
     }
 
-    /// Whether any response is blocked because its client does not read.
+    /// Whether any request is [stalled](Activity::is_stalled).
     pub(super) fn is_any_stalled(&self) -> bool {
         let table = self.0.borrow();
         table
@@ -139,21 +138,22 @@ impl Connections {
             .any(|entry| entry.activity.is_stalled())
     }
 
-    /// Closes the connections whose responses keep too much old state in memory, because their clients read too slowly.
-    /// Call it regularly.
-    pub(super) fn close_slow_readers(&self, newest: &View) {
+    /// Closes the connections whose stalled requests keep too much old state in memory. Call it regularly.
+    pub(super) fn close_outdated(&self, newest: &View) {
         let table = &mut *self.0.borrow_mut();
         for entry in table.entries.values_mut() {
+            let earlier = entry.stall.take();
             if !entry.activity.is_stalled() {
-                entry.view_at_stall = None;
                 continue;
             }
-            let old_view = entry.view_at_stall.get_or_insert_with(|| newest.clone());
-            let old_bytes = newest.bytes_replaced_since(old_view);
-            if !table.shortage.allows(old_bytes as usize, OLD_BYTES_MAX) {
-                tracing::debug!(from = %entry.from, "closing a connection: its client reads so slowly that the answer is outdated");
+            let since = entry.activity.since.get();
+            let of_this_request = earlier.filter(|(began, _)| *began == since);
+            let stall = of_this_request.unwrap_or_else(|| (since, newest.clone()));
+            if !table.shortage.allows_old_view(&stall.1, newest) {
+                tracing::debug!(from = %entry.from, "closing a connection: its request has waited so long that the answer is outdated");
                 entry.abort_handle.abort();
             }
+            entry.stall = Some(stall);
         }
     }
 }
@@ -245,19 +245,20 @@ impl Activity {
         self.new_request_flag.replace(false)
     }
 
-    /// Whether a part of a response waits for the client.
+    /// Whether the request waits for its client to read, or for something else while it keeps old state.
     pub(super) fn is_stalled(&self) -> bool {
-        self.is_stalled.get()
+        self.waits_for_reader.get() || self.waits.is_waiting()
     }
 
     /// Sets whether a part of a response waits for the client.
     pub(super) fn set_stalled(&self, is_stalled: bool) {
-        self.is_stalled.set(is_stalled);
+        self.waits_for_reader.set(is_stalled);
     }
 
-    /// Called before each poll of the connection's task.
-    pub(super) fn on_polled(&self) {
+    /// Polls the connection's task, by calling `poll`.
+    pub(super) fn poll<T>(&self, poll: impl FnOnce() -> T) -> T {
         self.may_begin_request.set(true);
+        self.waits.track(poll)
     }
 
     /// Yields if a request has already begun in this poll of the task. A client may pipeline thousands of requests, and
@@ -281,6 +282,7 @@ mod tests {
     use tokio::time::{advance, pause};
 
     use super::*;
+    use crate::env::waits::Wait;
     use crate::store::{Command, Operation, ProposalId, Store, Transaction};
 
     const CLIENT_A: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
@@ -379,8 +381,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn slow_reader_that_holds_an_old_state_in_memory_is_cut_off() {
+    async fn a_stalled_request_that_holds_an_old_state_in_memory_is_cut_off() {
         const VALUE_BYTES: usize = 64 << 20;
+        pause();
         let mut store = Store::new();
         let mut overwrite_value = |sequence| {
             let operation = Operation::Put {
@@ -400,19 +403,23 @@ mod tests {
             });
             store.view()
         };
-        let connections = Connections::new(3);
-        let [stalled, slow, quick] = [CLIENT_A; 3].map(|from| connections.add(from));
+        let connections = Connections::new(5);
+        let [stalled, waiting, slow, busy, quick] = [CLIENT_A; 5].map(|from| connections.add(from));
         let is_cut_off = |(_, registration): &(ConnectionSlot, AbortRegistration)| {
             registration.handle().is_aborted()
         };
         stalled.0.activity().set_stalled(true);
+        let _waits = [&waiting, &busy].map(|(slot, _)| slot.activity().poll(Wait::begin));
         for sequence in 1..=6 {
-            assert!(!is_cut_off(&stalled), "{sequence}");
+            assert!(!is_cut_off(&stalled) && !is_cut_off(&waiting), "{sequence}");
+            // The busy connection always waits too, but each time with a new request.
+            advance(Duration::from_secs(1)).await;
+            let _in_progress = busy.0.activity().begin();
             // The slow connection stalls too, but its client catches up at step 3.
             slow.0.activity().set_stalled(sequence != 3);
-            connections.close_slow_readers(&overwrite_value(sequence));
+            connections.close_outdated(&overwrite_value(sequence));
         }
-        assert!(is_cut_off(&stalled));
-        assert!(!is_cut_off(&slow) && !is_cut_off(&quick));
+        assert!(is_cut_off(&stalled) && is_cut_off(&waiting));
+        assert!(!is_cut_off(&slow) && !is_cut_off(&busy) && !is_cut_off(&quick));
     }
 }

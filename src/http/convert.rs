@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 use super::budget::Reservation;
 use super::context::{ANSWER_SECONDS_MAX, Context};
 use super::flow::Flow;
+use crate::env::waits::Wait;
 use crate::env::weak_map::WeakMap;
 use crate::resource::Status;
 use crate::resource::custom::Resource;
@@ -107,6 +108,7 @@ pub(super) async fn convert_and_cache(
             let bytes = convert_batch(context, resource, batch).await?;
             Ok((bytes, context.budget.reserve_decoded_bytes(bytes)?))
         };
+        let _wait = Wait::begin();
         let (bytes, reservation) = flow.without_seat(Box::pin(convert)).await??;
         conversions.reservations.push(reservation);
         conversions.work_bytes += kind.decode_work_bytes(bytes);

@@ -13,6 +13,7 @@ use super::answer;
 use super::call::header;
 use super::context::Context;
 use super::extension;
+use crate::env::waits::Wait;
 use crate::env::worker_threads::LONG_BYTES_MIN;
 use crate::resource::Status;
 use crate::resource::custom::{self, Resource};
@@ -175,6 +176,7 @@ impl Context {
         build: impl FnOnce(&[Resource], Vec<Value>) -> Vec<u8> + Send + 'static,
     ) -> Result<Bytes, Status> {
         let definitions_version = custom::definitions_version(&view);
+        let _wait = Wait::begin();
         let mut cache = self.custom_discovery.0.lock().await;
         let cached = cache
             .take()

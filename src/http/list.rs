@@ -31,6 +31,7 @@ use super::render::Renderer;
 use super::selection::Selection;
 use super::text::{CHUNK_BYTES, Pieces, Text};
 use crate::actors::protocol::messages::Consistency;
+use crate::env::waits::Wait;
 use crate::resource::Status;
 use crate::store::{Revision, View};
 
@@ -54,6 +55,7 @@ pub(super) async fn list(call: &Call) -> Result<HttpResponse, Status> {
         ListStart::At(view, key) => (view, key),
         ListStart::Expired(response) => return Ok(response),
     };
+    let wait = Wait::begin();
     let limit = limit.map_or(usize::MAX, |limit| {
         usize::try_from(limit).unwrap_or(usize::MAX)
     });
@@ -69,6 +71,7 @@ pub(super) async fn list(call: &Call) -> Result<HttpResponse, Status> {
         has_written_items: false,
         tail: Some(tail),
         _reservation: page.reservation,
+        _wait: wait,
         write_timeout: None,
     };
     respond(call, writer, head).await
@@ -284,6 +287,8 @@ struct ListWriter {
     tail: Option<&'static str>,
     /// Reserves memory for the items until the client has read them.
     _reservation: Reservation,
+    /// A list waits for many turns, and keeps the objects of its view all the time.
+    _wait: Wait,
     /// Extends the connection's write timeout while the client reads; `None` until the first chunk is complete.
     write_timeout: Option<WriteTimeoutGuard>,
 }

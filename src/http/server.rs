@@ -50,7 +50,7 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The delay after `accept` has failed, for example because too many files are open. The delay avoids a busy loop.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often the server frees memory. It drops cached views (snapshots of the store) that have expired or hold too much
-/// memory. It also closes the connections of slow clients whose responses hold too much memory.
+/// memory. It also closes the connections whose waiting requests keep too much old state.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns how many connections to serve if the process may open `open_files` files. The API gets at most half of the
@@ -119,7 +119,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                         // An error means that the node is stopping, or that it is no longer a member.
                         let newest_view = context.view(Consistency::AtLeast(0)).await.unwrap_or_default();
                         context.list_views.expire(&newest_view, context.now());
-                        connections.close_slow_readers(&newest_view);
+                        connections.close_outdated(&newest_view);
                         context.policy_cache.update_to(newest_view);
                     });
                 }
@@ -194,10 +194,7 @@ async fn serve_requests(
         }
         Ok::<_, hyper::Error>(())
     });
-    let tracked_connection = poll_fn(|cx| {
-        activity.on_polled();
-        connection.as_mut().poll(cx)
-    });
+    let tracked_connection = poll_fn(|cx| activity.poll(|| connection.as_mut().poll(cx)));
     match catch_panic_async(turn.take(tracked_connection)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%address, %error, "connection ended"),

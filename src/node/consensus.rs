@@ -191,6 +191,7 @@ fn start_store_service(
     let (status_sender, snapshot_status) = watch::channel(None);
     let store_service = StoreService::new(id, view_sender, peer, rpc_client, env, options.voters)
         .with_status_sources(snapshot_status, metrics.usage())
+        .with_shortage(options.memory_shortage(env))
         .with_pod_security(options.pod_security);
     (store_service.start(), status_sender)
 }

@@ -30,10 +30,12 @@ use crate::resource::cache::usage::ClusterUsage;
 use crate::resource::{PodSecurity, Status};
 use crate::store::{Event, Revision, View};
 use commit::ProposalIds;
+use plan_memory::PlanMemory;
 use prefix_locks::PrefixLocks;
 
 pub mod commit;
 mod find_webhooks;
+pub mod plan_memory;
 pub mod prefix_locks;
 mod write;
 
@@ -54,6 +56,7 @@ pub(super) struct LeaderClient {
     pub(super) cluster_view: watch::Receiver<Option<ClusterView>>,
     pub(super) proposal_ids: ProposalIds,
     pub(super) prefix_locks: PrefixLocks,
+    pub(super) plan_memory: PlanMemory,
     /// Threads for computations that would block this thread for too long.
     pub(super) workers: WorkerThreads,
     /// The Raft actor of this node.

@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::leader_client::LeaderClient;
 use super::leader_client::commit::ProposalIds;
+use super::leader_client::plan_memory::PlanMemory;
 use super::leader_client::prefix_locks::PrefixLocks;
 use crate::actors::membership::removed::is_removed;
 use crate::actors::periodic::every;
@@ -30,6 +31,7 @@ use crate::actors::raft::peer::{Published, RaftPeer, SoftState};
 use crate::env::Env;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
+use crate::env::memory_shortage::MemoryShortage;
 use crate::env::turns::Turns;
 use crate::env::worker_threads::WorkerThreads;
 use crate::raft::{ClusterId, PeerId, Role};
@@ -120,6 +122,7 @@ fn event_bytes(event: &Event) -> u64 {
 pub struct StoreService {
     proposal_ids: ProposalIds,
     prefix_locks: PrefixLocks,
+    plan_memory: PlanMemory,
     workers: WorkerThreads,
     /// Plans the large writes of Kagero's own components, so that they do not wait behind clients' requests.
     internal_workers: WorkerThreads,
@@ -165,6 +168,7 @@ impl StoreService {
         Self {
             proposal_ids: ProposalIds::new(id),
             prefix_locks: PrefixLocks::default(),
+            plan_memory: PlanMemory::default(),
             workers: env.workers.clone(),
             internal_workers: env.workers.separate_pool(),
             cluster_view,
@@ -204,6 +208,13 @@ impl StoreService {
         self
     }
 
+    /// Lowers the memory limit for planned writes while memory is short.
+    #[must_use]
+    pub fn with_shortage(mut self, shortage: MemoryShortage) -> Self {
+        self.plan_memory = PlanMemory::new(shortage);
+        self
+    }
+
     /// If this node has had no leader for [`LEADERLESS_TIMEOUT_MS`], asks other nodes whether it is still a member.
     fn check_membership(&mut self, ctx: &mut Context<Self>) {
         let now = self.clock.now();
@@ -237,6 +248,7 @@ impl StoreService {
             cluster_view: self.cluster_view.subscribe(),
             proposal_ids: self.proposal_ids.clone(),
             prefix_locks: self.prefix_locks.clone(),
+            plan_memory: self.plan_memory.clone(),
             workers: self.workers.clone(),
             peer: self.peer.clone(),
             rpc_client: self.rpc_client.clone(),
@@ -264,7 +276,7 @@ impl StoreService {
         let verb = std::mem::discriminant(&request.verb);
         client.workers = client
             .workers
-            .with_topic((verb, &request.resource, &request.namespace));
+            .with_topic((verb, &request.resource), &request.namespace);
         client
     }
 

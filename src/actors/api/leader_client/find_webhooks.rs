@@ -21,14 +21,16 @@ impl LeaderClient {
         let pod_security = self.pod_security;
         // If planning has to read many bytes, `workers` runs the job on another thread.
         let bytes = work_bytes(&view, &request);
+        let owned_view = view.clone();
         let job = move || {
             let mut inputs = PlanInputs {
                 now,
                 entropy: &mut entropy,
                 pod_security,
             };
-            questions(&view, &request, &mut inputs)
+            questions(&owned_view, &request, &mut inputs)
         };
-        self.workers.run(bytes, job).await?
+        let questions = self.workers.run(bytes, job);
+        self.unless_outdated(&view, questions).await??
     }
 }

@@ -112,11 +112,12 @@ impl LeaderClient {
         if bytes == 0 {
             return None;
         }
-        let requests = requests.clone();
-        let is_charged = move || charged_namespace(&view, &requests[0]).is_some();
-        // After a panic, planning fails in the same way, and reports it.
-        let is_charged = self.workers.run(bytes, is_charged).await.unwrap_or(false);
-        is_charged.then_some(quotas)
+        let (owned_view, requests) = (view.clone(), requests.clone());
+        let is_charged = move || charged_namespace(&owned_view, &requests[0]).is_some();
+        let is_charged = self.workers.run(bytes, is_charged);
+        // After a panic, planning fails in the same way, and reports it. If the node is busy, the lock does no harm.
+        let is_charged = self.unless_outdated(&view, is_charged).await;
+        matches!(is_charged, Ok(Ok(true)) | Err(_)).then_some(quotas)
     }
 }
 

@@ -14,12 +14,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
+use super::plan_memory::{plan_bytes, reply_bytes};
 use super::prefix_locks::{Lock, object_to_lock};
 use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in};
 use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
 use crate::actors::raft::cluster_view::ClusterView;
-use crate::env::worker_threads::{LONG_BYTES_MIN, catch_panic};
+use crate::env::worker_threads::{LONG_BYTES_MIN, TIME_PER_BYTE, catch_panic};
 use crate::raft::{Rejected, Term};
 use crate::resource::plan::{charged_namespace, plan_again, work_bytes};
 use crate::resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
@@ -29,8 +30,6 @@ use crate::store::{Outcome, Revision, View};
 /// with other writes. The cluster as a whole still makes progress in such a round, because each conflict means that a
 /// competing write succeeded.
 const PLAN_ROUNDS_MAX: usize = 64;
-/// About how long planning takes for each byte that it reads: 1 ms for [`LONG_BYTES_MIN`] bytes.
-const PLANNING_TIME_PER_BYTE: Duration = Duration::from_nanos(30);
 
 /// Which node may commit a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +72,13 @@ impl PlannedRequests {
             Err(status) => self.answers.push((index, Err(status))),
         }
     }
+
+    /// Roughly how much memory the planned objects and replies take.
+    fn bytes(&self) -> usize {
+        let answers = self.answers.iter().flat_map(|(_, answer)| answer);
+        let writes = self.writes.iter().map(|(_, plan)| plan_bytes(plan));
+        writes.chain(answers.map(reply_bytes)).sum()
+    }
 }
 
 impl LeaderClient {
@@ -106,7 +112,7 @@ impl LeaderClient {
             LONG_BYTES_MIN.. => LONG_BYTES_MIN / 4,
             bytes => bytes,
         };
-        PLANNING_TIME_PER_BYTE * bytes as u32
+        TIME_PER_BYTE * bytes as u32
     }
 
     /// Plans and commits the writes of the leader's own actors. The reply is `NotLeader` for a write that this node
@@ -187,29 +193,31 @@ impl LeaderClient {
             let planned = self
                 .plan((committer, deadline), &view, requests, start, replies)
                 .await?;
+            let planned_at = view.revision();
+            drop(view); // it keeps replaced objects in memory, and the leader may be slow
+            let reservation = self.plan_memory.reserve(requests, planned.bytes())?;
             fill_replies_of_invalid_requests(&planned.answers, replies);
             let conflicts = self
-                .commit_plans(
-                    planned.writes,
-                    (committer, view.revision()),
-                    deadline,
-                    replies,
-                )
+                .commit_plans(planned.writes, (committer, planned_at), deadline, replies)
                 .await?;
             if planned.answers.iter().any(|(i, _)| replies[*i].is_none()) {
-                // Some requests need no write, so no precondition checks whether `view` was stale. Their answers must
+                // Some requests need no write, so no precondition checks whether the view was stale. Their answers must
                 // come from a view that contains every acknowledged write. If a request does need a write on that newer
                 // view, the request is planned again in the next round.
                 let newest = self.newest_view(committer, deadline).await?;
-                let answers = if newest.revision() == view.revision() {
+                let answers = if newest.revision() == planned_at {
                     planned.answers
                 } else {
+                    // The second planning may wait for a thread, behind thousands of other requests.
+                    drop((planned.answers, reservation));
                     self.plan((committer, deadline), &newest, requests, start, replies)
                         .await?
                         .answers
                 };
                 min_revision = newest.revision();
                 fill_replies(answers, min_revision, replies);
+            } else {
+                drop(reservation);
             }
             let finished_replies = replies.iter().flatten();
             if finished_replies.clone().count() == replies.len() {
@@ -329,7 +337,7 @@ impl LeaderClient {
         for (group, bytes) in
             split_into_groups(unanswered.map(|index| (index, work_bytes(view, &requests[index]))))
         {
-            let (view, requests) = (view.clone(), requests.clone());
+            let (owned_view, requests) = (view.clone(), requests.clone());
             let (now, mut entropy) = (self.clock.wall_time(), self.entropy.fork());
             let pod_security = self.pod_security;
             let already_charged = take(&mut charged_namespaces);
@@ -339,7 +347,7 @@ impl LeaderClient {
                     ..PlannedRequests::default()
                 };
                 for index in group {
-                    let namespace = charged_namespace(&view, &requests[index]);
+                    let namespace = charged_namespace(&owned_view, &requests[index]);
                     if namespace.is_some_and(|name| planned.charged_namespaces.contains(name)) {
                         continue;
                     }
@@ -349,7 +357,7 @@ impl LeaderClient {
                         pod_security,
                     };
                     let plan = catch_panic(|| {
-                        plan_again(&view, &requests[index], &mut inputs, start_revision)
+                        plan_again(&owned_view, &requests[index], &mut inputs, start_revision)
                     });
                     let plan = plan.unwrap_or_else(|error| Err(error.into()));
                     if plan
@@ -367,7 +375,8 @@ impl LeaderClient {
             let planned_group = match committer {
                 Committer::AnyLeader => {
                     let planned = timeout_at(deadline, self.workers.run(bytes, job));
-                    planned.await.map_err(|_| node_busy_error())??
+                    let planned = self.unless_outdated(view, planned).await?;
+                    planned.map_err(|_| node_busy_error())??
                 }
                 Committer::ThisNode(_) => self.workers.run(bytes, job).await?,
             };
@@ -452,7 +461,7 @@ fn split_into_groups(requests: impl Iterator<Item = (usize, usize)>) -> Vec<(Vec
     groups
 }
 
-fn node_busy_error() -> Status {
+pub(super) fn node_busy_error() -> Status {
     Status::too_many_requests("this node is busy with other large requests", 1)
 }
 

@@ -16,6 +16,7 @@ use crate::actors::testing::host::{contact, env, peer_address};
 use crate::actors::testing::network::TestNet;
 use crate::actors::testing::peer::{recorded_peer, silent_peer};
 use crate::actors::testing::seed::serve_identity;
+use crate::env::memory_shortage::OLD_BYTES_MAX;
 use crate::env::network::Listener;
 use crate::raft::{ClusterId, Configuration, PeerId, Role};
 use crate::resource::{Deletion, Options, ResourceName, Verb};
@@ -63,14 +64,24 @@ fn published(members: &[u16], leader: Option<u64>) -> Published {
 /// A state with one ConfigMap.
 fn view_at_revision_one() -> View {
     let mut store = Store::new();
+    put(
+        &mut store,
+        1,
+        r#"{"metadata":{"name":"a","namespace":"default"}}"#.into(),
+    );
+    store.view()
+}
+
+/// Writes the ConfigMap `a`.
+fn put(store: &mut Store, sequence: u64, value: bytes::Bytes) {
     let put = Operation::Put {
         key: "configmaps/default/a".into(),
-        value: r#"{"metadata":{"name":"a","namespace":"default"}}"#.into(),
+        value,
     };
     store.apply(&Command {
         id: ProposalId {
             origin: 1,
-            sequence: 1,
+            sequence,
         },
         time_ms: 0,
         transaction: Transaction {
@@ -78,7 +89,6 @@ fn view_at_revision_one() -> View {
             ..Transaction::default()
         },
     });
-    store.view()
 }
 
 fn create_request() -> Request {
@@ -285,6 +295,65 @@ async fn invalid_request_never_reaches_the_leader() {
     assert_eq!(replies[0].as_ref().unwrap_err().code, 400);
     let connection = timeout(Duration::from_secs(30), leader.accept()).await;
     assert!(connection.is_err());
+}
+
+/// Regression test: thousands of small requests became large objects, and each kept its object while it waited.
+#[actix::test]
+async fn large_planned_objects_are_refused_while_too_many_wait_for_the_leader() {
+    tokio::time::pause();
+    let net = TestNet::default();
+    let (shortage, set_short) = MemoryShortage::for_test();
+    set_short(true);
+    let (publisher, _cluster_view) = watch::channel(None);
+    let rpc_client = RpcClient::new(net.network()).start();
+    let env = env(&net, 1);
+    let service = StoreService::new(PeerId(1), publisher, silent_peer(), rpc_client, &env, 3);
+    let service = service.with_shortage(shortage).start();
+    service.send(published(&[1, 2], Some(2))).await.unwrap();
+    let is_refused = async |(bytes, dry_run): (usize, bool)| {
+        let metadata = serde_json::json!({"name": "a", "annotations": {"a": "x".repeat(bytes)}});
+        let mut request = create_request();
+        request.verb = Verb::Create(serde_json::json!({ "metadata": metadata }));
+        request.options.dry_run = dry_run;
+        let replies = service.send(Submit(vec![request])).await.unwrap();
+        replies[0].as_ref().unwrap_err().code == 429
+    };
+    // The second round shows that the first has released its memory.
+    for dry_run in [false, true] {
+        // 38 of the large objects fit into 8 MiB, because their first 32 KiB are not counted.
+        let mut writes = vec![(250_000, dry_run); 40];
+        writes.push((1_000, dry_run));
+        let refused = futures::future::join_all(writes.into_iter().map(&is_refused)).await;
+        assert_eq!(refused.iter().filter(|refused| **refused).count(), 2);
+        assert_eq!(refused.last(), Some(&false));
+    }
+}
+
+/// The attack `crowds.waiting_writes_keep_old_objects` checks the same with real writes and worker threads.
+#[actix::test]
+async fn a_waiting_write_gives_up_when_its_view_keeps_too_much_old_state() {
+    tokio::time::pause();
+    let net = TestNet::default();
+    let (publisher, _cluster_view) = watch::channel(None);
+    let rpc_client = RpcClient::new(net.network()).start();
+    let env = env(&net, 1);
+    let service = StoreService::new(PeerId(1), publisher, silent_peer(), rpc_client, &env, 3);
+    let (client, service) = (service.leader_client(), service.start());
+    let (mut store, value) = (Store::new(), bytes::Bytes::from(vec![b' '; 1 << 20]));
+    let old_view = store.view();
+    let mut waiting = Box::pin(client.unless_outdated(&old_view, std::future::pending::<()>()));
+    // The first write replaces nothing.
+    let writes_max = 1 + (OLD_BYTES_MAX >> 20) as u64;
+    for sequence in 1..=writes_max + 1 {
+        let result = timeout(Duration::from_secs(1), &mut waiting).await;
+        assert!(result.is_err(), "gave up before write {sequence}");
+        put(&mut store, sequence, value.clone());
+        let mut publication = published(&[1, 2], Some(2));
+        publication.view = store.view();
+        service.send(publication).await.unwrap();
+    }
+    let result = timeout(Duration::from_secs(1), waiting).await;
+    assert_eq!(result.unwrap().unwrap_err().code, 429);
 }
 
 /// On a stale copy of the state, the selector would miss objects whose creation was already acknowledged. No
