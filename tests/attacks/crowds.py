@@ -1,7 +1,9 @@
 """Attacks with many requests at once. Each request alone is harmless."""
 
+import contextlib
 import json
 import socket
+import threading
 import time
 
 from admission import ADMISSION, DEFAULT, SECRETS, bind, named, policy, serve_webhook
@@ -353,3 +355,43 @@ def deletion_of_dense_templates(attacker):
     attacker.repeat(lambda n: attacker.ask("PUT", f"{sets}/r{n}", replica_set(n, dense), node=attacker.follower), 300, threads=4)
     attacker.ask("DELETE", sets)
     time.sleep(5)
+
+
+def dry_runs_that_defaults_enlarge(attacker):
+    """A schema's default turns each request of 70 bytes into an object of 1.4 MB. Other writes make each dry run plan twice."""
+    attacker.must("POST", DEFINITIONS, definition(spec={"type": "string", "default": "x" * 1_400_000}))
+    body = {"apiVersion": "a.test/v1", "kind": "Thing0", "metadata": {"name": "t"}}
+    attacker.must("POST", f"{things()}?dryRun=All", body)
+    clients = connections(attacker, 3_000, nodes=[attacker.follower])
+    send_on_all(clients, 1, "POST", f"{things()}?dryRun=All", json.dumps(body))
+    time.sleep(12)
+
+
+def queue_during_rewrites(attacker, request, seconds):
+    """Sends a slow request on each of 2,500 connections to a follower, spread over `seconds`. Meanwhile large objects are rewritten."""
+    clients, text = connections(attacker, 2_500, nodes=[attacker.follower]), "x" * 1_000_000
+    attacker.repeat(lambda n: attacker.must("POST", MAPS, named(f"m{n}")), 3)
+    rewrite = lambda n: attacker.ask("PUT", f"{MAPS}/m{n % 3}", f'{{"metadata":{{"name":"m{n % 3}"}},"data":{{"a":"{n}{text}"}}}}')
+    rewriting = threading.Thread(target=attacker.repeat, args=(rewrite, 10**6, 3, seconds))
+    rewriting.start()
+    for number, client in enumerate(clients):
+        with contextlib.suppress(OSError):  # the node may close a connection
+            client.send(*request)
+        time.sleep(seconds / len(clients) * (number > 300))
+    rewriting.join()
+    expect(attacker.codes[200] > 500, "too little was rewritten")
+
+
+def waiting_writes_keep_old_objects(attacker):
+    """Each write that waits for a worker thread has a view of the state, with the objects that are replaced later."""
+    numbers = json.dumps(list(range(50)))
+    policy(attacker, "p", validations=[{"expression": f"{numbers}.all(a, {numbers}.all(b, {numbers}.all(c, true)))"}])
+    bind(attacker, "p")
+    queue_during_rewrites(attacker, ("POST", f"{SECRETS}?dryRun=All", json.dumps(named("s"))), seconds=22)
+
+
+def waiting_lists_keep_old_objects(attacker):
+    """The same with lists, which have no deadline."""
+    labels = {f"k{n}": "v" for n in range(1_000)}
+    attacker.repeat(lambda n: attacker.must("POST", SECRETS, {"metadata": {"name": f"s{n}", "labels": labels}}), 1_500)
+    queue_during_rewrites(attacker, ("GET", f"{SECRETS}?labelSelector=none"), seconds=30)

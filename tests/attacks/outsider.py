@@ -217,3 +217,10 @@ def readers_of_a_full_leader(attacker):
         client.headers += TABLE * (number % 2)
         client.send("GET", "/openapi/v2" if number < 2 else MAPS + ["?includeObject=Object", "?watch=1&includeObject=Object", "/m1"][number % 3])
     time.sleep(7)
+
+
+def empty_containers(attacker):
+    """Small pods whose empty containers are slow to default and validate. Each size gets a new flood."""
+    for count in 9_000, 1_024, 600, 100, 20:
+        body = json.dumps(named("p", spec={"containers": [{}] * count}), separators=(",", ":"))
+        attacker.repeat(lambda _: attacker.ask("POST", PODS, body), 10**6, threads=1_500, seconds=3)
