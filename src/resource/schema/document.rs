@@ -343,6 +343,21 @@ mod tests {
         assert_eq!(document.duplicates, ["spec.a"]);
     }
 
+    /// Regression test: the parser rounded wrongly, so a stored number changed with each update.
+    #[test]
+    fn a_number_with_many_digits_stays_the_same_when_it_is_written_and_read() {
+        for text in [
+            "-9223372037857654808",
+            "0.21291890726713458",
+            "7.038531e-26",
+        ] {
+            let number = from_json(text.as_bytes()).unwrap().value;
+            assert_eq!(number.as_f64(), text.parse().ok());
+            let read_again = from_json(number.to_string().as_bytes()).unwrap();
+            assert_eq!(read_again.value, number);
+        }
+    }
+
     #[test]
     fn text_other_than_one_document_is_refused() {
         assert!(from_json(b"{} {}").is_err());
