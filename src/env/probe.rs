@@ -5,20 +5,38 @@
 
 use std::error::Error;
 use std::io;
+use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{BufMut, Bytes, BytesMut};
-use reqwest::header::{ACCEPT, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
-use reqwest::redirect::{Attempt, Policy};
+use http_body_util::{BodyExt, Empty};
+use hyper::body::Incoming;
+use hyper::header::{ACCEPT, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, USER_AGENT};
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use kagero_ingress::unverified_tls_config;
+use rustls::pki_types::ServerName;
+use tokio::time::{Instant, timeout_at};
+use tokio_rustls::TlsConnector;
+use url::{Position, Url};
 
-use super::network::Network;
+use super::network::{BoxStream, Network};
 use crate::agent::{HttpCheck, Verdict};
 
 /// The maximum number of bytes that are read from a response body. The probe always reads the body, because some
 /// servers log an error if a client closes the connection before it has read the body.
 const BODY_BYTES_MAX: usize = 10 << 10;
+/// The longest head of a response (its status line and headers), in bytes. The server decides how long it takes to send
+/// them, so a thousand probes may hold this much each.
+const HEAD_BYTES_MAX: usize = 32 << 10;
+/// Longer timeouts are shortened, so that the deadline cannot overflow. A hook's timeout is the pod's grace period.
+const TIMEOUT_MAX: Duration = Duration::from_secs(u32::MAX as u64);
+/// Go's message for an HTTP request that has timed out.
+const TIMEOUT_MESSAGE: &str =
+    "context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
 /// The maximum number of redirects that a probe follows, as in Go's HTTP client.
 const REDIRECTS_MAX: usize = 10;
 /// The value of `HealthCheckResponse.ServingStatus` for a healthy service (see `grpc/health/v1/health.proto`).
@@ -42,40 +60,118 @@ pub trait Prober {
 /// The production [`Prober`].
 pub struct NetworkProber {
     network: Rc<dyn Network>,
-    /// The HTTP client, or the reason why it could not be built.
-    http_client: Result<reqwest::Client, String>,
+}
+
+/// How a server has answered a GET request.
+enum Reply {
+    Redirect(Url),
+    Final { status: u16, body: String },
 }
 
 impl NetworkProber {
-    /// Creates a prober. TCP and gRPC probes connect through `network`. HTTP probes use `reqwest` instead, because they
-    /// need TLS and redirects.
+    /// Creates a prober that connects through `network`.
     pub fn new(network: Rc<dyn Network>) -> Self {
-        // An error means that another part of the program has chosen the same TLS provider already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let client = reqwest::Client::builder()
-            .http1_only()
-            .no_proxy()
-            .pool_max_idle_per_host(0)
-            .tls_danger_accept_invalid_certs(true)
-            .redirect(Policy::custom(redirect_policy))
-            .build();
-        Self {
-            network,
-            http_client: client.map_err(|error| error.to_string()),
+        Self { network }
+    }
+
+    /// Connects to the server of `url`. Accepts any certificate, as the kubelet does.
+    async fn connect(&self, url: &Url) -> Result<BoxStream, String> {
+        let host = url.host_str().unwrap_or_default();
+        let address = format!("{host}:{}", url.port_or_known_default().unwrap_or_default());
+        let connect = async {
+            let stream = self.network.connect(&address).await?;
+            if url.scheme() == "http" {
+                return Ok(stream);
+            }
+            let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+            let tls = unverified_tls_config(None).map_err(io::Error::other)?;
+            let connector = TlsConnector::from(Arc::new(tls));
+            let handshake = connector.connect(name.map_err(io::Error::other)?, stream);
+            io::Result::Ok(Box::new(handshake.await?) as BoxStream)
+        };
+        connect.await.map_err(|error| dial_error(&address, &error))
+    }
+
+    /// Sends one GET request. It uses hyper directly, because `reqwest` cannot limit the size of a response's head.
+    async fn get(
+        &self,
+        url: &Url,
+        headers: &HeaderMap,
+        deadline: Instant,
+    ) -> Result<Reply, String> {
+        let timed_out = |_| TIMEOUT_MESSAGE.to_owned();
+        let request = get_request(url, headers)?;
+        let stream = timeout_at(deadline, self.connect(url)).await;
+        let stream = TokioIo::new(stream.map_err(timed_out)??);
+        let mut builder = hyper::client::conn::http1::Builder::new();
+        let handshake = builder.max_buf_size(HEAD_BYTES_MAX).handshake(stream).await;
+        let (mut sender, connection) = handshake.map_err(|error| http_error(&error))?;
+        let reply = async {
+            let response = timeout_at(deadline, sender.send_request(request)).await;
+            let response = response.map_err(timed_out)?;
+            let response = response.map_err(|error| http_error(&error))?;
+            if let Some(target) = redirect_target(url, &response) {
+                return Ok(Reply::Redirect(target));
+            }
+            let status = response.status().as_u16();
+            let body = read_body(response.into_body(), deadline).await;
+            Ok(Reply::Final { status, body })
+        };
+        let mut reply = pin!(reply);
+        // The end of the connection is no result: `reply` gets what had arrived, or the connection's error.
+        tokio::select! {
+            biased;
+            reply = &mut reply => return reply,
+            _ = connection => {}
         }
+        reply.await
+    }
+
+    /// Sends a GET request and follows its redirects. Returns the last status and the beginning of its body.
+    async fn get_with_redirects(
+        &self,
+        mut url: Url,
+        headers: &HeaderMap,
+        deadline: Instant,
+    ) -> Result<(u16, String), String> {
+        for _ in 0..REDIRECTS_MAX {
+            match self.get(&url, headers, deadline).await? {
+                Reply::Redirect(target) => url = target,
+                Reply::Final { status, body } => return Ok((status, body)),
+            }
+        }
+        Err(format!("stopped after {REDIRECTS_MAX} redirects"))
     }
 }
 
-/// Follows redirects to the same host only. A response from another host would not show whether the container is
-/// healthy.
-fn redirect_policy(attempt: Attempt<'_>) -> reqwest::redirect::Action {
-    let first_host = attempt.previous().first().and_then(reqwest::Url::host_str);
-    if first_host != attempt.url().host_str() {
-        attempt.stop()
-    } else if attempt.previous().len() >= REDIRECTS_MAX {
-        attempt.error("stopped after 10 redirects")
-    } else {
-        attempt.follow()
+fn get_request(url: &Url, headers: &HeaderMap) -> Result<Request<Empty<Bytes>>, String> {
+    if !matches!(url.scheme(), "http" | "https") {
+        return Err(format!("unsupported protocol scheme {:?}", url.scheme()));
+    }
+    let mut request = Request::get(&url[Position::BeforePath..Position::AfterQuery]);
+    if !headers.contains_key(HOST) {
+        request = request.header(HOST, &url[Position::BeforeHost..Position::AfterPort]);
+    }
+    for (name, value) in headers {
+        request = request.header(name, value);
+    }
+    let request = request.body(Empty::new());
+    request.map_err(|error| error.to_string())
+}
+
+/// Where a response redirects to, if that is the same host. A response from another host would not show whether the
+/// container is healthy.
+fn redirect_target(url: &Url, response: &Response<Incoming>) -> Option<Url> {
+    let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
+    let location = response.headers().get(LOCATION).filter(|_| is_redirect)?;
+    let target = url.join(std::str::from_utf8(location.as_bytes()).ok()?);
+    target.ok().filter(|target| target.host() == url.host())
+}
+
+fn http_error(error: &hyper::Error) -> String {
+    match error.source() {
+        Some(cause) => format!("{error}: {cause}"),
+        None => error.to_string(),
     }
 }
 
@@ -102,66 +198,44 @@ fn request_headers(check: &HttpCheck) -> Result<HeaderMap, String> {
     Ok(headers)
 }
 
-/// Reads up to [`BODY_BYTES_MAX`] bytes of a response's body.
-async fn read_body(response: &mut reqwest::Response) -> String {
-    let mut body = Vec::new();
-    while let Ok(Some(piece)) = response.chunk().await
-        && body.len() < BODY_BYTES_MAX
+/// Reads up to [`BODY_BYTES_MAX`] bytes of a response's body. A slow or broken body does not fail the probe.
+async fn read_body(mut body: Incoming, deadline: Instant) -> String {
+    let mut bytes = Vec::new();
+    while bytes.len() < BODY_BYTES_MAX
+        && let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await
     {
-        body.extend_from_slice(&piece);
+        bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
     }
-    body.truncate(BODY_BYTES_MAX);
-    String::from_utf8_lossy(&body).into_owned()
+    bytes.truncate(BODY_BYTES_MAX);
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Formats an error as Go's network library does, because Kubernetes users know those messages and search for them.
-fn dial_error(address: &str, error: &(dyn Error + 'static)) -> String {
-    let mut cause = Some(error);
-    while let Some(error) = cause {
-        if let Some(error) = error.downcast_ref::<io::Error>() {
-            let text = match error.kind() {
-                io::ErrorKind::ConnectionRefused => "connect: connection refused".to_owned(),
-                io::ErrorKind::HostUnreachable => "connect: no route to host".to_owned(),
-                _ => error.to_string(),
-            };
-            return format!("dial tcp {address}: {text}");
-        }
-        cause = error.source();
-    }
-    error.to_string()
+fn dial_error(address: &str, error: &io::Error) -> String {
+    let text = match error.kind() {
+        io::ErrorKind::ConnectionRefused => "connect: connection refused".to_owned(),
+        io::ErrorKind::HostUnreachable => "connect: no route to host".to_owned(),
+        _ => error.to_string(),
+    };
+    format!("dial tcp {address}: {text}")
 }
 
 #[async_trait(?Send)]
 impl Prober for NetworkProber {
     async fn http(&self, check: &HttpCheck, timeout: Duration) -> Verdict {
-        let client = match &self.http_client {
-            Ok(client) => client,
-            Err(error) => return Verdict::Errored(error.clone()),
-        };
         let headers = match request_headers(check) {
             Ok(headers) => headers,
             Err(error) => return Verdict::Errored(error),
         };
-        let request = client.get(&check.url).headers(headers).timeout(timeout);
-        let mut response = match request.send().await {
-            Ok(response) => response,
-            Err(error) => {
-                let address = error.url().and_then(|url| {
-                    let (host, port) = (url.host_str()?, url.port_or_known_default()?);
-                    Some(format!("{host}:{port}"))
-                });
-                let text = if error.is_timeout() {
-                    "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
-                        .to_owned()
-                } else {
-                    let error = error.without_url();
-                    dial_error(&address.unwrap_or_default(), &error)
-                };
-                return Verdict::Failed(format!("Get {:?}: {text}", check.url));
-            }
+        let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);
+        let reply = match Url::parse(&check.url) {
+            Ok(url) => self.get_with_redirects(url, &headers, deadline).await,
+            Err(error) => Err(error.to_string()),
         };
-        let status = response.status().as_u16();
-        let body = read_body(&mut response).await;
+        let (status, body) = match reply {
+            Ok(reply) => reply,
+            Err(text) => return Verdict::Failed(format!("Get {:?}: {text}", check.url)),
+        };
         match status {
             200..300 => Verdict::Succeeded,
             300..400 => {
@@ -209,14 +283,17 @@ impl NetworkProber {
             format!("error: failed to connect service at {address:?}: {error}")
         })?;
         let rpc_error = |error: h2::Error| format!("error: health rpc probe failed: {error}");
-        let (client, connection) = h2::client::handshake(stream).await.map_err(rpc_error)?;
+        let mut builder = h2::client::Builder::new();
+        // By default the server could send 16 MB of headers, and any number of pushed responses.
+        builder.max_header_list_size(HEAD_BYTES_MAX as u32);
+        let handshake = builder.enable_push(false).handshake(stream).await;
+        let (client, connection) = handshake.map_err(rpc_error)?;
         let call = async {
-            let request =
-                hyper::Request::post(format!("http://{address}/grpc.health.v1.Health/Check"))
-                    .header("content-type", "application/grpc")
-                    .header("te", "trailers")
-                    .header(USER_AGENT, "kube-probe/1.33")
-                    .body(());
+            let request = Request::post(format!("http://{address}/grpc.health.v1.Health/Check"))
+                .header("content-type", "application/grpc")
+                .header("te", "trailers")
+                .header(USER_AGENT, "kube-probe/1.33")
+                .body(());
             let request = request.map_err(|error| error.to_string())?;
             let mut client = client.ready().await.map_err(rpc_error)?;
             let (response, mut body) = client.send_request(request, false).map_err(rpc_error)?;

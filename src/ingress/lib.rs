@@ -38,6 +38,7 @@ pub use spawner::{CatchPanics, ConnectionTask};
 pub use table::{AddressRanges, ExternalAuth, PathMatch, Protocol, Route, Rule, Table};
 pub use upstream::{
     ClientIdentity, connect_tls_unverified, has_only_host_characters, is_remote_address,
+    unverified_tls_config,
 };
 
 /// The proxy's routing rules and certificates. An update always replaces the whole `State`.

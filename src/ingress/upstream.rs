@@ -171,7 +171,8 @@ where
         .await
 }
 
-fn unverified_tls_config(
+/// The TLS settings of a client that accepts any certificate. It presents `client_identity`, if there is one.
+pub fn unverified_tls_config(
     client_identity: Option<ClientIdentity>,
 ) -> Result<ClientConfig, rustls::Error> {
     let provider = Arc::new(ring::default_provider());

@@ -32,7 +32,8 @@ async fn start_http_server(answer: impl Fn(&str) -> String + 'static) -> String 
                 head.push(byte[0]);
             }
             let answer = answer(std::str::from_utf8(&head).unwrap());
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            // A probe closes the connection early if the answer is too long.
+            let _ = stream.write_all(answer.as_bytes()).await;
         }
     });
     address
@@ -73,6 +74,73 @@ async fn http_statuses_are_interpreted_as_in_the_kubelet() {
         matches!(probe("/other-host").await, Verdict::Warned(text) if text.starts_with("Probe terminated redirects"))
     );
     assert!(matches!(probe("/loop").await, Verdict::Failed(_)));
+}
+
+/// Regression test: thousands of probes each held 400 KB of an unfinished head.
+#[actix::test]
+async fn a_response_with_an_overlong_head_fails_the_probe() {
+    for (header_bytes, is_accepted) in [(HEAD_BYTES_MAX - 100, true), (2 * HEAD_BYTES_MAX, false)] {
+        let value = "a".repeat(header_bytes);
+        let response = format!("HTTP/1.1 200 OK\r\nx: {value}\r\n\r\n");
+        let address = start_http_server(move |_| response.clone()).await;
+        let check = http_check(format!("http://{address}/"));
+        match prober().http(&check, Duration::MAX).await {
+            Verdict::Failed(text) => assert!(!is_accepted && text.contains("too large"), "{text}"),
+            verdict => assert_eq!((verdict, is_accepted), (Verdict::Succeeded, true)),
+        }
+    }
+}
+
+#[actix::test]
+async fn a_probe_sends_one_host_header_and_accepts_an_unfinished_body() {
+    let address = start_http_server(|head| {
+        let hosts: Vec<_> = head
+            .lines()
+            .filter_map(|line| line.strip_prefix("host: "))
+            .collect();
+        format!(
+            "HTTP/1.1 300 Choices\r\ncontent-length: 999\r\n\r\n{}",
+            hosts.join(",")
+        )
+    })
+    .await;
+    let mut check = http_check(format!("http://{address}/"));
+    for host in [address.as_str(), "example.com"] {
+        let expected = format!("Probe terminated redirects, Response body: {host}");
+        assert_eq!(
+            prober().http(&check, TIMEOUT).await,
+            Verdict::Warned(expected)
+        );
+        check.headers = vec![("Host".to_owned(), "example.com".to_owned())];
+    }
+}
+
+#[actix::test]
+async fn an_https_probe_accepts_any_certificate_and_sends_no_name_for_an_address() {
+    let certificate = kagero_ingress::self_signed().unwrap();
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let tls = rustls::ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(certificate)));
+    let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
+    let check = http_check(format!("https://{}/", listener.local_addr().unwrap()));
+    let serve = async {
+        let (stream, _) = listener.accept().await.unwrap();
+        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls));
+        let mut stream = acceptor.accept(stream).await.unwrap();
+        assert_eq!(stream.get_ref().1.server_name(), None);
+        assert!(stream.read(&mut [0; 1_000]).await.unwrap() > 0);
+        stream
+            .write_all(b"HTTP/1.1 204 Done\r\n\r\n")
+            .await
+            .unwrap();
+        stream.flush().await.unwrap();
+    };
+    let prober = prober();
+    let ((), verdict) = tokio::join!(serve, prober.http(&check, TIMEOUT));
+    assert_eq!(verdict, Verdict::Succeeded);
 }
 
 #[actix::test]
