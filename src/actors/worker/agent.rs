@@ -2,14 +2,12 @@
 //! decides, and does no I/O. This actor carries out the decisions through the container runtime (also called the
 //! engine), and reports the results to the agent.
 
-use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
 use rand::Rng;
 use serde_json::json;
-use tokio::sync::Semaphore;
 use tracing::{debug, error, info, warn};
 
 use super::operations::{begin_before, is_slow, perform_with_timeout};
@@ -50,9 +48,6 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(LEASE_CHECK_INTERVA
 const RELIST_MIN_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of concurrent starts and removals. In measurements, an engine was fastest with 8.
 const OPERATIONS_MAX: usize = 8;
-/// The maximum number of concurrent slow operations (stops and image pulls). These operations mostly wait, so the limit
-/// is higher than the number of pods on a node.
-const SLOW_OPERATIONS_MAX: usize = 512;
 /// After this time an operation no longer counts towards [`OPERATIONS_MAX`], so that hanging operations do not keep
 /// other containers from starting. A busy engine needs only a few seconds for each operation.
 const OVERDUE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -73,6 +68,7 @@ mod machine_resources;
 mod policies;
 mod probes;
 mod services;
+mod slow_queue;
 mod streams;
 mod tokens;
 
@@ -81,6 +77,7 @@ use fair_queue::FairQueue;
 use known_pods::KnownPods;
 pub use leases::LeaseStore;
 pub use services::ServicesChanged;
+use slow_queue::SlowQueue;
 pub use tokens::TokenIssuer;
 use tokens::Tokens;
 
@@ -129,14 +126,12 @@ type QueuedOperation = (u64, Uid, Operation);
 /// The actor that runs the agent's operations on this node.
 ///
 /// Invariants: at most one listing is in progress. `running_count` never exceeds [`OPERATIONS_MAX`].
-/// `slow_running_count` exceeds [`SLOW_OPERATIONS_MAX`] only because of overdue operations.
 pub struct NodeAgent {
     agent: Agent,
     runtime: Rc<dyn ContainerRuntime>,
     prober: Rc<dyn Prober>,
     cloud: Rc<dyn Cloud>,
-    /// Limits the number of concurrent probe commands.
-    probe_permits: Rc<Semaphore>,
+    probe_limits: Rc<probes::ProbeLimits>,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
     reports: Recipient<PodReports>,
@@ -144,12 +139,11 @@ pub struct NodeAgent {
     /// The machine that the agent runs on; `None` in tests.
     machine: Option<Rc<dyn Machine>>,
     queue: FairQueue,
-    slow_queue: VecDeque<QueuedOperation>,
+    slow_queue: SlowQueue,
     /// Makes operations take turns with other tasks. Hundreds of pulls may begin together, and each parses its pull
     /// secrets. The start of a container may copy tens of thousands of variables.
     turns: Turns,
     running_count: usize,
-    slow_running_count: usize,
     is_listing: bool,
     should_relist: bool,
     /// Another step is scheduled.
@@ -186,16 +180,15 @@ impl NodeAgent {
             runtime,
             prober: Rc::new(NetworkProber::new(Rc::new(Tcp))),
             cloud: Rc::new(NoCloud),
-            probe_permits: Rc::new(Semaphore::new(probes::COMMANDS_MAX)),
+            probe_limits: Rc::default(),
             clock,
             entropy,
             reports,
             events: None,
             machine: None,
             queue: FairQueue::default(),
-            slow_queue: VecDeque::new(),
+            slow_queue: SlowQueue::default(),
             running_count: 0,
-            slow_running_count: 0,
             is_listing: false,
             should_relist: false,
             is_step_scheduled: false,
@@ -360,9 +353,9 @@ impl Handler<OperationEnded> for NodeAgent {
     fn handle(&mut self, ended: OperationEnded, ctx: &mut Self::Context) {
         match ended.lane {
             OperationLane::Ordinary => self.running_count -= 1,
-            OperationLane::Slow => self.slow_running_count -= 1,
+            OperationLane::Slow => self.slow_queue.on_ended(&ended.uid),
             OperationLane::Overdue => {
-                self.slow_running_count -= 1;
+                self.slow_queue.on_ended(&ended.uid);
                 self.queue.on_overdue_ended(&ended.uid);
             }
         }
@@ -381,7 +374,7 @@ impl Handler<Overdue> for NodeAgent {
     fn handle(&mut self, Overdue { uid }: Overdue, ctx: &mut Self::Context) {
         self.queue.on_overdue(&uid);
         self.running_count -= 1;
-        self.slow_running_count += 1;
+        self.slow_queue.on_overdue(&uid);
         self.start_queued(ctx);
     }
 }
@@ -447,7 +440,7 @@ impl NodeAgent {
                     debug!(%uid, operation = operation.name(), "operation requested");
                     let queued = (ticket, uid, operation);
                     if is_slow(&queued.2) {
-                        self.slow_queue.push_back(queued);
+                        self.slow_queue.push(queued);
                     } else {
                         self.queue_or_hold(queued);
                     }
@@ -483,10 +476,7 @@ impl NodeAgent {
             self.running_count += 1;
             self.start_operation(queued, OperationLane::Ordinary, ctx);
         }
-        while self.slow_running_count < SLOW_OPERATIONS_MAX
-            && let Some(queued) = self.slow_queue.pop_front()
-        {
-            self.slow_running_count += 1;
+        while let Some(queued) = self.slow_queue.pop() {
             self.start_operation(queued, OperationLane::Slow, ctx);
         }
     }

@@ -1,17 +1,61 @@
 //! Runs the probes that the agent plans, and forwards the agent's Events about pods.
 
+use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use actix::prelude::*;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use super::NodeAgent;
 use crate::actors::protocol::node_messages::PodEvent;
 use crate::actors::worker::checks::check;
 use crate::agent::{Check, EventContent, Input, PlannedProbe, Verdict};
+use crate::env::weak_map::WeakMap;
 
 /// The maximum number of concurrent probe commands. Each command takes a few milliseconds of CPU. If a hundred commands
 /// started together, they would all time out, and healthy containers would be restarted.
-pub(super) const COMMANDS_MAX: usize = 8;
+const COMMANDS_MAX: usize = 8;
+/// After this time a command no longer counts towards [`COMMANDS_MAX`], so that it cannot block the probes of other pods.
+const COMMAND_COUNTED_TIME: Duration = Duration::from_secs(1);
+/// The maximum number of concurrent probes of one pod. A pod may have hundreds of probes, and each needs a socket or a
+/// process, and memory for its answer.
+const POD_PROBES_MAX: usize = 8;
+
+/// Limits the number of probes that run at once.
+pub(super) struct ProbeLimits {
+    /// One semaphore for each pod UID.
+    pods: WeakMap<Semaphore>,
+    commands: Semaphore,
+}
+
+impl Default for ProbeLimits {
+    fn default() -> Self {
+        Self {
+            pods: WeakMap::default(),
+            commands: Semaphore::new(COMMANDS_MAX),
+        }
+    }
+}
+
+impl ProbeLimits {
+    /// Runs a probe of the pod `uid` as soon as the limits allow. The probe's timeout starts only then, so waiting
+    /// cannot make it fail.
+    async fn run<T>(&self, uid: &str, is_command: bool, probe: impl Future<Output = T>) -> T {
+        let new_semaphore = || Semaphore::new(POD_PROBES_MAX);
+        let pod = self.pods.get_or_create(uid, new_semaphore);
+        let _pod_permit = pod.acquire().await;
+        let mut probe = pin!(probe);
+        if is_command {
+            let _permit = self.commands.acquire().await;
+            if let Ok(verdict) = timeout(COMMAND_COUNTED_TIME, &mut probe).await {
+                return verdict;
+            }
+        }
+        probe.await
+    }
+}
 
 /// A probe has ended.
 #[derive(Message)]
@@ -27,20 +71,15 @@ impl NodeAgent {
     pub(super) fn probe(&self, probe: Box<PlannedProbe>, ctx: &Context<Self>) {
         let delay = probe.at.saturating_sub(self.clock.since_boot());
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
-        let (probe_permits, me) = (Rc::clone(&self.probe_permits), ctx.address());
+        let (limits, me) = (Rc::clone(&self.probe_limits), ctx.address());
         // Thousands of probes may be due together, and each may need a TLS handshake.
         let turn = self.turns.enter_as("probe");
         tokio::task::spawn_local(async move {
             tokio::time::sleep(delay).await;
-            // The probe's timeout starts only after the permit is acquired, so that waiting for a permit cannot make
-            // the probe fail.
-            let permit = match probe.check {
-                Check::Exec(_) => probe_permits.acquire().await.ok(),
-                _ => None,
-            };
+            let is_command = matches!(probe.check, Check::Exec(_));
             let running_check = check(&*runtime, &*prober, &probe.id, &probe.check, probe.timeout);
-            let verdict = turn.take(Box::pin(running_check)).await;
-            drop(permit);
+            let running_check = turn.take(Box::pin(running_check));
+            let verdict = limits.run(&probe.uid, is_command, running_check).await;
             me.do_send(ProbeEnded { probe, verdict });
         });
     }
@@ -62,5 +101,37 @@ pub(super) fn encode_event(event: EventContent) -> PodEvent {
         is_warning: event.is_warning,
         reason: event.reason.to_owned(),
         message: event.message,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures::future::join_all;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn hanging_probes_are_limited_and_do_not_block_those_of_other_pods() {
+        for is_command in [false, true] {
+            let (limits, started_count) = (ProbeLimits::default(), Cell::new(0));
+            let hang = || async {
+                started_count.set(started_count.get() + 1);
+                std::future::pending::<()>().await;
+            };
+            let hanging = join_all((0..100).map(|_| limits.run("a", is_command, hang())));
+            let other = async {
+                sleep(COMMAND_COUNTED_TIME / 2).await;
+                let probe = limits.run("b", is_command, async {});
+                timeout(COMMAND_COUNTED_TIME, probe).await
+            };
+            tokio::select! {
+                _ = hanging => unreachable!("these probes never end"),
+                result = other => result.unwrap(),
+            }
+            assert_eq!(started_count.get(), POD_PROBES_MAX);
+        }
     }
 }
