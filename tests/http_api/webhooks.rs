@@ -26,8 +26,8 @@ async fn delete(api: &impl Api, uri: &str) -> Answer {
 #[actix::test]
 async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
     let ((_backend, api), hooks) = (start().await, start_webhook_server().await);
-    // These webhooks never answer, send an overlong body, redirect, and answer with the UID of another request.
-    for path in ["/hang", "/endless", "/elsewhere", "/lie"] {
+    // These webhooks never answer, send an overlong body or header, redirect, and answer with the UID of another request.
+    for path in ["/hang", "/endless", "/long-head", "/elsewhere", "/lie"] {
         let mut webhook = config_map_hook(hooks.client_config(path));
         webhook["timeoutSeconds"] = json!(1);
         register_hooks(&api, VALIDATING, "a", json!([webhook])).await;

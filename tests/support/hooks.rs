@@ -40,8 +40,8 @@ type RequestLog = Rc<RefCell<Vec<(String, Value)>>>;
 /// Computes the response to a request, from its path and body.
 type Responder = Rc<dyn Fn(&str, &Value) -> Value>;
 
-/// A running server. At the path `/hang` it never answers, at `/endless` it sends an overlong body, and at `/elsewhere`
-/// it redirects.
+/// A running server. At the path `/hang` it never answers, at `/endless` it sends an overlong body, at `/long-head`
+/// an overlong header, and at `/elsewhere` it redirects.
 pub struct WebhookServer {
     port: u16,
     ca_bundle: String,
@@ -114,6 +114,11 @@ async fn respond(
         "/elsewhere" => {
             let redirect = Response::builder().status(302).header("location", "/");
             return Ok(redirect.body(Full::default()).unwrap());
+        }
+        "/long-head" => {
+            let response = Response::builder().header("x", "a".repeat(100_000));
+            let text = responder("/validate", &body).to_string();
+            return Ok(response.body(Full::new(text.into())).unwrap());
         }
         "/endless" => {
             let spaces = Bytes::from(vec![b' '; 8 << 20]);

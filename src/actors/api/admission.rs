@@ -31,6 +31,8 @@ use crate::resource::{Reply, Request, Status};
 const WEBHOOKS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of concurrent webhook calls for one write. Only deleting a collection needs so many calls.
 const CONCURRENT_CALLS_MAX: usize = 16;
+/// About how much memory the connection of one call can take, for TLS and for the head of the response.
+const CONNECTION_BYTES: usize = 64 << 10;
 /// The maximum number of attempts to submit a write whose objects change while the webhooks are called.
 const SUBMIT_ATTEMPTS_MAX: usize = 8;
 /// The maximum memory of the questions and answers of all writes on this node, in bytes. This limit is needed because
@@ -184,6 +186,9 @@ impl Admission {
             }
             let mut questions_memory = self.empty_reservation();
             questions_memory.grow(questions.iter().map(question_bytes).sum())?;
+            // The first call is not counted, so that ordinary writes are always allowed.
+            let further_calls = questions.len().min(CONCURRENT_CALLS_MAX) - 1;
+            questions_memory.grow(further_calls * CONNECTION_BYTES)?;
             let calls = stream::iter(&questions);
             let calls = calls.map(async |question| {
                 let answer = self.webhooks.ask(question).await;

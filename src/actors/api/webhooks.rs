@@ -34,6 +34,8 @@ use crate::resource::schema::document;
 /// The maximum size of a response, in bytes. It is enough for a base64-encoded patch that replaces the largest possible
 /// object.
 const RESPONSE_BYTES_MAX: usize = 3 << 20;
+/// The longest head of a response (its status line and headers), in bytes. Thousands of calls may hold this much each.
+const HEAD_BYTES_MAX: usize = 16 << 10;
 /// The first bytes of each response, up to this number, do not count towards [`RESPONSES_BUDGET_KIB`].
 const UNBUDGETED_BYTES_MAX: usize = 16 << 10;
 /// The memory limit for all responses together, in KiB.
@@ -163,7 +165,9 @@ impl Webhooks {
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
     ) -> io::Result<ResponseText<'_>> {
-        let handshake_result = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
+        let mut builder = hyper::client::conn::http1::Builder::new();
+        let builder = builder.max_buf_size(HEAD_BYTES_MAX);
+        let handshake_result = builder.handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = handshake_result.map_err(io::Error::other)?;
         let response_text = async {
             let response = sender.send_request(request).await;
