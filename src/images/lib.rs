@@ -9,6 +9,7 @@
 //! | `digest`, `name`, `platform`, `specification`, `manifest` | the types of the image specification; no I/O |
 //! | `layer` | unpacks a tar stream into a directory |
 //! | `registry`, `credentials` | the registry's protocol |
+//! | `slots` | limits the number of pulls and downloads |
 //! | `lock`, `layers`, `correction`, `catalog` | the files on the disk, and their locks |
 //! | `store`, `pull`, `import`, `garbage` | the API of this crate |
 //! | `blobs` | the files of images that users pushed to this node's own registry |
@@ -32,6 +33,7 @@ mod name;
 mod platform;
 mod pull;
 mod registry;
+mod slots;
 mod specification;
 mod store;
 

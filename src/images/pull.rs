@@ -39,7 +39,8 @@ pub struct Progress {
 
 impl ImageStore {
     /// Pulls an image from its registry or a mirror, and stores the image under `name`. Layers that are already present
-    /// are not downloaded again. Dropping the future cancels the pull and leaves only complete layers.
+    /// are not downloaded again. Dropping the future cancels the pull and leaves only complete layers. The pull
+    /// waits while many others run.
     pub async fn pull(
         &self,
         name: &str,
@@ -79,6 +80,7 @@ impl ImageStore {
         credentials: &Credentials,
         progress: &watch::Sender<Progress>,
     ) -> Result<Image, ImageError> {
+        let _slot = self.pulls.take(source.to_string()).await;
         let host = source.login_key(&reference.registry);
         let logins = credentials.logins(host, &reference.repository).await;
         let registry = Registry::new(source, &reference.repository, logins, self.options.timeouts)?;
@@ -269,6 +271,7 @@ impl ImageStore {
         progress: &watch::Sender<Progress>,
         download_lock: DownloadLock,
     ) -> Result<Lock, ImageError> {
+        let _slot = self.downloads.take(registry.url()).await;
         let digest = layer.digest.clone();
         let (blob_download, mut reader) = pipe(&digest, layer.size);
         let (store, id) = (self.clone(), id.clone());

@@ -15,7 +15,13 @@ use crate::lock::Lock;
 use crate::manifest::ImageDescription;
 use crate::platform::Platform;
 use crate::registry::Timeouts;
+use crate::slots::Slots;
 use crate::specification::{Configuration, ImageConfig};
+
+/// The maximum number of pulls that a store runs at once. Each may hold a manifest and a configuration of 4 MiB.
+pub(crate) const PULLS_MAX: usize = 16;
+/// The maximum number of layers that a store downloads at once. Each needs a thread, and up to 32 MiB to decompress.
+pub(crate) const DOWNLOADS_MAX: usize = 6;
 
 /// The digest of an image's configuration. An image has the same id no matter where it was pulled or imported from.
 pub type ImageId = Digest;
@@ -97,6 +103,8 @@ pub struct ImageStore {
     pub(crate) layers: Layers,
     /// Reads and writes the catalog, which lists the stored images and their names.
     pub(crate) catalog_files: CatalogFiles,
+    pub(crate) pulls: Arc<Slots>,
+    pub(crate) downloads: Arc<Slots>,
 }
 
 impl ImageStore {
@@ -114,6 +122,8 @@ impl ImageStore {
             options: Arc::new(options),
             layers,
             catalog_files,
+            pulls: Arc::new(Slots::new(PULLS_MAX)),
+            downloads: Arc::new(Slots::new(DOWNLOADS_MAX)),
         })
     }
 

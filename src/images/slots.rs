@@ -1,0 +1,76 @@
+//! [`Slots`] limits how many pulls or downloads run at once, because the registry decides how much memory each of them
+//! takes, and for how long.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// A number of slots. One registry gets at most half of them, so that a slow registry does not block the others.
+#[derive(Debug)]
+pub(crate) struct Slots {
+    all: Arc<Semaphore>,
+    /// By URL. A semaphore lives as long as somebody has or awaits one of its permits.
+    registries: Mutex<BTreeMap<String, Weak<Semaphore>>>,
+    count: usize,
+}
+
+/// A slot becomes free when this value is dropped.
+pub(crate) struct Slot {
+    _permits: [OwnedSemaphorePermit; 2],
+}
+
+impl Slots {
+    /// `count` must be at least 2.
+    pub fn new(count: usize) -> Self {
+        Self {
+            all: Arc::new(Semaphore::new(count)),
+            registries: Mutex::default(),
+            count,
+        }
+    }
+
+    /// Waits for a slot. The callers for one registry are served in order.
+    pub async fn take(&self, registry_url: String) -> Slot {
+        let acquire = async |semaphore: Arc<Semaphore>| {
+            let permit = semaphore.acquire_owned().await;
+            permit.expect("no code closes these semaphores")
+        };
+        let of_registry = acquire(self.semaphore_of(registry_url)).await;
+        let of_all = acquire(Arc::clone(&self.all)).await;
+        Slot {
+            _permits: [of_registry, of_all],
+        }
+    }
+
+    fn semaphore_of(&self, registry_url: String) -> Arc<Semaphore> {
+        let registries = self.registries.lock();
+        let mut registries = registries.expect("no code panics while it holds this mutex");
+        registries.retain(|_, semaphore| semaphore.strong_count() > 0);
+        let known = registries.entry(registry_url).or_default();
+        known.upgrade().unwrap_or_else(|| {
+            let semaphore = Arc::new(Semaphore::new(self.count / 2));
+            *known = Arc::downgrade(&semaphore);
+            semaphore
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn many_registries_share_the_slots_and_are_forgotten_afterwards() {
+        let slots = Slots::new(4);
+        let take = |url: &str| slots.take(url.to_owned()).now_or_never();
+        let taken = ["a", "a", "a", "b", "c", "d"].map(take);
+        let expected = [true, true, false, true, true, false];
+        assert_eq!(taken.each_ref().map(Option::is_some), expected);
+        drop(taken);
+        assert!(take("d").is_some());
+        assert_eq!(slots.registries.lock().unwrap().len(), 1);
+    }
+}
