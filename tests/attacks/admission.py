@@ -48,9 +48,9 @@ def bind(attacker, name, times=1, kind="validating", **spec):
     attacker.repeat(lambda n: attacker.must("POST", f"{ADMISSION}/{kind}admissionpolicybindings", named(f"{name}{n}", spec=spec)), times)
 
 
-def webhooks(attacker, name, count, resource, url="https://127.0.0.1:1/", **config):
+def webhooks(attacker, name, count, resource, url="https://127.0.0.1:1/", seconds=4, **config):
     hooks = [{"name": f"h{n}.a.b", "clientConfig": {"url": url} | config, "rules": [rule(resource)], "sideEffects": "None",
-              "admissionReviewVersions": ["v1"], "failurePolicy": "Ignore", "timeoutSeconds": 4} for n in range(count)]
+              "admissionReviewVersions": ["v1"], "failurePolicy": "Ignore", "timeoutSeconds": seconds} for n in range(count)]
     return attacker.ask("POST", f"{ADMISSION}/validatingwebhookconfigurations", named(name, webhooks=hooks))[0]
 
 
@@ -145,7 +145,7 @@ def writes_that_wait_for_a_webhook(attacker):
         attacker.repeat(lambda _: attacker.ask("PATCH", f"{DEFAULT}/podtemplates/t?dryRun=All", {}, MERGE_PATCH), 100, threads=100)
 
 
-def serve_webhook(attacker, answer_to):
+def serve_webhook(attacker, answer_to, head=b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n"):
     """Starts a server whose answers come from `answer_to(request's body)`. Returns its `clientConfig`."""
     key, certificate = attacker.cluster.folder / "hook.key", attacker.cluster.folder / "hook.crt"
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=hook", "-keyout", key,
@@ -157,7 +157,7 @@ def serve_webhook(attacker, answer_to):
 
         def do_POST(self):
             answer = answer_to(self.rfile.read(int(self.headers["Content-Length"])))
-            self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(answer) + answer)
+            self.wfile.write(head % len(answer) + answer)
 
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificate, key)
@@ -174,6 +174,13 @@ def large_answers_of_webhooks(attacker):
     webhooks(attacker, "w", 100, "secrets", **serve_webhook(attacker, lambda request: answers[b'"name":"large"' in request]))
     for name in ("small", "large"):
         attacker.ask("POST", SECRETS, named(name))
+
+
+def unfinished_answers_of_webhooks(attacker):
+    """Thousands of calls each get 390 KB of a header, and wait for its end."""
+    config = serve_webhook(attacker, lambda _: b"a" * 390_000, head=b"HTTP/1.1 200 OK\r\nX: %d")
+    webhooks(attacker, "w", 16, "secrets", seconds=20, **config)
+    attacker.repeat(lambda _: attacker.ask("POST", f"{SECRETS}?dryRun=All", named("s")), 200, threads=200)
 
 
 def owner_graphs(attacker):

@@ -1,10 +1,15 @@
 """Attacks on the way of a pod: the scheduler, the dispatcher, the agent, and volumes."""
 
 import base64
+import collections
+import contextlib
 import json
+import socket
+import threading
 import time
 
 from attacker import MERGE_PATCH, PODS, pod_spec
+from cluster import expect
 
 SECRETS = "/api/v1/namespaces/default/secrets"
 CLAIMS = "/api/v1/namespaces/default/persistentvolumeclaims"
@@ -216,3 +221,46 @@ def ephemeral_containers_in_all_pods(attacker):
     time.sleep(5)
     count = sum(len(pod["status"].get("ephemeralContainerStatuses", [])) for pod in attacker.must("GET", PODS)["items"])
     assert count <= 32 * 110, f"the node has taken {count} ephemeral containers"
+
+
+def pods_that_call(attacker, answer, count, **fields):
+    """Starts pods with 100 containers each, whose probes or hooks call a server that sends `answer` and then waits.
+
+    Returns the newest connections to that server. Older ones are closed.
+    """
+    server, connections = socket.create_server(("127.0.0.1", 9_000), backlog=4_096), collections.deque(maxlen=8_000)
+
+    def serve():
+        while True:
+            connections.append(server.accept()[0])
+            with contextlib.suppress(OSError):  # the node may refuse the answer
+                connections[-1].recv(9_999)
+                connections[-1].sendall(answer)
+
+    threading.Thread(target=serve, daemon=True).start()
+    privileged = {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "privileged"}}}
+    attacker.must("PATCH", "/api/v1/namespaces/default", privileged, MERGE_PATCH)
+    containers = [{"name": f"c{number}", "image": "i", "command": ["sleep", "60"]} | fields for number in range(100)]
+    spec = pod_spec(nodeName=real_node(attacker), containers=containers, terminationGracePeriodSeconds=600)
+    attacker.repeat(lambda number: attacker.must("POST", PODS, named(f"p{number}", spec=spec)), count)
+    return connections
+
+
+def probes_with_unfinished_answers(attacker):
+    """Thousands of probes each get 390 KB of headers, and wait for more."""
+    probe = {"httpGet": {"host": "127.0.0.1", "port": 9_000}, "periodSeconds": 1, "timeoutSeconds": 100, "failureThreshold": 1_000}
+    connections = pods_that_call(attacker, b"HTTP/1.1 200 OK\r\nX: " + b"a" * 390_000, 35, readinessProbe=probe, livenessProbe=probe)
+    time.sleep(20)
+    expect(len(connections) > 200, "too few probes have called")
+
+
+def hooks_that_never_end(attacker):
+    """Hanging preStop hooks must not keep another pod from starting."""
+    connections = pods_that_call(attacker, b"", 7, lifecycle={"preStop": {"httpGet": {"host": "127.0.0.1", "port": 9_000}}})
+    time.sleep(10)
+    attacker.must("DELETE", PODS)
+    time.sleep(3)
+    expect(len(connections) >= 512, "too few hooks have called")
+    attacker.must("POST", PODS, named("other", spec=pod_spec(nodeName=real_node(attacker))))
+    time.sleep(3)
+    expect(attacker.must("GET", f"{PODS}/other")["status"]["phase"] == "Running", "another pod does not start")
