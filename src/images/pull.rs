@@ -80,14 +80,13 @@ impl ImageStore {
         credentials: &Credentials,
         progress: &watch::Sender<Progress>,
     ) -> Result<Image, ImageError> {
-        let _slot = self.pulls.take(source.to_string()).await;
-        let host = source.login_key(&reference.registry);
-        let logins = credentials.logins(host, &reference.repository).await;
-        let registry = Registry::new(source, &reference.repository, logins, self.options.timeouts)?;
         progress.send_replace(Progress::default());
-        if let Some(image) = self.find_if_unchanged(&registry, reference).await? {
+        let unchanged = self.find_if_unchanged(&source, reference, credentials);
+        if let Some(image) = unchanged.await? {
             return Ok(image);
         }
+        let _slot = self.pulls.take(source.to_string()).await;
+        let registry = self.client_for(&source, reference, credentials).await?;
         let (image, manifest) = self.fetch_description(&registry, reference).await?;
         self.check_free_space(reference, &image, &manifest)?;
         let locks = Mutex::new(Vec::new());
@@ -105,12 +104,26 @@ impl ImageStore {
         run_blocking(move || store.record_image(&[name], &image, Origin::Registry, locks)).await
     }
 
+    /// A client takes memory for its certificates and tokens, so only a caller that has a slot may create one.
+    async fn client_for(
+        &self,
+        source: &Source,
+        reference: &Reference,
+        credentials: &Credentials,
+    ) -> Result<Registry, ImageError> {
+        let host = source.login_key(&reference.registry);
+        let logins = credentials.logins(host, &reference.repository).await;
+        let timeouts = self.options.timeouts;
+        Registry::new(source.clone(), &reference.repository, logins, timeouts)
+    }
+
     /// Returns the stored image if the registry still has the same digest for the name. The registry is asked even for a
     /// name with a digest, because the registry may no longer grant access to the image.
     async fn find_if_unchanged(
         &self,
-        registry: &Registry,
+        source: &Source,
         reference: &Reference,
+        credentials: &Credentials,
     ) -> Result<Option<Image>, ImageError> {
         let name = reference.to_string();
         let Some(stored_digest) = self.digest_of(&name)? else {
@@ -120,6 +133,8 @@ impl ImageStore {
             Version::Tag(tag) => tag,
             Version::Digest(digest) => digest.as_str(),
         };
+        let _slot = self.digest_checks.take(source.to_string()).await;
+        let registry = self.client_for(source, reference, credentials).await?;
         let is_same = registry.digest(version).await == Some(stored_digest);
         Ok(if is_same { self.find(&name)? } else { None })
     }

@@ -12,7 +12,6 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use crate::store::{DOWNLOADS_MAX, PULLS_MAX};
 use crate::testing::registry::{Answer, DockerRegistry, PackedImage, Request, Server};
 use crate::testing::{Tar, TempMount};
 use crate::{Credentials, Digest, Image, ImageError, ImageStore, Options, Progress, Timeouts};
@@ -485,41 +484,6 @@ async fn a_stalled_download_does_not_block_pulling_the_layer_from_another_regist
         first = store.pull(&name) => panic!("the second pull should finish before the stalled one, which returned {first:?}"),
         image = second_pull => assert!(image.unwrap().layers[0].join("a").exists()),
     }
-}
-
-/// Regression test: hundreds of pulls ran at once, and each could hold a hundred megabytes.
-#[tokio::test]
-async fn a_registry_that_stalls_gets_only_half_of_the_pulls_and_downloads() {
-    let packed = |number: usize| PackedImage::new(&[Tar::default().file("a", &number.to_string())]);
-    let images: Vec<_> = (0..PULLS_MAX).map(packed).collect();
-    let stalling_registry = Server::start(move |request| {
-        let number: usize = request.path.split('/').nth(2).unwrap().parse().unwrap();
-        let (path, image) = (&request.path, &images[number]);
-        if path.contains("/blobs/") && !path.contains(image.id.as_str()) {
-            return image.answer(path).stalls_after(0);
-        }
-        image.answer(path)
-    });
-    let working_image = packed(PULLS_MAX);
-    let working_registry = Server::start(move |request| working_image.answer(&request.path));
-    let mut store = TestStore::new();
-    // No stalled download may time out during the test.
-    store.inner = ImageStore::open(store.directory.path(), Options::default()).unwrap();
-    let name = |number| format!("{}/{number}", stalling_registry.address);
-    let stalled_pulls = (0..PULLS_MAX).map(async |number| store.pull(&name(number)).await);
-    // A pull asks for a manifest and a configuration, and then for its layer.
-    let expected_count = 2 * (PULLS_MAX / 2) + DOWNLOADS_MAX / 2;
-    let other_pull = async {
-        while stalling_registry.requests().len() < expected_count {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        store.pull(&format!("{}/a", working_registry.address)).await
-    };
-    tokio::select! {
-        results = futures::future::join_all(stalled_pulls) => panic!("the pulls have ended: {results:?}"),
-        image = other_pull => assert!(image.unwrap().layers[0].join("a").exists()),
-    }
-    assert_eq!(stalling_registry.requests().len(), expected_count);
 }
 
 #[tokio::test]

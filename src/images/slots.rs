@@ -58,9 +58,59 @@ impl Slots {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures::FutureExt;
+    use tokio::sync::watch;
 
     use super::*;
+    use crate::store::{DOWNLOADS_MAX, PULLS_MAX};
+    use crate::testing::Tar;
+    use crate::testing::registry::{PackedImage, Server};
+    use crate::{Credentials, ImageStore, Options};
+
+    /// A registry with an image for each number. It sends only the layer of image 0; other downloads stall.
+    fn stalling_registry(label: &str) -> Server {
+        let packed = |n| PackedImage::new(&[Tar::default().file("a", &format!("{label}{n}"))]);
+        let images: Vec<_> = (0..=PULLS_MAX).map(packed).collect();
+        Server::start(move |request| {
+            let number: usize = request.path.split('/').nth(2).unwrap().parse().unwrap();
+            let (path, image) = (&request.path, &images[number]);
+            if number > 0 && path.contains("/blobs/") && !path.contains(image.id.as_str()) {
+                return image.answer(path).stalls_after(0);
+            }
+            image.answer(path)
+        })
+    }
+
+    /// Regression test: hundreds of pulls ran at once, and each could hold a hundred megabytes.
+    #[tokio::test]
+    async fn stalled_pulls_are_limited_and_block_neither_other_registries_nor_stored_images() {
+        let (registry, other_registry) = (stalling_registry("a"), stalling_registry("b"));
+        let directory = tempfile::TempDir::new().unwrap();
+        let store = ImageStore::open(directory.path(), Options::default()).unwrap();
+        let (credentials, progress) = (Credentials::default(), watch::Sender::default());
+        let pull = async |server: &Server, number: usize| {
+            let name = format!("{}/{number}", server.address);
+            store.pull(&name, &credentials, &progress).await
+        };
+        pull(&registry, 0).await.unwrap();
+        // A pull asks for a manifest and a configuration, and then for its layer.
+        let expected_count = registry.requests().len() + 2 * (PULLS_MAX / 2) + DOWNLOADS_MAX / 2;
+        let stalled_pulls = (1..=PULLS_MAX).map(|number| pull(&registry, number));
+        let other_pulls = async {
+            while registry.requests().len() < expected_count {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            pull(&other_registry, 0).await.unwrap();
+            assert_eq!(registry.requests().len(), expected_count);
+            pull(&registry, 0).await.unwrap();
+        };
+        tokio::select! {
+            results = futures::future::join_all(stalled_pulls) => panic!("the pulls have ended: {results:?}"),
+            () = other_pulls => assert_eq!(registry.requests().len(), expected_count + 1),
+        }
+    }
 
     #[test]
     fn many_registries_share_the_slots_and_are_forgotten_afterwards() {

@@ -104,6 +104,8 @@ pub struct ImageStore {
     /// Reads and writes the catalog, which lists the stored images and their names.
     pub(crate) catalog_files: CatalogFiles,
     pub(crate) pulls: Arc<Slots>,
+    /// Asking whether a stored image is up to date has its own slots, so that a restart does not wait for large pulls.
+    pub(crate) digest_checks: Arc<Slots>,
     pub(crate) downloads: Arc<Slots>,
 }
 
@@ -123,6 +125,7 @@ impl ImageStore {
             layers,
             catalog_files,
             pulls: Arc::new(Slots::new(PULLS_MAX)),
+            digest_checks: Arc::new(Slots::new(PULLS_MAX)),
             downloads: Arc::new(Slots::new(DOWNLOADS_MAX)),
         })
     }

@@ -29,7 +29,7 @@ use crate::resource::{Reply, Request, Status};
 
 /// The time limit for all webhook calls of one write together. Kubernetes has the same limit for a request.
 const WEBHOOKS_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum number of concurrent webhook calls for one write. Only deleting a collection needs so many calls.
+/// The maximum number of concurrent webhook calls for one write.
 const CONCURRENT_CALLS_MAX: usize = 16;
 /// About how much memory the connection of one call can take, for TLS and for the head of the response.
 const CONNECTION_BYTES: usize = 64 << 10;
@@ -186,7 +186,7 @@ impl Admission {
             }
             let mut questions_memory = self.empty_reservation();
             questions_memory.grow(questions.iter().map(question_bytes).sum())?;
-            // The first call is not counted, so that ordinary writes are always allowed.
+            // The first call is not counted, so that a small write with one call at a time is always allowed.
             let further_calls = questions.len().min(CONCURRENT_CALLS_MAX) - 1;
             questions_memory.grow(further_calls * CONNECTION_BYTES)?;
             let calls = stream::iter(&questions);

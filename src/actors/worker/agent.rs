@@ -91,7 +91,7 @@ struct OperationEnded {
     outcome: Outcome,
 }
 
-/// Which concurrency limit an operation counts towards: [`OPERATIONS_MAX`] or [`SLOW_OPERATIONS_MAX`].
+/// Which concurrency limit an operation counts towards: [`OPERATIONS_MAX`] or that of the [`SlowQueue`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OperationLane {
     Ordinary,

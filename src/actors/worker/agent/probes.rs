@@ -17,7 +17,7 @@ use crate::env::weak_map::WeakMap;
 /// The maximum number of concurrent probe commands. Each command takes a few milliseconds of CPU. If a hundred commands
 /// started together, they would all time out, and healthy containers would be restarted.
 const COMMANDS_MAX: usize = 8;
-/// After this time a command no longer counts towards [`COMMANDS_MAX`], so that it cannot block the probes of other pods.
+/// After this time a command no longer counts towards [`COMMANDS_MAX`], so that it delays those of other pods only briefly.
 const COMMAND_COUNTED_TIME: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent probes of one pod. A pod may have hundreds of probes, and each needs a socket or a
 /// process, and memory for its answer.
