@@ -67,7 +67,7 @@ mod tests {
     use crate::store::{DOWNLOADS_MAX, PULLS_MAX};
     use crate::testing::Tar;
     use crate::testing::registry::{PackedImage, Server};
-    use crate::{Credentials, ImageStore, Options};
+    use crate::{Credentials, Digest, ImageStore, Options};
 
     /// A registry with an image for each number. It sends only the layer of image 0; other downloads stall.
     fn stalling_registry(label: &str) -> Server {
@@ -79,7 +79,9 @@ mod tests {
             if number > 0 && path.contains("/blobs/") && !path.contains(image.id.as_str()) {
                 return image.answer(path).stalls_after(0);
             }
-            image.answer(path)
+            let digest = Digest::of(&image.manifest);
+            let answer = image.answer(path);
+            answer.header("Docker-Content-Digest", digest.as_str())
         })
     }
 
