@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use actix_router::Quoter;
 use actix_web::body::{BoxBody, MessageBody};
 use actix_web::dev::{ServiceFactory, ServiceRequest, ServiceResponse};
 use actix_web::middleware::{Next, NormalizePath, TrailingSlash, from_fn};
@@ -53,6 +54,7 @@ pub(super) fn app_with_context(
         .default_service(web::to(not_found))
         .wrap(from_fn(access_control::admit))
         .wrap(from_fn(record_request))
+        .wrap(from_fn(decode_path))
         .wrap(NormalizePath::new(TrailingSlash::Trim))
         .wrap(from_fn(save_original_uri))
 }
@@ -64,6 +66,18 @@ async fn save_original_uri<B: MessageBody>(
 ) -> Result<ServiceResponse<B>, Error> {
     let original_uri = OriginalUri(request.uri().clone());
     request.extensions_mut().insert(original_uri);
+    next.call(request).await
+}
+
+/// Decodes the `%` escapes of the path that the handlers see. By default the router does not decode `%2B`, but the name
+/// of a role may contain `+`. No name may contain `/` or `%`, so their escapes are kept.
+async fn decode_path<B: MessageBody>(
+    mut request: ServiceRequest,
+    next: Next<B>,
+) -> Result<ServiceResponse<B>, Error> {
+    let (uri, quoter) = (request.uri().clone(), Quoter::new(b"", b"/%"));
+    let path = request.match_info_mut().get_mut();
+    path.update_with_quoter(&uri, &quoter);
     next.call(request).await
 }
 

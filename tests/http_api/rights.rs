@@ -43,6 +43,24 @@ fn user(name: &str) -> Value {
     json!({"kind": "User", "name": name})
 }
 
+/// Clients differ in which characters they escape. For example, Go's client sends `+` and Python's sends `%2B`.
+#[actix_web::test]
+async fn a_role_is_found_when_any_character_of_its_name_is_escaped() {
+    let (_backend, api) = start().await;
+    let roles = format!("{RBAC}/clusterroles");
+    for character in (' '..='~').filter(|character| !['/', '%'].contains(character)) {
+        let name = format!("a{character}");
+        create(&api, &roles, &json!({"metadata": {"name": name}})).await;
+        let code = u32::from(character);
+        for end in [format!("%{code:02X}"), format!("%{code:02x}/")] {
+            let found = get(&api, &format!("{roles}/a{end}")).await;
+            assert_eq!(found.json()["metadata"]["name"], name, "{end}");
+        }
+    }
+    // An escape is decoded only once.
+    assert_eq!(get(&api, &format!("{roles}/a%252B")).await.code, 404);
+}
+
 #[actix_web::test]
 async fn a_user_without_rights_is_refused_for_every_verb() {
     let (_backend, api) = start().await;
