@@ -78,6 +78,12 @@ impl ConnectionLimiter {
         }
     }
 
+    /// The number of connections from this address.
+    pub fn count_from(&self, from: IpAddr) -> usize {
+        let connections = self.0.borrow();
+        connections.by_address.get(&from).map_or(0, BTreeMap::len)
+    }
+
     /// Whether the limit is not reached yet, or some address has more than `kept_per_address` connections and can lose
     /// one. If neither is true, the caller may wait before it accepts a new connection.
     pub fn has_room(&self, kept_per_address: usize) -> bool {

