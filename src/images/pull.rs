@@ -81,11 +81,18 @@ impl ImageStore {
         progress: &watch::Sender<Progress>,
     ) -> Result<Image, ImageError> {
         progress.send_replace(Progress::default());
-        let unchanged = self.find_if_unchanged(&source, reference, credentials);
-        if let Some(image) = unchanged.await? {
+        let find_stored = || self.find_if_unchanged(&source, reference, credentials);
+        let digest_before = self.digest_of(&reference.to_string())?;
+        if let Some(image) = find_stored().await? {
             return Ok(image);
         }
         let _slot = self.pulls.take(source.to_string()).await;
+        // Another pull may have stored the image during the wait. Docker Hub limits how often a manifest is fetched.
+        if self.digest_of(&reference.to_string())? != digest_before
+            && let Some(image) = find_stored().await?
+        {
+            return Ok(image);
+        }
         let registry = self.client_for(&source, reference, credentials).await?;
         let (image, manifest) = self.fetch_description(&registry, reference).await?;
         self.check_free_space(reference, &image, &manifest)?;

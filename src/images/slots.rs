@@ -62,6 +62,7 @@ mod tests {
 
     use futures::FutureExt;
     use tokio::sync::watch;
+    use tokio::time::Instant;
 
     use super::*;
     use crate::store::{DOWNLOADS_MAX, PULLS_MAX};
@@ -101,7 +102,9 @@ mod tests {
         let expected_count = registry.requests().len() + 2 * (PULLS_MAX / 2) + DOWNLOADS_MAX / 2;
         let stalled_pulls = (1..=PULLS_MAX).map(|number| pull(&registry, number));
         let other_pulls = async {
+            let deadline = Instant::now() + Duration::from_secs(60);
             while registry.requests().len() < expected_count {
+                assert!(Instant::now() < deadline, "too few pulls have begun");
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
             pull(&other_registry, 0).await.unwrap();
@@ -112,6 +115,20 @@ mod tests {
             results = futures::future::join_all(stalled_pulls) => panic!("the pulls have ended: {results:?}"),
             () = other_pulls => assert_eq!(registry.requests().len(), expected_count + 1),
         }
+    }
+
+    #[tokio::test]
+    async fn pulls_that_waited_do_not_fetch_the_manifest_of_an_image_that_has_arrived() {
+        let registry = stalling_registry("a");
+        let directory = tempfile::TempDir::new().unwrap();
+        let store = ImageStore::open(directory.path(), Options::default()).unwrap();
+        let (credentials, progress) = (Credentials::default(), watch::Sender::default());
+        let name = format!("{}/0", registry.address);
+        let pulls = (0..PULLS_MAX).map(|_| store.pull(&name, &credentials, &progress));
+        futures::future::try_join_all(pulls).await.unwrap();
+        let mut fetches = registry.requests();
+        fetches.retain(|request| request.method == "GET" && request.path.contains("/manifests/"));
+        assert_eq!(fetches.len(), PULLS_MAX / 2);
     }
 
     #[test]

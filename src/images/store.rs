@@ -20,6 +20,8 @@ use crate::specification::{Configuration, ImageConfig};
 
 /// The maximum number of pulls that a store runs at once. Each may hold a manifest and a configuration of 4 MiB.
 pub(crate) const PULLS_MAX: usize = 16;
+/// The maximum number of stored images that a store compares with their registry at once. Each needs a client.
+const DIGEST_CHECKS_MAX: usize = 16;
 /// The maximum number of layers that a store downloads at once. Each needs a thread, and up to 32 MiB to decompress.
 pub(crate) const DOWNLOADS_MAX: usize = 6;
 
@@ -125,7 +127,7 @@ impl ImageStore {
             layers,
             catalog_files,
             pulls: Arc::new(Slots::new(PULLS_MAX)),
-            digest_checks: Arc::new(Slots::new(PULLS_MAX)),
+            digest_checks: Arc::new(Slots::new(DIGEST_CHECKS_MAX)),
             downloads: Arc::new(Slots::new(DOWNLOADS_MAX)),
         })
     }
