@@ -52,14 +52,14 @@ mod reviews;
 mod route;
 mod selection;
 mod server;
-mod spdy;
+pub mod spdy;
 mod state;
 mod text;
 mod tokens;
 mod upgrade;
 mod usage;
 mod watch;
-mod websocket;
+pub mod websocket;
 mod write;
 
 #[cfg(doc)]

@@ -61,21 +61,28 @@ static DICTIONARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
 
 /// A frame from a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Frame {
+pub enum Frame {
     /// The client opens a stream.
     Open {
+        /// The stream's ID.
         stream: u32,
+        /// The headers, with names in lower case.
         headers: BTreeMap<String, String>,
     },
     /// A piece of a stream's data.
     Data {
+        /// The stream's ID.
         stream: u32,
+        /// At most 16 KiB.
         bytes: Bytes,
         /// Whether this is the last data that the client sends on this stream.
         is_last: bool,
     },
     /// The client aborts a stream.
-    Reset { stream: u32 },
+    Reset {
+        /// The stream's ID.
+        stream: u32,
+    },
     /// A ping, which must be echoed.
     Ping(u32),
     /// The client closes the connection.
@@ -96,7 +103,7 @@ struct UnfinishedData {
 }
 
 /// Reads a client's frames.
-pub(super) struct Reader<R> {
+pub struct Reader<R> {
     connection: R,
     buffer: BytesMut,
     unfinished_data: Option<UnfinishedData>,
@@ -104,7 +111,8 @@ pub(super) struct Reader<R> {
 }
 
 impl<R: AsyncRead + Unpin> Reader<R> {
-    pub(super) fn new(connection: R) -> Self {
+    /// `connection` must be at the start of its first frame.
+    pub fn new(connection: R) -> Self {
         let has_zlib_header = true;
         Self {
             connection,
@@ -115,7 +123,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     }
 
     /// The next frame; `None` if the client has closed the connection. Cancel-safe.
-    pub(super) async fn next(&mut self) -> io::Result<Option<Frame>> {
+    pub async fn next(&mut self) -> io::Result<Option<Frame>> {
         // Let other tasks run. tokio makes a task yield after a number of reads, but one read may bring hundreds of
         // frames. So each frame counts as one read.
         tokio::task::coop::consume_budget().await;

@@ -31,9 +31,10 @@ const CLOSE_NORMAL: u16 = 1_000;
 
 /// A piece of data or a ping from a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Incoming {
+pub enum Incoming {
     /// A piece of a message. Text is treated like bytes.
     Piece {
+        /// At most 16 KiB.
         bytes: Bytes,
         /// Whether this is the first piece of its message.
         is_first: bool,
@@ -56,7 +57,7 @@ struct Frame {
 }
 
 /// Reads a client's frames.
-pub(super) struct Reader<R> {
+pub struct Reader<R> {
     stream: R,
     buffer: BytesMut,
     frame: Option<Frame>,
@@ -69,7 +70,8 @@ fn invalid_data(message: &str) -> io::Error {
 }
 
 impl<R: AsyncRead + Unpin> Reader<R> {
-    pub(super) fn new(stream: R) -> Self {
+    /// `stream` must be at the start of a frame.
+    pub fn new(stream: R) -> Self {
         Self {
             stream,
             buffer: BytesMut::new(),
@@ -79,7 +81,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     }
 
     /// The next piece; `None` if the client has closed the connection. Cancel-safe.
-    pub(super) async fn next(&mut self) -> io::Result<Option<Incoming>> {
+    pub async fn next(&mut self) -> io::Result<Option<Incoming>> {
         loop {
             if self.frame.is_none() {
                 self.frame = self.parse_header()?;

@@ -53,6 +53,7 @@ pub use credentials::{Credentials, CredentialsError};
 pub use digest::{Digest, DigestError};
 pub use folder::{pack_folder, unpack_folder};
 pub use garbage::{CollectionReport, Limits, RemoveError};
+pub use layer::list_layer;
 pub use name::{NameError, Reference, Version};
 pub use platform::Platform;
 pub use pull::Progress;

@@ -79,7 +79,6 @@ impl FromStr for Reference {
             return Err(NameError::Uppercase);
         }
         let is_valid = is_host_and_port(registry)
-            && path.len() <= PATH_BYTES_MAX
             && path.split('/').all(is_path_component)
             && tag.is_none_or(is_tag);
         let digest = digest.map(str::parse).transpose();
@@ -87,11 +86,13 @@ impl FromStr for Reference {
             return Err(NameError::Format);
         };
         let tag_version = || Version::Tag(tag.unwrap_or("latest").to_owned());
-        Ok(Self::normalize(
-            registry,
-            path,
-            digest.map_or_else(tag_version, Version::Digest),
-        ))
+        let version = digest.map_or_else(tag_version, Version::Digest);
+        let reference = Self::normalize(registry, path, version);
+        // The limit includes `library/`, so that the full name is valid too.
+        let is_short_enough = reference.repository.len() <= PATH_BYTES_MAX;
+        is_short_enough
+            .then_some(reference)
+            .ok_or(NameError::Format)
     }
 }
 
@@ -142,10 +143,9 @@ fn is_registry(first_part: &str) -> bool {
 
 fn is_host_and_port(text: &str) -> bool {
     let is_port_suffix = |text: &str| {
-        text.is_empty()
-            || text
-                .strip_prefix(':')
-                .is_some_and(|port| port.parse::<u16>().is_ok())
+        // `parse` alone would accept a leading `+`.
+        let is_port = |port: &str| !port.starts_with('+') && port.parse::<u16>().is_ok();
+        text.is_empty() || text.strip_prefix(':').is_some_and(is_port)
     };
     if let Some(rest) = text.strip_prefix('[') {
         let address_and_port = rest.split_once(']');
@@ -257,6 +257,7 @@ mod tests {
             "-docker.io/a",
             "docker.io:/a",
             "docker.io:99999/a",
+            "docker.io:+80/a",
             &long_path,
             &long_tag,
             &short_digest,

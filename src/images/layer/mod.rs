@@ -14,7 +14,7 @@ mod unpack;
 
 use std::cell::Cell;
 use std::io::{self, BufRead, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(crate) use archive::{Archive, EntryKind};
 pub(crate) use decode::{decode, is_compressed};
@@ -99,6 +99,14 @@ pub(crate) fn unpack(
     };
     io::copy(&mut from, &mut io::sink()).map_err(|error| LayerError::from_read_error(&error))?;
     Ok((digest, summary))
+}
+
+/// Lists the paths in an uncompressed layer, without writing anything. Fails if the archive is malformed. The fuzz
+/// target `formats` uses this.
+pub fn list_layer(from: impl Read) -> io::Result<Vec<PathBuf>> {
+    let mut archive = Archive::new(from);
+    let entries = std::iter::from_fn(|| archive.next().transpose());
+    entries.map(|entry| Ok(entry?.path)).collect()
 }
 
 /// Reads and hashes the decompressed stream. Reading fails when the stream exceeds the free space that the disk had at

@@ -1,7 +1,7 @@
 //! Fuzz targets. Each target passes arbitrary bytes to code that parses input in a node, and panics if that code
 //! misbehaves. `README.md` in this crate explains how to run the targets.
 //!
-//! The targets use the interfaces that an attacker could reach: the API over HTTP, and the peer protocol over a
+//! Most targets use the interfaces that an attacker could reach: the API over HTTP, and the peer protocol over a
 //! connection.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
@@ -11,6 +11,7 @@ mod body;
 mod cel;
 mod cluster;
 mod custom;
+mod formats;
 pub mod mutate;
 mod patch;
 mod peer;
@@ -24,7 +25,7 @@ mod support;
 pub type Target = fn(&[u8]);
 
 /// All targets by name; each has its stored inputs in the folder `corpus/NAME`.
-pub const TARGETS: [(&str, Target); 9] = [
+pub const TARGETS: [(&str, Target); 10] = [
     ("body", body::run),
     ("patch", patch::run),
     ("query", query::run),
@@ -34,6 +35,7 @@ pub const TARGETS: [(&str, Target); 9] = [
     ("custom", custom::run),
     ("proof", proof::run),
     ("cluster", cluster::run),
+    ("formats", formats::run),
 ];
 
 #[cfg(test)]
@@ -101,5 +103,10 @@ mod tests {
     #[test]
     fn the_corpus_of_cluster_passes() {
         replay("cluster");
+    }
+
+    #[test]
+    fn the_corpus_of_formats_passes() {
+        replay("formats");
     }
 }
