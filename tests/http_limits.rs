@@ -21,6 +21,7 @@ use kagero::resource::limits::{
     PATCH_COPIED_BYTES_MAX, PATCH_OPERATIONS_MAX, PATCH_SAME_ELEMENT_MAX,
     PATCH_SHIFTED_ELEMENTS_MAX, PATCH_WRITTEN_VALUES_MAX, PATH_BYTES_MAX, QUERY_BYTES_MAX,
     QUERY_PARAMETERS_MAX, SELECTOR_REQUIREMENTS_MAX, SELECTOR_VALUES_MAX, VALUES_MAX,
+    YAML_ANCHORS_MAX,
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -234,6 +235,20 @@ fn the_number_of_values_is_bounded() {
         ]);
         let beyond = patch(&api, "x", JSON_PATCH, &operations).await;
         assert_refused(&beyond, &["c[", "Too many"]);
+    });
+}
+
+#[test]
+fn the_number_of_yaml_anchors_is_bounded() {
+    on_a_small_stack(async || {
+        let (_backend, api) = start().await;
+        let build_input = |count| {
+            let anchors: Vec<_> = (0..count).map(|number| format!("&a{number} 1")).collect();
+            format!("metadata: {{name: x}}\nunknown: [{}]", anchors.join(","))
+        };
+        assert_accepted(&create(&api, YAML, build_input(YAML_ANCHORS_MAX)).await);
+        let beyond = create(&api, YAML, build_input(YAML_ANCHORS_MAX + 1)).await;
+        assert_refused(&beyond, &["anchors"]);
     });
 }
 

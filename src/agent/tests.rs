@@ -410,6 +410,7 @@ impl World {
                 let failure = match words.word()? {
                     "pull" => Failure::Pull,
                     "never-pull" => Failure::NeverPull,
+                    "image-name" => Failure::ImageName,
                     "start" => Failure::Start,
                     "other" => Failure::Other,
                     how => return Err(format!("unknown failure {how}").into()),

@@ -209,6 +209,9 @@ fn resources_become_cgroup_limits() {
         limits(json!({"limits": {"cpu": "1m"}})).cpu_quota_us,
         Some(1_000)
     );
+    // `300m` is 0.3 bytes. Rounded down, it would mean no limit.
+    let fraction = limits(json!({"limits": {"memory": "300m"}}));
+    assert_eq!(fraction.memory_bytes, Some(1));
 }
 
 #[test]
@@ -341,6 +344,22 @@ fn sandbox_publishes_host_ports() {
         (80, 8080)
     );
     assert_eq!(spec.ports[0].host_ip, Some("::1".parse().unwrap()));
+}
+
+#[test]
+fn a_long_pod_name_is_cut_to_a_valid_host_name() {
+    let (assignment, node) = (assignment(json!({"containers": []})), node());
+    let context = Context {
+        assignment: &assignment,
+        node: &node,
+        ips: &[],
+    };
+    let start = "a".repeat(61);
+    for (end, kept) in [("bcd", "bc"), ("b-c", "b"), ("--c", ""), ("b.c", "b")] {
+        let name = format!("{start}{end}");
+        let spec = sandbox(&context, &PodRef { name, ..pod_ref() }, 0);
+        assert_eq!(spec.hostname, format!("{start}{kept}"));
+    }
 }
 
 #[test]

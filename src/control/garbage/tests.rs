@@ -1,6 +1,8 @@
 //! Tests of garbage collection under each propagation policy. The tests use a simulated cluster ([`World`]) that runs
 //! all controllers.
 
+use std::time::Duration;
+
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, ReplicationController};
 use serde_json::{Value, json};
@@ -298,6 +300,26 @@ fn the_pods_of_a_namespace_are_deleted_before_its_other_objects() {
         ["web"],
         "objects in other namespaces should stay"
     );
+}
+
+#[test]
+fn a_namespace_that_cannot_be_deleted_says_what_is_left() {
+    let mut world = World::new();
+    world.create("namespaces", json!({"metadata": {"name": "mine"}}));
+    let meta = json!({"name": "a", "namespace": "mine", "finalizers": ["example.com/hold"]});
+    world.create("configmaps", json!({"metadata": meta}));
+    world.delete("namespaces//mine", "Background");
+    settle(&mut world);
+    world.advance_clock(Duration::from_secs(5));
+    settle(&mut world);
+    let namespace = world.get("namespaces//mine").unwrap();
+    let conditions = namespace["status"]["conditions"].as_array().unwrap();
+    let messages: Vec<_> = conditions.iter().map(|one| &one["message"]).collect();
+    let expected = [
+        "Some resources are remaining: configmaps. has 1 resource instances",
+        "Some finalizers are remaining: example.com/hold in 1 resource instances",
+    ];
+    assert_eq!(messages, expected);
 }
 
 /// Conformance: `namespace-delete-pods`, `namespace-delete-services`.

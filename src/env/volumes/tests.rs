@@ -150,9 +150,17 @@ fn large_files_leave_room_for_other_pods() {
     let written =
         ["a", "b", "c", "d", "a"].map(|uid| store.write_blocking(uid, &large_volumes).is_ok());
     let small_write = store.write_blocking("e", &one_volume_with(vec![file("token", "t")]));
+    let refused_write = store.write_blocking("d", &large_volumes);
+    for uid in ["a", "b"] {
+        store.write_blocking(uid, &one_volume_with(vec![])).unwrap();
+    }
+    let write_with_room = store.write_blocking("d", &large_volumes);
     mounted::unmount_all(dir.path()).unwrap();
     assert_eq!(written, [true, true, true, false, true]);
     small_write.unwrap();
+    let message = refused_write.unwrap_err().to_string();
+    assert!(message.contains("No space left on device"), "{message}");
+    write_with_room.unwrap();
 }
 
 #[tokio::test]
