@@ -15,6 +15,7 @@
 //! | query | [`QUERY_BYTES_MAX`], [`QUERY_PARAMETERS_MAX`] | `http/query.rs` |
 //! | `labelSelector`, `fieldSelector`, a selector in an object | [`SELECTOR_REQUIREMENTS_MAX`], [`SELECTOR_VALUES_MAX`] | `selector.rs` |
 //! | `continue` | [`CONTINUE_BYTES_MAX`] | `http/continuation.rs` |
+//! | options of a log | the limits of a query; each option is a flag, a time or a 64-bit number | `http/logs.rs` |
 //! | `Accept` | [`ACCEPT_BYTES_MAX`] | `http/accept.rs` |
 //! | a pod's affinity, anti-affinity and topology spread | [`INTER_POD_REQUIREMENTS_MAX`] | `validate/affinity.rs` |
 //! | defaults that the schema of a custom resource adds | [`VALUES_MAX`], [`BODY_BYTES_MAX`] | `custom/coerce.rs` |
@@ -25,6 +26,9 @@
 //! | custom resources in an OpenAPI document | bytes, defined where they are checked; further resources are left out, and `info.description` says so | `discovery/openapi/parts.rs` |
 //! | all stored objects of a kind that is read while serving other requests: roles, quotas, policies, definitions, classes, APIServices | number and bytes, defined where they are checked | `plan/kind_limits.rs` |
 //! | each list and map of an object | [`ITEMS_MAX`], and for metadata [`OWNERS_MAX`], [`FINALIZERS_MAX`] | `validate.rs` |
+//! | a pod's variables, arguments and files after they are expanded | bytes, defined in `agent/bounds.rs`; the pod does not start | `agent/render/` |
+//! | an image's name | 255 bytes of path and 128 of tag, as registries define; the pod does not start | `image.rs`, `images/name.rs` |
+//! | a message from another node | bytes, depth and values, defined where they are checked; the connection is closed | `env/frames.rs`, `env/frames/shape.rs` |
 //!
 //! Two things are checked elsewhere: whether an object is valid for its kind, and how much memory and time all requests
 //! together may use. `deploy/README.md` lists the limits for users, in "How large and how many may objects be?".
