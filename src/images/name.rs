@@ -150,7 +150,10 @@ fn is_host_and_port(text: &str) -> bool {
     if let Some(rest) = text.strip_prefix('[') {
         let address_and_port = rest.split_once(']');
         return address_and_port.is_some_and(|(address, port)| {
-            address.parse::<std::net::Ipv6Addr>().is_ok() && is_port_suffix(port)
+            // The grammar does not allow the form `::ffff:1.2.3.4`.
+            !address.contains('.')
+                && address.parse::<std::net::Ipv6Addr>().is_ok()
+                && is_port_suffix(port)
         });
     }
     let (host, port) = text.split_at(text.find(':').unwrap_or(text.len()));
@@ -258,6 +261,7 @@ mod tests {
             "docker.io:/a",
             "docker.io:99999/a",
             "docker.io:+80/a",
+            "[::ffff:1.2.3.4]/a",
             &long_path,
             &long_tag,
             &short_digest,
