@@ -25,8 +25,11 @@ use crate::env::network::{BoxStream, Certificate, Listener, PeerRole, Remote};
 
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of concurrent handshakes.
+/// The listener is full when this many handshakes run.
 const HANDSHAKES_MAX: usize = 256;
+/// How many more handshakes may run before one is aborted. So a client from another address can start at once, and does
+/// not abort a handshake that has just begun.
+const HANDSHAKES_EXTRA: usize = 64;
 /// The maximum number of accepted connections whose handshake has not begun. Each takes a file descriptor. They do not
 /// wait in the kernel's queue, because there all other clients would wait behind them.
 const WAITING_MAX: usize = 1_024;
@@ -65,9 +68,13 @@ impl WaitingConnections {
         }
     }
 
-    /// Takes the oldest connection of the address that has the fewest.
-    fn pop(&mut self) -> Option<(BoxStream, SocketAddr)> {
-        let (&quietest, _) = self.0.iter().min_by_key(|(_, queue)| queue.len())?;
+    /// Takes the oldest connection of the address with the fewest running handshakes. The length of a queue does not
+    /// count, because an attacker could keep its own queue short.
+    fn pop(&mut self, running: &ConnectionLimiter) -> Option<(BoxStream, SocketAddr)> {
+        let quietest = *self
+            .0
+            .keys()
+            .min_by_key(|from| running.count_from(**from))?;
         self.pop_from(quietest)
     }
 
@@ -99,7 +106,7 @@ impl HandshakeListener {
             listener,
             handshake_fn,
             handshakes: FuturesUnordered::new(),
-            limiter: ConnectionLimiter::new(HANDSHAKES_MAX),
+            limiter: ConnectionLimiter::new(HANDSHAKES_MAX + HANDSHAKES_EXTRA),
             start_times: VecDeque::new(),
             waiting: WaitingConnections::default(),
         }
@@ -151,7 +158,7 @@ impl Listener for HandshakeListener {
                     }
                 }
                 () = grace_period, if has_room && !self.waiting.0.is_empty() => {
-                    if let Some((stream, address)) = self.waiting.pop() {
+                    if let Some((stream, address)) = self.waiting.pop(&self.limiter) {
                         self.start_handshake(stream, address);
                     }
                 }
@@ -298,7 +305,8 @@ mod tests {
         let mut listener = HandshakeListener::new(Box::new(fake_listener), handshake_fn);
         let started_at = Instant::now();
         for number in 0..honest_clients.len() {
-            listener.accept().await.unwrap();
+            let accepted = timeout(HANDSHAKE_TIMEOUT, listener.accept()).await;
+            assert!(accepted.is_ok_and(|accepted| accepted.is_ok()));
             let periods = 1 + u32::from(number >= HANDSHAKES_KEPT_PER_ADDRESS);
             assert!(started_at.elapsed() < periods * HANDSHAKE_GRACE_PERIOD);
             let waiting_count: usize = listener.waiting.0.values().map(VecDeque::len).sum();
@@ -306,9 +314,24 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_address_with_the_fewest_handshakes_is_next_even_if_its_queue_is_longer() {
+        let [busy, quiet] = [1, 2].map(|host| SocketAddr::from(([10, 0, 0, host], SILENT_PORT)));
+        let running = ConnectionLimiter::new(HANDSHAKES_MAX);
+        let _handshake = running.admit(busy.ip(), pending::<()>());
+        let mut waiting = WaitingConnections::default();
+        for address in [busy, quiet, quiet] {
+            waiting.push(Box::new(duplex(1).0), address);
+        }
+        let order = std::iter::from_fn(|| Some(waiting.pop(&running)?.1));
+        assert_eq!(order.collect::<Vec<_>>(), [quiet, quiet, busy]);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn honest_clients_of_one_address_are_all_served_when_they_come_at_once() {
-        let clients = vec![SocketAddr::from(([10, 0, 0, 1], HONEST_PORT)); 3 * HANDSHAKES_MAX];
+        let mut clients = vec![SocketAddr::from(([10, 0, 0, 1], HONEST_PORT)); 3 * HANDSHAKES_MAX];
+        // A client from another address, which comes last, must not abort any of them.
+        clients[0] = SocketAddr::from(([10, 0, 0, 2], HONEST_PORT));
         let handshake_fn: HandshakeFn = Rc::new(|stream| {
             Box::pin(async {
                 tokio::time::sleep(HANDSHAKE_GRACE_PERIOD / 5).await;
