@@ -238,3 +238,11 @@ def large_templates_at_once(attacker):
         attacker.must("POST", f"{APPS}/replicasets", workload(f"r{number}", spec, replicas=0))
     attacker.repeat(lambda n: attacker.ask("PATCH", f"{APPS}/replicasets/r{n}/scale", {"spec": {"replicas": 5_000}}, MERGE_PATCH), 30, threads=30)
     time.sleep(15)
+
+
+def million_replicas(attacker):
+    """The controllers create pods as fast as they may."""
+    template = {"metadata": {"labels": {"a": "b"}}, "spec": pod_spec(nodeSelector={"no": "node"})}
+    spec = {"replicas": 1_000_000, "selector": {"matchLabels": {"a": "b"}}, "template": template}
+    attacker.must("POST", "/apis/apps/v1/namespaces/default/deployments", {"metadata": {"name": "d"}, "spec": spec})
+    time.sleep(20)

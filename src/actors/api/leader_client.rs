@@ -30,10 +30,12 @@ use crate::resource::cache::usage::ClusterUsage;
 use crate::resource::{PodSecurity, Status};
 use crate::store::{Event, Revision, View};
 use commit::ProposalIds;
+use commit_window::CommitWindow;
 use plan_memory::PlanMemory;
 use prefix_locks::PrefixLocks;
 
 pub mod commit;
+pub mod commit_window;
 mod find_webhooks;
 pub mod plan_memory;
 pub mod prefix_locks;
@@ -56,6 +58,7 @@ pub(super) struct LeaderClient {
     pub(super) cluster_view: watch::Receiver<Option<ClusterView>>,
     pub(super) proposal_ids: ProposalIds,
     pub(super) prefix_locks: PrefixLocks,
+    pub(super) commit_window: CommitWindow,
     pub(super) plan_memory: PlanMemory,
     /// Threads for computations that would block this thread for too long.
     pub(super) workers: WorkerThreads,

@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::leader_client::LeaderClient;
 use super::leader_client::commit::ProposalIds;
+use super::leader_client::commit_window::CommitWindow;
 use super::leader_client::plan_memory::PlanMemory;
 use super::leader_client::prefix_locks::PrefixLocks;
 use crate::actors::membership::removed::is_removed;
@@ -122,6 +123,7 @@ fn event_bytes(event: &Event) -> u64 {
 pub struct StoreService {
     proposal_ids: ProposalIds,
     prefix_locks: PrefixLocks,
+    commit_window: CommitWindow,
     plan_memory: PlanMemory,
     workers: WorkerThreads,
     /// Plans the large writes of Kagero's own components, so that they do not wait behind clients' requests.
@@ -168,6 +170,7 @@ impl StoreService {
         Self {
             proposal_ids: ProposalIds::new(id),
             prefix_locks: PrefixLocks::default(),
+            commit_window: CommitWindow::default(),
             plan_memory: PlanMemory::default(),
             workers: env.workers.clone(),
             internal_workers: env.workers.separate_pool(),
@@ -248,6 +251,7 @@ impl StoreService {
             cluster_view: self.cluster_view.subscribe(),
             proposal_ids: self.proposal_ids.clone(),
             prefix_locks: self.prefix_locks.clone(),
+            commit_window: self.commit_window.clone(),
             plan_memory: self.plan_memory.clone(),
             workers: self.workers.clone(),
             peer: self.peer.clone(),

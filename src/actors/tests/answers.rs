@@ -19,6 +19,8 @@ use crate::actors::testing::network::TestNet;
 use crate::cli::client::{Client, ClientError};
 use crate::env::network::{BoxStream, Listener, Network};
 
+/// The leader's limit. With the default, the clients of one node could not reach it (`commit_window.rs`).
+const UNCOMMITTED_BYTES_MAX: usize = 1 << 20;
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 /// The client's timeout. It is longer than the time for which a node retries a write.
@@ -117,7 +119,9 @@ impl TestCluster {
                 net: net.clone(),
                 faults: faults.clone(),
             });
-            let host = Host::start_in(node_env, options(number)).await;
+            let mut options = options(number);
+            options.consensus.uncommitted_bytes_max = UNCOMMITTED_BYTES_MAX;
+            let host = Host::start_in(node_env, options).await;
             hosts.push((host, faults, number));
         }
         let is_leading = |(host, ..): &(Host, _, _)| host.is_leading();
@@ -296,7 +300,7 @@ async fn post_raw(net: &TestNet, api: &str, object: &Value) -> String {
     answer
 }
 
-/// The size of a large write. A leader accepts 16 MiB of uncommitted writes, so 83 large writes fit.
+/// The size of a large write. Five of them fit into [`UNCOMMITTED_BYTES_MAX`].
 const LARGE_BYTES: usize = 200_000;
 
 #[actix::test]
@@ -320,7 +324,7 @@ async fn a_partitioned_leader_rejects_writes_beyond_its_uncommitted_limit() {
         cluster.leader.is_leading(),
         "the leader should not have noticed the partition yet"
     );
-    assert_eq!(refused_count(), 17, "only 83 of 100 writes should fit");
+    assert_eq!(refused_count(), 95, "only 5 of 100 writes should fit");
     for write in writes {
         if !write.is_finished() {
             write.abort();

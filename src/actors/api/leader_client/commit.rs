@@ -267,7 +267,7 @@ fn split_into_calls(
 }
 
 /// Approximate encoded size of a transaction, in bytes.
-fn transaction_bytes(transaction: &Transaction) -> usize {
+pub(super) fn transaction_bytes(transaction: &Transaction) -> usize {
     let compare_bytes = transaction.compare.iter().map(|c| c.key.len());
     let operation_bytes = transaction
         .operations

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
+use super::commit::transaction_bytes;
+use super::commit_window::replication_busy_error;
 use super::plan_memory::{plan_bytes, reply_bytes};
 use super::prefix_locks::{Lock, object_to_lock};
 use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in};
@@ -197,8 +199,9 @@ impl LeaderClient {
             drop(view); // it keeps replaced objects in memory, and the leader may be slow
             let reservation = self.plan_memory.reserve(requests, planned.bytes())?;
             fill_replies_of_invalid_requests(&planned.answers, replies);
+            let basis = (committer, planned_at);
             let conflicts = self
-                .commit_plans(planned.writes, (committer, planned_at), deadline, replies)
+                .commit_plans(requests, planned.writes, basis, deadline, replies)
                 .await?;
             if planned.answers.iter().any(|(i, _)| replies[*i].is_none()) {
                 // Some requests need no write, so no precondition checks whether the view was stale. Their answers must
@@ -393,6 +396,7 @@ impl LeaderClient {
     /// Commits the plans through the leader, and fills in the replies.
     async fn commit_plans(
         &mut self,
+        requests: &[Request],
         plans: Vec<(usize, Plan)>,
         (committer, planned_at): (Committer, Revision),
         deadline: Instant,
@@ -407,6 +411,14 @@ impl LeaderClient {
         if transactions.is_empty() {
             return Ok(Conflicts::default());
         }
+        let bytes = transactions.iter().map(transaction_bytes).sum();
+        let _permit = match committer {
+            Committer::AnyLeader => {
+                let window = &self.commit_window;
+                window.acquire(&requests[0], bytes, deadline).await?
+            }
+            Committer::ThisNode(_) => None,
+        };
         let outcomes = self
             .commit(transactions, (committer, planned_at), deadline)
             .await?;
@@ -424,9 +436,7 @@ impl LeaderClient {
                 Err(ProposeError::Unknown) => Err(outcome_unknown()),
                 Err(ProposeError::Forgotten) => Err(outcome_forgotten()),
                 Err(ProposeError::Refused(refused)) => Err(refused.status()),
-                Err(ProposeError::Rejected(Rejected::Overloaded)) => Err(
-                    Status::too_many_requests("too many writes wait for replication", 1),
-                ),
+                Err(ProposeError::Rejected(Rejected::Overloaded)) => Err(replication_busy_error()),
                 Err(
                     ProposeError::Rejected(_) | ProposeError::Replaced | ProposeError::NotMember,
                 ) => {

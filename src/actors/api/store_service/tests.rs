@@ -2,6 +2,7 @@
 
 mod locks;
 mod turns;
+mod window;
 
 use std::time::Duration;
 
@@ -230,6 +231,17 @@ async fn accept_call(leader: &mut Box<dyn Listener>) -> (AcceptedConnection, u64
     }
 }
 
+/// The ids of the calls that arrive until the node sends nothing more.
+async fn calls_until_silence(node: &mut AcceptedConnection) -> Vec<u64> {
+    let mut ids = Vec::new();
+    while let Ok(Some(Ok(FromDialler::Call { id, .. }))) =
+        timeout(Duration::from_millis(200), node.inbox.next()).await
+    {
+        ids.push(id);
+    }
+    ids
+}
+
 #[actix::test]
 async fn a_write_with_a_lost_response_is_not_retried_with_the_same_leader() {
     tokio::time::pause();
@@ -316,7 +328,8 @@ async fn large_planned_objects_are_refused_while_too_many_wait_for_the_leader() 
         request.verb = Verb::Create(serde_json::json!({ "metadata": metadata }));
         request.options.dry_run = dry_run;
         let replies = service.send(Submit(vec![request])).await.unwrap();
-        replies[0].as_ref().unwrap_err().code == 429
+        let error = replies[0].as_ref().unwrap_err();
+        error.code == 429 && error.message.contains("large objects")
     };
     // The second round shows that the first has released its memory.
     for dry_run in [false, true] {

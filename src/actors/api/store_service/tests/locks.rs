@@ -66,14 +66,3 @@ async fn writes_that_lost_to_another_write_of_their_object_are_repeated_one_at_a
         .unwrap();
     assert_eq!(calls_until_silence(&mut node).await.len(), 1);
 }
-
-/// The ids of the calls that arrive until the node sends nothing more.
-async fn calls_until_silence(node: &mut AcceptedConnection) -> Vec<u64> {
-    let mut ids = Vec::new();
-    while let Ok(Some(Ok(FromDialler::Call { id, .. }))) =
-        timeout(Duration::from_millis(200), node.inbox.next()).await
-    {
-        ids.push(id);
-    }
-    ids
-}

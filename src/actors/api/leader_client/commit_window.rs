@@ -1,0 +1,82 @@
+//! [`CommitWindow`] limits the bytes of clients' writes that this node has sent to the leader, and that have no outcome yet.
+//!
+//! The connection to the leader and Raft's log both keep their order, so each write waits for all bytes that were sent
+//! before it. This limit keeps those queues short. The other writes wait here, where writes of different sizes and users
+//! take turns.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
+
+use crate::env::weak_map::WeakMap;
+use crate::resource::{Request, Status};
+
+/// Writes of at least this many bytes have their own limit, so smaller writes never wait for them here.
+const LARGE_WRITE_BYTES: usize = 16 << 10;
+/// The limit for all large writes. If a commit takes 50 ms, it allows 40 MiB a second. A write above the limit is sent alone.
+const LARGE_WINDOW_BYTES: usize = 2 << 20;
+/// The limit for all other writes. It fits about 300 usual pods.
+const SMALL_WINDOW_BYTES: usize = 1 << 20;
+/// A write stops waiting this long before its deadline. If it were sent later, its outcome might remain unknown.
+const TIME_FOR_COMMIT: Duration = Duration::from_secs(2);
+
+/// The bytes that may still be sent, as permits. Clones share them.
+#[derive(Clone)]
+pub(in crate::actors) struct CommitWindow {
+    small_writes: Arc<Semaphore>,
+    large_writes: Arc<Semaphore>,
+    /// A write waits in the queue of its user and size (a power of two), then in that of its size, then for permits.
+    queues: Rc<WeakMap<Mutex<()>>>,
+}
+
+impl Default for CommitWindow {
+    fn default() -> Self {
+        Self {
+            small_writes: Arc::new(Semaphore::new(SMALL_WINDOW_BYTES)),
+            large_writes: Arc::new(Semaphore::new(LARGE_WINDOW_BYTES)),
+            queues: Rc::default(),
+        }
+    }
+}
+
+impl CommitWindow {
+    /// Waits until `request` may send `bytes`, or refuses it with 429 shortly before `deadline`. The bytes are counted
+    /// until the permit is dropped. Kagero's own components need no permit, because the cluster needs their writes.
+    pub(super) async fn acquire(
+        &self,
+        request: &Request,
+        bytes: usize,
+        deadline: Instant,
+    ) -> Result<Option<OwnedSemaphorePermit>, Status> {
+        if request.is_internal() {
+            return Ok(None);
+        }
+        let semaphore = match bytes {
+            LARGE_WRITE_BYTES.. => &self.large_writes,
+            _ => &self.small_writes,
+        };
+        let permits = bytes.clamp(1, LARGE_WINDOW_BYTES) as u32;
+        // This overtakes nobody, because the semaphore gives all free permits to the first write that waits.
+        if let Ok(permit) = semaphore.clone().try_acquire_many_owned(permits) {
+            return Ok(Some(permit));
+        }
+        let wait = async {
+            let queue = |name: String| self.queues.get_or_create(&name, Mutex::default);
+            let size = permits.ilog2();
+            let _first_of_user = queue(format!("{size} {}", request.user)).lock_owned().await;
+            let _first_of_size = queue(size.to_string()).lock_owned().await;
+            semaphore.clone().acquire_many_owned(permits).await
+        };
+        match timeout_at(deadline - TIME_FOR_COMMIT, wait).await {
+            Ok(permit) => Ok(Some(permit.expect("the semaphores are never closed"))),
+            Err(_) => Err(replication_busy_error()),
+        }
+    }
+}
+
+pub(super) fn replication_busy_error() -> Status {
+    Status::too_many_requests("too many writes wait for replication", 1)
+}
