@@ -4,6 +4,7 @@ import base64
 import time
 
 from attacker import MERGE_PATCH, PODS, pod_spec
+from custom_resources import TABLE
 
 SERVICES = "/api/v1/namespaces/default/services"
 SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
@@ -206,3 +207,11 @@ def first_policy_for_pods_with_many_labels(attacker):
     attacker.repeat(lambda _: attacker.ask("POST", PODS, {"metadata": metadata, "spec": pod_spec(schedulerName="none")}), 10_000, seconds=25)
     attacker.ask("POST", "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies", {"metadata": {"name": "p"}, "spec": {"podSelector": {}}})
     time.sleep(5)
+
+
+def table_of_many_addresses_and_ports(attacker):
+    """`kubectl get endpoints` shows three of eight million pairs."""
+    path = "/api/v1/namespaces/default/endpoints"
+    subsets = [{"addresses": [{"ip": f"2001:1111:2222:3333:4444:5555:{s}:{n}"} for n in range(1_024)], "ports": ports(1_024 - s)} for s in range(8)]
+    attacker.must("POST", path, {"metadata": {"name": "e"}, "subsets": subsets})
+    attacker.repeat(lambda _: attacker.must("GET", path, headers=TABLE), 4, threads=4)

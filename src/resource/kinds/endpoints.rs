@@ -32,7 +32,7 @@ pub(super) const ENDPOINTS: Kind = Kind {
         AGE_COLUMN,
     ],
     cells: |object, now| {
-        let addresses = abbreviated_list(&ready_addresses(object), NONE);
+        let addresses = ready_addresses(object);
         vec![name(object), json!(addresses), age(object, now)]
     },
     selectable_fields: &[],
@@ -72,28 +72,26 @@ pub(super) const ENDPOINT_SLICE: Kind = Kind {
     },
 };
 
-/// Lists `address:port` for each ready address and each port. If there are no ports, lists only the addresses.
-fn ready_addresses(object: &Value) -> Vec<String> {
-    let mut entries = Vec::new();
+/// Shows `address:port` for each ready address and each port. If there are no ports, shows only the addresses.
+fn ready_addresses(object: &Value) -> String {
+    let (mut shown, mut count) = (Vec::new(), 0);
     for subset in object["subsets"].as_array().into_iter().flatten() {
         let addresses = subset["addresses"].as_array().into_iter().flatten();
         let addresses: Vec<&str> = addresses.filter_map(|a| a["ip"].as_str()).collect();
         let ports = subset["ports"].as_array().map_or(&[][..], Vec::as_slice);
-        if ports.is_empty() {
-            entries.extend(addresses.iter().map(|address| (*address).to_owned()));
+        // There may be millions of pairs, so only the first are formatted.
+        let pairs = addresses.len() * ports.len().max(1);
+        for index in 0..pairs.min(ITEMS_SHOWN_MAX - shown.len()) {
+            let address = addresses[index % addresses.len()];
+            shown.push(match ports.get(index / addresses.len()) {
+                None => address.to_owned(),
+                Some(port) if address.contains(':') => format!("[{address}]:{}", port["port"]),
+                Some(port) => format!("{address}:{}", port["port"]),
+            });
         }
-        for port in ports {
-            let port = &port["port"];
-            entries.extend(addresses.iter().map(|address| {
-                if address.contains(':') {
-                    format!("[{address}]:{port}")
-                } else {
-                    format!("{address}:{port}")
-                }
-            }));
-        }
+        count += pairs;
     }
-    entries
+    abbreviated_list(&shown, count, NONE)
 }
 
 fn slice_cells(object: &Value, now: Timestamp) -> Vec<Value> {
@@ -113,19 +111,19 @@ fn slice_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     vec![
         name(object),
         text_or(&object["addressType"], ""),
-        json!(abbreviated_list(&ports, UNSET)),
-        json!(abbreviated_list(&addresses, UNSET)),
+        json!(abbreviated_list(&ports, ports.len(), UNSET)),
+        json!(abbreviated_list(&addresses, addresses.len(), UNSET)),
         age(object, now),
     ]
 }
 
-/// Joins the first few items and counts the others: `a,b,c + 2 more...`. Returns `placeholder` if there are no items.
-fn abbreviated_list(items: &[String], placeholder: &str) -> String {
+/// Joins the first few of `count` items: `a,b,c + 2 more...`. Returns `placeholder` if there are no items.
+fn abbreviated_list(items: &[String], count: usize, placeholder: &str) -> String {
     if items.is_empty() {
         return placeholder.to_owned();
     }
     let shown = items[..items.len().min(ITEMS_SHOWN_MAX)].join(",");
-    match items.len().saturating_sub(ITEMS_SHOWN_MAX) {
+    match count.saturating_sub(ITEMS_SHOWN_MAX) {
         0 => shown,
         more => format!("{shown} + {more} more..."),
     }
@@ -155,6 +153,12 @@ mod tests {
         );
         let ipv6 = json!([{"addresses": [{"ip": "fd00::1"}], "ports": [{"port": 80}]}]);
         assert_eq!(cell(ipv6), "[fd00::1]:80");
+        // Regression test: all pairs were formatted. With this many, that would take minutes and 20 GB.
+        let many = json!({"addresses": vec![address(2); 20_000], "ports": vec![&ports[1]; 20_000]});
+        assert_eq!(
+            cell(json!([{"addresses": [address(1)], "ports": ports}, many])),
+            "10.42.0.1:80,10.42.0.1:443,10.42.0.2:443 + 399999999 more..."
+        );
     }
 
     #[test]
