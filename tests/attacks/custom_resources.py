@@ -9,6 +9,7 @@ import threading
 import time
 
 from attacker import MERGE_PATCH
+from requests import APPLY
 
 DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
@@ -173,3 +174,14 @@ def deleted_definition(attacker):
     attacker.must("PATCH", DEFINITIONS + "/things0.a.test", definition(spec={"type": "array", "items": item}), MERGE_PATCH)
     attacker.must("DELETE", DEFINITIONS + "/things0.a.test")
     time.sleep(8)
+
+
+def long_names_of_list_keys(attacker):
+    """Server-side apply copies the names and defaults of a list's keys for each item. The shorter names are at the limit."""
+    for number, length in enumerate([13, 990]):
+        fields = {"k": {"type": "integer"}} | {f"{n:0{length}}": {"type": "integer", "default": 0} for n in range(15)}
+        items = {"type": "object", "properties": fields, "required": ["k"]}
+        schema = {"type": "array", "items": items, "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": list(fields)}
+        (attacker.ask if number else attacker.must)("POST", DEFINITIONS, definition(number, schema))
+        body = thing([{"k": n} for n in range(24_000)]) | {"apiVersion": "a.test/v1", "kind": f"Thing{number}"}
+        attacker.repeat(lambda _: attacker.ask("PATCH", f"{things(number)}/t?fieldManager=m", body, APPLY), 4, threads=4)

@@ -13,14 +13,13 @@ use serde_json::{Map, Value, json};
 use super::pattern::{Pattern, Patterns};
 use super::rule::Rule;
 use crate::resource::cel::CompileError;
-use crate::resource::schema::json::min_encoded_bytes;
 use crate::resource::schema::json::without_zero_fraction;
 use crate::resource::validate::Causes;
 
 /// The maximum number of fields in `x-kubernetes-list-map-keys`. The limit keeps comparisons of list items cheap.
 const LIST_KEYS_MAX: usize = 16;
-/// The maximum total size, in bytes, of the default values of a list's key fields.
-const LIST_KEYS_DEFAULTS_BYTES_MAX: usize = 1_024;
+/// The maximum total size, in bytes, of the names and defaults of a list's key fields, as JSON. They are copied for each item.
+const LIST_KEYS_BYTES_MAX: usize = 256;
 /// Warnings mention at most this many unknown fields, and at most this many unchecked CEL rules.
 const WARNINGS_MAX: usize = 100;
 
@@ -385,10 +384,12 @@ impl SchemaParser {
         }
         let items = schema.items.as_deref();
         let default = |key: &String| items?.property(key)?.default.as_deref();
-        let bytes: usize = keys.iter().filter_map(default).map(min_encoded_bytes).sum();
-        if bytes > LIST_KEYS_DEFAULTS_BYTES_MAX {
+        let keys = keys.iter().take(LIST_KEYS_MAX);
+        let names = keys.clone().map(|key| Value::from(&**key).to_string());
+        let texts = names.chain(keys.filter_map(default).map(Value::to_string));
+        if texts.map(|text| text.len()).sum::<usize>() > LIST_KEYS_BYTES_MAX {
             let detail = format!(
-                "the defaults of these fields may have at most {LIST_KEYS_DEFAULTS_BYTES_MAX} bytes"
+                "the names and defaults of these fields may have at most {LIST_KEYS_BYTES_MAX} bytes"
             );
             self.causes.forbidden(path, &detail);
         }

@@ -12,7 +12,7 @@ use crate::resource::request::{Request, ResourceName, Status};
 
 const GROUP: &str = "example.com";
 
-fn definition(schema: &Value) -> Value {
+pub(super) fn definition(schema: &Value) -> Value {
     json!({
         "metadata": {"name": "things.example.com"},
         "spec": {
@@ -25,7 +25,7 @@ fn definition(schema: &Value) -> Value {
 }
 
 /// A request that creates an object of the custom kind `Thing`.
-fn post_thing(spec: Value) -> Request {
+pub(super) fn post_thing(spec: Value) -> Request {
     let object = json!({"metadata": {"name": "t"}, "spec": spec});
     let mut request = post("things", object);
     request.resource = ResourceName::new(GROUP, "v1", "things");
@@ -53,8 +53,8 @@ fn defaults_do_not_fill_the_memory() {
 
 #[test]
 fn a_hostile_schema_is_refused() {
-    let schema_with_map_keys = |keys: usize, default: &str| {
-        let names: Vec<String> = (0..keys).map(|n| format!("k{n}")).collect();
+    let schema_with_map_keys = |keys: usize, name_bytes: usize, default: &str| {
+        let names: Vec<String> = (0..keys).map(|n| format!("{n:0name_bytes$}")).collect();
         let property = json!({"type": "string", "default": default});
         let properties: serde_json::Map<_, _> = names
             .iter()
@@ -65,15 +65,18 @@ fn a_hostile_schema_is_refused() {
             "items": {"type": "object", "properties": properties},
         }}})
     };
-    // A list of type `map` may have 16 keys, and the defaults of these keys may take 1 KiB in total.
-    assert_eq!(error_for_schema(&schema_with_map_keys(17, "")).code, 422);
-    assert_eq!(
-        error_for_schema(&schema_with_map_keys(2, &"x".repeat(600))).code,
-        422
-    );
+    // A list of type `map` may have 16 keys, and their names and defaults may take 256 bytes in total, with their quotes.
+    for (keys, name_bytes, default) in [(17, 2, ""), (16, 12, "x"), (16, 11, "xx"), (16, 11, "\n")]
+    {
+        let error = error_for_schema(&schema_with_map_keys(keys, name_bytes, default));
+        assert!(
+            error.code == 422 && error.message.contains("list-map-keys"),
+            "{error}"
+        );
+    }
     Cluster::new().create(
         "customresourcedefinitions",
-        definition(&schema_with_map_keys(16, "x")),
+        definition(&schema_with_map_keys(16, 11, "x")),
     );
     // A version may have 64 printer columns.
     let mut with_columns = definition(&json!({"type": "object"}));
