@@ -37,6 +37,9 @@ use parse::Expression;
 pub use text::Text;
 pub use value::Val;
 
+/// The longest result of a `messageExpression`, in bytes. A longer result is ignored, as in Kubernetes.
+pub(super) const COMPUTED_MESSAGE_BYTES_MAX: usize = 5 << 10;
+
 /// The maximum length of an expression in bytes, as in Kubernetes.
 const TEXT_BYTES_MAX: usize = 100 * 1024;
 

@@ -10,6 +10,7 @@ use super::parse::{Expression, Loop, LoopKind, Operator};
 use super::steps::{COMPARISONS_PER_STEP, Steps};
 use super::text::Text;
 use super::value::{Val, no_overload};
+use crate::resource::limits::truncated;
 
 type EvalResult<'a> = Result<Val<'a>, String>;
 
@@ -59,12 +60,12 @@ impl<'a, 's> Scope<'a, 's> {
                 optional,
             } => {
                 let target = self.eval(target)?;
-                self.spend_on_lookup(&target)?;
+                self.spend_on_lookup(&target, &Val::Text(Text::Borrowed(field)))?;
                 field_of(&target, field, *optional)
             }
             Expression::Has { target, field } => {
                 let target = self.eval(target)?;
-                self.spend_on_lookup(&target)?;
+                self.spend_on_lookup(&target, &Val::Text(Text::Borrowed(field)))?;
                 Ok(Val::Bool(target.field(field).is_some()))
             }
             Expression::Item {
@@ -73,7 +74,7 @@ impl<'a, 's> Scope<'a, 's> {
                 optional,
             } => {
                 let (target, index) = (self.eval(target)?, self.eval(index)?);
-                self.spend_on_lookup(&target)?;
+                self.spend_on_lookup(&target, &index)?;
                 item_of(&target, &index, *optional)
             }
             Expression::Not(inner) => Ok(Val::Bool(!self.eval_bool(inner)?)),
@@ -138,9 +139,16 @@ impl<'a, 's> Scope<'a, 's> {
 
     /// Spends the steps for a look-up in `target`. Only a map that the expression has built costs steps, because only
     /// such a map is searched linearly.
-    fn spend_on_lookup(&mut self, target: &Val<'a>) -> Result<(), String> {
+    fn spend_on_lookup(&mut self, target: &Val<'a>, key: &Val<'a>) -> Result<(), String> {
         match target {
-            Val::Map(entries) => self.steps.spend(entries.len() / COMPARISONS_PER_STEP),
+            Val::Map(entries) => {
+                let comparisons = entries.len().max(1).saturating_mul(self.steps.weight(key));
+                self.steps.spend(comparisons / COMPARISONS_PER_STEP)
+            }
+            Val::Optional(Some(inner)) => {
+                self.steps.spend(1)?;
+                self.spend_on_lookup(inner, key)
+            }
             _ => Ok(()),
         }
     }
@@ -216,9 +224,8 @@ impl<'a, 's> Scope<'a, 's> {
 
     fn apply_operator(&mut self, operator: Operator, a: &Val<'a>, b: &Val<'a>) -> EvalResult<'a> {
         use Operator::{Equal, Greater, GreaterOrEqual, In, Less, LessOrEqual, NotEqual};
-        let (a_weight, b_weight) = (self.steps.weight(a), self.steps.weight(b));
         // A weight is roughly the size of a value. A comparison stops at the end of the smaller operand.
-        self.steps.spend(a_weight.min(b_weight))?;
+        self.steps.spend(self.steps.lighter_weight(a, b))?;
         let compare = |predicate: fn(Ordering) -> bool| {
             let order = a
                 .order(b)
@@ -233,7 +240,7 @@ impl<'a, 's> Scope<'a, 's> {
             Greater => compare(Ordering::is_gt),
             GreaterOrEqual => compare(Ordering::is_ge),
             In => {
-                self.steps.spend(b_weight)?;
+                self.steps.spend(self.steps.weight(b))?;
                 if let Some(items) = b.items() {
                     return Ok(Val::Bool(items.iter().any(|item| item.equals(a))));
                 }
@@ -350,7 +357,7 @@ fn field_of<'a>(target: &Val<'a>, field: &str, optional: bool) -> EvalResult<'a>
     if optional || is_target_optional {
         return Ok(Val::Optional(found.map(Rc::new)));
     }
-    found.ok_or_else(|| format!("no such key: {field}"))
+    found.ok_or_else(|| format!("no such key: {}", truncated(field)))
 }
 
 /// Evaluates `target[index]`, or `target[?index]` if `optional` is true. An item of an optional value is optional too.
@@ -377,7 +384,7 @@ fn item_of<'a>(target: &Val<'a>, index: &Val<'a>, optional: bool) -> EvalResult<
         return Ok(Val::Optional(found.map(Rc::new)));
     }
     found.ok_or_else(|| match index {
-        Val::Text(name) => format!("no such key: {name}"),
+        Val::Text(name) => format!("no such key: {}", truncated(name)),
         _ => "index out of bounds".to_owned(),
     })
 }

@@ -412,8 +412,12 @@ fn search_with_regex<'a>(
     Ok(match name {
         "find" => Val::text(pattern.find(text)),
         "findAll" => {
-            let found = pattern.find_all(text).take(limit.unwrap_or(usize::MAX));
-            let found: Vec<Val<'a>> = found.map(Val::text).collect();
+            let mut found = Vec::new();
+            for range in pattern.find_all(text).take(limit.unwrap_or(usize::MAX)) {
+                // The next search may read all of the remaining text, even for a short match.
+                steps.spend_on_regex(pattern.max_steps(&text[range.end..]))?;
+                found.push(Val::text(&text[range]));
+            }
             steps.spend_on_items(found.len())?;
             Val::list(found)
         }

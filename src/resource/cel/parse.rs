@@ -138,6 +138,7 @@ pub(super) fn parse(text: &str, patterns: &mut Patterns) -> Result<Expression, C
         tokens: tokens.into_iter().peekable(),
         depth: 0,
         operator_depth: 0,
+        inner_height: 0,
         constructor_count: 0,
         patterns,
     };
@@ -153,12 +154,22 @@ struct Parser<'p> {
     depth: usize,
     /// The number of operators that enclose the current position.
     operator_depth: usize,
+    /// The most nested operators in a finished part of the current expression. In `(a.b).c`, `.c` adds to those of `(a.b)`.
+    inner_height: usize,
     /// The number of lists, maps and method calls parsed so far.
     constructor_count: usize,
     patterns: &'p mut Patterns,
 }
 
 type ParseResult = Result<Expression, CompileError>;
+
+fn check_operator_count(count: usize) -> Result<(), CompileError> {
+    if count > OPERATORS_MAX {
+        let why = format!("may have at most {OPERATORS_MAX} nested operators");
+        return Err(syntax_error(why));
+    }
+    Ok(())
+}
 
 impl Parser<'_> {
     /// Skips the next token if it is this symbol. Returns whether the token was skipped.
@@ -179,12 +190,7 @@ impl Parser<'_> {
     /// Counts an operator, and fails if there are too many.
     fn count_operator(&mut self) -> Result<(), CompileError> {
         self.operator_depth += 1;
-        if self.operator_depth > OPERATORS_MAX {
-            return Err(syntax_error(format!(
-                "may have at most {OPERATORS_MAX} nested operators"
-            )));
-        }
-        Ok(())
+        check_operator_count(self.operator_depth)
     }
 
     /// Counts a list, a map or a method call (which may construct a value), and fails if there are too many.
@@ -201,6 +207,7 @@ impl Parser<'_> {
     /// Parses `a ? b : c`, or any expression with a higher precedence.
     fn conditional(&mut self) -> ParseResult {
         let outer_operator_depth = self.operator_depth;
+        let sibling_height = std::mem::take(&mut self.inner_height);
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err(syntax_error(format!(
@@ -214,6 +221,9 @@ impl Parser<'_> {
             let if_false = self.conditional()?;
             expression = Expression::Conditional(Box::new([expression, if_true, if_false]));
         }
+        let height = self.operator_depth - outer_operator_depth + self.inner_height;
+        check_operator_count(height)?;
+        self.inner_height = sibling_height.max(height);
         self.depth -= 1;
         self.operator_depth = outer_operator_depth;
         Ok(expression)
@@ -362,6 +372,7 @@ impl Parser<'_> {
 
     /// Parses the fields of a literal such as `Object.spec{replicas: 1}`. The result is a map; the type name is ignored.
     fn object_literal(&mut self) -> ParseResult {
+        self.count_constructor()?;
         let mut entries = Vec::new();
         while !self.consume("}") {
             let name = Expression::Text(unescaped(&self.name()?));

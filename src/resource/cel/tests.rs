@@ -164,3 +164,70 @@ fn expressions_parsed_with_the_same_patterns_share_one_memory_limit() {
     assert!((0..100).any(|_| !is_accepted(&format!("[{long_text}]"))));
     assert!((0..1_000).any(|n| !is_accepted(&format!("self.matches('{n}.{{900}}')"))));
 }
+
+/// Regression test: these values counted as one step each, so a rule could make gigabytes of copies.
+#[test]
+fn long_keys_urls_and_numbers_cost_steps_by_their_length() {
+    let run_with =
+        |expression, value: Value| run(expression, &json!({"l": vec![0; 1_000], "v": value}));
+    let print = "'%s'.format([self.l.map(x, self.v)]) != ''";
+    let copy_path = "cel.bind(u, url(self.v), self.l.map(x, u.getEscapedPath())) != []";
+    let long_url = format!("http://a/{}", "a".repeat(10_000));
+    for (expression, short, long) in [
+        (print, json!({"k": 0}), json!({"k".repeat(1_000): 0})),
+        (print, json!(1.5), json!(1e308)),
+        (copy_path, json!("http://a/a"), json!(long_url)),
+    ] {
+        assert_eq!(run_with(expression, short).unwrap(), "Bool(true)");
+        let error = run_with(expression, long).unwrap_err();
+        assert!(error.contains("too many steps"), "{error}");
+    }
+}
+
+/// Regression test: a policy kept a copy of a long key for each of its validations.
+#[test]
+fn an_error_quotes_only_the_beginning_of_a_missing_key() {
+    let error = run("self[self.a]", &json!({"a": "k".repeat(10_000)})).unwrap_err();
+    assert!(error.starts_with("no such key: kkk") && error.len() < 200);
+}
+
+/// Regression test: each comparison weighed all of the heavy operand. With that bug, this test exceeds its time limit.
+#[test]
+fn a_comparison_takes_only_the_time_of_its_lighter_operand() {
+    let heavy = format!("[1]{}", ".map(x, [x, x])".repeat(30));
+    let text = format!("cel.bind(b, {heavy}, self.all(x, b != null && self != [1]))");
+    let program = Program::parse(&text, &mut Patterns::default()).unwrap();
+    let (object, mut steps) = (json!(vec![0; 50_000]), 5_000_000);
+    let value = program.run(BTreeMap::from([("self", from_json(&object))]), &mut steps);
+    assert_eq!(value.unwrap().to_json(), Ok(json!(true)));
+}
+
+/// Regression test: these ways to nest were not counted, so evaluating a rule could overflow the stack.
+#[test]
+fn operators_after_parentheses_and_object_literals_count_as_nesting() {
+    let is_accepted = |text: String| Program::parse_standalone(&text).is_ok();
+    let fields = ".a".repeat(100);
+    assert!(is_accepted(format!("(self{fields}){fields}")));
+    assert!(is_accepted(format!("[a{fields}, b{fields}, c{fields}]")));
+    assert!(!is_accepted(format!("((self{fields}){fields}){fields}")));
+    assert!(is_accepted(format!("[{}]", "Object{},".repeat(499))));
+    assert!(!is_accepted(format!("[{}]", "Object{},".repeat(500))));
+}
+
+#[test]
+fn reading_a_long_text_again_and_again_is_not_free() {
+    let object = json!({"d": "0h".repeat(100), "s": "a".repeat(1_000), "k": "a".repeat(100_000), "l": vec![0; 1_000]});
+    assert!(run("self.d < duration('1s')", &object).is_err());
+    for text in [
+        "self.s.findAll('a*b|a')",
+        "cel.bind(m, optional.of({self.k: 1}), self.l.map(x, m[self.k]))",
+    ] {
+        assert!(run(text, &object).unwrap_err().contains("too many steps"));
+    }
+}
+
+#[test]
+fn a_built_map_equals_an_object_with_the_same_entries() {
+    let text = "{'a': null} == self && self == {'a': null} && {'b': null} != self && {'a': 1} != self && {} != self";
+    assert_eq!(run(text, &json!({"a": null})).unwrap(), "Bool(true)");
+}

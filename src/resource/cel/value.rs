@@ -18,6 +18,12 @@ use crate::resource::schema::quantity::Quantity;
 const JSON_WEIGHT_MAX: usize = 200_000;
 /// This many bytes of a string add one to its [`Val::weight`].
 const BYTES_PER_WEIGHT: usize = 16;
+/// The weight of a map without its entries. As JSON, even a small map takes 640 bytes of memory.
+const MAP_WEIGHT: usize = 4;
+/// The weight of a double with more digits than any integer. It may have over 300 of them.
+const LONG_DOUBLE_WEIGHT: usize = 20;
+/// The longest string that is compared as a time or a duration. The comparison does not pay for parsing it.
+const TIME_BYTES_MAX: usize = 128;
 
 /// A value.
 #[derive(Clone, Debug)]
@@ -174,7 +180,7 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// The weight of the value: an estimate of the work needed to compare it. Counting stops at `limit`, because nested
+    /// The weight of the value: an estimate of the work to compare, copy or print it. Counting stops at `limit`, because nested
     /// lists can share their items, so a value that is small in memory can have an exponentially large weight.
     pub(super) fn weight(&self, limit: usize) -> usize {
         let mut remaining = limit;
@@ -187,8 +193,14 @@ impl<'a> Val<'a> {
         let own_weight = match self {
             Self::Text(text) => text.len() / BYTES_PER_WEIGHT + 1,
             Self::Bytes(bytes) => bytes.len() / BYTES_PER_WEIGHT + 1,
+            Self::Url(url) => url.as_str().len() / BYTES_PER_WEIGHT + 1,
+            Self::Double(number) if number.abs() > u64::MAX as f64 => LONG_DOUBLE_WEIGHT,
+            Self::Object(members) => {
+                let key_bytes: usize = members.keys().take(*remaining).map(String::len).sum();
+                key_bytes / BYTES_PER_WEIGHT + MAP_WEIGHT
+            }
             // To compare two maps, each key of one map is compared with all keys of the other.
-            Self::Map(entries) => entries.len() * entries.len() / COMPARISONS_PER_STEP + 1,
+            Self::Map(entries) => entries.len() * entries.len() / COMPARISONS_PER_STEP + MAP_WEIGHT,
             _ => 1,
         };
         *remaining = remaining.saturating_sub(own_weight);
@@ -282,6 +294,7 @@ impl<'a> Val<'a> {
     /// Parses a string as a time or a duration, to match the type of `other`.
     fn parse_as_type_of(text: &str, other: &Self) -> Option<Self> {
         match other {
+            _ if text.len() > TIME_BYTES_MAX => None,
             Self::Time(_) => text.parse().ok().map(Self::Time),
             _ => parse_duration(text).map(Self::Duration),
         }
@@ -319,23 +332,32 @@ impl<'a> Val<'a> {
                 (Some(a), Some(b)) => a.equals(b),
                 (a, b) => a.is_none() && b.is_none(),
             },
+            // The caller has paid only for the lighter operand, so a longer one must not be copied.
+            (Self::Array(_) | Self::List(_), Self::Array(_) | Self::List(_))
+            | (Self::Object(_) | Self::Map(_), Self::Object(_) | Self::Map(_))
+                if self.size() != other.size() =>
+            {
+                false
+            }
             (Self::Array(_) | Self::List(_), Self::Array(_) | Self::List(_)) => {
                 let (a, b) = (
                     self.items().unwrap_or_default(),
                     other.items().unwrap_or_default(),
                 );
-                a.len() == b.len() && a.iter().zip(&b).all(|(a, b)| a.equals(b))
+                a.iter().zip(&b).all(|(a, b)| a.equals(b))
             }
-            (Self::Object(_) | Self::Map(_), Self::Object(_) | Self::Map(_)) => {
-                let (a, b) = (
-                    self.entries().unwrap_or_default(),
-                    other.entries().unwrap_or_default(),
-                );
+            (Self::Map(entries), Self::Object(members))
+            | (Self::Object(members), Self::Map(entries)) => entries.iter().all(|(key, value)| {
+                let Self::Text(key) = key else { return false };
+                let member = members.get(&**key);
+                member.is_some_and(|member| value.equals(&member.into()))
+            }),
+            (Self::Map(a), Self::Map(b)) => {
                 let is_in_b = |(key, value): &(Self, Self)| {
                     b.iter()
                         .any(|(b_key, b_value)| b_key.equals(key) && b_value.equals(value))
                 };
-                a.len() == b.len() && a.iter().all(is_in_b)
+                a.iter().all(is_in_b)
             }
             _ => self.order(other) == Some(Ordering::Equal),
         }
@@ -356,6 +378,18 @@ impl Steps<'_> {
     /// remaining steps, the result does too, and [`Steps::spend`] fails.
     pub(super) fn weight(&self, value: &Val<'_>) -> usize {
         value.weight(self.remaining().saturating_add(1))
+    }
+
+    /// The smaller of two weights. The time to find it does not depend on the heavier value.
+    pub(super) fn lighter_weight(&self, a: &Val<'_>, b: &Val<'_>) -> usize {
+        let mut limit: usize = 16;
+        loop {
+            let weight = b.weight(a.weight(limit));
+            if weight < limit || weight > self.remaining() {
+                return weight;
+            }
+            limit = limit.saturating_mul(4);
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 //! Kubernetes uses Go's syntax, in which `\d`, `\w` and `\s` match only ASCII. `regex-lite` does the same.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use regex_lite::{Regex, RegexBuilder};
@@ -40,8 +41,8 @@ impl Pattern {
     }
 
     /// All matches, one after the other.
-    pub(in crate::resource) fn find_all<'a>(&self, text: &'a str) -> impl Iterator<Item = &'a str> {
-        self.regex.find_iter(text).map(|found| found.as_str())
+    pub(in crate::resource) fn find_all(&self, text: &str) -> impl Iterator<Item = Range<usize>> {
+        self.regex.find_iter(text).map(|found| found.range())
     }
 
     /// The maximum number of steps that matching this text takes. One step runs one instruction for one byte.

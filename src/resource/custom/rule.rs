@@ -89,7 +89,11 @@ impl Rule {
         }
         let computed_message = self.message_program.as_ref().and_then(|program| {
             match program.run(self.variables(value, old_value), remaining_steps) {
-                Ok(Val::Text(text)) if !text.trim().is_empty() => Some(text.to_string()),
+                Ok(Val::Text(text))
+                    if text.len() <= cel::COMPUTED_MESSAGE_BYTES_MAX && !text.trim().is_empty() =>
+                {
+                    Some(text.to_string())
+                }
                 _ => None,
             }
         });

@@ -23,6 +23,8 @@ const PARAMS_MAX: usize = 100;
 /// The maximum number of bytes that are read to select the parameters of one binding. The limit exists because each
 /// write that matches the policy reads these bytes again.
 const PARAMS_SEARCH_BYTES_MAX: usize = 1 << 20;
+/// The maximum memory of those objects after decoding. The defaults of a schema can make a tiny stored object large.
+const PARAMS_DECODED_BYTES_MAX: usize = 64 << 20;
 /// Each request has a budget of CEL evaluation steps (`ctx.cel_budget`). Decoding or copying this many bytes costs one
 /// step.
 const BYTES_PER_STEP: usize = 8;
@@ -298,7 +300,7 @@ fn select_params(
     decode: &dyn Fn(&[u8]) -> Value,
 ) -> Result<Vec<Value>, String> {
     let selector = Labels::from_json(selector).unwrap_or_default();
-    let (mut selected, mut bytes_read) = (Vec::new(), 0);
+    let (mut selected, mut bytes_read, mut decoded_bytes) = (Vec::new(), 0, 0);
     for (_, record) in ctx.view.range(&kind_info.key_prefix(namespace)) {
         bytes_read += record.value.len();
         if bytes_read > PARAMS_SEARCH_BYTES_MAX {
@@ -309,6 +311,14 @@ fn select_params(
             ));
         }
         let object = decode(&record.value);
+        decoded_bytes += memory_bytes(&object);
+        if decoded_bytes > PARAMS_DECODED_BYTES_MAX {
+            return Err(format!(
+                "failed to configure binding: the {} to select its parameters from take more than \
+                 {PARAMS_DECODED_BYTES_MAX} bytes of memory; name one in paramRef",
+                kind_info.plural
+            ));
+        }
         if selector.matches_json(&object["metadata"]["labels"]) {
             selected.push(object);
         }

@@ -24,8 +24,6 @@ const STEPS_MAX: usize = 2_000_000;
 const EXPRESSION_STEPS_MIN: usize = 16;
 /// Copying this many bytes of a message or an annotation costs one step.
 const COPIED_BYTES_PER_STEP: usize = 64;
-/// The longest result of a `messageExpression`, in bytes. A longer result is ignored, as in Kubernetes.
-const COMPUTED_MESSAGE_BYTES_MAX: usize = 5 << 10;
 
 const VALIDATING_PREFIX: &str = "validatingadmissionpolicies.admissionregistration.k8s.io/";
 const MUTATING_PREFIX: &str = "mutatingadmissionpolicies.admissionregistration.k8s.io/";
@@ -232,7 +230,10 @@ impl Policy {
                         let key = format!("{}/{key}", self.name);
                         evaluation.audit_annotations.push((key, text.trim().to_owned()));
                     }
-                    Ok(Val::Text(_) | Val::Null) => {}
+                    Ok(Val::Text(blank)) => {
+                        *steps = steps.saturating_sub(blank.len() / COPIED_BYTES_PER_STEP);
+                    }
+                    Ok(Val::Null) => {}
                     Ok(_) => evaluation.policy_errors.push(Violation::invalid(format!(
                         "the valueExpression of audit annotation '{key}' returns neither a string nor null"
                     ))),
@@ -393,7 +394,7 @@ impl Validation {
             custom_message.and_then(|program| program.run(variables.clone(), steps).ok());
         let custom_message = match custom_message {
             Some(Val::Text(text))
-                if text.len() <= COMPUTED_MESSAGE_BYTES_MAX && !text.trim().is_empty() =>
+                if text.len() <= cel::COMPUTED_MESSAGE_BYTES_MAX && !text.trim().is_empty() =>
             {
                 Some(text.trim().to_owned())
             }

@@ -211,3 +211,36 @@ fn the_memory_for_copying_an_object_to_many_webhooks_is_limited() {
     assert!(count_webhook_calls(600_000).unwrap() < 100);
     assert_eq!(count_webhook_calls(1_000_000).unwrap_err().code, 413);
 }
+
+/// Regression test: a binding kept 100 parameter objects, which defaults had enlarged to 30 MB each.
+#[test]
+fn the_memory_of_selected_parameters_is_limited() {
+    use super::custom::{definition, post_thing};
+    let with_spec = |spec| definition(&json!({"type": "object", "properties": {"spec": spec}}));
+    let (mut cluster, definitions) = (Cluster::new(), "customresourcedefinitions");
+    cluster.create(definitions, with_spec(json!({"type": "object"})));
+    for n in 0..80 {
+        let verb = Verb::Create(json!({"metadata": {"name": format!("t{n}")}, "spec": {}}));
+        let request = Request {
+            verb,
+            ..post_thing(Value::Null)
+        };
+        cluster.send(&request).unwrap();
+    }
+    let kind = json!({"apiVersion": "example.com/v1", "kind": "Thing"});
+    let spec = json!({"paramKind": kind, "validations": [{"expression": "true"}]});
+    cluster.create("validatingadmissionpolicies", policy("p", spec));
+    let all = json!({"selector": {}, "parameterNotFoundAction": "Deny"});
+    create_bindings(
+        &mut cluster,
+        1,
+        json!({"validationActions": ["Deny"], "paramRef": all}),
+    );
+    let field = json!({"type": "string", "default": "x".repeat(1_000_000)});
+    let enlarged = with_spec(json!({"type": "object", "properties": {"a": field}}));
+    cluster
+        .send(&merge(definitions, "things.example.com", enlarged))
+        .unwrap();
+    let refused = cluster.send(&create_secret_request()).unwrap_err();
+    assert!(refused.message.contains("bytes of memory"), "{refused}");
+}
