@@ -8,7 +8,9 @@ use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, text_column};
 use crate::resource::kinds::info::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::schema::json::{ensure_object, is_non_empty_list, remove, set_default};
-use crate::resource::validate::autoscaler;
+use crate::resource::schema::normalize::normalize_fields;
+use crate::resource::schema::{self, document, strict};
+use crate::resource::validate::{Causes, autoscaler};
 
 const fn status_subresource(version: &'static str) -> Subresource {
     Subresource {
@@ -55,6 +57,7 @@ pub(super) const V1: Kind = Kind {
             from_v1(object);
             set_defaults(object);
         },
+        validate: validate_v1,
         translate_stored: Some(to_v1),
         ..V2.rules
     },
@@ -84,6 +87,31 @@ const FIELDS_AS_ANNOTATIONS: [(&str, &str); 2] = [
     ("behavior", "autoscaling.alpha.kubernetes.io/behavior"),
 ];
 
+/// Reads the value of a field of the spec from its annotation, with the limits and checks of a request's body.
+fn parse_annotation(field: &str, text: &str) -> Result<Value, String> {
+    let spec_type = schema::find("api.autoscaling.v2.HorizontalPodAutoscalerSpec");
+    let spec_type = spec_type.expect("the table has the types of all served kinds");
+    let document = document::from_json(text.as_bytes()).map_err(|error| error.to_string())?;
+    let mut spec = Value::from_iter([(field, document.value)]);
+    if let Some(problem) = strict::check(&spec, spec_type).into_iter().next() {
+        return Err(problem.message);
+    }
+    normalize_fields(&mut spec, spec_type);
+    Ok(spec[field].take())
+}
+
+/// Validates an object that [`from_v1`] has translated.
+fn validate_v1(object: &Value, causes: &mut Causes) {
+    for (field, annotation) in FIELDS_AS_ANNOTATIONS {
+        let text = object["metadata"]["annotations"][annotation].as_str();
+        if let Some(Err(reason)) = text.map(|text| parse_annotation(field, text)) {
+            let detail = format!("must be spec.{field} of autoscaling/v2, as JSON: {reason}");
+            causes.forbidden(format!("metadata.annotations[{annotation}]"), &detail);
+        }
+    }
+    (V2.rules.validate)(object, causes);
+}
+
 /// Translates an object from version 1 to version 2. An object that is already in version 2 is unchanged.
 fn from_v1(object: &mut Value) {
     object["apiVersion"] = "autoscaling/v2".into();
@@ -91,8 +119,8 @@ fn from_v1(object: &mut Value) {
     remove(ensure_object(object, "spec"), CPU_TARGET_FIELD);
     for (field, annotation) in FIELDS_AS_ANNOTATIONS {
         let text = object["metadata"]["annotations"][annotation].as_str();
-        let value: Option<Value> = text.and_then(|text| serde_json::from_str(text).ok());
-        if let Some(value) = value {
+        // An invalid annotation stays, so that `validate_v1` reports it.
+        if let Some(Ok(value)) = text.map(|text| parse_annotation(field, text)) {
             object["spec"][field] = value;
             remove(&mut object["metadata"]["annotations"], annotation);
         }
@@ -246,6 +274,29 @@ mod tests {
         );
         assert_eq!(object["spec"]["behavior"], stored["spec"]["behavior"]);
         assert_eq!(object["metadata"]["annotations"], json!({}));
+    }
+
+    /// Regression test: any JSON became a part of the spec, even if it made the stored object unreadable.
+    #[test]
+    fn json_in_an_annotation_is_checked_like_a_body() {
+        let [(_, metrics), (_, behavior)] = FIELDS_AS_ANNOTATIONS;
+        for (annotation, text, reason) in [
+            (metrics, "[".repeat(127) + &"]".repeat(127), "Too deep"),
+            (metrics, json!(vec![0; 60_000]).to_string(), "Too many"),
+            (behavior, r#"{"x":1}"#.to_owned(), "unknown field"),
+            (behavior, "5".to_owned(), "number"),
+        ] {
+            let mut object = json!({"metadata": {"annotations": {annotation: text}}});
+            from_v1(&mut object);
+            assert_eq!(object["spec"], json!({}));
+            let mut causes = Causes::default();
+            (V1.rules.validate)(&object, &mut causes);
+            let errors = causes.to_string();
+            assert!(
+                errors.contains(annotation) && errors.contains(reason),
+                "{errors}"
+            );
+        }
     }
 
     #[test]
