@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::super::limits::{
     DEPTH_MAX, PATCH_COPIED_BYTES_MAX, PATCH_OPERATIONS_MAX, PATCH_SHIFTED_ELEMENTS_MAX,
-    PATCH_WRITTEN_VALUES_MAX, truncated,
+    PATCH_WRITTEN_VALUES_MAX, VALUES_MAX, truncated,
 };
 use super::{PatchError, negative_indexes};
 
@@ -63,6 +63,7 @@ fn rewrite_if_field_is_missing(document: &Value, operation: &mut PatchOperation)
 #[derive(Default)]
 struct Work {
     copied_bytes: usize,
+    copied_values: usize,
     shifted_elements: usize,
     written_values: usize,
 }
@@ -82,6 +83,7 @@ impl Work {
         self.shifted_elements += shifted_elements(document, operation);
         if matches!(operation, PatchOperation::Copy(_)) {
             self.copied_bytes += size.bytes;
+            self.copied_values += size.values;
         }
         if written_value.is_some() && operation.path().count() + size.depth > DEPTH_MAX {
             return Err(format!(
@@ -94,6 +96,7 @@ impl Work {
                 PATCH_COPIED_BYTES_MAX,
                 "copy in all, in bytes",
             ),
+            (self.copied_values, VALUES_MAX, "copy in all, in values"),
             (
                 self.shifted_elements,
                 PATCH_SHIFTED_ELEMENTS_MAX,
@@ -279,6 +282,15 @@ mod tests {
         let patch = Value::Array(vec![append; PATCH_OPERATIONS_MAX]);
         let patched = apply(&current, &patch).unwrap();
         assert_eq!(patched["a"].as_array().unwrap().len(), 1_010_000);
+    }
+
+    /// A small map has 8 bytes as text, but takes 640 bytes of memory.
+    #[test]
+    fn a_patch_that_copies_too_many_values_is_refused() {
+        let current = json!({"a": vec![0; VALUES_MAX / 2 - 1]});
+        let copies = |count| vec![json!({"op": "copy", "from": "/a", "path": "/b"}); count].into();
+        assert!(apply(&current, &copies(2)).is_ok());
+        assert_eq!(apply(&current, &copies(3)).unwrap_err().code(), 413);
     }
 
     #[test]

@@ -410,17 +410,20 @@ impl ElementOrder<'_> {
             .partition(|item| self.client_position(item).is_some());
         client_elements.sort_by_cached_key(|item| self.client_position(item));
         server_only_elements.sort_by_cached_key(|item| self.server_position(item));
-        let mut server_only_elements = server_only_elements.into_iter().peekable();
+        // Each position is looked up only once, because a merge key may be long.
+        let with_position = |item| (self.server_position(&item), item);
+        let mut others = server_only_elements
+            .into_iter()
+            .map(with_position)
+            .peekable();
         for item in client_elements {
             let position = self.server_position(&item);
-            while let Some(other) =
-                server_only_elements.next_if(|other| self.server_position(other) < position)
-            {
+            while let Some((_, other)) = others.next_if(|(at, _)| *at < position) {
                 sorted.push(other);
             }
             sorted.push(item);
         }
-        sorted.extend(server_only_elements);
+        sorted.extend(others.map(|(_, other)| other));
         sorted
     }
 }
