@@ -282,16 +282,17 @@ impl ClassPlacer<'_> {
 /// Builds the message for a pod that fits on no node. For example:
 /// `0/3 nodes are available: 1 Insufficient cpu, 2 node(s) had untolerated taint {a: b}.`
 fn unschedulable_message(pod_info: PodInfo<'_>, cluster: &Cluster) -> String {
-    let node_reasons = cluster.nodes.values();
-    let node_reasons: Vec<_> = node_reasons
-        .filter_map(|s| rejections(pod_info, s))
-        .collect();
-    if node_reasons.is_empty() {
-        return "no nodes available to schedule pods".into();
+    let (mut node_count, mut counts) = (0, BTreeMap::<Reason, usize>::new());
+    // The reasons of all nodes together may take hundreds of megabytes, so they are counted node by node.
+    let nodes = cluster.nodes.values();
+    for reasons in nodes.filter_map(|node| rejections(pod_info, node)) {
+        node_count += 1;
+        for reason in reasons {
+            *counts.entry(reason).or_default() += 1;
+        }
     }
-    let mut counts = BTreeMap::<&Reason, usize>::new();
-    for reason in node_reasons.iter().flatten() {
-        *counts.entry(reason).or_default() += 1;
+    if node_count == 0 {
+        return "no nodes available to schedule pods".into();
     }
     let mut counts: Vec<_> = counts.into_iter().collect();
     counts.sort_by_key(|(_, nodes)| Reverse(*nodes));
@@ -304,7 +305,7 @@ fn unschedulable_message(pod_info: PodInfo<'_>, cluster: &Cluster) -> String {
     if !omitted.is_empty() {
         reasons.push(format!("and {} other reasons", omitted.len()));
     }
-    let mut text = format!("0/{} nodes are available:", node_reasons.len());
+    let mut text = format!("0/{node_count} nodes are available:");
     for (position, reason) in reasons.iter().enumerate() {
         let separator = if position == 0 { "" } else { "," };
         write!(text, "{separator} {reason}").expect("writing into a String cannot fail");

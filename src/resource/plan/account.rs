@@ -69,7 +69,9 @@ fn mount_token(spec: &mut Value, inputs: &mut PlanInputs<'_>) {
     let mut volumes = spec["volumes"].as_array().into_iter().flatten();
     let existing_name = volumes.find_map(|volume| {
         let name = volume["name"].as_str()?;
-        name.starts_with(VOLUME_PREFIX).then(|| name.to_owned())
+        // The pod is not validated yet, and each container gets a copy of the name.
+        let is_usable = name.starts_with(VOLUME_PREFIX) && names::dns_label_error(name).is_none();
+        is_usable.then(|| name.to_owned())
     });
     let has_volume = existing_name.is_some();
     let name = existing_name.unwrap_or_else(|| names::generate(VOLUME_PREFIX, inputs.entropy));
@@ -184,6 +186,24 @@ mod tests {
         let labelled_pod = world.get(key).unwrap();
         assert_eq!(labelled_pod["metadata"]["labels"]["a"], "b");
         assert_eq!(labelled_pod["spec"], spec);
+    }
+
+    /// Regression test: a name of a megabyte was copied into 2,048 containers.
+    #[test]
+    fn an_invalid_volume_name_is_not_copied_into_the_containers() {
+        use rand::SeedableRng;
+        let mut inputs = PlanInputs {
+            now: jiff::Timestamp::UNIX_EPOCH,
+            entropy: &mut rand::rngs::StdRng::seed_from_u64(1),
+            pod_security: crate::resource::PodSecurity::default(),
+        };
+        for (length, is_copied) in [(63, true), (64, false)] {
+            let name = format!("{VOLUME_PREFIX:a<length$}");
+            let mut spec = json!({"containers": [{}], "volumes": [{"name": name}]});
+            mount_token(&mut spec, &mut inputs);
+            let mount = &spec["containers"][0]["volumeMounts"][0];
+            assert_eq!(mount["name"] == name, is_copied);
+        }
     }
 
     #[test]

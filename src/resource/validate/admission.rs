@@ -187,8 +187,7 @@ fn check_scopes(scopes: &[&str], spec: &Value, path: &str, causes: &mut Causes) 
     let hard_limits: Vec<&str> = hard_limits.map(|(name, _)| name.as_str()).collect();
     for scope in scopes {
         if !SCOPES.contains(scope) {
-            causes.invalid(path, &value, "unsupported scope");
-            continue;
+            return causes.invalid(path, &value, "unsupported scope");
         }
         let is_allowed_in_scope = |name: &&str| match *scope {
             "VolumeAttributesClass" => PVC_RESOURCES.contains(name),
@@ -200,7 +199,7 @@ fn check_scopes(scopes: &[&str], spec: &Value, path: &str, causes: &mut Causes) 
             .filter(|name| is_standard_resource(name))
             .all(is_allowed_in_scope)
         {
-            causes.invalid(path, &value, "unsupported scope applied to resource");
+            return causes.invalid(path, &value, "unsupported scope applied to resource");
         }
     }
     for pair in [

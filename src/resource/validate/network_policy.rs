@@ -94,10 +94,11 @@ fn check_peer(peer: &Value, path: &str, causes: &mut Causes) {
         return causes.required(format!("{path}.cidr"), "");
     };
     address::check_cidr(cidr, &format!("{path}.cidr"), causes);
+    let cidr = parse_cidr(cidr);
     for (path, except) in items_with_paths(block, &path, "except") {
         let text = except.as_str().unwrap_or_default();
         address::check_cidr(text, &path, causes);
-        if let (Some(cidr), Some(excluded)) = (parse_cidr(cidr), parse_cidr(text))
+        if let (Some(cidr), Some(excluded)) = (cidr, parse_cidr(text))
             && !is_strict_subset(excluded, cidr)
         {
             let detail = "must be a strict subset of `cidr`";

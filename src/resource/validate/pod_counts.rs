@@ -50,6 +50,7 @@ const SPEC_VALUES_MAX: usize = 10_000;
 
 /// Adds an error for each list in the `PodSpec` at `path` that is too long.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
+    check_pod_resources(spec, path, causes);
     let (mut host_port_count, mut resource_names) = (0, BTreeSet::new());
     for list in ["containers", "initContainers", "ephemeralContainers"] {
         check_list_length(
@@ -154,6 +155,24 @@ fn count_json_values(value: &Value) -> usize {
     1 + nested_count
 }
 
+/// Checks the number of resources that the pod needs as a whole.
+fn check_pod_resources(spec: &Value, path: &str, causes: &mut Causes) {
+    for (field, amounts) in [
+        ("overhead", &spec["overhead"]),
+        ("resources.requests", &spec["resources"]["requests"]),
+        ("resources.limits", &spec["resources"]["limits"]),
+    ] {
+        if let Some(amounts) = amounts.as_object() {
+            check_count(
+                RESOURCE_NAMES_MAX,
+                amounts.len(),
+                &format!("{path}.{field}"),
+                causes,
+            );
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -162,6 +181,18 @@ mod tests {
         let mut causes = Causes::default();
         check(spec, "spec", &mut causes);
         causes.to_string()
+    }
+
+    #[test]
+    fn the_resources_of_the_whole_pod_are_limited() {
+        for count in [RESOURCE_NAMES_MAX, RESOURCE_NAMES_MAX + 1] {
+            let amounts: Value = (0..count).map(|n| (format!("a/{n}"), "1")).collect();
+            let resources = json!({"requests": amounts, "limits": amounts});
+            let errors = errors_of(&json!({"overhead": amounts, "resources": resources}));
+            for field in ["overhead", "resources.requests", "resources.limits"] {
+                assert_eq!(errors.contains(field), count > RESOURCE_NAMES_MAX);
+            }
+        }
     }
 
     #[test]

@@ -176,7 +176,7 @@ fn check_cluster_ips(spec: &Value, causes: &mut Causes) {
         let family = family_of(address);
         if !seen_families.insert(family) {
             let detail = "may specify no more than one IP for each IP family";
-            causes.invalid("spec.clusterIPs", &spec["clusterIPs"], detail);
+            return causes.invalid("spec.clusterIPs", &spec["clusterIPs"], detail);
         }
         let declared_family = &spec["ipFamilies"][index];
         if !declared_family.is_null() && declared_family != family {

@@ -4,10 +4,11 @@ use serde_json::{Value, json};
 
 use super::fields::{check_one_of, items_with_paths};
 use super::pod_counts::{AFFINITY_VALUES_MAX, check_value_count};
-use super::{Causes, check_count};
+use super::{Causes, check_count, check_name};
 use crate::resource::cache::storage::{
     FOLLOW_PODS, LOCAL_PATH, NODE_LOST_POLICY, RECREATE_EMPTY, SIZE_ENFORCED, SIZE_POLICY, WAIT,
 };
+use crate::resource::request::names::qualified_name_error;
 use crate::resource::schema::json::{non_empty_str, remove};
 use crate::resource::schema::quantity::Quantity;
 
@@ -205,8 +206,9 @@ pub(crate) fn claim_update(new: &Value, current: &Value, causes: &mut Causes) {
 
 /// Validates a `storage.k8s.io/v1 StorageClass`.
 pub(crate) fn class(object: &Value, causes: &mut Causes) {
-    if non_empty_str(&object["provisioner"]).is_none() {
-        causes.required("provisioner", "");
+    match non_empty_str(&object["provisioner"]).map(str::to_lowercase) {
+        None => causes.required("provisioner", ""),
+        Some(name) => check_name(causes, "provisioner", &name, qualified_name_error),
     }
     // Only the parameters of Kagero's built-in provisioner can be checked.
     if object["provisioner"] == LOCAL_PATH {
