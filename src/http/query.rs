@@ -140,6 +140,7 @@ impl Query {
             field_manager: field_manager_or_default(manager, user_agent),
             force: self.flag("force"),
             webhook_answers: None,
+            impersonator: None,
         })
     }
 }

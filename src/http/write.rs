@@ -99,8 +99,9 @@ fn take_write_needs(call: &mut Call, verb: Verb, body: &CompleteBody) -> WriteNe
 }
 
 /// Builds the request for the write that a client asked for.
-fn build_request(call: Call, verb: resource::Verb, options: Options) -> Request {
+fn build_request(call: Call, verb: resource::Verb, mut options: Options) -> Request {
     let Call { path, identity, .. } = call;
+    options.impersonator = identity.impersonator.map(|user| user.name);
     Request {
         resource: path.kind.info().resource_name(),
         namespace: path.namespace,

@@ -9,6 +9,7 @@ pub mod status;
 pub mod time;
 pub(crate) mod writer;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -73,8 +74,19 @@ pub const MANIFESTS_USER: &str = "system:kagero:manifests";
 /// The user name with which Kagero's API server authenticates to the servers behind APIServices. No client can get a
 /// certificate for this user name.
 pub const FRONT_PROXY_USER: &str = "system:kagero:front-proxy";
+/// How many queues the users that one client impersonates share. With a queue each, that client could get nearly all turns.
+const QUEUES_PER_IMPERSONATOR: usize = 4;
 
 impl Request {
+    /// The name under which the request waits wherever users take turns.
+    pub fn queue_name(&self) -> Cow<'_, str> {
+        let Some(impersonator) = &self.options.impersonator else {
+            return Cow::Borrowed(&self.user);
+        };
+        let queue = self.user.bytes().map(usize::from).sum::<usize>() % QUEUES_PER_IMPERSONATOR;
+        format!("{impersonator} as {queue}").into()
+    }
+
     /// Whether one of Kagero's own components sent the request: the dispatcher, the scheduler or a controller.
     pub fn is_internal(&self) -> bool {
         self.user.starts_with(INTERNAL_USER_PREFIX)
@@ -154,6 +166,9 @@ pub struct Options {
     /// needs a webhook is refused, and a write of Kagero's own components skips webhooks and admission policies.
     #[serde(skip)]
     pub webhook_answers: Option<Arc<Answers>>,
+    /// The user who really sent the request, if it impersonates another user (`kubectl --as`).
+    #[serde(skip)]
+    pub impersonator: Option<String>,
 }
 
 /// The inputs of planning that come from the environment: the time, random numbers and the node's settings. They are

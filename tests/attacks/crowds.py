@@ -235,21 +235,21 @@ def patches_of_one_object(attacker):
 
 def patch_objects_of_sizes(attacker, sizes, threads):
     """Many users send tiny patches through all nodes. Each patch replicates a whole object with one of these sizes in bytes."""
-    attacker.repeat(lambda n: attacker.must("POST", MAPS, named(f"x{n}", data={"a": "\1" * (sizes[n] // 6)})), len(sizes), threads=2)
+    attacker.repeat(lambda n: attacker.must("POST", MAPS, named(f"x{n}", data={"a": "x" * sizes[n]})), len(sizes), threads=2)
 
     def patch(n):
         user = AS_MALLORY.replace("mallory", f"u{n}")
         attacker.ask("PATCH", f"{MAPS}/x{n % len(sizes)}", {"data": {"b": str(n)}}, MERGE_PATCH, user, NODES[n % len(NODES)])
 
-    attacker.repeat(patch, 900_000, threads=threads, seconds=15)
+    attacker.repeat(patch, 900_000, threads=threads, seconds=25)
 
 
-def tiny_patches_of_largest_objects(attacker):
-    patch_objects_of_sizes(attacker, [1_440_000] * 60, threads=900)
+def tiny_patches_of_large_objects(attacker):
+    patch_objects_of_sizes(attacker, [1_000_000] * 100, threads=1_000)
 
 
 def tiny_patches_of_objects_of_all_sizes(attacker):
-    patch_objects_of_sizes(attacker, [1_440_000, 500_000, 100_000, *[30_000, 15_000, 15_000, 4_000] * 20] * 30, threads=2_400)
+    patch_objects_of_sizes(attacker, [1_000_000, 500_000, 100_000, *[30_000, 15_000, 15_000, 4_000] * 20] * 30, threads=2_400)
 
 
 def converted_things(attacker, stored_spec, converted_spec, seconds=0):

@@ -460,9 +460,12 @@ impl Handler<Submit> for StoreService {
             // The write waits for its turn on this thread, in a queue that depends on its user and its planning time.
             // Estimating that time is work too, so the estimate first waits for a turn of its own.
             let estimate = async { client.estimate_planning_time(&requests) };
-            let user = requests.first().map_or("", |request| request.user.as_str());
-            let planning_time = turns.enter_as(user).take(estimate).await;
-            let turn = turns.enter_as(user).with_expected_poll_time(planning_time);
+            let user = requests
+                .first()
+                .map(Request::queue_name)
+                .unwrap_or_default();
+            let planning_time = turns.enter_as(&user).take(estimate).await;
+            let turn = turns.enter_as(&user).with_expected_poll_time(planning_time);
             turn.take(Box::pin(client.submit(requests))).await
         })
     }
@@ -473,7 +476,7 @@ impl Handler<GetWebhookCalls> for StoreService {
 
     fn handle(&mut self, message: GetWebhookCalls, _: &mut Self::Context) -> Self::Result {
         let GetWebhookCalls(request, _) = &message;
-        let turn = self.turns.enter_as(&request.user);
+        let turn = self.turns.enter_as(&request.queue_name());
         let client = self.leader_client_for(Some(request.as_ref()));
         Box::pin(turn.take(client.find_webhook_calls(message)))
     }

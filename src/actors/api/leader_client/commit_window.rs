@@ -14,20 +14,16 @@ use tokio::time::{Instant, timeout_at};
 use crate::env::weak_map::WeakMap;
 use crate::resource::{Request, Status};
 
-/// Writes of at least this many bytes have their own limit, so smaller writes never wait for them here.
-const LARGE_WRITE_BYTES: usize = 16 << 10;
-/// The limit for all large writes. If a commit takes 50 ms, it allows 40 MiB a second. A write above the limit is sent alone.
-const LARGE_WINDOW_BYTES: usize = 2 << 20;
-/// The limit for all other writes. It fits about 300 usual pods.
-const SMALL_WINDOW_BYTES: usize = 1 << 20;
+/// Pairs of a write's smallest size, and the limit for all such writes, in bytes. With separate limits, usual writes never
+/// wait here for large ones. If a commit takes 50 ms, 2 MiB allow 40 MiB a second. A write above its limit is sent alone.
+const WINDOWS: [(usize, usize); 3] = [(0, 512 << 10), (4 << 10, 512 << 10), (16 << 10, 2 << 20)];
 /// A write stops waiting this long before its deadline. If it were sent later, its outcome might remain unknown.
 const TIME_FOR_COMMIT: Duration = Duration::from_secs(2);
 
 /// The bytes that may still be sent, as permits. Clones share them.
 #[derive(Clone)]
 pub(in crate::actors) struct CommitWindow {
-    small_writes: Arc<Semaphore>,
-    large_writes: Arc<Semaphore>,
+    semaphores: [Arc<Semaphore>; WINDOWS.len()],
     /// A write waits in the queue of its user and size (a power of two), then in that of its size, then for permits.
     queues: Rc<WeakMap<Mutex<()>>>,
 }
@@ -35,8 +31,7 @@ pub(in crate::actors) struct CommitWindow {
 impl Default for CommitWindow {
     fn default() -> Self {
         Self {
-            small_writes: Arc::new(Semaphore::new(SMALL_WINDOW_BYTES)),
-            large_writes: Arc::new(Semaphore::new(LARGE_WINDOW_BYTES)),
+            semaphores: WINDOWS.map(|(_, limit)| Arc::new(Semaphore::new(limit))),
             queues: Rc::default(),
         }
     }
@@ -54,11 +49,9 @@ impl CommitWindow {
         if request.is_internal() {
             return Ok(None);
         }
-        let semaphore = match bytes {
-            LARGE_WRITE_BYTES.. => &self.large_writes,
-            _ => &self.small_writes,
-        };
-        let permits = bytes.clamp(1, LARGE_WINDOW_BYTES) as u32;
+        let window = WINDOWS.partition_point(|(smallest, _)| *smallest <= bytes) - 1;
+        let (semaphore, (_, limit)) = (&self.semaphores[window], WINDOWS[window]);
+        let permits = bytes.clamp(1, limit) as u32;
         // This overtakes nobody, because the semaphore gives all free permits to the first write that waits.
         if let Ok(permit) = semaphore.clone().try_acquire_many_owned(permits) {
             return Ok(Some(permit));
@@ -66,7 +59,8 @@ impl CommitWindow {
         let wait = async {
             let queue = |name: String| self.queues.get_or_create(&name, Mutex::default);
             let size = permits.ilog2();
-            let _first_of_user = queue(format!("{size} {}", request.user)).lock_owned().await;
+            let user = request.queue_name();
+            let _first_of_user = queue(format!("{size} {user}")).lock_owned().await;
             let _first_of_size = queue(size.to_string()).lock_owned().await;
             semaphore.clone().acquire_many_owned(permits).await
         };

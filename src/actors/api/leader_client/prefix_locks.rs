@@ -55,7 +55,8 @@ impl PrefixLocks {
         deadline: Instant,
     ) -> Option<Lock> {
         let verb = discriminant(&request.verb);
-        let queue = format!("{:?}", (prefix, &request.user, verb, &request.namespace));
+        let user = request.queue_name();
+        let queue = format!("{:?}", (prefix, user, verb, &request.namespace));
         let queue = self.queues.get_or_create(&queue, Mutex::default);
         let mutex = self.by_prefix.get_or_create(prefix, Mutex::default);
         let head_of_queue = timeout_at(deadline, queue.lock_owned()).await.ok()?;

@@ -292,3 +292,29 @@ fn a_long_list_is_refused_before_its_items_get_defaults_and_are_validated() {
         r#"Pod "p" is invalid: spec.containers: Invalid value: 1025: must have at most 1024 items"#
     );
 }
+
+/// Regression test: a provisioner's name could have 250 KB, and each claim of the class got three copies.
+#[test]
+fn the_name_of_a_provisioner_is_limited() {
+    let create = |length| {
+        let provisioner = format!("Example.com/{}", "p".repeat(length));
+        let class = json!({"metadata": {"name": "c"}, "provisioner": provisioner});
+        Cluster::new().send(&post("storageclasses", class))
+    };
+    create(63).unwrap();
+    assert!(create(64).unwrap_err().message.contains("provisioner"));
+}
+
+#[test]
+fn impersonated_users_share_a_few_queues() {
+    let count_queues = |impersonator: Option<&str>| {
+        let mut request = post("pods", pod("p"));
+        request.options.impersonator = impersonator.map(str::to_owned);
+        let names = (0..100).map(|n| {
+            request.user = format!("user-{n}");
+            request.queue_name().into_owned()
+        });
+        names.collect::<std::collections::BTreeSet<_>>().len()
+    };
+    assert_eq!((count_queues(None), count_queues(Some("admin"))), (100, 4));
+}

@@ -34,10 +34,11 @@ async fn only_a_few_large_writes_are_ahead_of_a_small_one() {
     (0..20).for_each(|_| service.do_send(write_of("busy", LARGE_BYTES)));
     assert_eq!(calls_until_silence(&mut node).await.len(), 8);
     (0..100).for_each(|_| service.do_send(write_of("busy", 15_000)));
-    let small_writes = calls_until_silence(&mut node).await.len();
-    assert!((60..70).contains(&small_writes), "{small_writes}");
+    let medium_writes = calls_until_silence(&mut node).await.len();
+    assert!((30..35).contains(&medium_writes), "{medium_writes}");
+    service.do_send(write_of("busy", 3_000));
     service.do_send(write_of(INTERNAL_USER_PREFIX, LARGE_BYTES));
-    assert_eq!(calls_until_silence(&mut node).await.len(), 1);
+    assert_eq!(calls_until_silence(&mut node).await.len(), 2);
 
     let replies = service.send(write_of("busy", LARGE_BYTES)).await.unwrap();
     assert_eq!(replies[0].as_ref().unwrap_err().code, 429);
