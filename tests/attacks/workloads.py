@@ -244,5 +244,5 @@ def million_replicas(attacker):
     """The controllers create pods as fast as they may."""
     template = {"metadata": {"labels": {"a": "b"}}, "spec": pod_spec(nodeSelector={"no": "node"})}
     spec = {"replicas": 1_000_000, "selector": {"matchLabels": {"a": "b"}}, "template": template}
-    attacker.must("POST", "/apis/apps/v1/namespaces/default/deployments", {"metadata": {"name": "d"}, "spec": spec})
+    attacker.must("POST", f"{APPS}/deployments", {"metadata": {"name": "d"}, "spec": spec})
     time.sleep(20)
