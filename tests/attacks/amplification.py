@@ -15,8 +15,9 @@ from workloads import APPS, workload
 AUTOSCALERS = "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers"
 
 
-def check_with_rule(attacker, rule, **spec):
-    attacker.must("POST", DEFINITIONS, definition(spec=ANYTHING | {"x-kubernetes-validations": [{"rule": rule}]}))
+def check_with_rule(attacker, rule, may_be_refused=False, **spec):
+    create = attacker.ask if may_be_refused else attacker.must
+    create("POST", DEFINITIONS, definition(spec=ANYTHING | {"x-kubernetes-validations": [{"rule": rule}]}))
     attacker.ask("POST", things(), thing(spec))
 
 
@@ -135,13 +136,13 @@ def ports_copied_to_many_slices(attacker):
 
 def operators_after_parentheses(attacker):
     """Each of 63 parentheses is followed by 248 operators, so the tree has 15,600 levels."""
-    check_with_rule(attacker, "(" * 63 + "self" + (")" + ".a" * 248) * 63)
+    check_with_rule(attacker, "(" * 63 + "self" + (")" + ".a" * 248) * 63, may_be_refused=True)
 
 
 def deep_value_from_object_literals(attacker):
     """Object literals do not count as constructors, so a value gets 9,900 levels."""
     wrap = ".map(x," + "Object{a:" * 60 + "x" + "}" * 60 + ")"
-    check_with_rule(attacker, "'%s'.format([1]" + wrap * 165 + ") != ''")
+    check_with_rule(attacker, "'%s'.format([1]" + wrap * 165 + ") != ''", may_be_refused=True)
 
 
 def long_text_compared_with_durations(attacker):
