@@ -405,17 +405,18 @@ impl ElementOrder<'_> {
     /// the position of the first of them.
     fn sort(&self, list: Vec<Value>) -> Vec<Value> {
         let mut sorted = Vec::with_capacity(list.len());
-        let (mut client_elements, mut server_only_elements): (Vec<_>, Vec<_>) = list
+        let (mut client_elements, server_only_elements): (Vec<_>, Vec<_>) = list
             .into_iter()
             .partition(|item| self.client_position(item).is_some());
         client_elements.sort_by_cached_key(|item| self.client_position(item));
-        server_only_elements.sort_by_cached_key(|item| self.server_position(item));
         // Each position is looked up only once, because a merge key may be long.
         let with_position = |item| (self.server_position(&item), item);
-        let mut others = server_only_elements
+        let mut others: Vec<_> = server_only_elements
             .into_iter()
             .map(with_position)
-            .peekable();
+            .collect();
+        others.sort_by_key(|(position, _)| *position);
+        let mut others = others.into_iter().peekable();
         for item in client_elements {
             let position = self.server_position(&item);
             while let Some((_, other)) = others.next_if(|(at, _)| *at < position) {
