@@ -242,7 +242,5 @@ def large_templates_at_once(attacker):
 
 def million_replicas(attacker):
     """The controllers create pods as fast as they may."""
-    template = {"metadata": {"labels": {"a": "b"}}, "spec": pod_spec(nodeSelector={"no": "node"})}
-    spec = {"replicas": 1_000_000, "selector": {"matchLabels": {"a": "b"}}, "template": template}
-    attacker.must("POST", f"{APPS}/deployments", {"metadata": {"name": "d"}, "spec": spec})
+    attacker.must("POST", f"{APPS}/deployments", workload("d", pod_spec(nodeSelector={"no": "node"}), replicas=1_000_000))
     time.sleep(20)
