@@ -70,7 +70,7 @@ def parameters_that_defaults_enlarge(attacker):
 def comparisons_with_a_heavy_value(attacker):
     """Each comparison weighs a list of four million shared values, and pays only for the lighter operand."""
     rule = "cel.bind(b, self.m.map(x, self.m), self.l.all(x, b != null))"
-    check_with_rule(attacker, rule, m=[0] * 2_000, l=[0] * 300)  # 45,000 items in `l` take minutes.
+    check_with_rule(attacker, rule, m=[0] * 2_000, l=[0] * 300)
 
 
 def long_merge_key_and_many_elements(attacker):
@@ -125,7 +125,7 @@ def overhead_that_no_node_has(attacker):
 
 
 def ports_copied_to_many_slices(attacker):
-    """Each subset of some Endpoints has 1,000 ports, and addresses for eleven EndpointSlices."""
+    """Each subset of some Endpoints has 1,000 ports, and addresses for eleven EndpointSlices. Not fixed: about 600 MB."""
     addresses = [{"ip": address(number)} for number in range(901)] + [{"ip": "2001::1"}]
     subsets = [{"addresses": addresses, "ports": ports(1_024 - number)} for number in range(8)]
     for name in "abcdefgh":

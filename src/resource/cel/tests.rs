@@ -191,7 +191,7 @@ fn an_error_quotes_only_the_beginning_of_a_missing_key() {
     assert!(error.starts_with("no such key: kkk") && error.len() < 200);
 }
 
-/// Regression test: each comparison weighed all of the heavy operand. With that bug, this test exceeds its time limit.
+/// Regression test: each comparison weighed all of the heavy operand.
 #[test]
 fn a_comparison_takes_only_the_time_of_its_lighter_operand() {
     let heavy = format!("[1]{}", ".map(x, [x, x])".repeat(30));

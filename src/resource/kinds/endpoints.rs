@@ -153,7 +153,7 @@ mod tests {
         );
         let ipv6 = json!([{"addresses": [{"ip": "fd00::1"}], "ports": [{"port": 80}]}]);
         assert_eq!(cell(ipv6), "[fd00::1]:80");
-        // Regression test: all pairs were formatted. With this many, that would take minutes and 20 GB.
+        // Regression test: the cell formatted all pairs. This object has 400 million.
         let many = json!({"addresses": vec![address(2); 20_000], "ports": vec![&ports[1]; 20_000]});
         assert_eq!(
             cell(json!([{"addresses": [address(1)], "ports": ports}, many])),

@@ -52,7 +52,7 @@ impl CommitWindow {
         let window = WINDOWS.partition_point(|(smallest, _)| *smallest <= bytes) - 1;
         let (semaphore, (_, limit)) = (&self.semaphores[window], WINDOWS[window]);
         let permits = bytes.clamp(1, limit) as u32;
-        // This overtakes nobody, because the semaphore gives all free permits to the first write that waits.
+        // If enough permits are free, the write skips the queues. No permit is free while another write waits at the semaphore.
         if let Ok(permit) = semaphore.clone().try_acquire_many_owned(permits) {
             return Ok(Some(permit));
         }
