@@ -6,9 +6,12 @@
 //! tasks have run. In the simulator computing takes no time, so clients never wait.
 //!
 //! A client here is one future, such as the task of a connection. Waiting clients are grouped by their owner (an
-//! address or a user) and by how long one poll of the future takes. Each round begins with a different group. So a
+//! address or a user) and by how long one poll of the future takes. Each normal round begins with a different group. So a
 //! client does not have to wait for all clients of another owner, nor for all slow clients of its own owner. The
 //! clients of one group continue in the order of their arrival.
+//!
+//! One request needs many polls, and each could wait for a round of every group. So the clients of groups with a short
+//! queue also get *priority rounds* between the normal rounds, like the sparse flows of `fq_codel` (RFC 8290).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,6 +26,10 @@ use super::worker_threads::with_owner;
 
 /// How long all clients together may run before everything else gets its turn: a fifth of Raft's heartbeat interval.
 const TIME_SLICE: Duration = Duration::from_millis(10);
+/// The time slice of a priority round. At least one normal round follows for each such slice that was used.
+const PRIORITY_SLICE: Duration = Duration::from_millis(5);
+/// How many clients of one group may wait for a priority round.
+const PRIORITY_CLIENTS_MAX: usize = 4;
 /// How many waiting clients are woken at once. If all clients were woken, each message between actors would wait until
 /// thousands of watchers had been polled. Raft needs several messages for one heartbeat.
 const WAKE_BATCH_MAX: usize = 32;
@@ -82,13 +89,76 @@ struct Round {
     last_ticket: u64,
     /// The clients that wait for the next round.
     waiting: BTreeMap<QueueKey, Waiter>,
-    /// The group with which this round began.
+    /// The groups of those clients in `waiting` that may also run in a priority round, by ticket.
+    with_priority: BTreeMap<u64, Group>,
+    /// Whether this round is a priority round.
+    is_priority: bool,
+    /// How many normal rounds must begin before the next priority round.
+    rounds_before_priority: u128,
+    /// The group with which the last normal round began.
     first_group: Group,
     /// The key in `waiting` at which the next round begins. If only `first_group` has run in this round, the key is
     /// just after that group. Otherwise the key is the start of the last group that ran, not counting `first_group`.
     next_start: QueueKey,
     /// Whether there is a task that will begin the next round.
     is_next_scheduled: bool,
+}
+
+impl Round {
+    fn has_time_left(&self) -> bool {
+        let slice = if self.is_priority {
+            PRIORITY_SLICE
+        } else {
+            TIME_SLICE
+        };
+        self.time_used < slice
+    }
+
+    /// Returns the position for a client that starts to wait. Its priority never lets it overtake its own group.
+    fn issue_ticket(&mut self, group: Group) -> QueueKey {
+        self.last_ticket += 1;
+        let queue_key = (group.clone(), self.last_ticket);
+        let ahead = self.waiting.range((group.clone(), 0)..queue_key.clone());
+        let has_priority = ahead.zip(1..).all(|(((_, ticket), _), count)| {
+            count < PRIORITY_CLIENTS_MAX && self.with_priority.contains_key(ticket)
+        });
+        if has_priority {
+            self.with_priority.insert(self.last_ticket, group);
+        }
+        queue_key
+    }
+
+    fn remove(&mut self, queue_key: &QueueKey) {
+        self.waiting.remove(queue_key);
+        self.with_priority.remove(&queue_key.1);
+    }
+
+    /// Ends this round and begins the next. Returns the clients to wake, in order.
+    fn advance(&mut self) -> Vec<QueueKey> {
+        let time_used = std::mem::take(&mut self.time_used);
+        if self.waiting.is_empty() {
+            self.rounds_before_priority = 0;
+        } else if self.is_priority {
+            self.rounds_before_priority = (time_used.as_nanos() / PRIORITY_SLICE.as_nanos()).max(1);
+        }
+        self.is_priority = self.rounds_before_priority == 0 && !self.with_priority.is_empty();
+        if self.is_priority {
+            let next = self.with_priority.iter().take(WAKE_BATCH_MAX);
+            return next
+                .map(|(ticket, group)| (group.clone(), *ticket))
+                .collect();
+        }
+        self.rounds_before_priority = self.rounds_before_priority.saturating_sub(1);
+        let later = self.waiting.range(self.next_start.clone()..);
+        let earlier = self.waiting.range(..self.next_start.clone());
+        let next = later.chain(earlier).take(WAKE_BATCH_MAX);
+        let queue_keys: Vec<QueueKey> = next.map(|(queue_key, _)| queue_key.clone()).collect();
+        if let Some((group, _)) = queue_keys.first() {
+            self.first_group = group.clone();
+            self.next_start = (group.clone(), u64::MAX);
+        }
+        queue_keys
+    }
 }
 
 /// One client's access to the thread.
@@ -144,16 +214,10 @@ impl Turns {
     fn begin_next_round(&self) {
         let round = &mut *self.round.borrow_mut();
         round.is_next_scheduled = false;
-        round.time_used = Duration::ZERO;
-        let later = round.waiting.range(round.next_start.clone()..);
-        let earlier = round.waiting.range(..round.next_start.clone());
-        let next = later.chain(earlier).take(WAKE_BATCH_MAX);
-        let queue_keys: Vec<QueueKey> = next.map(|(queue_key, _)| queue_key.clone()).collect();
-        let Some((group, _)) = queue_keys.first() else {
+        let queue_keys = round.advance();
+        if queue_keys.is_empty() {
             return;
-        };
-        round.first_group = group.clone();
-        round.next_start = (group.clone(), u64::MAX);
+        }
         for queue_key in &queue_keys {
             if let Some(waiter) = round.waiting.get_mut(queue_key) {
                 waiter.is_woken_by_round = true;
@@ -210,20 +274,20 @@ impl Turn {
             // A new client must not overtake those that wait.
             None => round.waiting.is_empty(),
         };
-        if is_next && round.time_used < TIME_SLICE {
+        if is_next && round.has_time_left() {
             if let Some(queue_key) = self.queue_key.take() {
-                round.waiting.remove(&queue_key);
-                if queue_key.0 != round.first_group {
+                round.remove(&queue_key);
+                if !round.is_priority && queue_key.0 != round.first_group {
                     round.next_start = (queue_key.0, 0);
                 }
             }
             return false;
         }
         self.turns.schedule_next_round(round);
-        let queue_key = self.queue_key.take().unwrap_or_else(|| {
-            round.last_ticket += 1;
-            (self.group(), round.last_ticket)
-        });
+        let queue_key = self
+            .queue_key
+            .take()
+            .unwrap_or_else(|| round.issue_ticket(self.group()));
         let (waker, is_woken_by_round) = (waker.clone(), false);
         round.waiting.insert(
             queue_key.clone(),
@@ -254,7 +318,7 @@ impl Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         if let Some(queue_key) = &self.queue_key {
-            self.turns.round.borrow_mut().waiting.remove(queue_key);
+            self.turns.round.borrow_mut().remove(queue_key);
         }
     }
 }
@@ -387,6 +451,31 @@ mod tests {
     #[actix::test]
     async fn a_fast_client_does_not_wait_for_all_new_clients_of_its_owner() {
         assert!(wait_behind_slow_clients("a", AVERAGED_POLLS).await <= 3 * TIME_SLICE);
+    }
+
+    /// Regression test: each poll of a write waited for a round of each of twenty crowded groups.
+    #[actix::test]
+    async fn a_client_with_a_short_queue_does_not_wait_for_every_crowd() {
+        const POLLS: u32 = 10;
+        let clock = Rc::new(ManualClock::default());
+        let turns = Turns::new(clock.clone());
+        for number in 0..2_000 {
+            let clock = clock.clone();
+            let work = async move { clock.0.set(clock.now() + WORK_PER_POLL) };
+            tokio::task::spawn_local(turns.enter_as(&(number % 20).to_string()).take(work));
+        }
+        let client = tokio::task::spawn_local(async move {
+            while clock.now() < 30 * TIME_SLICE {
+                tokio::task::yield_now().await;
+            }
+            let start = clock.now();
+            for _ in 0..POLLS {
+                turns.enter_as("quiet").take(async {}).await;
+            }
+            clock.now().saturating_sub(start)
+        });
+        let waited = client.await.unwrap();
+        assert!(waited <= 2 * POLLS * TIME_SLICE, "{waited:?}");
     }
 
     #[actix::test]
