@@ -8,13 +8,16 @@
 //! no cost. So while the victims shut down, the next search chooses the same node again, and no further pods are
 //! evicted.
 
+use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use rand::{Rng, RngCore};
 
 use super::cluster::Cluster;
@@ -32,6 +35,9 @@ use crate::resource::{Cache, ObjectKey};
 /// The search stops after it has found this many nodes on which preemption helps (Kubernetes'
 /// `minCandidateNodesAbsolute`).
 const NODES_COMPARED_MAX: usize = 100;
+/// The maximum number of comparisons between the pods and the PodDisruptionBudgets of one namespace, in one scheduling plan.
+/// Further pods of that namespace count as protected. No pod is scheduled while these comparisons run.
+const BUDGET_COMPARISONS_MAX: usize = 20_000_000;
 
 /// The pods to evict from a node, so that another pod can run there.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,17 +50,27 @@ pub struct Preemption {
     pub victims: Vec<ObjectKey>,
 }
 
-/// How many more disruptions each PodDisruptionBudget allows, by the budget's key.
-#[derive(Default)]
-pub(super) struct DisruptionBudgets(BTreeMap<ObjectKey, i32>);
+/// How many more disruptions each PodDisruptionBudget allows.
+#[derive(Clone, Default)]
+pub(super) struct DisruptionBudgets {
+    remaining: BTreeMap<ObjectKey, i32>,
+    /// Counts towards [`BUDGET_COMPARISONS_MAX`], by namespace. Clones share it.
+    comparisons: Rc<RefCell<BTreeMap<String, usize>>>,
+}
 
 impl DisruptionBudgets {
     /// Takes one disruption from each budget that selects the pod. Returns whether all these budgets had a disruption
     /// left.
     fn spend(&mut self, cache: &Cache, key: &ObjectKey, pod: &Pod) -> bool {
+        let mut comparisons = self.comparisons.borrow_mut();
+        let comparisons = comparisons.entry(key.namespace.clone()).or_default();
         let mut is_allowed = true;
         for (budget_key, budget) in cache.in_namespace::<PodDisruptionBudget>(&key.namespace) {
             let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+            *comparisons += 1 + selector.map_or(0, comparison_count);
+            if *comparisons > BUDGET_COMPARISONS_MAX {
+                return false;
+            }
             let labels = pod.metadata.labels.as_ref();
             let status = budget.status.as_ref();
             let disrupted = status.and_then(|status| status.disrupted_pods.as_ref());
@@ -63,16 +79,22 @@ impl DisruptionBudgets {
                 continue;
             }
             let remaining = || status.map_or(0, |status| status.disruptions_allowed);
-            let remaining = self.0.entry(budget_key.clone()).or_insert_with(remaining);
+            let remaining = self
+                .remaining
+                .entry(budget_key.clone())
+                .or_insert_with(remaining);
             *remaining -= 1;
             is_allowed &= *remaining >= 0;
         }
         is_allowed
     }
+}
 
-    fn duplicate(&self) -> Self {
-        Self(self.0.clone())
-    }
+/// How many keys and values a selector compares with a pod's labels, at most.
+fn comparison_count(selector: &LabelSelector) -> usize {
+    let expressions = selector.match_expressions.iter().flatten();
+    let counts = expressions.map(|one| 1 + one.values.as_ref().map_or(0, Vec::len));
+    selector.match_labels.as_ref().map_or(0, BTreeMap::len) + counts.sum::<usize>()
 }
 
 /// A pod that may be evicted.
@@ -202,7 +224,7 @@ impl Preemptor<'_, '_> {
         // All lower-priority pods are removed now. Add them back one by one, and keep each pod that leaves enough room.
         let selection = self.fits(&state).then(|| {
             active_pods.sort_by_key(|candidate| Reverse(candidate.importance()));
-            let mut budgets = budgets.duplicate();
+            let mut budgets = budgets.clone();
             // Pods that a budget protects get the first chance to stay.
             let (unprotected, protected): (Vec<_>, Vec<_>) = active_pods
                 .drain(..)

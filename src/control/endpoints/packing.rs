@@ -14,10 +14,13 @@ use serde_json::{Value, json};
 use super::{HEADLESS, MANAGED_BY, SERVICE_NAME_LABEL, merge_patch_for_map};
 use crate::control::Outcome;
 use crate::control::patches::version_precondition;
-use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
+use crate::resource::{Cache, ObjectKey, ResourceName, Verb, Writer};
 
 /// The maximum number of endpoints in a slice, as in Kubernetes.
 pub(super) const SLICE_ENDPOINTS_MAX: usize = 100;
+/// One reconciliation stops creating slices once they have this many ports together. A thousand ports take a megabyte until
+/// they are written. The new slices cause the next reconciliation, which creates more.
+const BURST_PORTS_MAX: usize = 8_000;
 /// The labels of a [`SliceOwner`] are copied to its slices only if there are at most this many labels. Without a limit,
 /// each of a thousand slices could get 400 KB of labels.
 pub(super) const COPIED_LABELS_MAX: usize = 64;
@@ -230,6 +233,16 @@ impl SliceOwner {
     }
 
     fn create(&self, group: &EndpointGroup, endpoints: Vec<Endpoint>, outcome: &mut Outcome) {
+        let created_ports = outcome
+            .writes
+            .iter()
+            .filter_map(|write| match &write.request.verb {
+                Verb::Create(slice) => slice["ports"].as_array().map(Vec::len),
+                _ => None,
+            });
+        if created_ports.sum::<usize>() >= BURST_PORTS_MAX {
+            return;
+        }
         let object: Value = json!({
             "apiVersion": "discovery.k8s.io/v1",
             "kind": "EndpointSlice",

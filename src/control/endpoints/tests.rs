@@ -282,6 +282,25 @@ fn hand_written_endpoints_are_mirrored_into_a_slice() {
 }
 
 #[test]
+fn slices_with_many_ports_are_created_in_several_reconciliations() {
+    let mut world = World::new();
+    create_service(&mut world, "db", json!({"selector": null}));
+    let addresses: Value = (0..1_000)
+        .map(|n| json!({"ip": format!("10.0.{}.{}", n / 100, n % 100)}))
+        .collect();
+    let ports: Value = (1..=1_000)
+        .map(|port| json!({"name": format!("p{port}"), "port": port}))
+        .collect();
+    let subsets = json!([{"addresses": addresses, "ports": ports}]);
+    let meta = json!({"name": "db", "namespace": "default"});
+    world.create("endpoints", json!({"metadata": meta, "subsets": subsets}));
+    world.reconcile(&EndpointsMirror, &key("db"));
+    assert_eq!(slices(&world).len(), 8);
+    settle(&mut world);
+    assert_eq!(slices(&world).len(), 10);
+}
+
+#[test]
 fn a_pod_change_affects_the_services_that_select_the_old_or_new_labels() {
     let mut world = World::new();
     create_service(&mut world, "web", json!({}));
@@ -420,10 +439,9 @@ fn the_total_number_of_ports_in_the_slices_of_a_service_is_limited() {
         let spec = json!({"containers": [{"name": "c", "image": "i", "ports": ports}]});
         create_pod(&mut world, &format!("p{n}"), &format!("10.42.0.{n}"), spec);
     }
-    let outcome =
-        EndpointSlices.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
+    world.settle(&[&EndpointSlices]);
     // Each pod has a different target port, so it needs its own slice with 1,000 ports. The limit is 20,000 ports.
-    assert_eq!(outcome.unwrap().writes.len(), 20);
+    assert_eq!(slices(&world).len(), 20);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! This module builds and reads the API objects. The node creates and removes the folder itself.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -229,17 +230,16 @@ pub fn remove_finalizer_request(volume: &PersistentVolume) -> Request {
 /// Chooses a node for a claim whose class binds immediately, without waiting for a pod. The choice is the ready node
 /// with the fewest volumes.
 pub(super) fn choose_node(cache: &Cache) -> Option<String> {
-    let volume_count = |node: &str| {
-        let volumes = cache.list::<PersistentVolume>();
-        volumes
-            .filter(|(_, volume)| folder_node(volume) == Some(node))
-            .count()
-    };
+    let mut volume_counts = BTreeMap::<&str, usize>::new();
+    let volumes = cache.list::<PersistentVolume>();
+    for node in volumes.filter_map(|(_, volume)| folder_node(volume)) {
+        *volume_counts.entry(node).or_default() += 1;
+    }
     let is_cordoned =
         |node: &Node| node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
     let nodes = cache.list::<Node>().filter(|(_, node)| {
         is_ready(node) && !is_cordoned(node) && termination_notice_of(node).is_none()
     });
     let nodes = nodes.map(|(key, _)| key.name.clone());
-    nodes.max_by_key(|name| Reverse(volume_count(name)))
+    nodes.max_by_key(|name| Reverse(volume_counts.get(name.as_str()).copied()))
 }

@@ -153,6 +153,23 @@ fn a_disruption_budget_is_respected_if_another_node_has_victims() {
 }
 
 #[test]
+fn pods_count_as_protected_after_too_many_comparisons_with_budgets() {
+    let budget = json!({
+        "metadata": {"name": "b", "namespace": "default"},
+        "spec": {"selector": {"matchLabels": {"app": "other"}}},
+    });
+    let cache = cache(&[("poddisruptionbudgets.policy", budget)]);
+    let (key, pod) = (ObjectKey::new("default", "p"), Pod::default());
+    let mut budgets = super::DisruptionBudgets::default();
+    budgets
+        .comparisons
+        .borrow_mut()
+        .insert("default".into(), super::BUDGET_COMPARISONS_MAX - 2);
+    assert!(budgets.clone().spend(&cache, &key, &pod));
+    assert!(!budgets.spend(&cache, &key, &pod));
+}
+
+#[test]
 fn a_pod_evicts_a_lower_priority_pod_whose_anti_affinity_blocks_it() {
     let term = json!({"labelSelector": {"matchLabels": {"app": "p"}}, "topologyKey": "kubernetes.io/hostname"});
     let anti_affinity =
