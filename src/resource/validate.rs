@@ -85,7 +85,7 @@ impl Causes {
         self.push(
             "FieldValueRequired",
             field,
-            "Required value".to_owned(),
+            format_args!("Required value"),
             detail,
         );
     }
@@ -95,7 +95,7 @@ impl Causes {
         self.push(
             "FieldValueInvalid",
             field,
-            format!("Invalid value: {value}"),
+            format_args!("Invalid value: {value}"),
             detail,
         );
     }
@@ -107,7 +107,7 @@ impl Causes {
         self.push(
             "FieldValueNotSupported",
             field,
-            format!("Unsupported value: {value}"),
+            format_args!("Unsupported value: {value}"),
             &detail,
         );
     }
@@ -117,7 +117,7 @@ impl Causes {
         self.push(
             "FieldValueDuplicate",
             field,
-            format!("Duplicate value: {value}"),
+            format_args!("Duplicate value: {value}"),
             "",
         );
     }
@@ -127,14 +127,19 @@ impl Causes {
         self.push(
             "FieldValueNotFound",
             field,
-            format!("Not found: {value}"),
+            format_args!("Not found: {value}"),
             "",
         );
     }
 
     /// The field must not be set, or must not be changed.
     pub fn forbidden(&mut self, field: impl Into<String>, detail: &str) {
-        self.push("FieldValueForbidden", field, "Forbidden".to_owned(), detail);
+        self.push(
+            "FieldValueForbidden",
+            field,
+            format_args!("Forbidden"),
+            detail,
+        );
     }
 
     /// The value has more than `bytes_max` bytes.
@@ -142,7 +147,7 @@ impl Causes {
         self.push(
             "FieldValueTooLong",
             field,
-            "Too long".to_owned(),
+            format_args!("Too long"),
             &format!("may not be more than {bytes_max} bytes"),
         );
     }
@@ -164,7 +169,7 @@ impl Causes {
         self.push(
             "FieldValueTypeInvalid",
             field,
-            format!("Invalid value: {actual_type}"),
+            format_args!("Invalid value: {actual_type}"),
             detail,
         );
     }
@@ -174,7 +179,7 @@ impl Causes {
         self.push(
             "FieldValueTooMany",
             field,
-            format!("Too many: {items}"),
+            format_args!("Too many: {items}"),
             &format!("must have at most {items_max} items"),
         );
     }
@@ -185,17 +190,19 @@ impl Causes {
         self.reported.iter().map(cause).collect()
     }
 
+    /// Formats `message` only if the error is reported, because thousands of errors may quote the same large value.
     fn push(
         &mut self,
         reason: &'static str,
         field: impl Into<String>,
-        mut message: String,
+        message: fmt::Arguments<'_>,
         detail: &str,
     ) {
         if self.reported.len() == CAUSES_MAX {
             self.omitted_count += 1;
             return;
         }
+        let mut message = message.to_string();
         if !detail.is_empty() {
             message.push_str(": ");
             message.push_str(detail);
@@ -203,7 +210,7 @@ impl Causes {
         self.reported.push(Cause {
             reason,
             message: without_middle(message, CAUSE_BYTES_MAX),
-            field: field.into(),
+            field: without_middle(field.into(), CAUSE_BYTES_MAX),
         });
     }
 }

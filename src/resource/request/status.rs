@@ -13,6 +13,11 @@ use crate::resource::validate::Causes;
 
 /// The maximum number of conflicts that an error lists. Validation errors have the same limit.
 const CONFLICTS_MAX: usize = 100;
+/// The maximum length of one text in an error's details, in bytes.
+const DETAIL_BYTES_MAX: usize = 4 << 10;
+/// Once an error's causes have this many bytes of JSON, the rest are left out. Errors must be small, because the limit on
+/// unread responses does not count them.
+const CAUSES_BYTES_MAX: usize = 32 << 10;
 
 impl Status {
     /// Whether a write was refused because of its content, so that the same write would be refused again.
@@ -24,14 +29,26 @@ impl Status {
     pub fn new(code: u16, reason: &str, message: impl Into<String>) -> Self {
         Self {
             code,
-            reason: reason.to_owned(),
+            reason: limits::truncated(reason),
             message: limits::shorten_message(message.into()),
             details: String::new(),
             annotations: Annotations::new(),
         }
     }
 
-    fn with_details(mut self, details: Map<String, Value>) -> Self {
+    fn with_details(mut self, mut details: Map<String, Value>) -> Self {
+        details.values_mut().for_each(shorten_texts);
+        if let Some(Value::Array(causes)) = details.get_mut("causes") {
+            let mut bytes = 0;
+            let first_omitted = causes.iter().position(|cause| {
+                bytes += cause.to_string().len();
+                bytes > CAUSES_BYTES_MAX
+            });
+            if let Some(index) = first_omitted {
+                let omitted = causes.drain(index..).len();
+                causes.push(json!({"message": format!("{omitted} more causes are not shown")}));
+            }
+        }
         self.details = Value::Object(details).to_string();
         self
     }
@@ -173,13 +190,7 @@ impl Status {
         if !name.is_empty() {
             details.insert("name".into(), name.into());
         }
-        let mut causes_json = causes.to_json();
-        for cause in causes_json.as_array_mut().into_iter().flatten() {
-            if let Value::String(text) = &mut cause["message"] {
-                *text = limits::shorten_message(std::mem::take(text));
-            }
-        }
-        details.insert("causes".into(), causes_json);
+        details.insert("causes".into(), causes.to_json());
         Self::new(422, "Invalid", message).with_details(details)
     }
 
@@ -240,6 +251,18 @@ pub fn success(kind: &KindInfo<'_>, name: &str, uid: Option<&str>) -> Bytes {
     Bytes::from(status.to_string())
 }
 
+/// Shortens each text in `value` to [`DETAIL_BYTES_MAX`].
+fn shorten_texts(value: &mut Value) {
+    match value {
+        Value::String(text) => {
+            *text = limits::without_middle(std::mem::take(text), DETAIL_BYTES_MAX);
+        }
+        Value::Array(items) => items.iter_mut().for_each(shorten_texts),
+        Value::Object(members) => members.values_mut().for_each(shorten_texts),
+        _ => {}
+    }
+}
+
 /// Names an object for a message, e.g. `pods "x"` or `deployments.apps "x"`.
 fn resource_and_name(kind: &KindInfo<'_>, name: &str) -> String {
     format!("{} {name:?}", kind.qualified_plural())
@@ -262,6 +285,24 @@ fn details(kind: &KindInfo<'_>, name: &str) -> Map<String, Value> {
 mod tests {
     use super::*;
     use crate::resource::kinds::registry::find;
+
+    #[test]
+    fn an_error_stays_small_whatever_it_quotes() {
+        let long = "a".repeat(100_000);
+        let mut causes = Causes::default();
+        for _ in 0..100 {
+            causes.required(&long, &long);
+        }
+        let conflicts = std::iter::repeat_n((long.clone(), long.clone()), 100);
+        for status in [
+            Status::invalid_as("", "Pod", &long, &causes),
+            Status::new(403, &long, &long).with_cause(&long),
+            Status::apply_conflict(long.clone(), conflicts),
+        ] {
+            assert!(status.to_json().to_string().len() < 64 << 10);
+            assert!(status.details.contains("aaa"));
+        }
+    }
 
     #[test]
     fn messages_match_those_of_kubernetes() {
