@@ -4,6 +4,7 @@
 //! If a server hangs or sends invalid data, only the autoscalers that need this server are affected. These autoscalers
 //! report the error in their conditions.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
@@ -30,6 +31,7 @@ use crate::env::signer::Signer;
 use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::Cache;
 use crate::resource::cache::Cached;
+use crate::resource::limits::shorten_message;
 use crate::resource::outside_metrics::{MetricQuery, OutsideMetrics, Readings, Subject};
 use crate::resource::rbac::{MASTERS, User};
 use crate::store::View;
@@ -43,6 +45,25 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const DEBOUNCE_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent requests to each of the two metrics APIs (custom and external).
 const CONCURRENT_REQUESTS_MAX: usize = 16;
+/// The memory for the values of all metrics, in bytes. About half a million values fit.
+const READINGS_BYTES_MAX: usize = 32 << 20;
+
+/// Roughly how much memory the values of a metric take.
+fn readings_bytes(readings: &Readings) -> usize {
+    let values = readings.as_deref().unwrap_or_default().iter();
+    values
+        .map(|value| size_of_val(value) + value.object_name.len())
+        .sum()
+}
+
+/// Subtracts the memory of `readings` from `free_bytes`. Replaces them by an error if they do not fit.
+fn limit_memory(readings: Readings, free_bytes: &Cell<usize>) -> Readings {
+    let rest = free_bytes.get().checked_sub(readings_bytes(&readings));
+    free_bytes.set(rest.ok_or_else(|| {
+        format!("the values of all metrics together may take at most {READINGS_BYTES_MAX} bytes")
+    })?);
+    readings.map_err(shorten_message)
+}
 
 /// The client for extension API servers that provide metrics.
 #[derive(Clone)]
@@ -59,8 +80,11 @@ pub struct MetricsClient {
 
 impl MetricsClient {
     /// Reads a metric. `view` is used to find the APIService.
-    pub async fn read(&self, view: &View, query: &MetricQuery) -> Readings {
-        let (server, path) = query.server_and_path(view)?;
+    async fn read(&self, view: &View, query: &MetricQuery, workers: &WorkerThreads) -> Readings {
+        // Finding the kind of an object may parse many CustomResourceDefinitions.
+        let (view, owned_query) = (view.clone(), query.clone());
+        let found = workers.run(LONG_BYTES_MIN, move || owned_query.server_and_path(&view));
+        let (server, path) = found.await.map_err(|error| error.to_string())??;
         let fetch = async {
             let request = hyper::Request::get(path).header("accept", "application/json");
             let mut request = request
@@ -82,21 +106,28 @@ impl MetricsClient {
         query.parse_response(&answer)
     }
 
-    /// Reads metrics, and gives up on those that take too long.
+    /// Reads metrics, and gives up on those that take too long, or that do not fit into `free_bytes`.
     async fn read_all(
         &self,
         view: &View,
         queries: Vec<MetricQuery>,
+        workers: &WorkerThreads,
+        free_bytes: usize,
     ) -> BTreeMap<MetricQuery, Readings> {
+        let free_bytes = Cell::new(free_bytes);
         let deadline = Instant::now() + READ_TIMEOUT;
         let read_from_one_api = async |queries: Vec<MetricQuery>| -> Vec<(MetricQuery, Readings)> {
             let readings = stream::iter(queries).map(async |query| {
-                let readings = timeout_at(deadline, self.read(view, &query)).await;
                 let timed_out = || {
                     let seconds = READ_TIMEOUT.as_secs();
                     Err(format!("the metrics API did not answer within {seconds} s"))
                 };
-                (query, readings.unwrap_or_else(|_| timed_out()))
+                if Instant::now() >= deadline {
+                    return (query, timed_out());
+                }
+                let readings = timeout_at(deadline, self.read(view, &query, workers)).await;
+                let readings = readings.unwrap_or_else(|_| timed_out());
+                (query, limit_memory(readings, &free_bytes))
             });
             readings
                 .buffer_unordered(CONCURRENT_REQUESTS_MAX)
@@ -209,14 +240,19 @@ impl MetricsReader {
         self.schedule_read(self.next_full_read.saturating_sub(now), ctx);
         let is_due = |query: &MetricQuery| all_are_due || !readings.contains_key(query);
         let due_queries: Vec<MetricQuery> = queries.into_iter().filter(is_due).collect();
+        let kept = readings.values().filter(|_| !all_are_due);
+        let free_bytes = READINGS_BYTES_MAX.saturating_sub(kept.map(readings_bytes).sum());
         self.publish(readings);
         if due_queries.is_empty() {
             return;
         }
         self.is_reading = true;
         let (client, leadership_id, me) = (self.client.clone(), self.leadership_id, ctx.address());
+        let workers = self.workers.clone();
         let read = async move {
-            let readings = client.read_all(&view, due_queries).await;
+            let readings = client
+                .read_all(&view, due_queries, &workers, free_bytes)
+                .await;
             me.do_send(MetricsFetched {
                 leadership_id,
                 readings,
@@ -317,5 +353,29 @@ impl Handler<CacheEnded> for MetricsReader {
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resource::outside_metrics::Reading;
+
+    #[test]
+    fn the_values_of_all_metrics_share_one_memory_limit() {
+        let free_bytes = Cell::new(1_000);
+        let fits = |name_bytes| {
+            let (object_name, millis) = ("a".repeat(name_bytes), 1);
+            limit_memory(
+                Ok([Reading {
+                    object_name,
+                    millis,
+                }]
+                .into()),
+                &free_bytes,
+            )
+            .is_ok()
+        };
+        assert_eq!([600, 600, 100].map(fits), [true, false, true]);
     }
 }
