@@ -63,6 +63,8 @@ pub(super) struct Context {
     pub(super) extension_calls: ExtensionCalls,
     /// Cached discovery responses of extension API servers.
     pub(super) extension_discovery: ExtensionDiscoveryCache,
+    /// Held by the one request that works with a copy of all APIServices.
+    pub(super) all_extensions_lock: tokio::sync::Mutex<()>,
     /// The cached RBAC policy and flow control configuration.
     pub(super) policy_cache: PolicyCache,
     /// The cached metadata of large objects, such as pods, that ServiceAccount tokens are bound to.
@@ -92,6 +94,7 @@ impl Context {
             extension_calls: ExtensionCalls::default(),
             bound_metadata: BoundMetadataCache::default(),
             extension_discovery: ExtensionDiscoveryCache::default(),
+            all_extensions_lock: tokio::sync::Mutex::default(),
         }
     }
 

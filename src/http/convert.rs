@@ -147,6 +147,10 @@ async fn convert_batch(
     let Some(question) = resource.conversion_request(&[], None, (id, &uid)) else {
         return Ok(0);
     };
+    // The call holds the authorities as text, and parsed.
+    let _authorities = context
+        .budget
+        .reserve_decoded_bytes(2 * question.server.ca_bundle.len())?;
     let body = encode_with_objects(&question.body, &values);
     let body = context.budget.hold_text(body)?;
     let webhooks = context.state.admission.webhooks();

@@ -7,6 +7,7 @@ use actix_web::http::header::ACCEPT;
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tokio::sync::MutexGuard;
 
 use super::accept::{self, DiscoveryForm};
 use super::answer;
@@ -68,7 +69,7 @@ async fn list_groups(
 ) -> Result<HttpResponse, Status> {
     let form = accept::discovery(header(request.headers(), ACCEPT))?;
     let view = context.definitions_view().await?;
-    let servers = Extension::all(&view, None);
+    let (servers, _lock) = context.all_extensions(&view).await;
     let (cache_key, extension_groups) = match form {
         DiscoveryForm::Legacy => ("list", extensions::group_entries(&servers)),
         DiscoveryForm::Aggregated(version) => {
@@ -127,21 +128,23 @@ pub(super) async fn group(
         Some(version) => format!("{group}/{version}"),
         None => group.to_owned(),
     };
-    let servers = view.as_ref().map(|view| Extension::all(view, Some(group)));
-    let extension_groups = extensions::group_entries(&servers.unwrap_or_default());
     let (group, version) = (group.to_owned(), version.map(str::to_owned));
     // The estimated input size decides whether `build` runs on another thread.
     let work_bytes = view
         .as_ref()
         .map_or(0, |view| custom::work_bytes(view, Some(&group)));
     let build = move || {
-        let custom = view.map(|view| custom::all(&view, Some(&group)));
+        let custom = view.as_ref().map(|view| custom::all(view, Some(&group)));
         let custom = custom.unwrap_or_default();
         let document = if let Some(version) = version {
             discovery::api_resource_list(&group, &version, &custom)
         } else {
             let mut groups = Vec::from_iter(discovery::api_group(&group, &custom));
-            extensions::merge(&mut groups, extension_groups);
+            let servers = view.map(|view| Extension::all(&view, Some(&group)));
+            extensions::merge(
+                &mut groups,
+                extensions::group_entries(&servers.unwrap_or_default()),
+            );
             groups.pop().map(|mut group| {
                 group["kind"] = "APIGroup".into();
                 group["apiVersion"] = "v1".into();
@@ -164,6 +167,14 @@ pub(super) async fn group(
 }
 
 impl Context {
+    /// Decodes all APIServices that point to other servers. Other callers wait until the guard is dropped, so that
+    /// thousands of waiting requests do not each hold a copy of the servers and their resources.
+    pub(super) async fn all_extensions(&self, view: &View) -> (Vec<Extension>, MutexGuard<'_, ()>) {
+        let _wait = Wait::begin();
+        let lock = self.all_extensions_lock.lock().await;
+        (Extension::all(view, None), lock)
+    }
+
     /// Returns the response that `build` creates from all custom resources and from the groups of extension API
     /// servers. There may be thousands of definitions, with a hundred megabytes in total. So the response is built on
     /// another thread, for one client at a time, and is cached under `cache_key` until a definition or

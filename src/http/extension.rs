@@ -64,10 +64,14 @@ pub(super) async fn forward(
     let uri = request.uri();
     let query = Query::parse(uri.query().unwrap_or_default())?;
     let info = RequestInfo::of(request.method(), request.match_info().as_str(), &query)?;
+    // Thousands of requests may wait for a seat, each with its own copy of the authorities.
+    let authorities_bytes = extension.authorities.as_ref().map_or(0, Vec::len);
+    let authorities = context.budget.reserve_decoded_bytes(authorities_bytes)?;
     context
         .authorize_and_take_seat(&identity, request, &info.access())
         .await?
         .release_seat();
+    drop(authorities);
     let labels = RequestLabels {
         verb: info.label(request.method()),
         resource: "extensions",
@@ -78,14 +82,7 @@ pub(super) async fn forward(
     let mut outgoing =
         proxy::upstream_request(request.headers(), request.method(), &target, body.bytes())?;
     remove_identity_headers(outgoing.headers_mut());
-    let unavailable = |why: &str| {
-        let (namespace, name) = &extension.service;
-        let server = format!("the API server behind Service {namespace}/{name}");
-        Status::unavailable(format!(
-            "{}: no answer from {server}: {why}",
-            extension.name
-        ))
-    };
+    let unavailable = |why: &str| no_answer_error(&extension, why);
     let sending = send(&context, &extension, &identity.user, outgoing);
     let Ok(upstream) = tokio::time::timeout(HEAD_TIMEOUT, sending).await else {
         let seconds = HEAD_TIMEOUT.as_secs();
@@ -120,6 +117,15 @@ pub(super) async fn forward(
         }
         .boxed()
     }))
+}
+
+fn no_answer_error(extension: &Extension, why: &str) -> Status {
+    let (namespace, name) = &extension.service;
+    let server = format!("the API server behind Service {namespace}/{name}");
+    Status::unavailable(format!(
+        "{}: no answer from {server}: {why}",
+        extension.name
+    ))
 }
 
 /// The reason why a response with this code must not be forwarded to the client, if there is one.

@@ -82,14 +82,13 @@ pub(super) async fn index(context: web::Data<Context>) -> HttpResponse {
     };
     let response = async {
         let view = context.definitions_view().await?;
-        let servers = Extension::all(&view, None);
+        let (servers, _lock) = context.all_extensions(&view).await;
         let paths = servers
             .iter()
             .map(|server| format!("apis/{}", server.group_version()));
         let paths = paths.map(Value::from).collect();
-        context
-            .cached_discovery_response(view, "openapi", paths, build)
-            .await
+        let index = context.cached_discovery_response(view, "openapi", paths, build);
+        context.budget.hold_shared_text(index.await?)
     };
     match response.await {
         Ok(index) => answer::json(index),

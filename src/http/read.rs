@@ -30,7 +30,9 @@ pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
         let kind = call.path.kind.clone();
         let scale = move |object: &Value| Ok(scale_of(&kind.info(), object));
         let scale = extract(call, record, work_bytes, scale).await?;
-        return Ok(answer::value(&scale));
+        return Ok(answer::json(
+            call.context.budget.hold_text(scale.to_string())?,
+        ));
     }
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
     let (value, revision) = (record.value, record.mod_revision);

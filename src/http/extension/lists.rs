@@ -19,6 +19,7 @@ use super::{Context, send};
 use crate::http::discovery_cache::ServerResources;
 use crate::resource::discovery::extensions::{self, Extension};
 use crate::resource::rbac::{MASTERS, User};
+use crate::resource::schema::json::memory_bytes;
 
 /// The timeout for fetching the lists of all servers.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,6 +29,10 @@ const CACHE_TTL: Duration = Duration::from_secs(30);
 const BACKOFF_FACTOR: u32 = 60;
 /// The maximum length of a response, in bytes. This is enough for about 200 resources.
 const LIST_BYTES_MAX: usize = 64 << 10;
+/// The most entries in a response. The time to find each resource's subresources grows with the square of this number.
+const LIST_ENTRIES_MAX: usize = 512;
+/// The memory for the decoded lists of all servers, in bytes. Each discovery request copies them. About 2,000 resources fit.
+const ALL_LISTS_BYTES_MAX: usize = 4 << 20;
 /// The most servers whose lists are fetched. For any other server, clients only see the group and version.
 const SERVERS_MAX: usize = 64;
 /// The most servers that are queried concurrently.
@@ -75,11 +80,13 @@ pub(in crate::http) async fn aggregated_groups(
         let (resources, elapsed) = results
             .remove(&server.name)
             .unwrap_or((None, FETCH_TIMEOUT));
-        let last_fetch_succeeded = resources.is_some();
         let previous_resources = cached_lists
             .remove(&server.name)
             .map(|cached| cached.resources);
-        let ttl = if last_fetch_succeeded {
+        let has_answered = resources.is_some();
+        let resources = resources.filter(|resources| fits(&server.name, resources, &cached_lists));
+        let last_fetch_succeeded = resources.is_some();
+        let ttl = if has_answered {
             CACHE_TTL
         } else {
             elapsed * BACKOFF_FACTOR
@@ -96,6 +103,19 @@ pub(in crate::http) async fn aggregated_groups(
         Some(cached) => (cached.resources.clone(), cached.last_fetch_succeeded),
         None => (Vec::new(), false),
     })
+}
+
+/// Whether a server's resources fit into [`ALL_LISTS_BYTES_MAX`] beside those of the other servers.
+fn fits(server: &str, resources: &[Value], others: &BTreeMap<String, ServerResources>) -> bool {
+    let others = others.values().flat_map(|cached| &cached.resources);
+    let bytes: usize = others.chain(resources).map(memory_bytes).sum();
+    if bytes > ALL_LISTS_BYTES_MAX {
+        tracing::warn!(
+            server,
+            "the extension API servers list too many resources, so discovery marks this one as stale; delete APIServices that you do not need"
+        );
+    }
+    bytes <= ALL_LISTS_BYTES_MAX
 }
 
 /// Fetches the resources of a server. Returns `None` if the request fails or the response is invalid.
@@ -116,5 +136,30 @@ async fn fetch_resources(context: &Context, server: &Extension) -> Option<Vec<Va
     // Validate the list by parsing it as an `APIResourceList`, because a client that cannot parse one group may reject
     // all groups.
     let list: APIResourceList = serde_json::from_slice(&body).ok()?;
+    if list.resources.len() > LIST_ENTRIES_MAX {
+        tracing::warn!(
+            server = server.name,
+            "an API server lists more than {LIST_ENTRIES_MAX} resources, so discovery marks it as stale"
+        );
+        return None;
+    }
     Some(extensions::aggregated_resources(server, &list.resources))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lists_of_all_servers_share_one_limit() {
+        let resources = vec![Value::from("x".repeat(ALL_LISTS_BYTES_MAX * 2 / 3))];
+        assert!(fits("b", &resources, &BTreeMap::new()));
+        let other = ServerResources {
+            api_service_revision: 1,
+            expires_at: Instant::now(),
+            resources: resources.clone(),
+            last_fetch_succeeded: true,
+        };
+        assert!(!fits("b", &resources, &[("a".to_owned(), other)].into()));
+    }
 }

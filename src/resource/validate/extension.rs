@@ -58,8 +58,10 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
         return;
     }
     for field in ["namespace", "name"] {
-        if non_empty_str(&service[field]).is_none() {
-            causes.required(format!("spec.service.{field}"), "");
+        let path = format!("spec.service.{field}");
+        match non_empty_str(&service[field]) {
+            Some(name) => check_name(causes, &path, name, names::dns_subdomain_error),
+            None => causes.required(path, ""),
         }
     }
     check_port_number(&service["port"], "spec.service.port", causes);
@@ -118,6 +120,11 @@ mod tests {
                 "service",
                 json!({"name": "b", "port": 0}),
                 "[spec.service.namespace: Required value, spec.service.port: Invalid",
+            ),
+            (
+                "service",
+                json!({"namespace": "a", "name": "b".repeat(254), "port": 443}),
+                "spec.service.name: Invalid value",
             ),
             (
                 "caBundle",

@@ -134,9 +134,26 @@ fn check_rule(rule: &Value, path: &str, causes: &mut Causes) {
     check_one_of(rule, path, "scope", &["*", "Cluster", "Namespaced"], causes);
 }
 
+/// The maximum length of each text in a webhook's address, in bytes. Each waiting call holds a copy of the address.
+const ADDRESS_BYTES_MAX: usize = 2 << 10;
+
 /// Validates a `clientConfig`, which gives the address of a webhook's server as either a URL or a Service.
 pub(in crate::resource) fn check_client_config(config: &Value, path: &str, causes: &mut Causes) {
     let (url, service) = (&config["url"], &config["service"]);
+    for pointer in [
+        "/url",
+        "/service/name",
+        "/service/namespace",
+        "/service/path",
+    ] {
+        let text = config.pointer(pointer).and_then(Value::as_str);
+        if text.is_some_and(|text| text.len() > ADDRESS_BYTES_MAX) {
+            causes.too_long(
+                format!("{path}{}", pointer.replace('/', ".")),
+                ADDRESS_BYTES_MAX,
+            );
+        }
+    }
     if url.is_null() == service.is_null() {
         causes.required(path, "exactly one of url or service is required");
     }
@@ -229,6 +246,10 @@ mod tests {
             ),
             (
                 json!({"clientConfig": {"url": "https://a/b?c"}}),
+                "clientConfig.url",
+            ),
+            (
+                json!({"clientConfig": {"url": format!("https://a/{}", "b".repeat(ADDRESS_BYTES_MAX))}}),
                 "clientConfig.url",
             ),
             (json!({"clientConfig": {"url": null}}), "clientConfig"),
