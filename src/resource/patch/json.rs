@@ -284,22 +284,22 @@ mod tests {
         assert_eq!(patched["a"].as_array().unwrap().len(), 1_010_000);
     }
 
+    fn copies(count: usize) -> Value {
+        vec![json!({"op": "copy", "from": "/a", "path": "/b"}); count].into()
+    }
+
     /// A small map has 8 bytes as text, but takes 640 bytes of memory.
     #[test]
     fn a_patch_that_copies_too_many_values_is_refused() {
         let current = json!({"a": vec![0; VALUES_MAX / 2 - 1]});
-        let copies = |count| vec![json!({"op": "copy", "from": "/a", "path": "/b"}); count].into();
         assert!(apply(&current, &copies(2)).is_ok());
         assert_eq!(apply(&current, &copies(3)).unwrap_err().code(), 413);
     }
 
     #[test]
     fn a_patch_that_copies_too_many_bytes_is_refused() {
-        let copy = |n: usize| json!({"op": "copy", "from": "/a", "path": format!("/a/{n}")});
-        let patch = Value::Array((0..40).map(copy).collect());
-        assert_eq!(
-            apply(&json!({"a": {"x": "y"}}), &patch).unwrap_err().code(),
-            413
-        );
+        let current = json!({"a": "x".repeat(PATCH_COPIED_BYTES_MAX * 2 / 5)});
+        assert!(apply(&current, &copies(2)).is_ok());
+        assert_eq!(apply(&current, &copies(3)).unwrap_err().code(), 413);
     }
 }
