@@ -273,10 +273,9 @@ impl Resource {
         has_room
     }
 
-    /// The schema as the original JSON from the definition, including descriptions.
-    pub fn schema_json(&self) -> Value {
-        let definition: Value =
-            serde_json::from_slice(self.definition.source()).unwrap_or_default();
+    /// The schema as the original JSON from the definition, including descriptions. `definition` is the decoded
+    /// [`Definition::source`].
+    pub fn schema_json(&self, definition: &Value) -> Value {
         let schema =
             &definition["spec"]["versions"][self.version_index]["schema"]["openAPIV3Schema"];
         if schema.is_object() {

@@ -207,7 +207,17 @@ fn validate_versions(versions: &Value, causes: &mut Causes) {
         if schema.is_null() {
             causes.required(schema_path, "schemas are required");
         } else {
-            parser.parse_root(schema, &schema_path);
+            let root = parser.parse_root(schema, &schema_path);
+            // Such defaults could set fields that only the server may set, such as `deletionTimestamp`.
+            if root
+                .member("metadata")
+                .is_some_and(|metadata| metadata.has_defaults || metadata.default.is_some())
+            {
+                causes.forbidden(
+                    format!("{schema_path}.properties[metadata]"),
+                    "defaults must not be set in top-level metadata",
+                );
+            }
         }
         validate_json_paths(version, &path, causes);
     }

@@ -412,6 +412,9 @@ impl SchemaParser {
         pos: SchemaPosition,
     ) -> Box<[(Box<str>, Schema)]> {
         let pos = child_position(pos, SchemaPosition::Field);
+        if !value.is_object() && !value.is_null() {
+            self.causes.invalid(path, value, "must be an object");
+        }
         let members = value.as_object().into_iter().flatten();
         // A JSON `Map` iterates in key order, so the result is sorted by name.
         let properties = members.map(|(name, schema)| {

@@ -27,6 +27,8 @@ use crate::store::{Compare, Operation, Revision, Transaction, View};
 
 /// The maximum number of pods that are checked against a namespace's new PodSecurity level, as in Kubernetes.
 const PODS_CHECKED_MAX: usize = 3_000;
+/// The maximum stored size of those pods, in bytes. Kubernetes limits the time instead, to one second.
+const PODS_CHECKED_BYTES_MAX: usize = 16 << 20;
 
 /// If the quota controller has not computed a quota's usage yet, a write computes the usage from the stored objects.
 /// The write may decode at most this many bytes of those objects. A write that needs more is refused until the
@@ -129,10 +131,20 @@ fn check_pod_security_labels(
         return Ok(Vec::new());
     }
     let pods = format!("pods/{name}/");
+    let (total, mut checked, mut bytes) = (ctx.view.range(&pods).count(), 0, 0);
     let pods = ctx.view.range(&pods).take(PODS_CHECKED_MAX);
+    let pods = pods.take_while(|(_, record)| {
+        bytes += record.value.len();
+        bytes <= PODS_CHECKED_BYTES_MAX
+    });
+    let pods = pods.inspect(|_| checked += 1);
     // Only one pod is decoded at a time, because all of them together may take gigabytes.
     let pods = pods.filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok());
-    Ok(existing_pod_warnings(name, new, pods))
+    let mut warnings = existing_pod_warnings(name, new, pods);
+    if checked < total {
+        warnings.insert(0, format!("new PodSecurity enforce level only checked against the first {checked} of {total} existing pods"));
+    }
+    Ok(warnings)
 }
 
 /// Rejects a pod that violates its namespace's PodSecurity level, and warns about a workload whose pods would be

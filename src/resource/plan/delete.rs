@@ -365,7 +365,8 @@ fn shorten_grace_period(marked: &mut Value, grace_seconds: i64, deletion: &Delet
     }
     let deadline = metadata["deletionTimestamp"].as_str();
     if let Some(deadline) = deadline.and_then(|deadline| deadline.parse::<Timestamp>().ok()) {
-        let earlier_deadline = deadline - SignedDuration::from_secs(old_seconds - grace_seconds);
+        let shortening = SignedDuration::from_secs(old_seconds.saturating_sub(grace_seconds));
+        let earlier_deadline = deadline.checked_sub(shortening).unwrap_or(deadline);
         metadata["deletionTimestamp"] = time::text(earlier_deadline).into();
         metadata["deletionGracePeriodSeconds"] = grace_seconds.into();
     }

@@ -16,6 +16,7 @@ use crate::resource::kinds::registry::{self, KindInfo};
 use crate::resource::rbac;
 use crate::resource::request::{Request, Verb};
 use crate::resource::validate::Causes;
+use crate::resource::webhook::matching::{rule_entries, stored_rule_entries};
 use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP as ADMISSION_GROUP, expressions};
 use crate::store::View;
 
@@ -36,6 +37,9 @@ const API_SERVICES_BYTES_MAX: usize = 1 << 20;
 /// The maximum total size of the webhook or policy objects of one kind, in bytes. A typical operator's objects take
 /// 10 KB. Reading all 4 MiB takes 0.2 s on a thread that other requests also need.
 const ADMISSION_BYTES_MAX: usize = 4 << 20;
+/// The maximum number of entries in the rules of all webhook or policy objects of one kind. Each write is matched against
+/// them on Raft's thread. A typical rule has five entries.
+const RULE_ENTRIES_MAX: usize = 20_000;
 /// The maximum number of ResourceQuotas in a namespace, and also of LimitRanges.
 const QUOTAS_MAX: usize = 100;
 /// The maximum total size of a namespace's ResourceQuotas, and also of its LimitRanges, in bytes. Writing an object
@@ -178,6 +182,15 @@ pub(super) fn check(
     }
     if ctx.kind.built_in_kind() == "CustomResourceDefinition" {
         check_versions(ctx, object, stored, causes);
+    }
+    if ctx.kind.group == ADMISSION_GROUP {
+        let added = rule_entries(object).saturating_sub(stored.map_or(0, rule_entries));
+        if added > 0 && added + stored_rule_entries(ctx.view, &prefix) > RULE_ENTRIES_MAX {
+            let why = format!(
+                "the rules of all {plural} together may list at most {RULE_ENTRIES_MAX} operations, groups, versions, resources and names"
+            );
+            causes.forbidden("metadata.name", &why);
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::Context;
 use super::change::Change;
 use crate::resource::apply::{ValueType, merge};
+use crate::resource::custom::definitions_in_group;
 use crate::resource::kinds::registry::{AnyKind, KindInfo};
 use crate::resource::patch;
 use crate::resource::request::{PatchType, Status};
@@ -31,6 +32,8 @@ const BYTES_PER_STEP: usize = 8;
 /// The fixed cost of applying a mutation, in steps. It pays for setting the defaults again after each mutation, which
 /// reads other objects. Copying the object costs additional steps.
 const MUTATION_STEPS: usize = 10_000;
+/// The cost of finding the kind of a binding's parameters, in steps for each CustomResourceDefinition of its API group.
+const STEPS_PER_DEFINITION: usize = 20;
 // The two values of the parameter `is_mutating`.
 const MUTATING: bool = true;
 const VALIDATING: bool = false;
@@ -257,6 +260,12 @@ fn find_params(
     else {
         return Ok(vec![Value::Null]);
     };
+    let definitions = api_version.split_once('/').map_or(0, |(group, _)| {
+        definitions_in_group(ctx.view, group).count()
+    });
+    ctx.cel_budget.subtract(
+        definitions * STEPS_PER_DEFINITION + (api_version.len() + kind.len()) / BYTES_PER_STEP,
+    );
     let param_kind = AnyKind::find_by_kind(ctx.view, api_version, kind);
     let param_kind = param_kind.ok_or_else(|| {
         format!("failed to configure policy: there is no {kind} of {api_version}")

@@ -74,12 +74,18 @@ pub(crate) fn pod_request(object: &Value, causes: &mut Causes) {
     }
 }
 
+/// The longest `signerName`, as in Kubernetes.
+const SIGNER_NAME_BYTES_MAX: usize = 571;
+
 /// Validates the `signerName` field of `spec`. `path` is the path of `spec`.
 pub(super) fn check_signer(spec: &Value, path: &str, causes: &mut Causes) {
     let Some(name) = non_empty_str(&spec["signerName"]) else {
         return;
     };
     let field = format!("{path}.signerName");
+    if name.len() > SIGNER_NAME_BYTES_MAX {
+        return causes.too_long(field, SIGNER_NAME_BYTES_MAX);
+    }
     let Some((domain, rest)) = name.split_once('/').filter(|(_, rest)| !rest.is_empty()) else {
         let detail =
             "must be a fully qualified domain and path of the form 'example.com/signer-name'";

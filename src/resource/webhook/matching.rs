@@ -2,8 +2,35 @@
 
 use serde_json::Value;
 
+use super::parse_cache::ParseCache;
 use crate::resource::kinds::registry::{KindInfo, kinds};
 use crate::resource::selector::Labels;
+use crate::store::View;
+
+/// The result of [`rule_entries`] for each stored object.
+static ENTRIES_CACHE: ParseCache<usize> = ParseCache::new();
+
+/// Counts the operations, groups, versions, resources and names in all rules of a webhook configuration, a policy or a
+/// binding.
+pub(crate) fn rule_entries(object: &Value) -> usize {
+    let webhooks = object["webhooks"].as_array().into_iter().flatten();
+    let in_spec = ["matchConstraints", "matchResources"].map(|field| &object["spec"][field]);
+    let lists = webhooks.chain(in_spec).flat_map(|matching| {
+        ["rules", "resourceRules", "excludeResourceRules"].map(|field| &matching[field])
+    });
+    let rules = lists.filter_map(Value::as_array).flatten();
+    let fields = rules.filter_map(Value::as_object).flatten();
+    fields
+        .filter_map(|(_, list)| list.as_array())
+        .map(Vec::len)
+        .sum()
+}
+
+/// The sum of [`rule_entries`] of all stored objects whose keys begin with `prefix`.
+pub(crate) fn stored_rule_entries(view: &View, prefix: &str) -> usize {
+    let counts = ENTRIES_CACHE.all(view, prefix, rule_entries);
+    counts.iter().map(|count| **count).sum()
+}
 
 /// The operation and the resource of a request. Rules are matched against these values.
 #[derive(Clone, Copy, Debug)]
@@ -51,8 +78,14 @@ impl Rule {
         }
     }
 
-    fn matches(&self, target: &Target<'_>, version: &str) -> bool {
-        list_matches(&self.versions, version) && self.matches_ignoring_version(target)
+    /// The index of the first of `versions` in which the rule matches the target.
+    fn first_match(&self, target: &Target<'_>, versions: &[&str]) -> Option<usize> {
+        if !self.matches_ignoring_version(target) {
+            return None;
+        }
+        versions
+            .iter()
+            .position(|version| list_matches(&self.versions, version))
     }
 
     fn matches_ignoring_version(&self, target: &Target<'_>) -> bool {
@@ -140,7 +173,7 @@ impl Matching {
         // If the object's name is unknown, a rule of `excluded_rules` that lists names does not exclude the object.
         let excludes = |rule: &Rule| {
             (target.name.is_some() || rule.resource_names.is_empty())
-                && versions.iter().any(|version| rule.matches(target, version))
+                && rule.first_match(target, &versions).is_some()
         };
         if self.excluded_rules.iter().any(excludes) {
             return None;
@@ -148,9 +181,11 @@ impl Matching {
         if self.matches_any_resource {
             return Some(target.kind.version);
         }
-        let is_matched =
-            |version: &&str| self.rules.iter().any(|rule| rule.matches(target, version));
-        versions.into_iter().find(is_matched)
+        let indexes = self
+            .rules
+            .iter()
+            .filter_map(|rule| rule.first_match(target, &versions));
+        indexes.min().map(|index| versions[index])
     }
 
     /// Whether `namespaceSelector` matches a namespace with these labels. `labels` is `None` for an object without a

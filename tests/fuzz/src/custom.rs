@@ -41,6 +41,7 @@ pub fn run(data: &[u8]) {
             return;
         }
         api.assert_round_trip(&format!("{DEFINITIONS_PATH}/things.example.com"));
+        api.request("GET", "/openapi/v3/apis/example.com/v1", "", b"");
         let object_path = format!("{THINGS_PATH}/t");
         for line in lines {
             let (format, body) = line.split_once(' ').unwrap_or_default();

@@ -31,7 +31,7 @@ pub fn index_entries(resources: &[Resource]) -> Map<String, Value> {
 
 /// The document of these custom resources, as JSON.
 pub fn document(resources: &[Resource]) -> String {
-    let all_parts = parts::from_documents(resources.iter().map(resource_document));
+    let all_parts = parts::from_documents(resource_documents(resources));
     // `paths` and `schemas` are JSON text without the outer braces.
     let (paths, schemas, info) = parts::to_json(all_parts, DOCUMENT_BYTES_MAX);
     format!(
@@ -39,12 +39,24 @@ pub fn document(resources: &[Resource]) -> String {
     )
 }
 
+/// One document for each resource. Neighbouring versions of one definition share the work of decoding it.
+pub(super) fn resource_documents(resources: &[Resource]) -> impl Iterator<Item = Value> {
+    let by_definition = resources.chunk_by(|a, b| std::ptr::eq(a.definition(), b.definition()));
+    by_definition.flat_map(|versions| {
+        let definition =
+            serde_json::from_slice(versions[0].definition().source()).unwrap_or_default();
+        versions
+            .iter()
+            .map(move |resource| resource_document(resource, &definition))
+    })
+}
+
 /// The document of one version of one custom resource.
-pub(super) fn resource_document(resource: &Resource) -> Value {
+fn resource_document(resource: &Resource, definition: &Value) -> Value {
     let kind = served_kind(resource);
     let mut document = document_of(&[&kind]);
     let schemas = &mut document["components"]["schemas"];
-    schemas[kind.custom_schema_name()] = full_schema(resource, &kind);
+    schemas[kind.custom_schema_name()] = full_schema(resource.schema_json(definition), &kind);
     let list = &mut schemas[kind.custom_schema_name() + "List"];
     list["x-kubernetes-group-version-kind"][0]["kind"] = resource.info().list_kind().into();
     document
@@ -55,11 +67,10 @@ fn served_kind(resource: &Resource) -> Served<'_> {
 }
 
 /// The schema from the CustomResourceDefinition, with `apiVersion`, `kind` and `metadata` added.
-fn full_schema(resource: &Resource, kind: &Served<'_>) -> Value {
-    let mut root_schema = resource.schema_json();
+fn full_schema(mut root_schema: Value, kind: &Served<'_>) -> Value {
     let metadata = component_name(schema::metadata().name);
     let string_schema = || json!({"type": "string"});
-    if root_schema["properties"].is_null() {
+    if !root_schema["properties"].is_object() {
         root_schema["properties"] = json!({});
     }
     for (name, schema) in [

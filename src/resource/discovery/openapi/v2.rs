@@ -29,8 +29,7 @@ pub fn document_with_hash_prefix(
 ) -> Vec<u8> {
     let kinds: Vec<&Served<'_>> = built_in_kinds.iter().collect();
     let custom_bytes: usize = custom_resources.iter().map(schema_bytes).sum();
-    let custom_documents = custom_resources.iter().map(|resource| {
-        let mut document = custom::resource_document(resource);
+    let custom_documents = custom::resource_documents(custom_resources).map(|mut document| {
         if custom_bytes > KEEP_DESCRIPTIONS_BYTES_MAX {
             let schemas = document["components"]["schemas"].as_object_mut();
             for schema in schemas.into_iter().flat_map(Map::values_mut) {

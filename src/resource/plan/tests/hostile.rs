@@ -241,6 +241,23 @@ fn the_total_size_of_network_policies_in_a_namespace_is_limited() {
 }
 
 #[test]
+fn the_entries_in_the_rules_of_all_admission_policies_are_limited() {
+    let mut cluster = Cluster::new();
+    let rule = json!({"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": vec!["a"; 997]});
+    let spec = json!({"matchConstraints": {"resourceRules": vec![rule; 10]}, "validations": [{"expression": "true"}]});
+    let policy = |name: &str| {
+        post(
+            "validatingadmissionpolicies",
+            json!({"metadata": {"name": name}, "spec": spec}),
+        )
+    };
+    cluster.send(&policy("a")).unwrap();
+    cluster.send(&policy("b")).unwrap();
+    let refused = cluster.send(&policy("c")).unwrap_err();
+    assert!(refused.message.contains("may list at most"), "{refused}");
+}
+
+#[test]
 fn the_total_size_of_roles_is_limited() {
     let rules =
         json!([{"verbs": ["v".repeat(1_000_000)], "apiGroups": [""], "resources": ["pods"]}]);
@@ -317,4 +334,26 @@ fn impersonated_users_share_a_few_queues() {
         names.collect::<std::collections::BTreeSet<_>>().len()
     };
     assert_eq!((count_queues(None), count_queues(Some("admin"))), (100, 4));
+}
+
+#[test]
+fn a_schema_with_malformed_properties_or_defaults_in_metadata_is_refused() {
+    let fields = json!({"deletionGracePeriodSeconds": {"type": "integer", "default": 1}});
+    for (properties, expected) in [
+        (json!([1]), "must be an object"),
+        (
+            json!({"metadata": {"type": "object", "properties": fields}}),
+            "top-level metadata",
+        ),
+    ] {
+        let schema = json!({"openAPIV3Schema": {"type": "object", "properties": properties}});
+        let definition = json!({"metadata": {"name": "things.a.test"}, "spec": {
+            "group": "a.test", "scope": "Cluster", "names": {"plural": "things", "kind": "Thing"},
+            "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
+        }});
+        let refused = Cluster::new()
+            .send(&post("customresourcedefinitions", definition))
+            .unwrap_err();
+        assert!(refused.message.contains(expected), "{refused}");
+    }
 }
