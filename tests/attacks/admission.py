@@ -156,8 +156,10 @@ def serve_webhook(attacker, answer_to, head=b"HTTP/1.1 200 OK\r\nContent-Length:
         protocol_version = "HTTP/1.1"
 
         def do_POST(self):
-            answer = answer_to(self.rfile.read(int(self.headers["Content-Length"])))
+            answer = answer_to(self.rfile.read(int(self.headers.get("Content-Length", 0))))
             self.wfile.write(head % len(answer) + answer)
+
+        do_GET = do_POST
 
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificate, key)

@@ -3,14 +3,18 @@
 Each description says what a node did before the fix. Some only kept a worker thread busy, which the judge does not notice.
 """
 
+import base64
+import json
+import socket
 import time
 
-from admission import DEFAULT, SECRETS, bind, named, policy
-from attacker import PODS, pod_spec
-from custom_resources import ANYTHING, DEFINITIONS, definition, thing, things
+from admission import ADMISSION, DEFAULT, SECRETS, bind, named, policy, serve_webhook, webhooks
+from attacker import MERGE_PATCH, PODS, pod_spec
+from crowds import connections, send_on_all
+from custom_resources import AGGREGATED, ANYTHING, API_SERVICES, DEFINITIONS, api_service, definition, thing, things
 from network import SERVICES, address, ports
 from pods import add_fake_nodes
-from workloads import APPS, workload
+from workloads import APPS, scaler, workload
 
 AUTOSCALERS = "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers"
 
@@ -175,3 +179,142 @@ def blank_audit_annotations(attacker):
     assert policy(attacker, "p", auditAnnotations=notes, paramKind={"apiVersion": "v1", "kind": "ConfigMap"}) == 201
     bind(attacker, "p", 100, paramRef={"selector": {}, "parameterNotFoundAction": "Deny"})
     attacker.ask("POST", SECRETS, {"metadata": {"name": "s", "annotations": {"a": " " * 250_000}}})
+
+
+def properties_that_are_no_object(attacker):
+    """Building the OpenAPI documents panicked."""
+    attacker.ask("POST", DEFINITIONS, definition(schema={"openAPIV3Schema": {"type": "object", "properties": [1]}}))
+    attacker.must("GET", "/openapi/v2")
+
+
+def unread_scales_with_a_long_selector(attacker):
+    """The memory limit for unread responses did not count those of `/scale`."""
+    scale = {"specReplicasPath": ".spec.r", "statusReplicasPath": ".status.r", "labelSelectorPath": ".spec.s"}
+    attacker.must("POST", DEFINITIONS, definition(subresources={"scale": scale}))
+    attacker.must("POST", things(), thing({"s": "a" * 1_400_000}))
+    clients = connections(attacker, 1_500)
+    send_on_all(clients, 5, "GET", things() + "/t/scale")
+    time.sleep(15)
+
+
+def large_bundle(attacker):
+    authority = attacker.must("GET", f"{DEFAULT}/configmaps/kube-root-ca.crt")["data"]["ca.crt"]
+    return base64.b64encode(authority.encode() * (700_000 // len(authority))).decode()
+
+
+def local_service(attacker, port):
+    attacker.must("POST", SERVICES, named("server", spec={"type": "ExternalName", "externalName": "localhost", "ports": [{"port": port}]}))
+
+
+def wait_for_silent_server(attacker, path):
+    """3,000 requests wait for an extension server whose APIService has a large `caBundle`."""
+    local_service(attacker, 8443)
+    large = api_service(0)
+    large["spec"] |= {"insecureSkipTLSVerify": False, "caBundle": large_bundle(attacker)}
+    with socket.create_server(("127.0.0.1", 8443), backlog=4_000):
+        attacker.must("POST", API_SERVICES, large)
+        clients = connections(attacker, 3_000, AGGREGATED)
+        send_on_all(clients, 1, "GET", path)
+        time.sleep(12)
+
+
+def authorities_copied_for_each_discovery(attacker):
+    wait_for_silent_server(attacker, "/apis")
+
+
+def authorities_copied_for_each_watch(attacker):
+    wait_for_silent_server(attacker, "/apis/g0.test/v1/things?watch=1")
+
+
+def many_rules_for_many_versions(attacker):
+    """Raft's thread searched a million entries of admission rules for each of a definition's 64 versions."""
+    attacker.must("POST", DEFINITIONS, definition(versions=64))
+    attacker.must("POST", things(), thing({}))
+    base = {"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"]}
+    rules = [base | {"resources": ["a"] * 1_000}] * 19 + [base | {"apiVersions": ["x"], "resources": ["things0"]}]
+    spec = {"matchConstraints": {"resourceRules": rules}, "validations": [{"expression": "true"}]}
+    for n in range(50):
+        (attacker.ask if n else attacker.must)("POST", f"{ADMISSION}/validatingadmissionpolicies", named(f"p{n}", spec=spec))
+    bind(attacker, "p0")
+    attacker.repeat(lambda n: attacker.ask("PATCH", things() + "/t", {"spec": {"a": n}}, MERGE_PATCH), 5_000, threads=50, seconds=5)
+
+
+def post_and_read_nothing(attacker, count, path, body):
+    clients = connections(attacker, count)
+    send_on_all(clients, 5, "POST", path, json.dumps(body))
+    time.sleep(10)
+
+
+def long_required_name_in_many_causes(attacker):
+    """Each of an error's 100 causes named a field of 1.4 MB."""
+    attacker.must("POST", DEFINITIONS, definition(spec={"type": "array", "items": ANYTHING | {"required": ["a" * 1_400_000]}}))
+    post_and_read_nothing(attacker, 12, things(), thing([{}] * 100))
+
+
+def unread_denials_with_a_long_message(attacker):
+    """Each error had a policy's whole message as its cause."""
+    assert policy(attacker, "p", validations=[{"expression": "false", "message": "a" * 1_400_000}]) == 201
+    attacker.must("POST", f"{ADMISSION}/validatingadmissionpolicybindings", named("p", spec={"policyName": "p", "validationActions": ["Deny"]}))
+    post_and_read_nothing(attacker, 1_500, SECRETS, named("s"))
+
+
+def long_webhook_url(attacker):
+    """Each waiting call held two copies of the URL."""
+    with socket.create_server(("127.0.0.1", 8443), backlog=4_000):
+        for length in (2_000, 1_400_000):
+            webhooks(attacker, f"w{length}", 1, "secrets", "https://127.0.0.1:8443/" + "a" * length, seconds=30)
+        post_and_read_nothing(attacker, 1_000, SECRETS, named("s"))
+
+
+def authorities_copied_for_each_conversion(attacker):
+    config = {"url": "https://127.0.0.1:8443/", "caBundle": large_bundle(attacker)}
+    for n in range(100):
+        one = definition(n, versions=2)
+        one["spec"]["conversion"] = {"strategy": "Webhook", "webhook": {"clientConfig": config, "conversionReviewVersions": ["v1"]}}
+        attacker.must("POST", DEFINITIONS, one)
+        attacker.must("POST", things(n), thing({}))
+    with socket.create_server(("127.0.0.1", 8443), backlog=4_000):
+        clients = connections(attacker, 1_600)
+        for n, client in enumerate(clients):
+            client.send("GET", f"/apis/a.test/v2/things{n % 100}/t")
+        time.sleep(15)
+
+
+def scale_by_many_metrics(attacker, port, to_metric):
+    """Autoscalers in 32 namespaces each read 32 metrics from the server at this port."""
+    local_service(attacker, port)
+    api = api_service(0, name="v1beta2.custom.metrics.k8s.io")
+    api["spec"] |= {"group": "custom.metrics.k8s.io", "version": "v1beta2"}
+    api["spec"]["service"]["port"] = port
+    attacker.must("POST", API_SERVICES, api)
+    metrics = [to_metric({"metric": {"name": f"m{m}"}, "target": {"type": "AverageValue", "averageValue": "1"}}) for m in range(32)]
+    for n in range(32):
+        attacker.must("POST", "/api/v1/namespaces", named(f"n{n}"))
+        attacker.must("POST", f"/apis/apps/v1/namespaces/n{n}/replicasets", workload("r", replicas=1))
+        attacker.must("POST", f"/apis/autoscaling/v2/namespaces/n{n}/horizontalpodautoscalers", scaler("h", "r", metrics))
+    time.sleep(20)
+
+
+def long_names_in_metrics(attacker):
+    """The leader kept the name of each value."""
+    answer = json.dumps({"items": [{"value": "1", "describedObject": {"name": "a" * 1_900_000}}]}).encode()
+    port = int(serve_webhook(attacker, lambda _: answer)["url"].split(":")[2].strip("/"))
+    scale_by_many_metrics(attacker, port, lambda metric: {"type": "Pods", "pods": metric})
+
+
+def metrics_of_an_unknown_kind(attacker):
+    """For each metric, the leader parsed all definitions of a group without a pause."""
+    for n in range(80):
+        attacker.must("POST", DEFINITIONS, definition(n, spec=ANYTHING | {"description": "\n" * 500_000}))
+    subject = {"describedObject": {"apiVersion": "a.test/v1", "kind": "Missing", "name": "x"}}
+    scale_by_many_metrics(attacker, 8443, lambda metric: {"type": "Object", "object": metric | subject})
+
+
+def defaults_in_metadata(attacker):
+    """Defaults gave an object a grace period of millions of years, and its deletion panicked."""
+    attacker.must("POST", DEFINITIONS, changed := definition())
+    attacker.must("POST", things(), {"metadata": {"name": "t", "finalizers": ["a.test/f"]}, "spec": {}})
+    fields = {"deletionTimestamp": {"type": "string", "default": "2026-01-01T00:00:00Z"}, "deletionGracePeriodSeconds": {"type": "integer", "default": 10**15}}
+    changed["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["metadata"] = {"type": "object", "properties": fields}
+    attacker.ask("PATCH", DEFINITIONS + "/things0.a.test", changed, MERGE_PATCH)
+    attacker.must("DELETE", things() + "/t")

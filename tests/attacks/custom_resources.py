@@ -124,7 +124,21 @@ def large_api_services(attacker):
 def repeated_resources_of_a_server(attacker):
     """An extension server lists one resource and one subresource hundreds of times."""
     entries = [{"name": name, "singularName": "", "namespaced": True, "kind": "", "verbs": []} for name in ["a", "a/b"]]
-    body = json.dumps({"groupVersion": "v1", "resources": entries * 400}, separators=(",", ":")).encode()
+    list_in_discovery(attacker, entries * 256, servers=2)
+
+
+def tiny_resources_of_many_servers(attacker):
+    """64 extension servers each list 4,000 resources that have only a name."""
+    list_in_discovery(attacker, [{"name": f"{n:03x}"} for n in range(4_000)], servers=64)
+
+
+def most_resources_of_many_servers(attacker):
+    """64 extension servers each list as many resources and verbs as one server may."""
+    list_in_discovery(attacker, [{"name": f"{n:03x}", "verbs": [""] * 32} for n in range(512)], servers=64)
+
+
+def list_in_discovery(attacker, entries, servers):
+    body = json.dumps({"groupVersion": "v1", "resources": entries}, separators=(",", ":")).encode()
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
@@ -140,10 +154,11 @@ def repeated_resources_of_a_server(attacker):
     threading.Thread(target=server.serve_forever, daemon=True).start()
     service = {"type": "ExternalName", "externalName": "localhost", "ports": [{"port": 8443}]}
     attacker.must("POST", "/api/v1/namespaces/default/services", {"metadata": {"name": "server"}, "spec": service})
-    for number in range(2):
+    for number in range(servers):
         attacker.must("POST", API_SERVICES, api_service(number))
+        attacker.ask("GET", "/apis", headers=AGGREGATED)
     attacker.must("GET", "/apis/g0.test/v1")
-    attacker.ask("GET", "/apis", headers=AGGREGATED)
+    attacker.repeat(lambda _: attacker.ask("GET", "/apis", headers=AGGREGATED), 2_000, threads=200, seconds=5)
 
 
 def watches_of_old_schemas(attacker):
