@@ -28,11 +28,9 @@ pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
         call.path.kind.decode_work_bytes(record.value.len()) + conversions.work_bytes();
     if call.path.subresource.as_deref() == Some("scale") {
         let kind = call.path.kind.clone();
-        let scale = move |object: &Value| Ok(scale_of(&kind.info(), object));
+        let scale = move |object: &Value| Ok(scale_of(&kind.info(), object).to_string());
         let scale = extract(call, record, work_bytes, scale).await?;
-        return Ok(answer::json(
-            call.context.budget.hold_text(scale.to_string())?,
-        ));
+        return Ok(answer::json(call.context.budget.hold_text(scale)?));
     }
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
     let (value, revision) = (record.value, record.mod_revision);
