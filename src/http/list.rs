@@ -49,7 +49,7 @@ const CONTINUE_EXPIRED_MESSAGE: &str = "The provided continue parameter is too o
 pub(super) async fn list(call: &Call) -> Result<HttpResponse, Status> {
     let form = accept::form(call.accept())?;
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
-    let selection = Arc::new(Selection::new(&call.path, &call.query)?);
+    let selection = Arc::new(Selection::new(call).await?);
     let limit = call.query.number("limit")?.filter(|limit| *limit > 0);
     let (view, start) = match find_start(call, &selection).await? {
         ListStart::At(view, key) => (view, key),

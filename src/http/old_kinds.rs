@@ -6,13 +6,13 @@ use serde_json::json;
 use super::budget::CompleteBody;
 use super::call::{Call, Verb};
 use super::render::Renderer;
+use super::selection::parse_selector;
 use super::text::Text;
 use super::{accept, answer, body, write};
 use crate::actors::protocol::messages::Consistency;
 use crate::resource::Status;
 use crate::resource::kinds::registry::{self, AnyKind};
 use crate::resource::plan::codec;
-use crate::resource::selector::Selector;
 
 /// The names in `componentstatuses`. Both components run in the leader, so they are healthy if the leader responds.
 const COMPONENTS: [&str; 2] = ["controller-manager", "scheduler"];
@@ -54,11 +54,7 @@ pub(super) async fn component_statuses(call: &Call) -> Result<HttpResponse, Stat
         let (value, has_column_definitions) = (codec::encode(&component(name)), true);
         renderer.put_single(&mut out, &value, revision, now, has_column_definitions);
     } else {
-        let selector = Selector::parse(
-            &kind,
-            query.text("labelSelector"),
-            query.text("fieldSelector"),
-        )?;
+        let selector = parse_selector(call).await?;
         let selected = COMPONENTS
             .into_iter()
             .map(component)

@@ -2,9 +2,8 @@
 //!
 //! A record's value is decoded only if the key is not enough to apply the selector.
 
-use super::query::Query;
+use super::call::Call;
 use super::render;
-use super::route::ResourcePath;
 use crate::resource::Status;
 use crate::resource::kinds::registry::AnyKind;
 use crate::resource::limits::SELECTOR_VALUES_MAX;
@@ -19,6 +18,18 @@ const BATCH_RECORDS: usize = 256;
 /// The maximum number of bytes that are decoded in a batch. Decoding them takes about 1 ms. The last record of a batch
 /// may exceed the limit.
 const BATCH_BYTES: usize = 128 << 10;
+/// One byte of a selector counts as this many bytes of work. So a selector of 2 KiB is parsed on a worker thread.
+const SELECTOR_WORK_PER_BYTE: usize = 16;
+
+/// Parses the selectors of a request. A long selector takes milliseconds, and thousands of requests may arrive at once.
+pub(super) async fn parse_selector(call: &Call) -> Result<Selector, Status> {
+    let [labels, fields] =
+        ["labelSelector", "fieldSelector"].map(|name| call.query.text(name).to_owned());
+    let work_bytes = (labels.len() + fields.len()) * SELECTOR_WORK_PER_BYTE;
+    let kind = call.path.kind.clone();
+    let parse = move || Selector::parse(&kind.info(), &labels, &fields);
+    call.context.state.workers.run(work_bytes, parse).await?
+}
 
 /// The selected part of a collection.
 pub(super) struct Selection {
@@ -33,10 +44,11 @@ pub(super) struct Selection {
 
 impl Selection {
     /// The part of a collection that a query selects.
-    pub(super) fn new(path: &ResourcePath, query: &Query) -> Result<Self, Status> {
+    pub(super) async fn new(call: &Call) -> Result<Self, Status> {
+        let (path, query) = (&call.path, &call.query);
         let field_selector = query.text("fieldSelector");
         let kind = path.kind.info();
-        let selector = Selector::parse(&kind, query.text("labelSelector"), field_selector)?;
+        let selector = parse_selector(call).await?;
         let namespace = path.namespace.as_deref();
         let is_name_unique = !kind.namespaced || namespace.is_some();
         let single_key = required_name(field_selector)

@@ -66,7 +66,7 @@ const DECODING_WATCHES_MAX: usize = 32;
 pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
     let form = accept::form(call.accept())?;
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
-    let selection = Arc::new(Selection::new(&call.path, &call.query)?);
+    let selection = Arc::new(Selection::new(&call).await?);
     selection.check_watch_limits()?;
     let timeout = watch_timeout(&call)?;
     let plan = StartPlan::of(&call)?;
