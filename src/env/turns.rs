@@ -6,7 +6,8 @@
 //! tasks have run. In the simulator computing takes no time, so clients never wait.
 //!
 //! A client here is one future, such as the task of a connection. Waiting clients are grouped by their owner (an
-//! address or a user) and by how long one poll of the future takes. Each normal round begins with a different group. So a
+//! address or a user), by their topic and by how long one poll of the future takes.
+//! Each normal round begins with a different group. So a
 //! client does not have to wait for all clients of another owner, nor for all slow clients of its own owner. The
 //! clients of one group continue in the order of their arrival.
 //!
@@ -53,6 +54,7 @@ pub struct Turns {
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
     owner: Rc<str>,
+    topic: u64,
     speed: Speed,
 }
 
@@ -165,6 +167,7 @@ impl Round {
 pub struct Turn {
     turns: Turns,
     owner: Rc<str>,
+    topic: u64,
     /// How long the client's recent polls took on average.
     average_poll_time: Duration,
     /// How many polls the average covers; at most [`AVERAGED_POLLS`].
@@ -190,6 +193,7 @@ impl Turns {
         Turn {
             turns: self.clone(),
             owner: owner.into(),
+            topic: 0,
             average_poll_time: Duration::ZERO,
             poll_count: 0,
             queue_key: None,
@@ -230,6 +234,13 @@ impl Turns {
 }
 
 impl Turn {
+    /// Chooses one of the owner's queues. Each topic gets its own turns, so an owner must have only a few.
+    #[must_use]
+    pub fn with_topic(mut self, topic: u64) -> Self {
+        self.topic = topic;
+        self
+    }
+
     /// Sets how long the client's polls will probably take.
     #[must_use]
     pub fn with_expected_poll_time(mut self, poll_time: Duration) -> Self {
@@ -310,8 +321,12 @@ impl Turn {
         } else {
             Speed::VerySlow
         };
-        let owner = self.owner.clone();
-        Group { owner, speed }
+        let (owner, topic) = (self.owner.clone(), self.topic);
+        Group {
+            owner,
+            topic,
+            speed,
+        }
     }
 }
 
@@ -426,10 +441,10 @@ mod tests {
 
     /// Starts 1,000 new clients with slow work, all of the owner "a". Then starts one client of `owner`, which has
     /// already made `fast_polls` fast polls. Returns how long this last client waited, by the test's clock.
-    async fn wait_behind_slow_clients(owner: &str, fast_polls: u32) -> Duration {
+    async fn wait_behind_slow_clients(owner: &str, topic: u64, fast_polls: u32) -> Duration {
         let clock = Rc::new(ManualClock::default());
         let turns = Turns::new(clock.clone());
-        let mut turn = turns.enter_as(owner);
+        let mut turn = turns.enter_as(owner).with_topic(topic);
         for _ in 0..fast_polls {
             let mut cx = Context::from_waker(Waker::noop());
             assert!(turn.poll(&mut cx, |_| Poll::Ready(())).is_ready());
@@ -444,13 +459,14 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_client_does_not_wait_for_all_clients_of_another_owner() {
-        assert!(wait_behind_slow_clients("b", 0).await <= 3 * TIME_SLICE);
+    async fn a_client_does_not_wait_for_all_clients_of_another_owner_or_topic() {
+        assert!(wait_behind_slow_clients("b", 0, 0).await <= 3 * TIME_SLICE);
+        assert!(wait_behind_slow_clients("a", 1, 0).await <= 3 * TIME_SLICE);
     }
 
     #[actix::test]
     async fn a_fast_client_does_not_wait_for_all_new_clients_of_its_owner() {
-        assert!(wait_behind_slow_clients("a", AVERAGED_POLLS).await <= 3 * TIME_SLICE);
+        assert!(wait_behind_slow_clients("a", 0, AVERAGED_POLLS).await <= 3 * TIME_SLICE);
     }
 
     /// Regression test: each poll of a write waited for a round of each of twenty crowded groups.

@@ -252,6 +252,27 @@ def tiny_patches_of_objects_of_all_sizes(attacker):
     patch_objects_of_sizes(attacker, [1_000_000, 500_000, 100_000, *[30_000, 15_000, 15_000, 4_000] * 20] * 30, threads=2_400)
 
 
+def burst_of_small_deployments(attacker):
+    """4,000 connections create Deployments at the same moment, as the same user as the other client."""
+    template = {"metadata": {"labels": {"a": "b"}}, "spec": {"schedulerName": "n", "containers": [{"name": "c", "image": "i"}]}}
+    body = {"metadata": {"generateName": "d"}, "spec": {"selector": {"matchLabels": {"a": "b"}}, "template": template}}
+    clients = connections(attacker, 4_000)
+    send_on_all(clients, 10, "POST", "/apis/apps/v1/namespaces/default/deployments", json.dumps(body))
+    time.sleep(10)
+
+
+def watches_that_repeat_a_selector_value(attacker):
+    """Each of 3,700 new connections sends a selector that takes milliseconds to parse."""
+    clients = []
+
+    def watch(_):
+        clients.append(client := attacker.connect())
+        client.send("GET", f"{MAPS}?watch=1&labelSelector=a+in+({'a,' * 16_000}b)")
+
+    attacker.repeat(watch, 3_700, threads=32, seconds=10)
+    time.sleep(2)
+
+
 def converted_things(attacker, stored_spec, converted_spec, seconds=0):
     """Creates three objects whose conversion webhook takes `seconds`. Returns their path in the version that is not stored."""
     spec = json.dumps(converted_spec, separators=(",", ":"))

@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::leader_client::LeaderClient;
 use super::leader_client::commit::ProposalIds;
-use super::leader_client::commit_window::CommitWindow;
+use super::leader_client::commit_window::{CommitWindow, topic_of};
 use super::leader_client::plan_memory::PlanMemory;
 use super::leader_client::prefix_locks::PrefixLocks;
 use crate::actors::membership::removed::is_removed;
@@ -457,15 +457,20 @@ impl Handler<Submit> for StoreService {
     fn handle(&mut self, Submit(requests): Submit, _: &mut Self::Context) -> Self::Result {
         let (turns, client) = (self.turns.clone(), self.leader_client_for(requests.first()));
         Box::pin(async move {
-            // The write waits for its turn on this thread, in a queue that depends on its user and its planning time.
+            // The write waits for its turn on this thread, in a queue that depends on its user, topic and planning time.
             // Estimating that time is work too, so the estimate first waits for a turn of its own.
             let estimate = async { client.estimate_planning_time(&requests) };
             let user = requests
                 .first()
                 .map(Request::queue_name)
                 .unwrap_or_default();
-            let planning_time = turns.enter_as(&user).take(estimate).await;
-            let turn = turns.enter_as(&user).with_expected_poll_time(planning_time);
+            let enter = || {
+                turns
+                    .enter_as(&user)
+                    .with_topic(requests.first().map_or(0, topic_of))
+            };
+            let planning_time = enter().take(estimate).await;
+            let turn = enter().with_expected_poll_time(planning_time);
             turn.take(Box::pin(client.submit(requests))).await
         })
     }
@@ -477,6 +482,7 @@ impl Handler<GetWebhookCalls> for StoreService {
     fn handle(&mut self, message: GetWebhookCalls, _: &mut Self::Context) -> Self::Result {
         let GetWebhookCalls(request, _) = &message;
         let turn = self.turns.enter_as(&request.queue_name());
+        let turn = turn.with_topic(topic_of(request));
         let client = self.leader_client_for(Some(request.as_ref()));
         Box::pin(turn.take(client.find_webhook_calls(message)))
     }

@@ -4,11 +4,13 @@
 //! before it. This limit keeps those queues short. The other writes wait here, where writes of different sizes and users
 //! take turns.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::mem::discriminant;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use crate::env::weak_map::WeakMap;
@@ -19,13 +21,26 @@ use crate::resource::{Request, Status};
 const WINDOWS: [(usize, usize); 3] = [(0, 512 << 10), (4 << 10, 512 << 10), (16 << 10, 2 << 20)];
 /// A write stops waiting this long before its deadline. If it were sent later, its outcome might remain unknown.
 const TIME_FOR_COMMIT: Duration = Duration::from_secs(2);
+/// How many writes of the first window may leave a queue at once. Each must get a turn on the thread before it makes room
+/// for the next, and on a busy node that takes long.
+const SMALL_WRITES_AT_ONCE: usize = 32;
+/// How many topics the writes of one user have.
+const TOPICS: u64 = 8;
+
+/// A small hash of a write's verb and resource. Many programs may share one user. With a queue for each topic, a flood
+/// of one kind of write does not delay most other kinds.
+pub(in crate::actors) fn topic_of(request: &Request) -> u64 {
+    let operation = (discriminant(&request.verb), &request.resource);
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(operation) % TOPICS
+}
 
 /// The bytes that may still be sent, as permits. Clones share them.
 #[derive(Clone)]
 pub(in crate::actors) struct CommitWindow {
     semaphores: [Arc<Semaphore>; WINDOWS.len()],
-    /// A write waits in the queue of its user and size (a power of two), then in that of its size, then for permits.
-    queues: Rc<WeakMap<Mutex<()>>>,
+    /// A write waits in the queue of its user, topic and size (a power of two), then in that of its size, then for
+    /// permits. The writes of the first window skip the second queue.
+    queues: Rc<WeakMap<Semaphore>>,
 }
 
 impl Default for CommitWindow {
@@ -57,11 +72,17 @@ impl CommitWindow {
             return Ok(Some(permit));
         }
         let wait = async {
-            let queue = |name: String| self.queues.get_or_create(&name, Mutex::default);
+            let width = if window == 0 { SMALL_WRITES_AT_ONCE } else { 1 };
+            let queue = |name: String| self.queues.get_or_create(&name, || Semaphore::new(width));
             let size = permits.ilog2();
-            let user = request.queue_name();
-            let _first_of_user = queue(format!("{size} {user}")).lock_owned().await;
-            let _first_of_size = queue(size.to_string()).lock_owned().await;
+            let (user, topic) = (request.queue_name(), topic_of(request));
+            let _first_of_user = queue(format!("{size} {topic} {user}"))
+                .acquire_owned()
+                .await?;
+            let _first_of_size = match window {
+                0 => None,
+                _ => Some(queue(size.to_string()).acquire_owned().await?),
+            };
             semaphore.clone().acquire_many_owned(permits).await
         };
         match timeout_at(deadline - TIME_FOR_COMMIT, wait).await {
