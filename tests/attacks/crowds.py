@@ -261,6 +261,16 @@ def burst_of_small_deployments(attacker):
     time.sleep(10)
 
 
+def burst_of_writes_like_the_other_clients(attacker):
+    """4,000 connections replace small ConfigMaps, with the same user, address, verb and resource as the other client."""
+    attacker.repeat(lambda n: attacker.must("POST", MAPS, named(f"x{n}")), 4_000)
+    clients = connections(attacker, 4_000)
+    for version in range(15):
+        for n, client in enumerate(clients):
+            client.send("PUT", f"{MAPS}/x{n}", json.dumps(named(f"x{n}", data={f"k{key}": str(version) for key in range(20)})))
+    time.sleep(10)
+
+
 def watches_that_repeat_a_selector_value(attacker):
     """Each of 3,700 new connections sends a selector that takes milliseconds to parse."""
     clients = []
