@@ -40,14 +40,14 @@ pub fn document(resources: &[Resource]) -> String {
 }
 
 /// One document for each resource. Neighbouring versions of one definition share the work of decoding it.
-pub(super) fn resource_documents(resources: &[Resource]) -> impl Iterator<Item = Value> {
-    let by_definition = resources.chunk_by(|a, b| std::ptr::eq(a.definition(), b.definition()));
-    by_definition.flat_map(|versions| {
-        let definition =
-            serde_json::from_slice(versions[0].definition().source()).unwrap_or_default();
-        versions
-            .iter()
-            .map(move |resource| resource_document(resource, &definition))
+/// [`parts::info_with_warning`] needs the exact length, to say how many documents were left out.
+pub(super) fn resource_documents(resources: &[Resource]) -> impl ExactSizeIterator<Item = Value> {
+    let mut definition = Value::Null;
+    resources.iter().enumerate().map(move |(index, resource)| {
+        if index == 0 || !std::ptr::eq(resources[index - 1].definition(), resource.definition()) {
+            definition = serde_json::from_slice(resource.definition().source()).unwrap_or_default();
+        }
+        resource_document(resource, &definition)
     })
 }
 
@@ -83,4 +83,28 @@ fn full_schema(mut root_schema: Value, kind: &Served<'_>) -> Value {
     root_schema["type"] = "object".into();
     root_schema["x-kubernetes-group-version-kind"] = json!([kind.group_version_kind()]);
     root_schema
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::world::World;
+
+    #[test]
+    fn each_version_has_its_own_schema_and_is_counted_if_left_out() {
+        let mut world = World::new();
+        for group in ["a.test", "b.test"] {
+            let versions = ["v1", "v2"].map(|name| {
+                let schema = json!({"type": "object", "description": format!("{name} of {group}")});
+                json!({"name": name, "served": true, "storage": name == "v1", "schema": {"openAPIV3Schema": schema}})
+            });
+            let spec = json!({"group": group, "scope": "Cluster", "names": {"plural": "things", "kind": "Thing"}, "versions": versions});
+            let definition = json!({"metadata": {"name": format!("things.{group}")}, "spec": spec});
+            world.create("customresourcedefinitions.apiextensions.k8s.io", definition);
+        }
+        let resources = crate::resource::custom::all(&world.view(), None);
+        assert_eq!(document(&resources).matches("v2 of b.test").count(), 1);
+        let (_, _, info) = parts::to_json(parts::from_documents(resource_documents(&resources)), 1);
+        assert!(info.to_string().contains("left out: 3."), "{info}");
+    }
 }
