@@ -464,11 +464,8 @@ impl Handler<Submit> for StoreService {
                 .first()
                 .map(Request::queue_name)
                 .unwrap_or_default();
-            let enter = || {
-                turns
-                    .enter_as(&user)
-                    .with_topic(requests.first().map_or(0, topic_of))
-            };
+            let topic = requests.first().map_or(0, topic_of);
+            let enter = || turns.enter_as(&user).with_topic(topic);
             let planning_time = enter().take(estimate).await;
             let turn = enter().with_expected_poll_time(planning_time);
             turn.take(Box::pin(client.submit(requests))).await
