@@ -11,7 +11,7 @@ import time
 from admission import ADMISSION, DEFAULT, SECRETS, bind, named, policy, serve_webhook, webhooks
 from attacker import MERGE_PATCH, PODS, pod_spec
 from crowds import connections, send_on_all
-from custom_resources import AGGREGATED, ANYTHING, API_SERVICES, DEFINITIONS, api_service, definition, thing, things
+from custom_resources import AGGREGATED, ANYTHING, API_SERVICES, DEFINITIONS, api_service, definition, local_service, thing, things
 from network import SERVICES, address, ports
 from pods import add_fake_nodes
 from workloads import APPS, scaler, workload
@@ -200,10 +200,6 @@ def unread_scales_with_a_long_selector(attacker):
 def large_bundle(attacker):
     authority = attacker.must("GET", f"{DEFAULT}/configmaps/kube-root-ca.crt")["data"]["ca.crt"]
     return base64.b64encode(authority.encode() * (700_000 // len(authority))).decode()
-
-
-def local_service(attacker, port):
-    attacker.must("POST", SERVICES, named("server", spec={"type": "ExternalName", "externalName": "localhost", "ports": [{"port": port}]}))
 
 
 def wait_for_silent_server(attacker, path):

@@ -40,6 +40,11 @@ def api_service(number, **metadata):
     return {"metadata": {"name": f"v1.g{number}.test"} | metadata, "spec": spec | {"service": service}}
 
 
+def local_service(attacker, port):
+    service = {"type": "ExternalName", "externalName": "localhost", "ports": [{"port": port}]}
+    attacker.must("POST", "/api/v1/namespaces/default/services", {"metadata": {"name": "server"}, "spec": service})
+
+
 def deep_scale_path(attacker):
     """Scales objects whose `specReplicasPath` has many steps. Each step nests the object one level deeper."""
     for number, steps in enumerate([30, 500_000]):
@@ -152,8 +157,7 @@ def list_in_discovery(attacker, entries, servers):
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 8443), Handler)
     server.socket = tls.wrap_socket(server.socket, server_side=True)
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    service = {"type": "ExternalName", "externalName": "localhost", "ports": [{"port": 8443}]}
-    attacker.must("POST", "/api/v1/namespaces/default/services", {"metadata": {"name": "server"}, "spec": service})
+    local_service(attacker, 8443)
     for number in range(servers):
         attacker.must("POST", API_SERVICES, api_service(number))
         attacker.ask("GET", "/apis", headers=AGGREGATED)
