@@ -30,7 +30,7 @@ use super::connections::InProgress;
 use super::route;
 use super::upgrade::Upgrade;
 use crate::env::network::Remote;
-use crate::resource::Status;
+use crate::resource::{ConnectionTier, Status};
 
 /// The actix-web application as a service.
 pub(super) trait Application:
@@ -49,7 +49,7 @@ pub(super) async fn answer(
     application: &impl Application,
     request: Request<Incoming>,
     peer: &Remote,
-    (write_timeout, upgrade): (SharedWriteTimeout, Upgrade),
+    (write_timeout, upgrade, tier): (SharedWriteTimeout, Upgrade, ConnectionTier),
     in_progress: InProgress,
 ) -> Response<ResponseBody> {
     let has_unread_body = Rc::new(Cell::new(false));
@@ -61,6 +61,7 @@ pub(super) async fn answer(
             }
             request.extensions_mut().insert(write_timeout);
             request.extensions_mut().insert(upgrade);
+            request.extensions_mut().insert(tier);
             match application.call(request).await {
                 Ok(answer) => answer.into_parts().1,
                 Err(error) => error.error_response(),

@@ -17,7 +17,7 @@ use super::route::ResourcePath;
 use super::upgrade::Upgrade;
 use crate::actors::protocol::messages::Consistency;
 use crate::resource::plan::may_need_webhooks;
-use crate::resource::{self, Options, Request, Status};
+use crate::resource::{self, ConnectionTier, Options, Request, Status};
 use crate::store::View;
 
 /// A request with its parsed path, without its body.
@@ -32,6 +32,8 @@ pub(super) struct Call {
     pub(super) headers: HeaderMap,
     /// The client's address; `0.0.0.0` if it is unknown.
     pub(super) client_ip: IpAddr,
+    /// Selects the queues in which the request waits.
+    pub(super) connection_tier: ConnectionTier,
     /// The user.
     pub(super) identity: Identity,
     /// The request's priority level and its seat (concurrency slot) in API Priority and Fairness.
@@ -76,7 +78,10 @@ impl Call {
             name: path.name.clone(),
             subresource: path.subresource.clone(),
             verb: resource::Verb::Connect(options),
-            options: Options::default(),
+            options: Options {
+                connection_tier: self.connection_tier,
+                ..Options::default()
+            },
             user: user.name.clone(),
             groups: user.groups.clone(),
         };

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::env::memory_shortage::{LIMIT_DIVISOR, MemoryShortage};
 use crate::env::waits::Waits;
+use crate::resource::ConnectionTier;
 use crate::store::View;
 
 /// A connection without a request only counts as idle after this time. A client that has just connected, or has just
@@ -55,6 +56,8 @@ pub(super) struct ConnectionSlot {
     connections: Connections,
     id: u64,
     activity: Rc<Activity>,
+    /// Selects the queues in which the connection's requests wait.
+    pub(super) tier: ConnectionTier,
 }
 
 /// What a connection is doing.
@@ -101,6 +104,7 @@ impl Connections {
         table.make_room(1);
         let (abort_handle, registration) = AbortHandle::new_pair();
         let connections_from_address = table.counts_by_address.entry(from).or_default().clone();
+        let tier = ConnectionTier::after(connections_from_address.get());
         connections_from_address.set(connections_from_address.get() + 1);
         let activity = Rc::new(Activity {
             has_request_in_progress: Cell::new(false),
@@ -125,6 +129,7 @@ impl Connections {
             connections,
             id,
             activity,
+            tier,
         };
         (slot, registration)
     }
@@ -318,6 +323,19 @@ mod tests {
         };
         let _requests: Vec<_> = slots.iter().rev().take(10).map(begin_request).collect();
         assert_eq!(open_ids(&connections), (71..=80).collect::<Vec<_>>());
+    }
+
+    #[tokio::test]
+    async fn few_connections_of_a_flood_share_a_queue_with_an_earlier_connection() {
+        let connections = Connections::new(4_096);
+        let open = |from| connections.add(from).0;
+        let earlier = open(CLIENT_A);
+        let flood: Vec<_> = (0..4_000).map(|_| open(CLIENT_A)).collect();
+        let tiers = flood.chunk_by(|a, b| a.tier == b.tier);
+        assert_eq!(tiers.map(<[_]>::len).collect::<Vec<_>>(), [15, 240, 3_745]);
+        assert_eq!(open(CLIENT_B).tier, earlier.tier);
+        drop(flood);
+        assert_eq!(open(CLIENT_A).tier, earlier.tier);
     }
 
     #[tokio::test]

@@ -139,8 +139,7 @@ impl Query {
             field_validation: self.text("fieldValidation").to_owned(),
             field_manager: field_manager_or_default(manager, user_agent),
             force: self.flag("force"),
-            webhook_answers: None,
-            impersonator: None,
+            ..Options::default()
         })
     }
 }

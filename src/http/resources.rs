@@ -116,6 +116,7 @@ async fn dispatch(
         client_ip: request
             .peer_addr()
             .map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip()),
+        connection_tier: request.extensions().get().copied().unwrap_or_default(),
         identity,
         flow,
         labels,

@@ -93,7 +93,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                 Ok((stream, peer)) => {
                     let (slot, abort_registration) = connections.add(peer.address.ip());
                     let address = peer.address;
-                    let (application, turn) = (application.clone(), turns.enter_as(&address.ip().to_string()));
+                    let (application, turn) = (application.clone(), turns.enter_as(&slot.tier.queue_name(address.ip())));
                     let unauthenticated_slot = needs_token(&context, &peer).then(|| unauthenticated_limiter.register(address.ip(), abort_registration.handle()));
                     let connection_future = serve_requests(application, stream, peer, (slot, unauthenticated_slot), head_budget.clone(), turn);
                     tasks.spawn_local(async move {
@@ -165,10 +165,11 @@ async fn serve_requests(
         slot.close_excess_connections();
         let (application, activity, peer, unauthenticated_slot) =
             (&application, &activity, &peer, &unauthenticated_slot);
-        let handles = (write_timeout.clone(), upgrade.clone());
+        let extensions = (write_timeout.clone(), upgrade.clone(), slot.tier);
         async move {
             activity.yield_between_requests().await;
-            let answer = adapter::answer(&**application, request, peer, handles, in_progress).await;
+            let answer =
+                adapter::answer(&**application, request, peer, extensions, in_progress).await;
             if proves_authentication(&answer) {
                 unauthenticated_slot.set(None);
             }

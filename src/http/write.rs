@@ -100,6 +100,7 @@ fn take_write_needs(call: &mut Call, verb: Verb, body: &CompleteBody) -> WriteNe
 
 /// Builds the request for the write that a client asked for.
 fn build_request(call: Call, verb: resource::Verb, mut options: Options) -> Request {
+    options.connection_tier = call.connection_tier;
     let Call { path, identity, .. } = call;
     options.impersonator = identity.impersonator.map(|user| user.name);
     Request {

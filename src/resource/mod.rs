@@ -41,7 +41,7 @@ pub use cache::{Cache, ObjectKey};
 pub use plan::{plan, scale_of};
 pub use request::writer::Writer;
 pub use request::{
-    Deletion, Options, PatchType, Plan, PlanInputs, PlannedReply, Precondition, Reply,
-    ReplyRevision, Request, ResourceName, Status, Verb,
+    ConnectionTier, Deletion, Options, PatchType, Plan, PlanInputs, PlannedReply, Precondition,
+    Reply, ReplyRevision, Request, ResourceName, Status, Verb,
 };
 pub use validate::certificates::CLIENT_SIGNER;

@@ -9,8 +9,8 @@ pub mod status;
 pub mod time;
 pub(crate) mod writer;
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -79,12 +79,13 @@ const QUEUES_PER_IMPERSONATOR: usize = 4;
 
 impl Request {
     /// The name under which the request waits wherever users take turns.
-    pub fn queue_name(&self) -> Cow<'_, str> {
+    pub fn queue_name(&self) -> String {
+        let tier = self.options.connection_tier;
         let Some(impersonator) = &self.options.impersonator else {
-            return Cow::Borrowed(&self.user);
+            return tier.queue_name(&self.user);
         };
         let queue = self.user.bytes().map(usize::from).sum::<usize>() % QUEUES_PER_IMPERSONATOR;
-        format!("{impersonator} as {queue}").into()
+        tier.queue_name(format_args!("{impersonator} as {queue}"))
     }
 
     /// Whether one of Kagero's own components sent the request: the dispatcher, the scheduler or a controller.
@@ -169,6 +170,32 @@ pub struct Options {
     /// The user who really sent the request, if it impersonates another user (`kubectl --as`).
     #[serde(skip)]
     pub impersonator: Option<String>,
+    /// The tier of the connection on which the request arrived.
+    #[serde(skip)]
+    pub connection_tier: ConnectionTier,
+}
+
+/// Roughly how many connections a client's address already had when it opened one more.
+///
+/// Many programs may share one address and one user, for example behind a load balancer. Each tier has its own queues.
+/// So if one program opens thousands of connections, only a few of them share a queue with the connections that were
+/// open before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConnectionTier(usize);
+
+impl ConnectionTier {
+    /// The numbers of connections at which a new tier begins. There are few tiers, because each gets its own turns.
+    const THRESHOLDS: [usize; 2] = [16, 256];
+
+    /// The tier of a new connection whose address has this many other open connections.
+    pub fn after(other_connections: usize) -> Self {
+        Self(Self::THRESHOLDS.partition_point(|threshold| *threshold <= other_connections))
+    }
+
+    /// The name of this tier's queue for an owner, such as an address or a user.
+    pub fn queue_name(self, owner: impl Display) -> String {
+        format!("{} {owner}", self.0)
+    }
 }
 
 /// The inputs of planning that come from the environment: the time, random numbers and the node's settings. They are

@@ -261,14 +261,22 @@ def burst_of_small_deployments(attacker):
     time.sleep(10)
 
 
-def burst_of_writes_like_the_other_clients(attacker):
-    """4,000 connections replace small ConfigMaps, with the same user, address, verb and resource as the other client."""
+def replace_maps_at_once(attacker, keys, times):
+    """4,000 connections replace ConfigMaps, with the same user, address, verb and resource as the other client."""
     attacker.repeat(lambda n: attacker.must("POST", MAPS, named(f"x{n}")), 4_000)
     clients = connections(attacker, 4_000)
-    for version in range(15):
+    for version in range(times):
         for n, client in enumerate(clients):
-            client.send("PUT", f"{MAPS}/x{n}", json.dumps(named(f"x{n}", data={f"k{key}": str(version) for key in range(20)})))
+            client.send("PUT", f"{MAPS}/x{n}", json.dumps(named(f"x{n}", data={f"k{key}": str(version) for key in range(keys)})))
     time.sleep(10)
+
+
+def burst_of_writes_like_the_other_clients(attacker):
+    replace_maps_at_once(attacker, keys=20, times=15)
+
+
+def burst_of_costly_writes_like_the_other_clients(attacker):
+    replace_maps_at_once(attacker, keys=150, times=6)
 
 
 def watches_that_repeat_a_selector_value(attacker):

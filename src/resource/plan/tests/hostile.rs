@@ -329,11 +329,24 @@ fn impersonated_users_share_a_few_queues() {
         request.options.impersonator = impersonator.map(str::to_owned);
         let names = (0..100).map(|n| {
             request.user = format!("user-{n}");
-            request.queue_name().into_owned()
+            request.queue_name()
         });
         names.collect::<std::collections::BTreeSet<_>>().len()
     };
     assert_eq!((count_queues(None), count_queues(Some("admin"))), (100, 4));
+}
+
+#[test]
+fn each_connection_tier_has_its_own_queue() {
+    for impersonator in [None, Some("admin".to_owned())] {
+        let mut request = post("pods", pod("p"));
+        request.options.impersonator = impersonator;
+        let names = (0..4_096).map(|others| {
+            request.options.connection_tier = crate::resource::ConnectionTier::after(others);
+            request.queue_name()
+        });
+        assert_eq!(names.collect::<std::collections::BTreeSet<_>>().len(), 3);
+    }
 }
 
 #[test]
