@@ -267,7 +267,8 @@ def replace_maps_at_once(attacker, keys, times):
     clients = connections(attacker, 4_000)
     for version in range(times):
         for n, client in enumerate(clients):
-            client.send("PUT", f"{MAPS}/x{n}", json.dumps(named(f"x{n}", data={f"k{key}": str(version) for key in range(keys)})))
+            with contextlib.suppress(OSError):  # the node may close a connection
+                client.send("PUT", f"{MAPS}/x{n}", json.dumps(named(f"x{n}", data={f"k{key}": str(version) for key in range(keys)})))
     time.sleep(10)
 
 
