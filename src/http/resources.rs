@@ -108,14 +108,13 @@ async fn dispatch(
         .authorize_and_take_seat(&identity, request, &access)
         .await?;
     load_schema(&context, &resource_path.kind).await?;
+    let peer = request.peer_addr();
     let call = Call {
         context,
         path: resource_path,
         query,
         headers: request.headers().clone(),
-        client_ip: request
-            .peer_addr()
-            .map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip()),
+        client_ip: peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip()),
         connection_tier: request.extensions().get().copied().unwrap_or_default(),
         identity,
         flow,
