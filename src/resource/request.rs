@@ -184,12 +184,13 @@ pub struct Options {
 pub struct ConnectionTier(usize);
 
 impl ConnectionTier {
-    /// The numbers of connections at which a new tier begins. There are few tiers, because each gets its own turns.
-    const THRESHOLDS: [usize; 2] = [16, 256];
+    /// How many open connections an address has when a new tier begins. A few ordinary programs need fewer than 16, and
+    /// a controller with many watches fewer than 256. There are few tiers, because each gets its own turns.
+    const OPEN_CONNECTIONS_MIN: [usize; 2] = [16, 256];
 
     /// The tier of a new connection whose address has this many other open connections.
     pub fn after(other_connections: usize) -> Self {
-        Self(Self::THRESHOLDS.partition_point(|threshold| *threshold <= other_connections))
+        Self(Self::OPEN_CONNECTIONS_MIN.partition_point(|min| *min <= other_connections))
     }
 
     /// The name of this tier's queue for an owner, such as an address or a user.
