@@ -45,6 +45,8 @@ const THREADS_MIN: usize = 2;
 const THREADS_MAX: usize = 4;
 /// The stack size of each thread, the same as the main thread's. Parsers and planners recurse up to 128 levels deep.
 const STACK_BYTES: usize = 8 << 20;
+/// The namespaces of one operation share this many queues. Each new job searches the queues one by one.
+const QUEUES_PER_OPERATION: u64 = 64;
 /// Niceness of the threads, so that Raft's thread goes first when processors are scarce.
 const NICENESS: i32 = 10;
 
@@ -65,10 +67,10 @@ type Job = Box<dyn FnOnce() + Send>;
 #[derive(Clone, Debug, Default)]
 pub struct WorkerThreads {
     pool: Option<Arc<Pool>>,
-    /// The hash of the first value that [`Self::with_topic`] got.
+    /// The hash of the operation that [`Self::with_operation`] got.
     operation: Option<u64>,
-    /// The hash of both values that [`Self::with_topic`] got.
-    topic: u64,
+    /// A hash of that operation's namespace, below [`QUEUES_PER_OPERATION`].
+    namespace: u64,
 }
 
 /// The threads end when this value is dropped. Invariant: `wakeups` gets one message for each job in `queue`.
@@ -80,10 +82,10 @@ struct Pool {
 }
 
 impl Pool {
-    fn add(&self, kind: JobKind, topic: u64, job: Job) {
+    fn add(&self, kind: JobKind, operation_and_namespace: (Option<u64>, u64), job: Job) {
         let owner = OWNER.with_borrow(|owner| owner.as_deref().unwrap_or_default().to_owned());
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        queue.push(kind, owner, topic, job);
+        queue.push(kind, owner, operation_and_namespace, job);
         drop(queue);
         self.wakeups.send(()).expect("the threads never end");
     }
@@ -169,22 +171,20 @@ impl WorkerThreads {
             .map_or_else(Self::none, |_| Self::with_threads())
     }
 
-    /// Says what the computations are about: an operation, such as creating pods, and a place, such as a namespace. One
-    /// owner's topics take turns. An operation that is slower than estimated moves to the other threads.
+    /// Says what the computations are about: an operation, such as creating pods, in a namespace. One owner's
+    /// operations take turns. An operation that is slower than estimated moves to the other threads.
     #[must_use]
-    pub fn with_topic(self, operation: impl Hash, place: impl Hash) -> Self {
+    pub fn with_operation(self, operation: impl Hash, namespace: impl Hash) -> Self {
         let hasher = BuildHasherDefault::<DefaultHasher>::new();
-        let operation = Some(hasher.hash_one(operation));
-        let topic = hasher.hash_one((operation, place));
         Self {
-            operation,
-            topic,
+            operation: Some(hasher.hash_one(operation)),
+            namespace: hasher.hash_one(namespace) % QUEUES_PER_OPERATION,
             ..self
         }
     }
 
     /// Runs a computation. `bytes` is roughly the size of its input. The computation runs on another thread if that
-    /// is at least [`LONG_BYTES_MIN`], or if its [operation](Self::with_topic) has recently been slow for such an input.
+    /// is at least [`LONG_BYTES_MIN`], or if its [operation](Self::with_operation) has recently been slow for such an input.
     pub async fn run<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
         &self,
         bytes: usize,
@@ -214,7 +214,11 @@ impl WorkerThreads {
             }
         };
         let kind = JobKind::new(TypeId::of::<F>(), bytes);
-        pool.add(kind, self.topic, Box::new(run_if_needed));
+        pool.add(
+            kind,
+            (self.operation, self.namespace),
+            Box::new(run_if_needed),
+        );
         let _wait = Wait::begin();
         // The sender is dropped without a result only if a panic ends the thread, which needs debug assertions.
         result.await.unwrap_or(Err(Panicked))
@@ -225,7 +229,11 @@ impl WorkerThreads {
     pub fn discard<T: Send + 'static>(&self, value: T) {
         if let Some(pool) = &self.pool {
             let kind = JobKind::new(TypeId::of::<T>(), LONG_BYTES_MIN);
-            pool.add(kind, self.topic, Box::new(move || drop(value)));
+            pool.add(
+                kind,
+                (self.operation, self.namespace),
+                Box::new(move || drop(value)),
+            );
         }
     }
 }
@@ -304,13 +312,13 @@ mod tests {
     async fn after_a_small_job_was_slow_similar_jobs_run_on_another_thread() {
         let test_thread = thread::current().id();
         let workers = WorkerThreads::with_threads();
-        let runs_here = async |(operation, place): (&str, &str), bytes, duration| {
+        let runs_here = async |(operation, namespace): (&str, &str), bytes, duration| {
             let job = move || {
                 let end = thread_processor_time() + duration;
                 while thread_processor_time() < end {}
                 thread::current().id() == test_thread
             };
-            let workers = workers.clone().with_topic(operation, place);
+            let workers = workers.clone().with_operation(operation, namespace);
             workers.run(bytes, job).await.unwrap()
         };
         let (fast, slow) = (Duration::ZERO, slow_jobs::EXCESS_MAX * 2);
@@ -350,37 +358,34 @@ mod tests {
     }
 
     #[test]
-    fn a_job_does_not_wait_for_all_jobs_of_another_owner_size_or_topic() {
+    fn a_job_does_not_wait_for_all_jobs_of_another_owner_size_operation_or_namespace() {
         let (workers, queue, _receiver) = without_threads();
-        let other_topic = workers.clone().with_topic("", "other");
         let (done, order) = channel();
-        let start = |name: &'static str, owner: &str, bytes: usize| {
+        let start = |name: &'static str, owner: &str, (operation, namespace), bytes: usize| {
             let done = done.clone();
-            let workers = if name == "topic" {
-                &other_topic
-            } else {
-                &workers
-            };
-            let mut result = Box::pin(workers.run(bytes, move || done.send(name).unwrap()));
+            let workers = workers.clone().with_operation(operation, namespace);
+            let job = move || done.send(name).unwrap();
+            let mut result = Box::pin(async move { workers.run(bytes, job).await });
             let mut cx = Context::from_waker(std::task::Waker::noop());
             let polled = with_owner(&Rc::from(owner), || result.as_mut().poll(&mut cx));
             assert!(polled.is_pending());
             result
         };
         let _results = [
-            start("a1", "a", 1 << 20),
-            start("a2", "a", 1 << 20),
-            start("a3", "a", 1 << 20),
-            start("topic", "a", 1 << 20),
-            start("b", "b", 1 << 20),
-            start("short", "a", LONG_BYTES_MIN),
+            start("a1", "a", ("pods", "x"), 1 << 20),
+            start("a2", "a", ("pods", "x"), 1 << 20),
+            start("y", "a", ("pods", "y"), 1 << 20),
+            start("z", "a", ("pods", "z"), 1 << 20),
+            start("jobs", "a", ("jobs", "x"), 1 << 20),
+            start("b", "b", ("pods", "x"), 1 << 20),
+            start("short", "a", ("pods", "x"), LONG_BYTES_MIN),
         ];
         let jobs = std::iter::from_fn(|| queue.lock().unwrap().pop());
         for job in jobs {
             job();
         }
         let order: Vec<_> = order.try_iter().collect();
-        assert_eq!(order, ["a1", "short", "b", "topic", "a2", "a3"]);
+        assert_eq!(order, ["a1", "short", "b", "jobs", "y", "z", "a2"]);
     }
 
     #[test]

@@ -143,8 +143,7 @@ impl LeaderClient {
         up_to: Revision,
     ) -> Result<Vec<Event>, Status> {
         // The Raft peer reads up to 16,384 changes for one request, and handles its other messages only between two
-        // requests. So requests wait here in `history_queue`. That queue is limited, because a request stays in it even
-        // if its client has disconnected.
+        // requests. So requests wait here, in the limited `history_queue`.
         let queue_slot = self.history_queue.try_acquire();
         let _queue_slot = queue_slot.map_err(|_| {
             Status::too_many_requests("too many watches are being opened on this node", 1)

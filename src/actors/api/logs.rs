@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use bytes::Bytes;
-use futures::future::LocalBoxFuture;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use crate::actors::cancellation::Cancellable;
 use crate::actors::protocol::dial::dial_node;
 use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::{Consistency, GetView, LogStream, OpenLog};
@@ -59,10 +59,10 @@ impl Actor for PodConnector {
 }
 
 impl Handler<OpenLog> for PodConnector {
-    type Result = LocalBoxFuture<'static, Result<LogStream, Status>>;
+    type Result = Cancellable<Result<LogStream, Status>>;
 
     fn handle(&mut self, open_request: OpenLog, _: &mut Self::Context) -> Self::Result {
-        Box::pin(open_log(
+        Cancellable::new(open_log(
             self.network.clone(),
             self.store_reader.clone(),
             self.workers.clone(),

@@ -2,7 +2,8 @@
 //!
 //! The actor keeps the list of watchers, and the newest state that the Raft peer has published. The requests themselves
 //! run in async tasks that hold a [`LeaderClient`]. `crate::resource` *plans* a write, which means that it turns the
-//! write into transactions.
+//! write into transactions. A request is cancelled when its sender stops waiting; a write that was already sent to the
+//! leader may still be committed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -18,9 +19,11 @@ use super::leader_client::commit::ProposalIds;
 use super::leader_client::commit_window::{CommitWindow, topic_of};
 use super::leader_client::plan_memory::PlanMemory;
 use super::leader_client::prefix_locks::PrefixLocks;
+use crate::actors::cancellation::Cancellable;
 use crate::actors::membership::removed::is_removed;
 use crate::actors::periodic::every;
 use crate::actors::protocol::client::RpcClient;
+use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::{
     ClusterStatus, Consistency, DescribeCluster, GetView, GetWebhookCalls, MeasureCluster,
     SnapshotStatus, Submit, Subscription, WATCH_BACKLOG_BYTES_MAX, WATCH_BATCHES_MAX, Watch,
@@ -280,13 +283,17 @@ impl StoreService {
         let verb = std::mem::discriminant(&request.verb);
         client.workers = client
             .workers
-            .with_topic((verb, &request.resource), &request.namespace);
+            .with_operation((verb, &request.resource), &request.namespace);
         client
     }
 
-    /// Registers a watcher for all future changes under `prefix`. Returns the current revision and the watcher's
-    /// channel.
-    fn subscribe(&mut self, prefix: String) -> (Revision, mpsc::Receiver<Arc<Vec<Event>>>) {
+    /// The revision of this node's replica, if it has one.
+    fn revision(&self) -> Option<Revision> {
+        Some(self.cluster_view.borrow().as_ref()?.view.revision())
+    }
+
+    /// Registers a watcher for all future changes under `prefix`, and returns its channel.
+    fn subscribe(&mut self, prefix: String) -> mpsc::Receiver<Arc<Vec<Event>>> {
         // Remove disconnected watchers here too, because `notify` does not run while nothing changes.
         self.watchers.retain(|watcher| !watcher.batches.is_closed());
         let (batches, events) = mpsc::channel(WATCH_BATCHES_MAX);
@@ -295,12 +302,7 @@ impl StoreService {
             batches,
             queued_offsets: VecDeque::new(),
         });
-        let revision = self
-            .cluster_view
-            .borrow()
-            .as_ref()
-            .map_or(0, |cluster_view| cluster_view.view.revision());
-        (revision, events)
+        events
     }
 
     /// Sends each watcher the changes under its prefix. Drops watchers that are too slow or have disconnected.
@@ -452,11 +454,11 @@ impl Handler<GetClusterView> for StoreService {
 }
 
 impl Handler<Submit> for StoreService {
-    type Result = LocalBoxFuture<'static, Vec<Result<Reply, Status>>>;
+    type Result = Cancellable<Vec<Result<Reply, Status>>>;
 
     fn handle(&mut self, Submit(requests): Submit, _: &mut Self::Context) -> Self::Result {
         let (turns, client) = (self.turns.clone(), self.leader_client_for(requests.first()));
-        Box::pin(async move {
+        Cancellable::new(async move {
             // The write waits for its turn on this thread, in a queue that depends on its user, topic and planning time.
             // Estimating that time is work too, so the estimate first waits for a turn of its own.
             let estimate = async { client.estimate_planning_time(&requests) };
@@ -474,14 +476,14 @@ impl Handler<Submit> for StoreService {
 }
 
 impl Handler<GetWebhookCalls> for StoreService {
-    type Result = LocalBoxFuture<'static, Result<Vec<Question>, Status>>;
+    type Result = Cancellable<Result<Vec<Question>, Status>>;
 
     fn handle(&mut self, message: GetWebhookCalls, _: &mut Self::Context) -> Self::Result {
         let GetWebhookCalls(request, _) = &message;
         let turn = self.turns.enter_as(&request.queue_name());
         let turn = turn.with_topic(topic_of(request));
         let client = self.leader_client_for(Some(request.as_ref()));
-        Box::pin(turn.take(client.find_webhook_calls(message)))
+        Cancellable::new(turn.take(client.find_webhook_calls(message)))
     }
 }
 
@@ -495,69 +497,71 @@ impl Handler<SubmitIfLeading> for StoreService {
     ) -> Self::Result {
         let mut client = self.leader_client();
         client.workers = self.internal_workers.clone();
-        let user = requests.first().map_or("", |request| request.user.as_str());
-        let turn = self.turns.enter_as(user);
+        let user = requests.first().map(Request::queue_name);
+        let turn = self.turns.enter_as(&user.unwrap_or_default());
         Box::pin(turn.take(Box::pin(client.submit_if_leading(requests))))
     }
 }
 
 impl Handler<GetView> for StoreService {
-    type Result = LocalBoxFuture<'static, Result<View, Status>>;
+    type Result = Cancellable<Result<View, Status>>;
 
     fn handle(&mut self, GetView(consistency): GetView, _: &mut Self::Context) -> Self::Result {
         match consistency {
-            Consistency::Linearizable => Box::pin(self.leader_client().read_linearizable()),
+            Consistency::Linearizable => Cancellable::new(self.leader_client().read_linearizable()),
             Consistency::AtLeast(revision) => {
-                Box::pin(self.leader_client().read_at_least(revision))
+                Cancellable::new(self.leader_client().read_at_least(revision))
             }
         }
     }
 }
 
 impl Handler<Watch> for StoreService {
-    type Result = ResponseActFuture<Self, Result<Subscription, Status>>;
+    type Result = Cancellable<Result<Subscription, Status>>;
 
-    fn handle(&mut self, Watch { prefix, after }: Watch, _: &mut Self::Context) -> Self::Result {
-        let leader_client = self.leader_client();
-        let catch_up = leader_client.clone().read_at_least(after);
+    fn handle(&mut self, watch: Watch, ctx: &mut Self::Context) -> Self::Result {
+        let client = self.leader_client();
+        let Some(revision) = self.revision().filter(|revision| *revision >= watch.after) else {
+            let own_address = ctx.address();
+            return Cancellable::new(async move {
+                client.read_at_least(watch.after).await?;
+                own_address.send(watch).await.map_err(|_| stopping())?
+            });
+        };
         // Subscribe first, and then read the changes between `after` and the subscription, so that no change is missed.
-        Box::pin(catch_up.into_actor(self).then(move |view, service, _| {
-            let subscribed = view.map(|_| service.subscribe(prefix.clone()));
-            async move {
-                let (revision, events) = subscribed?;
-                let backlog = leader_client.history(prefix, after, revision).await?;
-                Ok(Subscription {
-                    backlog,
-                    revision,
-                    events,
-                })
-            }
-            .into_actor(service)
-        }))
+        let events = self.subscribe(watch.prefix.clone());
+        Cancellable::new(async move {
+            let backlog = client.history(watch.prefix, watch.after, revision).await?;
+            Ok(Subscription {
+                backlog,
+                revision,
+                events,
+            })
+        })
     }
 }
 
 impl Handler<DescribeCluster> for StoreService {
-    type Result = LocalBoxFuture<'static, Result<ClusterStatus, Status>>;
+    type Result = Cancellable<Result<ClusterStatus, Status>>;
 
     fn handle(&mut self, _: DescribeCluster, _: &mut Self::Context) -> Self::Result {
-        Box::pin(self.leader_client().describe())
+        Cancellable::new(self.leader_client().describe())
     }
 }
 
 impl Handler<GetStatusIfLeading> for StoreService {
-    type Result = LocalBoxFuture<'static, Result<ClusterStatus, Status>>;
+    type Result = Cancellable<Result<ClusterStatus, Status>>;
 
     fn handle(&mut self, _: GetStatusIfLeading, _: &mut Self::Context) -> Self::Result {
-        Box::pin(self.leader_client().describe_if_leading())
+        Cancellable::new(self.leader_client().describe_if_leading())
     }
 }
 
 impl Handler<MeasureCluster> for StoreService {
-    type Result = LocalBoxFuture<'static, Result<ClusterUsage, Status>>;
+    type Result = Cancellable<Result<ClusterUsage, Status>>;
 
     fn handle(&mut self, _: MeasureCluster, _: &mut Self::Context) -> Self::Result {
-        Box::pin(self.leader_client().cluster_usage())
+        Cancellable::new(self.leader_client().cluster_usage())
     }
 }
 

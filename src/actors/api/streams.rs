@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use bytes::Bytes;
-use futures::future::LocalBoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
 use super::logs::{PodConnector, node_contact};
+use crate::actors::cancellation::Cancellable;
 use crate::actors::protocol::dial::dial_node;
 use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::streams::{
@@ -29,12 +29,12 @@ use crate::resource::Status;
 const OPEN_TIMEOUT_MS: u64 = 20_000;
 
 impl Handler<OpenStream> for PodConnector {
-    type Result = LocalBoxFuture<'static, Result<Exec, Status>>;
+    type Result = Cancellable<Result<Exec, Status>>;
 
     fn handle(&mut self, open: OpenStream, _: &mut Self::Context) -> Self::Result {
         let (network, store_reader) = (Rc::clone(&self.network), self.store_reader.clone());
         let workers = self.workers.clone();
-        Box::pin(async move {
+        Cancellable::new(async move {
             let Contact { address, token, .. } =
                 node_contact(&store_reader, &workers, &open.node).await?;
             let unreachable_error = |reason: String| {

@@ -1,8 +1,9 @@
 //! [`JobQueue`]: decides which computation a worker thread runs next.
 //!
-//! Each job has a kind ([`JobKind`]), an owner (the address or user of a client) and a topic. The kinds take turns,
-//! within one kind the owners take turns, and within one owner the topics. So a short job does not wait for many long
-//! ones, and a client's job does not wait for all jobs of another client. More topics give an owner no more turns.
+//! Each job has a kind ([`JobKind`]), an owner (the address or user of a client), an operation and a namespace. The
+//! kinds take turns, within one kind the owners, within one owner the operations, and within one operation the
+//! namespaces. So a short job does not wait for many long ones, and a client's job does not wait for all jobs of another
+//! client. More operations give an owner no more turns, and more namespaces give an operation none.
 
 use std::any::TypeId;
 use std::collections::VecDeque;
@@ -35,22 +36,32 @@ impl JobKind {
 /// A round-robin queue of keys with their values. The key at the front has the next turn.
 type Rotation<K, V> = VecDeque<(K, V)>;
 
-/// The waiting jobs of one owner, by topic.
-type Topics = Rotation<u64, VecDeque<Job>>;
+/// The waiting jobs of one owner, by the hashes of their operation and namespace.
+type Operations = Rotation<Option<u64>, Rotation<u64, VecDeque<Job>>>;
 
-/// The waiting jobs, by kind, owner and topic. Invariant: no inner queue is empty.
+/// The waiting jobs, by kind, owner, operation and namespace. Invariant: no inner queue is empty.
 #[derive(Default)]
-pub(super) struct JobQueue(Rotation<JobKind, Rotation<String, Topics>>);
+pub(super) struct JobQueue(Rotation<JobKind, Rotation<String, Operations>>);
 
 impl JobQueue {
-    pub(super) fn push(&mut self, kind: JobKind, owner: String, topic: u64, job: Job) {
-        let topics = get_or_insert(get_or_insert(&mut self.0, kind), owner);
-        get_or_insert(topics, topic).push_back(job);
+    pub(super) fn push(
+        &mut self,
+        kind: JobKind,
+        owner: String,
+        (operation, namespace): (Option<u64>, u64),
+        job: Job,
+    ) {
+        let operations = get_or_insert(get_or_insert(&mut self.0, kind), owner);
+        get_or_insert(get_or_insert(operations, operation), namespace).push_back(job);
     }
 
     pub(super) fn pop(&mut self) -> Option<Job> {
         take_turn(&mut self.0, |owners| {
-            take_turn(owners, |topics| take_turn(topics, VecDeque::pop_front))
+            take_turn(owners, |operations| {
+                take_turn(operations, |namespaces| {
+                    take_turn(namespaces, VecDeque::pop_front)
+                })
+            })
         })
     }
 }

@@ -24,12 +24,13 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, timeout_at};
 
 use super::LeaderClient;
+use super::commit::Outcomes;
 use crate::env::weak_map::WeakMap;
 use crate::resource::cache::Cached;
 use crate::resource::plan::charged_namespace;
 use crate::resource::plan::kind_limits::limited_prefix;
 use crate::resource::{Request, ResourceName, Verb};
-use crate::store::Revision;
+use crate::store::{Outcome, Revision};
 
 /// A held lock.
 pub(super) struct Lock {
@@ -65,6 +66,15 @@ impl PrefixLocks {
 }
 
 impl Lock {
+    /// Makes the next write wait until this node has applied these commits.
+    pub(super) fn record_commits(&mut self, outcomes: &Outcomes) {
+        for outcome in outcomes {
+            if let Ok(Outcome::Committed { revision }) = outcome {
+                *self.last_revision = (*self.last_revision).max(*revision);
+            }
+        }
+    }
+
     /// Lets the first write of each other queue have the lock, and then takes it again. A write calls this when it has
     /// lost, because a slow write may lose many times. Returns `None` at the deadline.
     pub(super) async fn yield_to_others(self, deadline: Instant) -> Option<Self> {

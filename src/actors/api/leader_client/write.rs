@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 use std::mem::take;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,9 +20,11 @@ use super::commit_window::replication_busy_error;
 use super::plan_memory::{plan_bytes, reply_bytes};
 use super::prefix_locks::{Lock, object_to_lock};
 use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in};
+use crate::actors::cancellation::finish_if_dropped;
 use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
 use crate::actors::raft::cluster_view::ClusterView;
+use crate::env::reservation::Reservation;
 use crate::env::worker_threads::{LONG_BYTES_MIN, TIME_PER_BYTE, catch_panic};
 use crate::raft::{Rejected, Term};
 use crate::resource::plan::{charged_namespace, plan_again, work_bytes};
@@ -158,10 +161,6 @@ impl LeaderClient {
             Ok(()) => Status::unavailable("the object changes too fast to be written; try again"),
             Err(status) => status,
         };
-        if let Some(last_revision) = lock.as_mut().map(|lock| &mut *lock.last_revision) {
-            let written = replies.iter().flatten().flatten();
-            *last_revision = written.fold(*last_revision, |last, reply| last.max(reply.revision));
-        }
         let replies = replies.into_iter();
         let replies = replies.map(|reply| reply.unwrap_or_else(|| Err(fallback_error.clone())));
         replies.collect()
@@ -197,11 +196,11 @@ impl LeaderClient {
                 .await?;
             let planned_at = view.revision();
             drop(view); // it keeps replaced objects in memory, and the leader may be slow
-            let reservation = self.plan_memory.reserve(requests, planned.bytes())?;
+            let reservation = Rc::new(self.plan_memory.reserve(requests, planned.bytes())?);
             fill_replies_of_invalid_requests(&planned.answers, replies);
-            let basis = (committer, planned_at);
+            let (basis, held) = ((committer, planned_at), (&mut *lock, &reservation));
             let conflicts = self
-                .commit_plans(requests, planned.writes, basis, deadline, replies)
+                .commit_plans(requests, planned.writes, basis, held, deadline, replies)
                 .await?;
             if planned.answers.iter().any(|(i, _)| replies[*i].is_none()) {
                 // Some requests need no write, so no precondition checks whether the view was stale. Their answers must
@@ -394,11 +393,15 @@ impl LeaderClient {
     }
 
     /// Commits the plans through the leader, and fills in the replies.
+    ///
+    /// A transaction that was sent cannot be called back. So even if the write is cancelled, it keeps its lock, its
+    /// reserved memory and its place in the commit window until the outcome is known.
     async fn commit_plans(
-        &mut self,
+        &self,
         requests: &[Request],
         plans: Vec<(usize, Plan)>,
         (committer, planned_at): (Committer, Revision),
+        (lock, reservation): (&mut Option<Lock>, &Rc<Reservation>),
         deadline: Instant,
         replies: &mut Replies,
     ) -> Result<Conflicts, Status> {
@@ -412,18 +415,28 @@ impl LeaderClient {
             return Ok(Conflicts::default());
         }
         let bytes = transactions.iter().map(transaction_bytes).sum();
-        let _permit = match committer {
+        let permit = match committer {
             Committer::AnyLeader => {
                 let window = &self.commit_window;
                 window.acquire(&requests[0], bytes, deadline).await?
             }
             Committer::ThisNode(_) => None,
         };
-        let outcomes = self
-            .commit(transactions, (committer, planned_at), deadline)
-            .await?;
+        let (mut client, mut held_lock) = (self.clone(), lock.take());
+        let counted = (permit, reservation.clone());
+        let outcomes;
+        (outcomes, *lock) = finish_if_dropped(async move {
+            let basis = (committer, planned_at);
+            let outcomes = client.commit(transactions, basis, deadline).await;
+            drop(counted);
+            if let (Some(lock), Ok(outcomes)) = (&mut held_lock, &outcomes) {
+                lock.record_commits(outcomes);
+            }
+            (outcomes, held_lock)
+        })
+        .await;
         let (mut conflicts, mut is_leader) = (Conflicts::default(), true);
-        let mut outcomes = outcomes.into_iter();
+        let mut outcomes = outcomes?.into_iter();
         for (index, reply, transaction_count) in pending_replies {
             let reply = match combined_outcome(outcomes.by_ref().take(transaction_count)) {
                 Ok(Outcome::Committed { revision }) => Ok(reply.finish(revision)),

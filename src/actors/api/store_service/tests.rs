@@ -1,5 +1,6 @@
 //! Tests of [`StoreService`]: when a node counts as a replica, and what happens to writes that no leader accepts.
 
+mod cancellation;
 mod locks;
 mod turns;
 mod window;

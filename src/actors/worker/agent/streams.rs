@@ -6,6 +6,7 @@ use std::time::Duration;
 use actix::prelude::*;
 
 use super::NodeAgent;
+use crate::actors::cancellation::Cancellable;
 use crate::actors::protocol::messages::{LogOptions, LogStream};
 use crate::actors::protocol::node_messages::ReadLog;
 use crate::actors::protocol::streams::{ConnectStream, StreamTarget};
@@ -17,7 +18,7 @@ use crate::resource::Status;
 const OPEN_LOG_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Handler<ReadLog> for NodeAgent {
-    type Result = ResponseFuture<Result<LogStream, Status>>;
+    type Result = Cancellable<Result<LogStream, Status>>;
 
     fn handle(&mut self, request: ReadLog, _: &mut Self::Context) -> Self::Result {
         let options = request.options;
@@ -34,7 +35,7 @@ impl Handler<ReadLog> for NodeAgent {
             let message = format!(
                 "{qualifier}container {container:?} in pod {pod:?} not found or waiting to start"
             );
-            return Box::pin(std::future::ready(Err(bad_request(message))));
+            return Cancellable::new(std::future::ready(Err(bad_request(message))));
         };
         let since = options.since_seconds.map(|seconds| {
             let seconds =
@@ -51,7 +52,7 @@ impl Handler<ReadLog> for NodeAgent {
             since,
         };
         let runtime = Rc::clone(&self.runtime);
-        Box::pin(async move {
+        Cancellable::new(async move {
             let open_log = runtime.open_log(&id, &query);
             let open_result = tokio::time::timeout(OPEN_LOG_TIMEOUT, open_log).await;
             let timeout_error =
@@ -64,7 +65,7 @@ impl Handler<ReadLog> for NodeAgent {
 }
 
 impl Handler<ConnectStream> for NodeAgent {
-    type Result = ResponseFuture<Result<Exec, Status>>;
+    type Result = Cancellable<Result<Exec, Status>>;
 
     fn handle(
         &mut self,
@@ -75,14 +76,16 @@ impl Handler<ConnectStream> for NodeAgent {
         let use_previous_instance = false;
         let not_running_error = |what: String| {
             let message = format!("{what} of pod {:?} does not run", request.pod);
-            Box::pin(std::future::ready(Err(bad_request(message))))
+            Cancellable::new(std::future::ready(Err(bad_request(message))))
         };
         match request.target {
             StreamTarget::Port(port) => {
                 let Some(id) = self.agent.sandbox_id(uid) else {
                     return not_running_error("the sandbox".to_owned());
                 };
-                Box::pin(async move { runtime.connect(&id, port).await.map_err(exec_error_status) })
+                Cancellable::new(async move {
+                    runtime.connect(&id, port).await.map_err(exec_error_status)
+                })
             }
             StreamTarget::Exec {
                 container,
@@ -101,7 +104,9 @@ impl Handler<ConnectStream> for NodeAgent {
                     stdin,
                     terminal,
                 };
-                Box::pin(async move { runtime.exec(&id, &spec).await.map_err(exec_error_status) })
+                Cancellable::new(async move {
+                    runtime.exec(&id, &spec).await.map_err(exec_error_status)
+                })
             }
             StreamTarget::Attach { container, stdin } => {
                 let id = self
@@ -116,7 +121,9 @@ impl Handler<ConnectStream> for NodeAgent {
                     stdin_once: definition.stdin_once == Some(true),
                     terminal: definition.tty == Some(true),
                 };
-                Box::pin(async move { runtime.attach(&id, &spec).await.map_err(exec_error_status) })
+                Cancellable::new(async move {
+                    runtime.attach(&id, &spec).await.map_err(exec_error_status)
+                })
             }
         }
     }

@@ -4,10 +4,10 @@ use super::*;
 use crate::resource::request::INTERNAL_USER_PREFIX;
 
 /// Eight writes of this size fill the window for large writes.
-const LARGE_BYTES: usize = 260_000;
+pub(super) const LARGE_BYTES: usize = 260_000;
 
 /// Creates a namespace of about this size.
-fn write_of(user: &str, bytes: usize) -> Submit {
+pub(super) fn write_of(user: &str, bytes: usize) -> Submit {
     let metadata = serde_json::json!({"name": "a", "annotations": {"a": "x".repeat(bytes)}});
     Submit(vec![Request {
         verb: Verb::Create(serde_json::json!({ "metadata": metadata })),
@@ -17,7 +17,7 @@ fn write_of(user: &str, bytes: usize) -> Submit {
 }
 
 /// A follower, and its connection as the leader sees it.
-async fn follower() -> (Addr<StoreService>, AcceptedConnection) {
+pub(super) async fn follower() -> (Addr<StoreService>, AcceptedConnection) {
     tokio::time::pause();
     let net = TestNet::default();
     let mut leader = net.network().listen(&contact(2).address).await.unwrap();
