@@ -66,25 +66,31 @@ impl Call {
         }
     }
 
+    /// Builds the request that the actors plan.
+    pub(super) fn build_request(&self, verb: resource::Verb, options: Options) -> Request {
+        let (path, identity) = (&self.path, &self.identity);
+        Request {
+            resource: path.kind.info().resource_name(),
+            namespace: path.namespace.clone(),
+            name: path.name.clone(),
+            subresource: path.subresource.clone(),
+            verb,
+            options: Options {
+                connection_tier: self.connection_tier,
+                impersonator: identity.impersonator.as_ref().map(|user| user.name.clone()),
+                ..options
+            },
+            user: identity.user.name.clone(),
+            groups: identity.user.groups.clone(),
+        }
+    }
+
     /// Asks the admission webhooks whether the client may connect to a pod. `kind` is the Kubernetes kind of `options`,
     /// such as `PodExecOptions`.
     pub(super) async fn admit_connect(&self, kind: &str, mut options: Value) -> Result<(), Status> {
         options["apiVersion"] = "v1".into();
         options["kind"] = kind.into();
-        let (path, user) = (&self.path, &self.identity.user);
-        let request = Request {
-            resource: path.kind.info().resource_name(),
-            namespace: path.namespace.clone(),
-            name: path.name.clone(),
-            subresource: path.subresource.clone(),
-            verb: resource::Verb::Connect(options),
-            options: Options {
-                connection_tier: self.connection_tier,
-                ..Options::default()
-            },
-            user: user.name.clone(),
-            groups: user.groups.clone(),
-        };
+        let request = self.build_request(resource::Verb::Connect(options), Options::default());
         let view = self.context.view(Consistency::AtLeast(0)).await?;
         if !may_need_webhooks(&view, &request) {
             return Ok(());

@@ -18,7 +18,7 @@ use super::render::to_partial_metadata;
 use super::route::ResourcePath;
 use crate::resource::schema::document::Document;
 use crate::resource::schema::{self, strict};
-use crate::resource::{self, Deletion, Options, Request, Status};
+use crate::resource::{self, Deletion, Options, Status};
 
 /// Answers a write.
 pub(super) async fn write(
@@ -67,9 +67,9 @@ pub(super) async fn write(
     };
     let translation = call.path.kind.info().translation();
     let is_audited = context.state.audit.is_some();
-    let mut reply = context
-        .submit(build_request(call, verb, options), permits, &needs)
-        .await?;
+    let request = call.build_request(verb, options);
+    drop(call); // its headers and query may be large, and the write may wait
+    let mut reply = context.submit(request, permits, &needs).await?;
     reply.body = translate_body(reply.body, translation);
     if form == Form::PartialMetadata {
         let (workers, full_body) = (&context.state.workers, reply.body);
@@ -95,23 +95,6 @@ fn take_write_needs(call: &mut Call, verb: Verb, body: &CompleteBody) -> WriteNe
         flow: std::mem::take(&mut call.flow),
         deletes_collection: verb == Verb::DeleteCollection,
         has_large_body: body.len() >= LARGE_BODY_BYTES,
-    }
-}
-
-/// Builds the request for the write that a client asked for.
-fn build_request(call: Call, verb: resource::Verb, mut options: Options) -> Request {
-    options.connection_tier = call.connection_tier;
-    let Call { path, identity, .. } = call;
-    options.impersonator = identity.impersonator.map(|user| user.name);
-    Request {
-        resource: path.kind.info().resource_name(),
-        namespace: path.namespace,
-        name: path.name,
-        subresource: path.subresource,
-        verb,
-        options,
-        user: identity.user.name,
-        groups: identity.user.groups,
     }
 }
 
