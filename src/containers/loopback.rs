@@ -50,6 +50,10 @@ pub(crate) fn bring_up() -> io::Result<()> {
     }
 }
 
+/// How long [`connect`] tries each address. If a server's queue of new connections is full, Linux would try for two
+/// minutes, and block two threads meanwhile.
+const CONNECT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// Connects to a TCP port on `localhost` of the given network namespace. The returned connection can be used from
 /// outside that namespace.
 #[expect(
@@ -61,11 +65,9 @@ pub fn connect(namespace: &Path, port: u16) -> io::Result<std::net::TcpStream> {
     // Use a separate thread, because a thread that enters the namespace may be unable to leave it again.
     let thread = std::thread::Builder::new().spawn(move || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-        let addresses = [
-            SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
-            SocketAddr::from((Ipv6Addr::LOCALHOST, port)),
-        ];
-        std::net::TcpStream::connect(&addresses[..])
+        let connect = |address| std::net::TcpStream::connect_timeout(&address, CONNECT_TIMEOUT);
+        connect(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
+            .or_else(|_| connect(SocketAddr::from((Ipv6Addr::LOCALHOST, port))))
     })?;
     let result = thread.join();
     result.unwrap_or_else(|_| Err(io::Error::other("the thread that connects has panicked")))

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::network::BoxStream;
 
@@ -23,6 +23,8 @@ const PIECE_BYTES_MAX: usize = 16 << 10;
 /// After a command has exited, its stdout and stderr are closed once they have been idle for this long. Waiting for
 /// EOF is not enough, because the command's background processes may keep the pipes open forever.
 const OUTPUT_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
+/// After a command's output has ended or its client has gone, the command has this long to read its remaining input.
+const INPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A command for a container. It gets the container's user, groups, rights, limits, directory and environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -155,7 +157,9 @@ impl CommandIo {
             sender.clone(),
             exited_receiver,
         );
+        let (stdin, keep_stdin_open) = self.stdin.map(forward_stdin).unzip();
         actix_rt::spawn(async move {
+            let _keep_stdin_open = keep_stdin_open;
             let run_to_end = async {
                 let wait_for_exit = async {
                     let Some(exit) = exit else { return Ok(0) };
@@ -174,7 +178,7 @@ impl CommandIo {
             }
         });
         Exec {
-            stdin: self.stdin.map(forward_stdin),
+            stdin,
             size: self.resize.map(forward_resizes),
             output,
         }
@@ -182,9 +186,19 @@ impl CommandIo {
 }
 
 /// Forwards the client's input to `stdin`. Closes `stdin` when the client drops the returned sender.
-pub(super) fn forward_stdin(mut stdin: impl AsyncWrite + Unpin + 'static) -> mpsc::Sender<Bytes> {
+///
+/// The command may never read that input. So `stdin` is also closed [`INPUT_DRAIN_TIMEOUT`] after the second result,
+/// a guard, is dropped. Keep the guard for as long as the output is forwarded.
+pub(super) fn forward_stdin(
+    mut stdin: impl AsyncWrite + Unpin + 'static,
+) -> (mpsc::Sender<Bytes>, oneshot::Receiver<()>) {
     let (sender, mut pieces) = mpsc::channel::<Bytes>(EXEC_PIECES_MAX);
-    actix_rt::spawn(async move {
+    let (mut guard_sender, guard) = oneshot::channel();
+    let give_up = async move {
+        guard_sender.closed().await;
+        tokio::time::sleep(INPUT_DRAIN_TIMEOUT).await;
+    };
+    let copy = async move {
         while let Some(piece) = pieces.recv().await {
             let written = async {
                 stdin.write_all(&piece).await?;
@@ -198,8 +212,15 @@ pub(super) fn forward_stdin(mut stdin: impl AsyncWrite + Unpin + 'static) -> mps
         }
         // An error means that the command has already exited.
         let _ = stdin.shutdown().await;
+    };
+    actix_rt::spawn(async move {
+        tokio::select! {
+            biased;
+            () = copy => {}
+            () = give_up => {}
+        }
     });
-    sender
+    (sender, guard)
 }
 
 /// Sets a terminal's size whenever the client changes it. The initial size must already be set.
@@ -246,5 +267,27 @@ async fn forward_output(
         {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression test: each client that left unread input behind kept a task and an open file.
+    #[actix::test]
+    async fn unread_input_is_dropped_soon_after_its_client_has_gone() {
+        tokio::time::pause();
+        let (stream, mut pod) = tokio::io::duplex(1);
+        let exec = exec_from_stream(Box::new(stream));
+        let stdin = exec.stdin.unwrap();
+        stdin.send(Bytes::from("abc")).await.unwrap();
+        tokio::time::sleep(INPUT_DRAIN_TIMEOUT * 2).await;
+        assert!(!stdin.is_closed(), "the client is still there");
+        drop((stdin, exec.output));
+        tokio::time::sleep(INPUT_DRAIN_TIMEOUT * 2).await;
+        let mut input = String::new();
+        pod.read_to_string(&mut input).await.unwrap();
+        assert_eq!(input, "a");
     }
 }

@@ -17,7 +17,6 @@ use actix_web::body::MessageBody;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::body::Incoming;
 use hyper::header::HeaderName;
 use hyper::{HeaderMap, StatusCode};
 
@@ -97,7 +96,13 @@ pub(super) async fn forward(
     let no_timeout = write_timeout
         .filter(|_| info.is_long_running())
         .map(|timeout| timeout.disable());
-    let guards = (call_guard, context.metrics.begin_stream(labels), no_timeout);
+    // The request's body still counts, because the server may answer before it has read that body.
+    let guards = (
+        call_guard,
+        context.metrics.begin_stream(labels),
+        no_timeout,
+        body,
+    );
     let response = proxy::client_response(upstream, &target, &context.budget, guards).await;
     let response = response.map_err(|error| unavailable(&error.to_string()))?;
     let end_of_response = Box::pin(async move {
@@ -160,7 +165,7 @@ async fn send(
     extension: &Extension,
     user: &User,
     mut request: hyper::Request<Full<Bytes>>,
-) -> io::Result<hyper::Response<Incoming>> {
+) -> io::Result<hyper::Response<proxy::ServerBody>> {
     set_request_headers(request.headers_mut(), extension, user)?;
     let state = &context.state;
     let certificate = state

@@ -14,8 +14,9 @@ use actix_web::http::{Method, StatusCode, Uri};
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
+use futures::{FutureExt, TryFutureExt};
+use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use serde_json::json;
 
@@ -151,8 +152,14 @@ pub(super) async fn forward(
         verb: "CONNECT",
         ..call.labels
     });
-    // The write timeout is disabled, because the client may pause as long as it likes.
-    let guards = (reservation, metrics_guard, call.write_timeout.disable());
+    // The write timeout is disabled, because the client may pause as long as it likes. The request's body still
+    // counts, because the pod may answer before it has read that body.
+    let guards = (
+        reservation,
+        metrics_guard,
+        call.write_timeout.disable(),
+        body,
+    );
     client_response(upstream_response, &target, &call.context.budget, guards)
         .await
         .map_err(|error| unreachable_error(error.to_string()))
@@ -181,11 +188,15 @@ pub(super) fn upstream_request(
     request.map_err(|error| Status::bad_request(error.to_string()))
 }
 
-/// Sends a request over a connection of its own.
+/// The body of a response that [`send`] returns.
+pub(super) type ServerBody = UnsyncBoxBody<Bytes, hyper::Error>;
+
+/// Sends a request over a connection of its own. Dropping this future or the response's body closes the connection.
+/// hyper itself would first wait until the server has read the whole request, and keep the request in memory meanwhile.
 pub(super) async fn send<S>(
     stream: S,
     request: hyper::Request<Full<Bytes>>,
-) -> std::io::Result<hyper::Response<Incoming>>
+) -> std::io::Result<hyper::Response<ServerBody>>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + 'static,
 {
@@ -193,19 +204,24 @@ where
     let builder = builder.max_buf_size(BUFFER_BYTES_MAX);
     let handshake = builder.handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(std::io::Error::other)?;
-    tokio::task::spawn_local(async move {
-        if let Err(error) = connection.await {
-            tracing::debug!(%error, "a connection to a pod broke off");
-        }
+    let connection = connection.unwrap_or_else(|error| {
+        tracing::debug!(%error, "a connection to a pod broke off");
     });
+    let (task, keep_open) = connection.remote_handle();
+    tokio::task::spawn_local(task);
     let upstream_response = sender.send_request(request).await;
-    upstream_response.map_err(std::io::Error::other)
+    let keep_with_body = move |frame| {
+        let _keep_open = &keep_open;
+        frame
+    };
+    let upstream_response = upstream_response.map_err(std::io::Error::other)?;
+    Ok(upstream_response.map(|body| body.map_frame(keep_with_body).boxed_unsync()))
 }
 
 /// Converts the pod's response to the one that the client receives. Links in pages are rewritten to use this proxy.
 /// `guards` is kept alive as long as the body is streamed.
 pub(super) async fn client_response<G: 'static>(
-    upstream_response: hyper::Response<Incoming>,
+    upstream_response: hyper::Response<ServerBody>,
     target: &SplitUri,
     budget: &MemoryBudget,
     guards: G,
@@ -261,6 +277,19 @@ pub(super) async fn client_response<G: 'static>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Regression test: the connection kept the request's body for as long as the server did not read it.
+    #[actix::test]
+    async fn a_cancelled_request_frees_its_body() {
+        tokio::time::pause();
+        let (stream, _server_that_never_reads) = tokio::io::duplex(1);
+        let body = Bytes::from(vec![0; 1 << 20]);
+        let sending = send(stream, hyper::Request::new(Full::from(body.clone())));
+        let wait = Duration::from_secs(1);
+        assert!(tokio::time::timeout(wait, sending).await.is_err());
+        tokio::time::sleep(wait).await;
+        assert!(body.is_unique());
+    }
 
     #[test]
     fn the_path_for_the_pod_is_unchanged() {

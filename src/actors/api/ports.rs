@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, Join, duplex, join, split};
 
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};
 use crate::env::exec::{Exec, ExecOutput};
@@ -47,9 +47,12 @@ pub fn open_stream_message(pod: &Value, target: StreamTarget) -> Result<OpenStre
 
 /// Turns an open connection to a pod's port into an ordinary byte stream. Such a connection has the same type as a
 /// command in a pod: `stdin` carries the bytes to the port, and `output` carries the bytes from it.
-pub fn into_stream(exec: Exec) -> DuplexStream {
-    let (caller_end, pod_end) = duplex(PIPE_BYTES);
-    let (mut from_caller, mut to_caller) = split(pod_end);
+pub fn into_stream(exec: Exec) -> Join<DuplexStream, DuplexStream> {
+    let (caller_writer, mut from_caller) = duplex(PIPE_BYTES);
+    let (caller_reader, pod_end) = duplex(PIPE_BYTES);
+    // The caller never writes to its reader. So a read here ends only when the caller has dropped the stream, and
+    // notices that even if the pod neither reads nor writes.
+    let (mut never_written, mut to_caller) = split(pod_end);
     let Exec {
         stdin, mut output, ..
     } = exec;
@@ -81,9 +84,10 @@ pub fn into_stream(exec: Exec) -> DuplexStream {
             biased;
             () = copy_output => {}
             () = copy_input => {}
+            _ = never_written.read_u8() => {}
         }
     });
-    caller_end
+    join(caller_reader, caller_writer)
 }
 
 /// Reads an object from the store as JSON.
@@ -138,7 +142,12 @@ pub fn service_endpoint(
     };
     let port_name = port_name.unwrap_or_default();
     let mut ready_endpoints = Vec::new();
-    for (_, record) in view.range(&slices_prefix(namespace)) {
+    // Objects are stored as JSON without spaces. Searching that text is much faster than decoding other Services' slices.
+    let label = format!(r#""{SERVICE_NAME_LABEL}":"{name}""#);
+    let label = memchr::memmem::Finder::new(&label);
+    let prefix = slices_prefix(namespace);
+    let slices = view.range(&prefix);
+    for (_, record) in slices.filter(|(_, record)| label.find(&record.value).is_some()) {
         if ready_endpoints.len() >= ENOUGH_ENDPOINTS {
             break;
         }
@@ -190,6 +199,24 @@ mod tests {
     use super::*;
     use crate::actors::testing::store::write;
     use crate::store::Store;
+
+    /// Regression test: the connection to a pod that read nothing stayed open after the caller had gone.
+    #[actix::test]
+    async fn the_connection_to_a_pod_that_does_not_read_ends_with_its_caller() {
+        tokio::time::pause();
+        let (stdin, _unread_input) = tokio::sync::mpsc::channel(1);
+        let (pod, output) = tokio::sync::mpsc::channel(1);
+        let (stdin, size) = (Some(stdin), None);
+        let mut stream = into_stream(Exec {
+            stdin,
+            size,
+            output,
+        });
+        stream.write_all(&vec![0; PIPE_BYTES]).await.unwrap();
+        drop(stream);
+        let closed = tokio::time::timeout(std::time::Duration::from_secs(1), pod.closed());
+        closed.await.unwrap();
+    }
 
     #[test]
     fn searching_many_endpoints_stops_early() {

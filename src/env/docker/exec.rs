@@ -13,7 +13,7 @@ use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, Star
 use bollard::query_parameters::{AttachContainerOptions, ResizeContainerTTYOptions};
 use futures::{Stream, StreamExt};
 use tokio::io::AsyncWrite;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::errors;
 use crate::env::exec::{
@@ -23,7 +23,10 @@ use crate::env::exec::{
 use crate::env::native::exec::{dial, exec_from_socket};
 use crate::env::network::Network;
 use crate::env::tcp::Tcp;
-use crate::env::volumes::run_blocking;
+use crate::env::volumes::run_blocking_with_permit;
+
+/// Limits how many connections to pods' ports are opened at once. Each may block a thread for seconds, and tokio has 512.
+static CONNECT_PERMITS: Semaphore = Semaphore::const_new(64);
 
 /// How many times the engine is asked for a command's exit code. The engine closes the command's output a moment before
 /// the exit code is available.
@@ -116,7 +119,9 @@ pub(super) async fn connect(docker: &Docker, id: &str, port: u16) -> Result<Exec
     let pid = pid.ok_or_else(|| ExecError::NotRunning(id.to_owned()))?;
     let namespace = PathBuf::from(format!("/proc/{pid}/ns/net"));
     if File::open(&namespace).is_ok() {
-        return exec_from_socket(run_blocking(move || dial(Some(&namespace), port)).await?);
+        let connection =
+            run_blocking_with_permit(&CONNECT_PERMITS, move || dial(Some(&namespace), port));
+        return exec_from_socket(connection.await?);
     }
     let networks = inspected
         .network_settings
@@ -145,9 +150,10 @@ fn bridge_streams(
     } else {
         (None, Some(input))
     };
+    let (stdin, keep_stdin_open) = stdin.unzip();
     let (sender, receiver) = mpsc::channel(EXEC_PIECES_MAX);
     actix_rt::spawn(async move {
-        let _keep_open = unused_input;
+        let _keep_open = (unused_input, keep_stdin_open);
         loop {
             let piece = tokio::select! {
                 biased;

@@ -34,7 +34,7 @@ const STARTS_MAX: usize = 8;
 /// pod's probe by less than a second.
 const SLOW_START_TIME: Duration = Duration::from_millis(20);
 
-/// Limits how many commands start at once.
+/// Limits how many commands start at once. To attach to a container, or to connect to a port, counts as a start too.
 pub(in crate::env) struct ExecLimiter {
     /// One semaphore for each pod UID. It exists only while some command holds or awaits one of its permits.
     pods: WeakMap<Semaphore>,
@@ -125,8 +125,8 @@ impl NativeRuntime {
         id: &str,
         spec: &AttachSpec,
     ) -> Result<Exec, ExecError> {
-        let (inner, id, spec) = (Arc::clone(&self.inner), id.to_owned(), *spec);
-        let attached = run_blocking(move || {
+        let (container, inner, id, spec) = (id, Arc::clone(&self.inner), id.to_owned(), *spec);
+        let attached = self.exec_limiter.start(container, move || {
             let state = inner.containers.state(&id).map_err(engine_error)?;
             if !matches!(state, Some(State::Running { .. })) {
                 return Err(ExecError::NotRunning(id));
@@ -163,7 +163,7 @@ impl NativeRuntime {
 
     pub(super) async fn dial(&self, sandbox_id: &str, port: u16) -> Result<Exec, ExecError> {
         let (inner, id) = (Arc::clone(&self.inner), sandbox_id.to_owned());
-        let connection = run_blocking(move || {
+        let connection = self.exec_limiter.start(sandbox_id, move || {
             let sandbox = inner.containers.sandbox(&id).map_err(engine_error)?;
             let sandbox = sandbox.ok_or(ExecError::NotRunning(id))?;
             let namespace = sandbox.network();

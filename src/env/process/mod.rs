@@ -422,9 +422,9 @@ impl ContainerRuntime for ProcessRuntime {
         Err(ExecError::Unsupported(text.to_owned()))
     }
 
-    async fn connect(&self, _: &str, port: u16) -> Result<Exec, ExecError> {
-        let connection = run_blocking(move || dial(None, port)).await;
-        exec_from_socket(connection?)
+    async fn connect(&self, id: &str, port: u16) -> Result<Exec, ExecError> {
+        let connection = self.exec_limiter.start(id, move || dial(None, port));
+        exec_from_socket(connection.await?)
     }
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {

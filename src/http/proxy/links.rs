@@ -3,7 +3,8 @@
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+
+use super::ServerBody;
 
 /// Pages with more bytes than this are forwarded without rewriting their links.
 const PAGE_BYTES_MAX: usize = 1 << 20;
@@ -14,7 +15,7 @@ const REWRITTEN_BYTES_MAX: usize = 4 * PAGE_BYTES_MAX;
 const LINK_ATTRIBUTES: [&str; 5] = ["action", "data", "href", "poster", "src"];
 
 /// Reads a page up to the size limit. The returned flag is true if the whole page was read.
-pub(super) async fn read_page(body: &mut Incoming) -> hyper::Result<(Bytes, bool)> {
+pub(super) async fn read_page(body: &mut ServerBody) -> hyper::Result<(Bytes, bool)> {
     let mut page = BytesMut::new();
     while page.len() <= PAGE_BYTES_MAX {
         let Some(frame) = body.frame().await else {
