@@ -10,6 +10,8 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::header::HeaderValue;
+use hyper::{Response, Version};
 use tokio::time::{Instant, Sleep, sleep};
 
 /// Why a body ended early.
@@ -239,23 +241,53 @@ impl Body for Download {
     }
 }
 
-/// A response body that holds a guard, such as a permit. The guard is dropped when the client has received the whole body.
-#[derive(Debug)]
-pub(crate) struct GuardedBody<T> {
-    body: ResponseBody,
-    _guard: T,
+/// Makes a response hold a guard, such as a permit, until all of it has been sent to a client with this HTTP `version`.
+///
+/// With HTTP/2, hyper drops a response as soon as it has queued its parts. They then stay in memory for as long as the
+/// client does not read. So each chunk and one header hold the guard too.
+pub(crate) fn with_guard<T: Send + Sync + 'static>(
+    mut response: Response<ResponseBody>,
+    version: Version,
+    guard: T,
+) -> Response<ResponseBody> {
+    let guard = Arc::new(guard);
+    if version == Version::HTTP_2
+        && let Some(value) = response.headers_mut().values_mut().next()
+    {
+        let bytes = guarded_bytes(value.clone(), &guard);
+        *value = HeaderValue::from_maybe_shared(bytes).expect("the bytes were a header's value");
+        // Otherwise the connection's table for header compression would keep the value, and so the guard.
+        value.set_sensitive(true);
+    }
+    response.map(|body| GuardedBody { body, guard }.boxed_unsync())
 }
 
-impl<T> GuardedBody<T> {
-    pub(crate) fn new(body: ResponseBody, guard: T) -> Self {
-        Self {
-            body,
-            _guard: guard,
+fn guarded_bytes<T: Send + Sync + 'static>(
+    bytes: impl AsRef<[u8]> + Send + 'static,
+    guard: &Arc<T>,
+) -> Bytes {
+    struct Owner<B, T> {
+        bytes: B,
+        _guard: Arc<T>,
+    }
+    impl<B: AsRef<[u8]>, T> AsRef<[u8]> for Owner<B, T> {
+        fn as_ref(&self) -> &[u8] {
+            self.bytes.as_ref()
         }
     }
+    Bytes::from_owner(Owner {
+        bytes,
+        _guard: guard.clone(),
+    })
 }
 
-impl<T: Unpin> Body for GuardedBody<T> {
+/// A response body that shares a guard with its chunks.
+struct GuardedBody<T> {
+    body: ResponseBody,
+    guard: Arc<T>,
+}
+
+impl<T: Send + Sync + 'static> Body for GuardedBody<T> {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -263,7 +295,9 @@ impl<T: Unpin> Body for GuardedBody<T> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx)?);
+        let add_guard = |bytes| guarded_bytes(bytes, &self.guard);
+        Poll::Ready(frame.map(|frame| Ok(frame.map_data(add_guard))))
     }
 
     fn is_end_stream(&self) -> bool {

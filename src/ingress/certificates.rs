@@ -13,6 +13,12 @@ use tokio::sync::watch;
 
 use crate::State;
 
+/// The maximum size of a chain of certificates in DER, in bytes. Each TLS handshake holds a copy. Real chains have a
+/// few kilobytes, and Go's clients refuse more than 256 KiB.
+const CHAIN_BYTES_MAX: usize = 64 << 10;
+/// What TLS adds to each certificate of a chain, in bytes (RFC 8446, 4.4.2).
+const CERTIFICATE_HEADER_BYTES: usize = 5;
+
 /// Why a certificate cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
@@ -22,6 +28,9 @@ pub enum CertificateError {
     /// The text contains no certificate.
     #[error("the PEM text contains no certificate")]
     Empty,
+    /// The certificates are too large together.
+    #[error("the chain of certificates has more than {CHAIN_BYTES_MAX} bytes")]
+    TooLong,
     /// The key is not in PEM.
     #[error("the private key is not in PEM: {0}")]
     Key(rustls::pki_types::pem::Error),
@@ -39,6 +48,10 @@ pub fn parse_certificate(chain: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, 
     let chain = chain.map_err(CertificateError::Chain)?;
     if chain.is_empty() {
         return Err(CertificateError::Empty);
+    }
+    let sizes = chain.iter().map(|der| der.len() + CERTIFICATE_HEADER_BYTES);
+    if sizes.sum::<usize>() > CHAIN_BYTES_MAX {
+        return Err(CertificateError::TooLong);
     }
     let key = PrivateKeyDer::from_pem_slice(key).map_err(CertificateError::Key)?;
     let certified_key = CertifiedKey::from_der(chain, key, &default_provider());
@@ -148,6 +161,13 @@ mod tests {
             parse_certificate(&chain, b"x"),
             Err(CertificateError::Key(_))
         ));
+    }
+
+    #[test]
+    fn a_chain_above_the_size_limit_is_refused() {
+        let chain = pem("CERTIFICATE", &vec![0; CHAIN_BYTES_MAX / 2]).repeat(2);
+        let error = parse_certificate(&chain, b"").unwrap_err();
+        assert!(matches!(error, CertificateError::TooLong), "{error}");
     }
 
     /// Encodes `der` as PEM. This is written by hand, because rcgen's PEM support needs an additional dependency.

@@ -1,10 +1,11 @@
 //! Answers one request: finds its route, checks the route's conditions, and passes it to an endpoint.
 
 mod external_auth;
+mod routing;
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -20,19 +21,17 @@ use tokio::time::{sleep_until, timeout};
 
 use crate::State;
 use crate::bodies::{ClientBody, Download, ResponseBody, text_body};
-use crate::path::{as_java_or_windows_path, has_parent_segment, normalize};
 use crate::spawner::Spawner;
-use crate::table::{AddressRanges, Protocol, Route};
-use crate::upstream::{Upstream, has_only_host_characters};
+use crate::table::{Protocol, Route};
+use crate::upstream::Upstream;
 use external_auth::AuthHeaders;
+use routing::Destination;
 
 /// The maximum number of endpoints tried for one request. If three fail, a fourth would most likely fail too.
 const ENDPOINTS_TRIED_MAX: usize = 3;
 /// The maximum length of a path in bytes; nginx has the same limit. A longer path is refused, because matching it
 /// against a rule's regular expression would take too long, and skipping that rule would be unsafe.
 const PATH_BYTES_MAX: usize = 8 << 10;
-/// Where an ACME server looks for the answer to its challenge (RFC 8555, 8.3).
-const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
 /// Headers that apply to a single connection, and so must not be forwarded (RFC 9110, 7.6.1).
 const HOP_BY_HOP: [HeaderName; 6] = [
     header::CONNECTION,
@@ -115,46 +114,16 @@ impl Forwarder {
         request: Request<Incoming>,
         client: Client,
     ) -> Response<ResponseBody> {
-        let state = self.state.borrow().clone();
-        let Some(host) = requested_host(&request).filter(|host| is_valid_host(host)) else {
-            return text_response(StatusCode::BAD_REQUEST, "the request names no host");
+        let Destination {
+            mut route,
+            host,
+            new_path,
+        } = match self.find_destination(&request, client) {
+            Ok(destination) => destination,
+            Err(response) => return *response,
         };
-        if request.uri().path().len() > PATH_BYTES_MAX {
-            return text_response(StatusCode::URI_TOO_LONG, "the path is too long");
-        }
-        let Some(path) = normalize(request.uri().path()) else {
-            return text_response(StatusCode::BAD_REQUEST, "the path is not valid");
-        };
-        let token = path.strip_prefix(ACME_CHALLENGE_PREFIX);
-        if let Some(key_authorization) = token.and_then(|token| state.challenges.get(token)) {
-            return Response::new(text_body(key_authorization.clone()));
-        }
-        let host_name = normalize_host(&host);
-        let Some(route_match) = state.table.find(&host_name, &path) else {
-            return text_response(StatusCode::NOT_FOUND, "no Ingress leads here");
-        };
-        // Refuse `..` in the client's path: the proxy routes `/admin/../a` as `/a`, but a backend may not resolve `..`.
-        // Refuse `..` in the rewritten path too: a rewrite to `/static/$1` may turn `/app../a` into `/static/../a`.
-        if has_parent_segment(request.uri().path())
-            || route_match.path.as_deref().is_some_and(has_parent_segment)
-        {
-            return text_response(StatusCode::BAD_REQUEST, "the path must not contain `..`");
-        }
-        let (route, new_path) = (route_match.route, route_match.path);
-        // Java and Windows backends treat `;` and `\` specially. Refuse the path if their reading matches another
-        // route.
-        let alternative_match =
-            as_java_or_windows_path(&path).and_then(|path| state.table.find(&host_name, &path));
-        if alternative_match.is_some_and(|other| !Arc::ptr_eq(other.route, route)) {
-            return text_response(
-                StatusCode::BAD_REQUEST,
-                "the path is ambiguous because of its `;` or `\\`",
-            );
-        }
-        if let Some(rejection) = self.check_conditions(route, &request, &host, client) {
-            return rejection;
-        }
-        if let Some(users) = &route.users
+        // The users and the authentication server's endpoints may be long lists too. Each is dropped after its check.
+        if let Some(users) = route.users.take()
             && !users
                 .accepts(request.headers().get(header::AUTHORIZATION))
                 .await
@@ -165,71 +134,26 @@ impl Forwarder {
             headers.insert(header::WWW_AUTHENTICATE, users.challenge());
             return response;
         }
-        let Some(auth) = &route.external_auth else {
+        let Some(auth) = route.external_auth.take() else {
             return self
-                .forward(route, request, &host, new_path, client, None)
+                .forward(&route, request, &host, new_path, client, None)
                 .await;
         };
-        let auth_check = self.ask_auth_server(auth, &state, &request, &host, client);
+        let auth_check = self.ask_auth_server(auth, &request, &host, client);
         let auth_headers = match auth_check.await {
             Ok(headers) => headers,
             Err(rejection) => return *rejection,
         };
-        let forwarding = self.forward(route, request, &host, new_path, client, Some(&auth_headers));
+        let forwarding = self.forward(
+            &route,
+            request,
+            &host,
+            new_path,
+            client,
+            Some(&auth_headers),
+        );
         let mut response = forwarding.await;
         auth_headers.apply_to_response(response.headers_mut());
-        response
-    }
-
-    /// Checks the route's conditions. Returns the error response or redirect if the request does not meet them.
-    fn check_conditions(
-        &self,
-        route: &Route,
-        request: &Request<Incoming>,
-        host: &str,
-        client: Client,
-    ) -> Option<Response<ResponseBody>> {
-        if let Some(message) = &route.closed_reason {
-            return Some(text_response(
-                StatusCode::SERVICE_UNAVAILABLE,
-                message.as_str(),
-            ));
-        }
-        let contains_client = |ranges: &AddressRanges| ranges.contains(client.address);
-        if !route.allowed_from.as_ref().is_none_or(contains_client)
-            || route.denied_from.as_ref().is_some_and(contains_client)
-        {
-            return Some(text_response(
-                StatusCode::FORBIDDEN,
-                "your address is not allowed",
-            ));
-        }
-        if route.needs_tls && !client.is_tls {
-            return Some(self.redirect_to_https(request.uri(), host));
-        }
-        let length = request.headers().get(header::CONTENT_LENGTH);
-        let length = length.and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
-        if length > route.body_bytes_max && route.body_bytes_max.is_some() {
-            return Some(payload_too_large());
-        }
-        if route.endpoints.is_empty() {
-            let message = format!("{} has no ready endpoint", route.name);
-            return Some(text_response(StatusCode::SERVICE_UNAVAILABLE, message));
-        }
-        None
-    }
-
-    fn redirect_to_https(&self, uri: &Uri, host: &str) -> Response<ResponseBody> {
-        let name = without_port(host);
-        let port = match self.tls_port {
-            443 => String::new(),
-            port => format!(":{port}"),
-        };
-        let path = uri.path_and_query().map_or("/", |path| path.as_str());
-        let mut response = text_response(StatusCode::PERMANENT_REDIRECT, "use https");
-        if let Ok(location) = HeaderValue::try_from(format!("https://{name}{port}{path}")) {
-            response.headers_mut().insert(header::LOCATION, location);
-        }
         response
     }
 
@@ -285,7 +209,8 @@ impl Forwarder {
         self.to_client_response(response, client_upgrade, route)
     }
 
-    /// Sends the request to an endpoint, and retries with other endpoints where that is safe.
+    /// Sends the request to an endpoint, and retries with other endpoints where that is safe. `route` must be a
+    /// result of [`Self::copy_for_request`], and have an endpoint.
     pub(crate) async fn try_endpoints(
         &self,
         route: &Route,
@@ -293,7 +218,6 @@ impl Forwarder {
         path: &str,
         client_body: &ClientBody,
     ) -> Result<Response<Incoming>, Box<Response<ResponseBody>>> {
-        let offset = self.request_counter.fetch_add(1, Ordering::Relaxed);
         // A single endpoint gets a second attempt, because the first may have used a stale pooled connection.
         let attempts_max = if route.endpoints.len() == 1 {
             2
@@ -302,8 +226,7 @@ impl Forwarder {
         };
         let mut last_error = None;
         for attempt in 0..attempts_max {
-            let index = endpoint_index(offset, attempt, route.endpoints.len());
-            let endpoint = &route.endpoints[index];
+            let endpoint = &route.endpoints[attempt % route.endpoints.len()];
             let Some(request) =
                 Self::backend_request(route.protocol, parts, endpoint, path, client_body)
             else {
@@ -449,28 +372,6 @@ fn is_idempotent(method: &Method) -> bool {
     matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
 }
 
-/// The host that the client asks for, with its port.
-fn requested_host(request: &Request<Incoming>) -> Option<String> {
-    if let Some(authority) = request.uri().authority() {
-        return Some(authority.as_str().to_owned());
-    }
-    let host = request.headers().get(header::HOST)?.to_str().ok()?;
-    Some(host.to_owned())
-}
-
-/// Whether `host` is a valid name or address with an optional port. Without this check, `a@admin.example.com` or
-/// `admin.example.com:x` would bypass the rules for `admin.example.com`, although a backend may read both as that host.
-fn is_valid_host(host: &str) -> bool {
-    let name = without_port(host);
-    let address = name
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'));
-    match address {
-        Some(address) => address.parse::<Ipv6Addr>().is_ok(),
-        None => has_only_host_characters(name),
-    }
-}
-
 /// Whether a client requests an upgrade to HTTP/2. After such an upgrade, the client's requests would bypass all rules.
 fn is_http2_upgrade(upgrade: &HeaderValue) -> bool {
     let mut byte_pairs = upgrade.as_bytes().windows(2);
@@ -561,33 +462,5 @@ pub(crate) fn rewrite_headers_for_backend(
     if let Ok(host) = HeaderValue::try_from(host) {
         headers.insert(FORWARDED_HOST, host.clone());
         headers.insert(header::HOST, host);
-    }
-}
-
-/// The index of the endpoint to try after `failed_attempts` failures. `offset` selects the first endpoint to try.
-/// Further attempts are spread over all `count` endpoints, because adjacent endpoints are often on the same machine,
-/// which may be down.
-fn endpoint_index(offset: usize, failed_attempts: usize, count: usize) -> usize {
-    let distance = failed_attempts.max(failed_attempts * count / ENDPOINTS_TRIED_MAX);
-    (offset % count + distance) % count
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn some_attempt_always_reaches_the_second_half_of_the_endpoints() {
-        for count in 2..40 {
-            for offset in (0..count).chain([usize::MAX]) {
-                let attempts = 0..ENDPOINTS_TRIED_MAX;
-                let mut tried_indexes =
-                    attempts.map(|failed_attempts| endpoint_index(offset, failed_attempts, count));
-                assert!(
-                    tried_indexes.any(|index| index >= count / 2),
-                    "{offset} of {count}"
-                );
-            }
-        }
     }
 }

@@ -19,7 +19,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, StatusCode, Version};
@@ -33,7 +32,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use crate::State;
-use crate::bodies::GuardedBody;
+use crate::bodies::with_guard;
 use crate::certificates::CertificateResolver;
 use crate::forward::{Client, Forwarder, text_response};
 use crate::read_gate::ReadGate;
@@ -247,11 +246,12 @@ impl PortServer {
             was_used.store(true, Ordering::Relaxed);
             let in_flight_marker = was_used.clone();
             let (forwarder, observer) = (self.forwarder.clone(), self.observer.clone());
+            let version = request.version();
             let permit = self.request_limiter.try_acquire(client.address);
             async move {
                 // On HTTP/2, refuse the request by resetting its stream. An error response would stay in memory until
                 // the client reads it, and each connection could hold 128 such responses.
-                if permit.is_none() && request.version() == Version::HTTP_2 {
+                if permit.is_none() && version == Version::HTTP_2 {
                     observer.on_response(StatusCode::SERVICE_UNAVAILABLE.as_u16(), Duration::ZERO);
                     return Err(io::Error::other("too many requests at once"));
                 }
@@ -267,9 +267,7 @@ impl PortServer {
                 observer.on_response(response.status().as_u16(), started_at.elapsed());
                 // Keep the request counted until the client has received the whole response.
                 let guard = (permit, in_flight_marker);
-                Ok::<_, io::Error>(
-                    response.map(|body| GuardedBody::new(body, guard).boxed_unsync()),
-                )
+                Ok::<_, io::Error>(with_guard(response, version, guard))
             }
         });
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);

@@ -14,7 +14,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use hyper::header::HeaderName;
-use regex_lite::{Regex, RegexBuilder};
+use regex_lite::{Captures, Regex, RegexBuilder};
 
 use crate::passwords::Users;
 use crate::path::encode;
@@ -37,7 +37,13 @@ const HOST_PATTERN_BYTES_MAX: usize = 256 << 10;
 /// The maximum memory for the patterns of all hosts, in bytes. Ten thousand typical patterns fit. Without this
 /// limit, one Ingress with a thousand hosts could take hundreds of megabytes.
 const ALL_PATTERN_BYTES_MAX: usize = 128 << 20;
+/// The maximum length of a rewritten path before it is percent-encoded, in bytes: twice the longest path of a request.
+/// A rewrite may repeat `$1` hundreds of times.
+const REWRITTEN_BYTES_MAX: usize = 16 << 10;
 
+/// The route for requests whose rewritten path would be longer than [`REWRITTEN_BYTES_MAX`].
+static LONG_REWRITE_ROUTE: LazyLock<Arc<Route>> =
+    LazyLock::new(|| closed_route("the Ingress's rewrite-target makes this path too long"));
 /// The route for the requests of rules that do not fit into a limit.
 static OVER_LIMIT_ROUTE: LazyLock<Arc<Route>> =
     LazyLock::new(|| closed_route("closed: the Ingresses have too many rules"));
@@ -363,22 +369,37 @@ impl CompiledRule {
                 (rest.is_empty() || rest.starts_with('/')).then_some(None)?
             }
         };
-        let rewritten_path = self.rewrite.as_ref().map(|target| {
-            let mut new_path = String::new();
-            match captures {
-                Some(captures) => captures.expand(&brace_group_numbers(target), &mut new_path),
-                None => new_path.push_str(target),
-            }
-            if !new_path.starts_with('/') {
-                new_path.insert(0, '/');
-            }
-            encode(&new_path)
-        });
-        Some(RouteMatch {
-            route: &self.route,
-            path: rewritten_path,
-        })
+        let rewrite_to = |target: &String| rewrite(target, captures.as_ref());
+        let (route, path) = match self.rewrite.as_ref().map(rewrite_to) {
+            Some(None) => (LazyLock::force(&LONG_REWRITE_ROUTE), None),
+            rewritten => (&self.route, rewritten.flatten()),
+        };
+        Some(RouteMatch { route, path })
     }
+}
+
+/// The percent-encoded path that `target` stands for. `None` if it is longer than [`REWRITTEN_BYTES_MAX`].
+fn rewrite(target: &str, captures: Option<&Captures<'_>>) -> Option<String> {
+    let mut path = String::new();
+    if let Some(captures) = captures {
+        let target = brace_group_numbers(target);
+        // Each piece names at most one group, so the length is checked before it can multiply.
+        let ends = target.match_indices('$').map(|(position, _)| position);
+        let mut start = 0;
+        for end in ends.chain([target.len()]) {
+            captures.expand(&target[start..end], &mut path);
+            if path.len() > REWRITTEN_BYTES_MAX {
+                return None;
+            }
+            start = end;
+        }
+    } else {
+        path.push_str(target);
+    }
+    if !path.starts_with('/') {
+        path.insert(0, '/');
+    }
+    Some(encode(&path))
 }
 
 /// Rewrites `$1` as `${1}`. nginx reads `$1a` as group 1 followed by `a`, but regex-lite would look for a group named `1a`.

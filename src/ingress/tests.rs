@@ -1,6 +1,8 @@
 //! Tests that send real requests through the proxy, on the loopback interface.
 #![expect(clippy::disallowed_types, reason = "these tests need real sockets")]
 
+mod memory;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};

@@ -21,8 +21,10 @@ const READ_TIMEOUT_SECONDS_MAX: u64 = 86_400;
 /// The longest value of the annotations in [`LENGTH_LIMITED`], in bytes. A longer value closes the Ingress.
 const VALUE_BYTES_MAX: usize = 1_024;
 /// The annotations whose length is limited, because a long value would use much memory. Some of these values are copied
-/// for each path. Others contain variables such as `$host`, and a request can make each variable expand to kilobytes.
-const LENGTH_LIMITED: [&str; 4] = [
+/// for each path or request. Others contain variables such as `$host`, and a request can make each variable expand to kilobytes.
+const LENGTH_LIMITED: [&str; 6] = [
+    "auth-realm",
+    "auth-response-headers",
     "auth-signin",
     "auth-url",
     "rewrite-target",

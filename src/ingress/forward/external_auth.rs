@@ -12,8 +12,8 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 
 use super::{
-    Client, Forwarder, normalize_host, remove_headers_in_any_spelling, rewrite_headers_for_backend,
-    text_response,
+    Client, Forwarder, PATH_BYTES_MAX, normalize_host, remove_headers_in_any_spelling,
+    rewrite_headers_for_backend, text_response,
 };
 use crate::State;
 use crate::bodies::{ClientBody, ResponseBody};
@@ -26,6 +26,9 @@ const ORIGINAL_METHOD: HeaderName = HeaderName::from_static("x-original-method")
 const AUTH_REDIRECT: HeaderName = HeaderName::from_static("x-auth-request-redirect");
 /// The query parameter that tells the sign-in page where to send the user after signing in.
 const RETURN_PARAMETER: &str = "rd";
+/// The maximum length of a URL's host, of its path, or of the sign-in page's URL after their variables are replaced, in
+/// bytes. The longest path of a request fits even if it is escaped. A URL may repeat a variable a hundred times.
+const EXPANDED_BYTES_MAX: usize = 32 << 10;
 /// The names of the nginx variables, such as `$host`, that the URLs of the authentication server and of the sign-in
 /// page may contain. If one name is a prefix of another, the longer one must come first.
 const VARIABLES: [&str; 7] = [
@@ -123,8 +126,9 @@ impl ExternalAuth {
     }
 
     /// The URL of the sign-in page. It includes the client's original URL, so that the page can send the user back.
+    /// `None` if there is no such page, or if its URL would be too long.
     fn sign_in_url(&self, original: &OriginalRequest) -> Option<HeaderValue> {
-        let mut location = original.expand(self.sign_in.as_ref()?);
+        let mut location = original.expand(self.sign_in.as_ref()?)?;
         let has_return_url = location
             .split(['?', '&'])
             .skip(1)
@@ -168,8 +172,17 @@ impl OriginalRequest<'_> {
         format!("{}://{}{}", self.scheme, self.host, self.path)
     }
 
-    /// Replaces the [`VARIABLES`] in `template` with this request's values.
-    fn expand(&self, template: &str) -> String {
+    /// The host, and the path with its query, of the request to the authentication server. `None` if one is too long.
+    fn auth_host_and_path(&self, auth: &ExternalAuth) -> Option<(String, String)> {
+        let (host, path) = (self.expand(&auth.host)?, self.expand(&auth.path)?);
+        // The path is matched against the patterns of Ingresses, like a client's path.
+        let path_bytes = path.find('?').unwrap_or(path.len());
+        (path_bytes <= PATH_BYTES_MAX).then_some((host, path))
+    }
+
+    /// Replaces the [`VARIABLES`] in `template` with this request's values. `None` if the result is longer than
+    /// [`EXPANDED_BYTES_MAX`].
+    fn expand(&self, template: &str) -> Option<String> {
         let mut text = String::with_capacity(template.len() + 64);
         let mut rest = template;
         while let Some(position) = rest.find('$') {
@@ -184,8 +197,11 @@ impl OriginalRequest<'_> {
                 _ => text.push_str(self.scheme),
             }
             rest = &rest[position + 1 + name.len()..];
+            if text.len() + rest.len() > EXPANDED_BYTES_MAX {
+                return None;
+            }
         }
-        text + rest
+        Some(text + rest)
     }
 }
 
@@ -193,8 +209,7 @@ impl Forwarder {
     /// Asks the authentication server whether a request may pass. If not, returns the response for the client.
     pub(crate) async fn ask_auth_server<B>(
         &self,
-        auth: &ExternalAuth,
-        state: &State,
+        auth: Arc<ExternalAuth>,
         request: &Request<B>,
         host: &str,
         client: Client,
@@ -205,14 +220,51 @@ impl Forwarder {
             path: path.map_or("/", |path| path.as_str()),
             scheme: if client.is_tls { "https" } else { "http" },
         };
-        let (auth_host, mut path) = (original.expand(&auth.host), original.expand(&auth.path));
+        let (auth_host, path) = original.auth_host_and_path(&auth).ok_or_else(|| {
+            let reason = "the Ingress's auth-url is too long for this request";
+            text_response(StatusCode::URI_TOO_LONG, reason)
+        })?;
+        let (route, path) = self.route_to_auth_server(&auth, &auth_host, path)?;
+        // The request must not keep all endpoints of the server in memory while it waits.
+        let auth = ExternalAuth {
+            server: None,
+            ..Arc::unwrap_or_clone(auth)
+        };
+        let parts = auth_request(request, &original, &auth_host, client);
+        let body = ClientBody::empty();
+        let response = self.try_endpoints(&route, &parts, &path, &body).await?;
+        if !response.status().is_success() {
+            let name = &route.name;
+            return Err(Box::new(refusal_response(
+                &auth, &original, name, &response,
+            )));
+        }
+        let headers = response.headers();
+        let response_headers = auth.response_headers.iter();
+        let cookies = headers.get_all(header::SET_COOKIE).iter();
+        Ok(AuthHeaders {
+            for_backend: response_headers
+                .map(|name| (name.clone(), headers.get(name).cloned()))
+                .collect(),
+            cookies: cookies.cloned().collect(),
+        })
+    }
+
+    /// The route to the authentication server, and the path to ask it for.
+    fn route_to_auth_server(
+        &self,
+        auth: &ExternalAuth,
+        auth_host: &str,
+        mut path: String,
+    ) -> Result<(Route, String), Box<Response<ResponseBody>>> {
+        let state = self.state.borrow().clone();
         let unavailable = |reason: String| {
             let reason = format!("the authentication server does not answer: {reason}");
             Box::new(text_response(StatusCode::SERVICE_UNAVAILABLE, reason))
         };
         // `auth.server` is `None` if the host in the configured URL contains a variable, such as `$host`.
         let is_host_from_request = auth.server.is_none();
-        let ingress_match = state.find_auth_server(&auth_host, &path, is_host_from_request);
+        let ingress_match = state.find_auth_server(auth_host, &path, is_host_from_request);
         // If the server is a Service, ignore Ingress rules. Otherwise any author of an Ingress could replace the
         // server.
         let ingress_match = ingress_match.filter(|_| !auth.is_service);
@@ -234,22 +286,7 @@ impl Forwarder {
         if route.endpoints.is_empty() {
             return Err(unavailable(format!("{} has no ready endpoint", route.name)));
         }
-        let parts = auth_request(request, &original, &auth_host, client);
-        let body = ClientBody::empty();
-        let response = self.try_endpoints(route, &parts, &path, &body).await?;
-        if !response.status().is_success() {
-            let name = &route.name;
-            return Err(Box::new(refusal_response(auth, &original, name, &response)));
-        }
-        let headers = response.headers();
-        let response_headers = auth.response_headers.iter();
-        let cookies = headers.get_all(header::SET_COOKIE).iter();
-        Ok(AuthHeaders {
-            for_backend: response_headers
-                .map(|name| (name.clone(), headers.get(name).cloned()))
-                .collect(),
-            cookies: cookies.cloned().collect(),
-        })
+        Ok((self.copy_for_request(route), path))
     }
 }
 
@@ -364,7 +401,7 @@ mod tests {
             ),
             ("plain", "plain"),
         ] {
-            assert_eq!(original.expand(template), expanded);
+            assert_eq!(original.expand(template).unwrap(), expanded);
         }
         let location = |sign_in| {
             auth("http://auth/", Some(sign_in))
@@ -381,6 +418,30 @@ mod tests {
             location("https://in/?a=b").unwrap(),
             format!("https://in/?a=b&{return_url}")
         );
+    }
+
+    /// Regression test: a URL that repeated a variable turned one request into 12 MB.
+    #[test]
+    fn expanded_urls_have_a_limited_length() {
+        let original = OriginalRequest {
+            host: "app",
+            path: &"/".repeat(PATH_BYTES_MAX),
+            scheme: "https",
+        };
+        for (url, fits) in [
+            ("http://auth/?rd=$escaped_request_uri", true),
+            (
+                "http://auth/?$escaped_request_uri$escaped_request_uri",
+                false,
+            ),
+            ("http://$escaped_request_uri$escaped_request_uri/", false),
+        ] {
+            let auth = auth(url, Some(url)).unwrap();
+            assert_eq!(original.auth_host_and_path(&auth).is_some(), fits, "{url}");
+            assert_eq!(auth.sign_in_url(&original).is_some(), fits, "{url}");
+        }
+        let long_path = auth("http://auth/a$request_uri", None).unwrap();
+        assert_eq!(original.auth_host_and_path(&long_path), None);
     }
 
     #[test]

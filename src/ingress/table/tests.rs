@@ -180,6 +180,22 @@ fn patterns_rewrite_paths_as_in_nginx() {
     }
 }
 
+/// Regression test: a rewrite that repeated `$1` turned one request into 12 MB.
+#[test]
+fn a_rewrite_that_makes_the_path_too_long_refuses_the_request() {
+    let (table, _) = Table::new(vec![Rule {
+        rewrite: Some("$1".repeat(512)),
+        ..rule("", PathMatch::Pattern("(.*)".to_owned()), "r")
+    }]);
+    let longest = "/".repeat(REWRITTEN_BYTES_MAX / 512);
+    let found = table.find("h", &longest).unwrap();
+    assert_eq!(found.path.unwrap().len(), REWRITTEN_BYTES_MAX);
+    let found = table.find("h", &format!("{longest}a")).unwrap();
+    assert_eq!(found.path, None);
+    let reason = found.route.closed_reason.as_ref().unwrap();
+    assert!(reason.contains("rewrite-target"), "{reason}");
+}
+
 /// Without the limit, a user who may write an Ingress could keep the proxy busy for minutes with one request.
 #[test]
 fn the_total_size_of_the_patterns_of_one_host_is_limited() {
