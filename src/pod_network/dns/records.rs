@@ -18,6 +18,9 @@ const TTL: u32 = 5;
 const SCHEMA_VERSION: &str = "1.0.1";
 /// The maximum length of a chain of `ExternalName` Services. Longer chains are most likely loops.
 const ALIASES_MAX: usize = 8;
+/// The maximum number of names in the answer to a reverse lookup. An address usually has one name for each of its
+/// Services, but EndpointSlices can give it millions.
+const PTR_RECORDS_MAX: usize = 256;
 
 /// Why a text is not a cluster domain.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -367,11 +370,12 @@ impl DnsRecords {
         hosts.into_iter().filter_map(record).collect()
     }
 
-    /// The `PTR` records of an address: one record for each name that has this address.
+    /// The `PTR` records of an address: one record for each of its first [`PTR_RECORDS_MAX`] names.
     fn ptr_records(&self, address: IpAddr) -> Vec<RData> {
         let entries_from_address = self.reverse.range((address, String::new())..);
         let hosts = entries_from_address.take_while(|(found, _)| *found == address);
         hosts
+            .take(PTR_RECORDS_MAX)
             .filter_map(|(_, host)| Some(RData::PTR(PTR(self.full_name(host)?))))
             .collect()
     }

@@ -85,7 +85,7 @@ struct Resolver {
 impl DnsServer {
     /// Listens by UDP and TCP, usually at port 53 of [`PodNetwork::gateway`](crate::PodNetwork::gateway).
     ///
-    /// `records` may be changed at any time. The server holds the lock only for microseconds.
+    /// `records` may be changed at any time. The server holds the lock only while it looks up one query.
     pub async fn bind(
         address: SocketAddr,
         records: Arc<RwLock<DnsRecords>>,
@@ -198,16 +198,20 @@ impl Resolver {
         let header = bytes
             .get(..HEADER_BYTES)
             .filter(|header| header[2] & RESPONSE_FLAG == 0)?;
-        let Ok(query) = Message::from_vec(bytes) else {
+        // A query by TCP can have 64 KiB, and its compressed names could make it slow to decode.
+        let decoded = (bytes.len() <= QUERY_BYTES_MAX).then(|| Message::from_vec(bytes));
+        let Some(Ok(query)) = decoded else {
             let id = u16::from_be_bytes([header[0], header[1]]);
             let malformed = Message::error_msg(id, OpCode::Query, ResponseCode::FormErr);
             return Some(Ok(encode_reply(malformed, &Message::query(), transport)));
         };
-        let records = self
+        // The lock is released before the reply is encoded, because the node's main thread may wait for it.
+        let answer = self
             .records
             .read()
-            .expect("a thread panicked while it changed the records");
-        Some(match records.answer(&query) {
+            .expect("a thread panicked while it changed the records")
+            .answer(&query);
+        Some(match answer {
             Answer::Complete(answer) => Ok(encode_reply(*answer, &query, transport)),
             Answer::Outside { aliases, name } => Err(PendingQuery {
                 query,

@@ -232,3 +232,13 @@ fn an_invalid_cluster_domain_is_refused() {
         assert!(DnsRecords::new(invalid).is_err(), "{invalid:?}");
     }
 }
+
+#[test]
+fn a_reverse_lookup_returns_a_limited_number_of_names() {
+    let mut records = example_records();
+    let endpoints = (0..=PTR_RECORDS_MAX).map(|n| endpoint(9, Some(&format!("host-{n}"))));
+    let service = DnsService::Headless(endpoints.collect());
+    records.set(&ServiceName::new("default", "many"), Some(service));
+    let names = resolve(&records, "9.1.42.10.in-addr.arpa.", RecordType::PTR);
+    assert_eq!(names.split(", ").count(), PTR_RECORDS_MAX);
+}
