@@ -265,10 +265,14 @@ def replace_maps_at_once(attacker, keys, times):
     """4,000 connections replace ConfigMaps, with the same user, address, verb and resource as the other client."""
     attacker.repeat(lambda n: attacker.must("POST", MAPS, named(f"x{n}")), 4_000)
     clients = connections(attacker, 4_000)
+    sent = 0
     for version in range(times):
         for n, client in enumerate(clients):
             with contextlib.suppress(OSError):  # the node may close a connection
                 client.send("PUT", f"{MAPS}/x{n}", json.dumps(named(f"x{n}", data={f"k{key}": str(version) for key in range(keys)})))
+                sent += 1
+    print("  sent:", sent)
+    expect(sent > 0.9 * times * len(clients), "the node closed too many connections")
     time.sleep(10)
 
 
