@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use futures::future::LocalBoxFuture;
 use prometheus::Registry;
 use rand::RngCore;
 use tokio::sync::watch;
@@ -267,7 +268,12 @@ pub enum StartError {
 
 /// Starts a node inside the current actix system (or simulated host). Returns as soon as the node's ports are open. The
 /// node then looks for its cluster in the background.
-pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
+pub fn start(env: Env, options: Options) -> LocalBoxFuture<'static, Result<Node, StartError>> {
+    // An `async fn` is compiled in each crate that awaits it, with all tasks that it spawns. A boxed one is compiled once.
+    Box::pin(start_parts(env, options))
+}
+
+async fn start_parts(env: Env, options: Options) -> Result<Node, StartError> {
     let peer_listener = env.network.listen(&options.listen).await;
     let peer_listener = peer_listener.map_err(listen_error_mapper("--listen", &options.listen))?;
     let api = env.network.listen_for_clients(&options.api).await;
