@@ -5,7 +5,7 @@
 //! without a limit. [`Cancellable`] ends such work, and [`finish_if_dropped`] protects the part that must not be ended.
 
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::{Actor, Message};
@@ -53,10 +53,11 @@ impl<T> Future for FinishIfDropped<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        let work = self.0.as_mut().expect("an ended future is not polled");
-        let result = ready!(work.poll_unpin(cx));
-        self.0 = None;
-        Poll::Ready(result)
+        // It is taken out during the poll, so that a future that panics is not continued.
+        let mut work = self.0.take().expect("an ended future is not polled");
+        let result = work.poll_unpin(cx);
+        self.0 = result.is_pending().then_some(work);
+        result
     }
 }
 

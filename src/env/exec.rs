@@ -23,7 +23,7 @@ const PIECE_BYTES_MAX: usize = 16 << 10;
 /// After a command has exited, its stdout and stderr are closed once they have been idle for this long. Waiting for
 /// EOF is not enough, because the command's background processes may keep the pipes open forever.
 const OUTPUT_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
-/// After a command's output has ended or its client has gone, the command has this long to read its remaining input.
+/// After a command's output has ended or its [`Exec`] was dropped, it has this long to read the last queued pieces of input.
 const INPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A command for a container. It gets the container's user, groups, rights, limits, directory and environment.

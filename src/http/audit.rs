@@ -50,7 +50,7 @@ impl CreatedName {
 }
 
 /// A guard that writes an audit record if it is dropped before [`Self::disarm`] is called. The guard is needed because
-/// a handler is cancelled when its client disconnects. A write that the handler has started still completes, and must
+/// a handler is cancelled when its client disconnects. A write that the handler has started may still be committed, and must
 /// be audited.
 pub(super) struct DisconnectGuard<'a> {
     context: &'a Context,

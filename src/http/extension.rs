@@ -97,12 +97,8 @@ pub(super) async fn forward(
         .filter(|_| info.is_long_running())
         .map(|timeout| timeout.disable());
     // The request's body still counts, because the server may answer before it has read that body.
-    let guards = (
-        call_guard,
-        context.metrics.begin_stream(labels),
-        no_timeout,
-        body,
-    );
+    let metrics_guard = context.metrics.begin_stream(labels);
+    let guards = (call_guard, metrics_guard, no_timeout, body);
     let response = proxy::client_response(upstream, &target, &context.budget, guards).await;
     let response = response.map_err(|error| unavailable(&error.to_string()))?;
     let end_of_response = Box::pin(async move {

@@ -91,6 +91,9 @@ pub(crate) struct Forwarder {
     pub(crate) tls_port: u16,
     /// Counts requests, for round-robin load balancing.
     pub(crate) request_counter: AtomicUsize,
+    /// The same for requests to authentication servers. With one counter for both, a backend behind such a server would
+    /// see only every second number.
+    pub(crate) auth_request_counter: AtomicUsize,
 }
 
 /// Builds a plain-text response from the proxy itself.
@@ -210,7 +213,7 @@ impl Forwarder {
     }
 
     /// Sends the request to an endpoint, and retries with other endpoints where that is safe. `route` must be a
-    /// result of [`Self::copy_for_request`], and have an endpoint.
+    /// result of [`routing::copy_for_request`], and have an endpoint.
     pub(crate) async fn try_endpoints(
         &self,
         route: &Route,

@@ -131,6 +131,7 @@ impl Proxy {
                     spawner,
                     tls_port,
                     request_counter: AtomicUsize::new(number),
+                    auth_request_counter: AtomicUsize::new(number),
                 }),
                 connection_limiter: connection_limiter.clone(),
                 request_limiter: request_limiter.clone(),

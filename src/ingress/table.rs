@@ -385,6 +385,7 @@ fn rewrite(target: &str, captures: Option<&Captures<'_>>) -> Option<String> {
         let target = brace_group_numbers(target);
         // Each piece names at most one group, so the length is checked before it can multiply.
         let ends = target.match_indices('$').map(|(position, _)| position);
+        let ends = ends.filter(|end| !target[..*end].ends_with('$')); // `$$` stands for `$`
         let mut start = 0;
         for end in ends.chain([target.len()]) {
             captures.expand(&target[start..end], &mut path);

@@ -102,7 +102,7 @@ async fn start_echo_backend() -> SocketAddr {
         echoed.extend(["bytes: ", &body.len().to_string(), "\n"]);
         Ok(Response::new(Full::from(echoed)))
     }
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = bind_any_port().await;
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -116,9 +116,13 @@ async fn start_echo_backend() -> SocketAddr {
     address
 }
 
+async fn bind_any_port() -> TcpListener {
+    TcpListener::bind("127.0.0.1:0").await.unwrap()
+}
+
 /// An address on which no server listens.
 async fn closed_address() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = bind_any_port().await;
     listener.local_addr().unwrap()
 }
 
@@ -191,7 +195,7 @@ async fn a_request_is_retried_on_another_endpoint_if_the_connection_is_refused()
 
 #[tokio::test]
 async fn an_http_1_0_backend_does_not_close_the_client_connection() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = bind_any_port().await;
     let proxy = start_proxy(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
@@ -212,7 +216,7 @@ async fn an_http_1_0_backend_does_not_close_the_client_connection() {
 #[tokio::test]
 async fn conditions_of_a_route_are_enforced() {
     let plain_route = route(&[start_echo_backend().await]);
-    let silent_backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let silent_backend = bind_any_port().await;
     // Returns a copy of `plain_route` with one change.
     let modified = |change: fn(&mut Route)| {
         let mut route = plain_route.clone();
@@ -299,7 +303,7 @@ async fn a_body_that_is_too_long_is_refused_even_without_content_length() {
 
 #[tokio::test]
 async fn a_web_socket_carries_data_in_both_directions() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = bind_any_port().await;
     let proxy = start_proxy(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
@@ -403,7 +407,7 @@ async fn start_auth_server() -> Route {
         let reply = reply.header("x-user", "me").header("set-cookie", "new");
         Ok(reply.body(request.uri().to_string()).unwrap())
     }
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = bind_any_port().await;
     let auth_route = route(&[listener.local_addr().unwrap()]);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -413,6 +417,20 @@ async fn start_auth_server() -> Route {
         }
     });
     auth_route
+}
+
+#[tokio::test]
+async fn requests_behind_an_authentication_server_reach_all_endpoints() {
+    let auth_server = route(&[start_echo_backend().await]);
+    let auth = ExternalAuth::new("http://auth/", None, "", |_, _| Some(auth_server));
+    let endpoints = [bind_any_port().await, bind_any_port().await];
+    let mut route = route(&endpoints.each_ref().map(|one| one.local_addr().unwrap()));
+    route.external_auth = auth.map(Arc::new);
+    let proxy = start_proxy(vec![("/", route)]);
+    let _clients = [(); 2].map(|()| tokio::spawn(get(proxy.http, "/")));
+    let both = async { tokio::try_join!(endpoints[0].accept(), endpoints[1].accept()) };
+    let both = tokio::time::timeout(Duration::from_secs(20), both).await;
+    both.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -476,7 +494,7 @@ async fn an_authentication_server_decides_which_requests_pass() {
 
 #[tokio::test]
 async fn reading_from_a_connection_is_limited_while_a_request_waits_for_authentication() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = bind_any_port().await;
     let mut silent_route = route(&[listener.local_addr().unwrap()]);
     silent_route.read_timeout = Duration::from_secs(60);
     let url = "http://auth.example.com/";
@@ -504,7 +522,7 @@ async fn reading_from_a_connection_is_limited_while_a_request_waits_for_authenti
 
 #[tokio::test]
 async fn streams_above_the_limit_per_client_are_reset() {
-    let silent_backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let silent_backend = bind_any_port().await;
     let proxy = start_proxy(vec![("/", route(&[silent_backend.local_addr().unwrap()]))]);
     let stream = TokioIo::new(TcpStream::connect(proxy.http).await.unwrap());
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
@@ -548,7 +566,7 @@ async fn neither_a_malformed_host_nor_an_upgrade_bypasses_the_rules() {
 
 #[tokio::test]
 async fn the_read_buffer_for_backends_is_small() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = bind_any_port().await;
     let proxy = start_proxy(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
         // A response head must fit into the proxy's read buffer. This head has 300 KiB, so a 502 shows that the buffer

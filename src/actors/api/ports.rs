@@ -115,6 +115,20 @@ fn slices_prefix(namespace: &str) -> String {
     format!("endpointslices.discovery.k8s.io/{namespace}/")
 }
 
+/// Decodes the EndpointSlices under `prefix` that belong to the Service `name`, one at a time.
+fn slices_of_service<'a>(
+    view: &'a View,
+    prefix: &'a str,
+    name: &'a str,
+) -> impl Iterator<Item = Value> {
+    // Objects are stored as JSON without spaces. Searching that text is much faster than decoding other Services' slices.
+    let label = format!(r#""{SERVICE_NAME_LABEL}":"{name}""#);
+    view.range(prefix)
+        .filter(move |(_, record)| memchr::memmem::find(&record.value, label.as_bytes()).is_some())
+        .filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok())
+        .filter(move |slice| slice["metadata"]["labels"][SERVICE_NAME_LABEL] == name)
+}
+
 /// Returns a ready endpoint of a Service port. `port` is the port's name or number. If several endpoints are ready,
 /// `call_number` selects one of them, round-robin.
 pub fn service_endpoint(
@@ -142,21 +156,7 @@ pub fn service_endpoint(
     };
     let port_name = port_name.unwrap_or_default();
     let mut ready_endpoints = Vec::new();
-    // Objects are stored as JSON without spaces. Searching that text is much faster than decoding other Services' slices.
-    let label = format!(r#""{SERVICE_NAME_LABEL}":"{name}""#);
-    let label = memchr::memmem::Finder::new(&label);
-    let prefix = slices_prefix(namespace);
-    let slices = view.range(&prefix);
-    for (_, record) in slices.filter(|(_, record)| label.find(&record.value).is_some()) {
-        if ready_endpoints.len() >= ENOUGH_ENDPOINTS {
-            break;
-        }
-        let Ok(slice) = serde_json::from_slice::<Value>(&record.value) else {
-            continue;
-        };
-        if slice["metadata"]["labels"][SERVICE_NAME_LABEL] != name {
-            continue;
-        }
+    for slice in slices_of_service(view, &slices_prefix(namespace), name) {
         let mut ports = array_items(&slice["ports"]).iter();
         let slice_port =
             ports.find(|slice_port| slice_port["name"].as_str().unwrap_or_default() == port_name);
@@ -167,6 +167,9 @@ pub fn service_endpoint(
         let endpoints = array_items(&slice["endpoints"]).iter();
         let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] != false);
         ready_endpoints.extend(ready.map(|endpoint| (endpoint.clone(), slice_port)));
+        if ready_endpoints.len() >= ENOUGH_ENDPOINTS {
+            break;
+        }
     }
     if ready_endpoints.is_empty() {
         let reason = format!("no endpoints available for service {name:?}");

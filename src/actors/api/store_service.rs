@@ -2,8 +2,8 @@
 //!
 //! The actor keeps the list of watchers, and the newest state that the Raft peer has published. The requests themselves
 //! run in async tasks that hold a [`LeaderClient`]. `crate::resource` *plans* a write, which means that it turns the
-//! write into transactions. A request is cancelled when its sender stops waiting; a write that was already sent to the
-//! leader may still be committed.
+//! write into transactions. A request is cancelled when its sender stops waiting; a write that has entered the commit
+//! window (`leader_client/commit_window.rs`) goes on.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;

@@ -13,20 +13,16 @@ use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, Star
 use bollard::query_parameters::{AttachContainerOptions, ResizeContainerTTYOptions};
 use futures::{Stream, StreamExt};
 use tokio::io::AsyncWrite;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 
 use super::errors;
 use crate::env::exec::{
     AttachSpec, EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, ExecSpec, TerminalSize,
     exec_from_stream, forward_stdin,
 };
-use crate::env::native::exec::{dial, exec_from_socket};
+use crate::env::native::exec::{ExecLimiter, dial, exec_from_socket};
 use crate::env::network::Network;
 use crate::env::tcp::Tcp;
-use crate::env::volumes::run_blocking_with_permit;
-
-/// Limits how many connections to pods' ports are opened at once. Each may block a thread for seconds, and tokio has 512.
-static CONNECT_PERMITS: Semaphore = Semaphore::const_new(64);
 
 /// How many times the engine is asked for a command's exit code. The engine closes the command's output a moment before
 /// the exit code is available.
@@ -111,7 +107,12 @@ pub(super) async fn attach(
 /// Connects to a port of the pod whose pause container is `id`. The connection is returned as an [`Exec`], whose input
 /// and output carry the bytes. Connects from inside the pod's network namespace if this process may enter the
 /// namespace. Otherwise connects to the pod's IP address.
-pub(super) async fn connect(docker: &Docker, id: &str, port: u16) -> Result<Exec, ExecError> {
+pub(super) async fn connect(
+    docker: &Docker,
+    limiter: &ExecLimiter,
+    id: &str,
+    port: u16,
+) -> Result<Exec, ExecError> {
     let inspected = docker.inspect_container(id, None).await;
     let inspected = inspected.map_err(|error| to_exec_error(&error, id))?;
     let pid = inspected.state.and_then(|state| state.pid);
@@ -119,8 +120,7 @@ pub(super) async fn connect(docker: &Docker, id: &str, port: u16) -> Result<Exec
     let pid = pid.ok_or_else(|| ExecError::NotRunning(id.to_owned()))?;
     let namespace = PathBuf::from(format!("/proc/{pid}/ns/net"));
     if File::open(&namespace).is_ok() {
-        let connection =
-            run_blocking_with_permit(&CONNECT_PERMITS, move || dial(Some(&namespace), port));
+        let connection = limiter.start(id, move || dial(Some(&namespace), port));
         return exec_from_socket(connection.await?);
     }
     let networks = inspected

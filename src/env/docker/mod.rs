@@ -114,6 +114,7 @@ pub struct DockerRuntime {
     states: states::StateCache,
     creations: creations::Creations,
     start_locks: start::StartLocks,
+    port_limiter: super::native::exec::ExecLimiter,
     change_count: Rc<watch::Sender<u64>>,
     tasks: Vec<actix_rt::task::JoinHandle<()>>,
     /// `None` if pods use the engine's bridge.
@@ -162,6 +163,7 @@ impl DockerRuntime {
             states: states::StateCache::default(),
             creations: creations::Creations::default(),
             start_locks: start::StartLocks::default(),
+            port_limiter: super::native::exec::ExecLimiter::default(),
             change_count,
             tasks: tasks.collect(),
             network,
@@ -570,11 +572,8 @@ impl ContainerRuntime for DockerRuntime {
         }
         let image_id = self.find_image(image).await;
         let image_id = image_id.map_err(|error| PullError::Unavailable(error.to_string()))?;
-        image_id.ok_or_else(|| {
-            PullError::NotFound(format!(
-                "{image} was pulled, but the engine does not have it"
-            ))
-        })
+        let message = || format!("{image} was pulled, but the engine does not have it");
+        image_id.ok_or_else(|| PullError::NotFound(message()))
     }
 
     async fn open_log(&self, id: &str, query: &LogQuery) -> Result<LogPieces, LogError> {
@@ -590,7 +589,7 @@ impl ContainerRuntime for DockerRuntime {
     }
 
     async fn connect(&self, sandbox_id: &str, port: u16) -> Result<Exec, ExecError> {
-        exec::connect(&self.docker, sandbox_id, port).await
+        exec::connect(&self.docker, &self.port_limiter, sandbox_id, port).await
     }
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {

@@ -34,7 +34,9 @@ const STARTS_MAX: usize = 8;
 /// pod's probe by less than a second.
 const SLOW_START_TIME: Duration = Duration::from_millis(20);
 
-/// Limits how many commands start at once. To attach to a container, or to connect to a port, counts as a start too.
+/// Limits how many commands start at once. To attach to a container counts as a start too.
+///
+/// A second limiter does the same for connections to pods' ports, so that a port that hangs does not delay probes.
 pub(in crate::env) struct ExecLimiter {
     /// One semaphore for each pod UID. It exists only while some command holds or awaits one of its permits.
     pods: WeakMap<Semaphore>,
@@ -163,7 +165,7 @@ impl NativeRuntime {
 
     pub(super) async fn dial(&self, sandbox_id: &str, port: u16) -> Result<Exec, ExecError> {
         let (inner, id) = (Arc::clone(&self.inner), sandbox_id.to_owned());
-        let connection = self.exec_limiter.start(sandbox_id, move || {
+        let connection = self.port_limiter.start(sandbox_id, move || {
             let sandbox = inner.containers.sandbox(&id).map_err(engine_error)?;
             let sandbox = sandbox.ok_or(ExecError::NotRunning(id))?;
             let namespace = sandbox.network();

@@ -69,6 +69,7 @@ pub struct NativeRuntime {
     changed: Rc<watch::Sender<u64>>,
     tasks: Vec<actix_rt::task::JoinHandle<()>>,
     exec_limiter: exec::ExecLimiter,
+    port_limiter: exec::ExecLimiter,
 }
 
 /// The state that is shared with blocking threads.
@@ -128,6 +129,7 @@ impl NativeRuntime {
             changed,
             tasks,
             exec_limiter: exec::ExecLimiter::default(),
+            port_limiter: exec::ExecLimiter::default(),
         })
     }
 

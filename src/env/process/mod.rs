@@ -81,6 +81,7 @@ pub struct ProcessRuntime {
     keeper: PlainProcesses,
     cgroups: Cgroups,
     exec_limiter: ExecLimiter,
+    port_limiter: ExecLimiter,
     clock: Rc<dyn Clock>,
     supervision: Rc<Supervision>,
     /// Held while a process is prepared, so that starts run one at a time and other tasks can run between them.
@@ -128,6 +129,7 @@ impl ProcessRuntime {
             executable: kagero,
             cgroups: cgroup::detect(),
             exec_limiter: ExecLimiter::default(),
+            port_limiter: ExecLimiter::default(),
             clock,
             supervision: Rc::new(Supervision {
                 supervised: RefCell::default(),
@@ -423,7 +425,7 @@ impl ContainerRuntime for ProcessRuntime {
     }
 
     async fn connect(&self, id: &str, port: u16) -> Result<Exec, ExecError> {
-        let connection = self.exec_limiter.start(id, move || dial(None, port));
+        let connection = self.port_limiter.start(id, move || dial(None, port));
         exec_from_socket(connection.await?)
     }
 

@@ -11,6 +11,7 @@ use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 
+use super::routing::copy_for_request;
 use super::{
     Client, Forwarder, PATH_BYTES_MAX, normalize_host, remove_headers_in_any_spelling,
     rewrite_headers_for_backend, text_response,
@@ -286,7 +287,7 @@ impl Forwarder {
         if route.endpoints.is_empty() {
             return Err(unavailable(format!("{} has no ready endpoint", route.name)));
         }
-        Ok((self.copy_for_request(route), path))
+        Ok((copy_for_request(route, &self.auth_request_counter), path))
     }
 }
 

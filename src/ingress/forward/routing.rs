@@ -5,7 +5,7 @@
 
 use std::net::Ipv6Addr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
@@ -25,7 +25,7 @@ const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
 
 /// Where a request goes.
 pub(super) struct Destination {
-    /// A result of [`Forwarder::copy_for_request`].
+    /// A result of [`copy_for_request`].
     pub(super) route: Route,
     /// The host that the client asks for, with its port.
     pub(super) host: String,
@@ -83,27 +83,10 @@ impl Forwarder {
             return Err(rejection.into());
         }
         Ok(Destination {
-            route: self.copy_for_request(route),
+            route: copy_for_request(route, &self.request_counter),
             host,
             new_path,
         })
-    }
-
-    /// Copies a route without its long lists. The copy has only the endpoints that one request may try, in that order.
-    /// It has no address ranges, so check those first.
-    pub(super) fn copy_for_request(&self, route: &Route) -> Route {
-        let offset = self.request_counter.fetch_add(1, Ordering::Relaxed);
-        let count = route.endpoints.len();
-        let attempts = 0..count.min(ENDPOINTS_TRIED_MAX);
-        let indexes = attempts.map(|attempt| endpoint_index(offset, attempt, count));
-        Route {
-            endpoints: indexes
-                .map(|index| route.endpoints[index].clone())
-                .collect(),
-            allowed_from: None,
-            denied_from: None,
-            ..route.clone()
-        }
     }
 
     /// Checks the route's conditions. Returns the error response or redirect if the request does not meet them.
@@ -156,6 +139,23 @@ impl Forwarder {
             response.headers_mut().insert(header::LOCATION, location);
         }
         response
+    }
+}
+
+/// Copies a route without its long lists. The copy has only the endpoints that one request may try, in that order.
+/// It has no address ranges, so check those first.
+pub(super) fn copy_for_request(route: &Route, request_counter: &AtomicUsize) -> Route {
+    let offset = request_counter.fetch_add(1, Ordering::Relaxed);
+    let count = route.endpoints.len();
+    let attempts = 0..count.min(ENDPOINTS_TRIED_MAX);
+    let indexes = attempts.map(|attempt| endpoint_index(offset, attempt, count));
+    Route {
+        endpoints: indexes
+            .map(|index| route.endpoints[index].clone())
+            .collect(),
+        allowed_from: None,
+        denied_from: None,
+        ..route.clone()
     }
 }
 

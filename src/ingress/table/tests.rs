@@ -169,6 +169,7 @@ fn patterns_rewrite_paths_as_in_nginx() {
         ("/something(/|$)(.*)", "/$2", "/somethings", None),
         ("/a/(.*)", "/b$1c", "/a/x", Some("/bxc")),
         ("/a", "/", "/a/b", Some("/")),
+        ("/a", "/$$b", "/a", Some("/$b")),
         ("/a/(.*)", "$1", "/a/@127.0.0.1/b", Some("/@127.0.0.1/b")),
     ];
     for (path, target, request_path, expected) in cases {

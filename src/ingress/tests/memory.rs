@@ -8,7 +8,7 @@ use super::*;
 #[tokio::test]
 async fn a_waiting_request_keeps_no_old_routes() {
     for waits_for_authentication in [false, true] {
-        let silent_backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let silent_backend = bind_any_port().await;
         let mut route = route(&[silent_backend.local_addr().unwrap()]);
         let endpoints = Arc::downgrade(&route.endpoints);
         if waits_for_authentication {

@@ -66,7 +66,7 @@ impl PrefixLocks {
 }
 
 impl Lock {
-    /// Makes the next write wait until this node has applied these commits.
+    /// The writes that wait for this lock are then planned on a state that has these commits.
     pub(super) fn record_commits(&mut self, outcomes: &Outcomes) {
         for outcome in outcomes {
             if let Ok(Outcome::Committed { revision }) = outcome {

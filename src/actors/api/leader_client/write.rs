@@ -394,8 +394,8 @@ impl LeaderClient {
 
     /// Commits the plans through the leader, and fills in the replies.
     ///
-    /// A transaction that was sent cannot be called back. So even if the write is cancelled, it keeps its lock, its
-    /// reserved memory and its place in the commit window until the outcome is known.
+    /// A transaction that was sent cannot be called back. So once a write has entered the commit window, it goes on even
+    /// if it is cancelled. It keeps its place there, its lock and its reserved memory until the outcome is known.
     async fn commit_plans(
         &self,
         requests: &[Request],

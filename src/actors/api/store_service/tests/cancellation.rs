@@ -10,7 +10,7 @@ fn answer_committed(node: &AcceptedConnection, id: u64, revision: Revision) {
 
 /// Regression test: abandoned writes went on, but the API's limits no longer counted them.
 #[actix::test]
-async fn a_cancelled_write_is_dropped_unless_it_was_sent() {
+async fn a_cancelled_write_is_dropped_unless_it_is_in_the_commit_window() {
     let (service, mut node) = follower().await;
     let clients: Vec<_> = (0..20)
         .map(|_| service.send(write_of("gone", LARGE_BYTES)))
@@ -29,7 +29,7 @@ async fn a_cancelled_write_is_dropped_unless_it_was_sent() {
 
 /// Otherwise a client could exceed a kind's limit by disconnecting after each write.
 #[actix::test]
-async fn a_cancelled_write_keeps_its_lock_until_it_is_applied() {
+async fn a_write_queued_behind_a_cancelled_one_waits_until_that_is_applied() {
     let (service, mut node) = follower().await;
     let create = |name: &str| {
         Submit(vec![Request {
