@@ -4,7 +4,7 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use sim::run::play::{divergence, play};
 use sim::run::scenarios::Scenario;
@@ -29,7 +29,7 @@ pub struct RepeatArgs {
 }
 
 /// Runs each seed in two processes at once and compares the traces byte for byte. Returns whether the traces of every
-/// seed were identical.
+/// seed were identical. A run that fails is an error, even if it fails in the same way twice.
 pub fn repeat(args: &RepeatArgs) -> Result<bool> {
     if args.once {
         // This is one of the two child processes that `spawn_traced_run` starts.
@@ -37,6 +37,9 @@ pub fn repeat(args: &RepeatArgs) -> Result<bool> {
         let mut out = std::io::BufWriter::new(std::io::stdout().lock());
         for line in &run_result.lines {
             writeln!(out, "{line}")?;
+        }
+        if let Some(failure) = run_result.failure {
+            bail!("{} {}: FAILED: {failure}", args.scenario.name, args.seed);
         }
         return Ok(true);
     }
