@@ -1,4 +1,4 @@
-//! Decides what happens to an actor's work when nobody waits for its result any more.
+//! Cancels an actor's work on a message when the sender stops waiting for the reply.
 //!
 //! actix runs a handler's future to its end, even if the sender of the message has gone. But the API's limits count a
 //! request only while its client is connected. So a client that disconnects after each request could pile up work
@@ -13,8 +13,8 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use tokio::task::spawn_local;
 
-/// The result of a handler: a future that is dropped when the sender stops waiting for the reply. After `do_send`
-/// nobody ever waits, and the future runs to its end.
+/// The result of a handler: a future that is dropped when the sender stops waiting for the reply. A message from
+/// `do_send` has no reply, so its future is never cancelled.
 pub struct Cancellable<T>(LocalBoxFuture<'static, T>);
 
 impl<T> Cancellable<T> {
