@@ -1,12 +1,13 @@
 //! Measures the memory of the leader's cache: all actors of the leader must share one copy of ten thousand decoded
 //! pods. Also measures how much memory a leader needs for a state of a given size. The default of `--state-quota`
-//! assumes at most eight times the size of the state.
+//! assumes at most eight times the size of the state. One test measures the memory of server-side apply.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 #![cfg(target_os = "linux")]
 
 use bytes::Bytes;
 use kagero::resource::Cache;
+use kagero::resource::apply::{ValueType, merge};
 use kagero::store::{Command, Event, Operation, ProposalId, Store, Transaction};
 use procfs::WithCurrentSystemInfo;
 use procfs::process::Process;
@@ -255,4 +256,16 @@ fn a_leader_with_the_smallest_objects_needs_less_than_eight_times_its_state() {
 #[test]
 fn a_leader_with_the_largest_objects_needs_less_than_eight_times_its_state() {
     check_leader_memory("largest objects", 100, largest_config_map);
+}
+
+/// Regression test: each level of nesting held a copy of everything below it.
+#[test]
+fn an_apply_copies_a_deeply_nested_object_only_once() {
+    let peak_kib = || Process::myself().unwrap().status().unwrap().vmhwm.unwrap();
+    let nest = |inner, _| [("a", inner)].into_iter().collect();
+    let object = (0..60).fold(json!("a".repeat(2 << 20)), nest);
+    let before = peak_kib();
+    assert!(merge(&object, &object, ValueType::Any) == object);
+    let added_mib = (peak_kib() - before) >> 10;
+    assert!(added_mib < 20, "{added_mib} MiB");
 }

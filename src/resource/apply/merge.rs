@@ -18,7 +18,12 @@ use super::value_type::ListType;
 pub fn merge(object: &Value, config: &Value, value_type: ValueType<'_>) -> Value {
     match (object, config) {
         (Value::Object(before), Value::Object(members)) if !value_type.is_atomic() => {
-            let mut merged = before.clone();
+            // If all members were copied here, each level of nesting would hold a copy of everything below it.
+            let mut merged: Map<String, Value> = before
+                .iter()
+                .filter(|(name, _)| !members.contains_key(*name))
+                .map(|(name, value)| (name.clone(), value.clone()))
+                .collect();
             for (name, value) in members {
                 let value = match before.get(name) {
                     Some(before) => merge(before, value, value_type.member(name)),
