@@ -24,6 +24,9 @@ use net::{call_on_url, cidr_contains, masked, parse_cidr};
 const SEARCHED_BYTES_MAX: usize = 16 * 1024;
 /// The cost in evaluation steps of compiling a regular expression at run time, which takes up to a millisecond.
 const COMPILE_PATTERN_STEPS: usize = 10_000;
+/// The cost in evaluation steps of a call with a time zone, such as `getHours('Europe/Berlin')`. Each call parses the
+/// zone's rules.
+const TIME_ZONE_STEPS: usize = 1_000;
 
 type EvalResult<'a> = Result<Val<'a>, String>;
 
@@ -142,7 +145,7 @@ fn call_on_time_string<'a>(name: &str, text: &str, rest: &[Val<'a>]) -> Option<E
 }
 
 /// Spends extra steps before an expensive call. A call is expensive if its result is larger than its arguments, or if
-/// its running time is more than linear.
+/// it takes longer than the size of its arguments suggests.
 fn spend_in_advance(
     name: &str,
     arguments: &[Val<'_>],
@@ -167,6 +170,9 @@ fn spend_in_advance(
         ("sets.contains" | "sets.intersects" | "sets.equivalent", [a, b]) => {
             let item_count = b.size().unwrap_or_default();
             steps.spend(item_count.saturating_mul(steps.weight(a)))
+        }
+        (_, [Val::Time(_) | Val::Text(_), Val::Text(_), ..]) if dates::getter(name).is_some() => {
+            steps.spend(TIME_ZONE_STEPS)
         }
         _ => Ok(()),
     }

@@ -184,6 +184,18 @@ fn long_keys_urls_and_numbers_cost_steps_by_their_length() {
     }
 }
 
+/// Regression test: a rule that looked up time zones kept a thread busy for 9 s.
+#[test]
+fn a_time_zone_costs_extra_steps() {
+    let object = json!({"l": vec![0; 1_000], "t": "2026-01-01T00:00:00Z"});
+    for time in ["self.t", "timestamp(self.t)"] {
+        let repeat = |call| run(&format!("self.l.all(x, {time}.{call} >= 0)"), &object);
+        assert_eq!(repeat("getHours()").unwrap(), "Bool(true)");
+        let error = repeat("getHours('Europe/Berlin')").unwrap_err();
+        assert!(error.contains("too many steps"), "{error}");
+    }
+}
+
 /// Regression test: a policy kept a copy of a long key for each of its validations.
 #[test]
 fn an_error_quotes_only_the_beginning_of_a_missing_key() {

@@ -1,7 +1,7 @@
 //! CEL's functions for timestamps, such as `timestamp('2026-01-01T00:00:00Z').getFullYear('Europe/Berlin')`.
 
-use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
+use jiff::{Timestamp, Zoned};
 
 use crate::resource::cron;
 use crate::resource::limits::truncated;
@@ -13,26 +13,31 @@ pub(super) fn call_getter(
     time: Timestamp,
     zone: Option<&str>,
 ) -> Option<Result<i64, String>> {
+    let getter = getter(name)?;
     let zone = match zone.map(|text| (text, time_zone(text))) {
         None => TimeZone::UTC,
         Some((_, Some(zone))) => zone,
         Some((text, None)) => return Some(Err(format!("unknown time zone {}", truncated(text)))),
     };
-    let local = time.to_zoned(zone);
-    Some(Ok(match name {
-        "getFullYear" => local.year().into(),
+    Some(Ok(getter(&time.to_zoned(zone))))
+}
+
+/// The getter with this name. It returns one part of a local time.
+pub(super) fn getter(name: &str) -> Option<fn(&Zoned) -> i64> {
+    Some(match name {
+        "getFullYear" => |local| local.year().into(),
         // CEL counts months and days from 0, except in `getDate`, which counts from 1.
-        "getMonth" => i64::from(local.month()) - 1,
-        "getDate" => local.day().into(),
-        "getDayOfMonth" => i64::from(local.day()) - 1,
-        "getDayOfWeek" => local.weekday().to_sunday_zero_offset().into(),
-        "getDayOfYear" => i64::from(local.day_of_year()) - 1,
-        "getHours" => local.hour().into(),
-        "getMinutes" => local.minute().into(),
-        "getSeconds" => local.second().into(),
-        "getMilliseconds" => local.millisecond().into(),
+        "getMonth" => |local| i64::from(local.month()) - 1,
+        "getDate" => |local| local.day().into(),
+        "getDayOfMonth" => |local| i64::from(local.day()) - 1,
+        "getDayOfWeek" => |local| local.weekday().to_sunday_zero_offset().into(),
+        "getDayOfYear" => |local| i64::from(local.day_of_year()) - 1,
+        "getHours" => |local| local.hour().into(),
+        "getMinutes" => |local| local.minute().into(),
+        "getSeconds" => |local| local.second().into(),
+        "getMilliseconds" => |local| local.millisecond().into(),
         _ => return None,
-    }))
+    })
 }
 
 /// Finds a time zone by its name (`Europe/Berlin`) or its offset from UTC (`-08:00`, `02:30`).
