@@ -135,6 +135,7 @@ fn serve() -> Result<()> {
     let settings = Settings {
         threads: 1,
         connections_max: 1_000,
+        memory: kagero_ingress::MemoryCheck::NONE,
         catch_panics: |task| task,
         observer: Arc::new(NoObserver),
     };

@@ -8,30 +8,41 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use http_body_util::combinators::UnsyncBoxBody;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
-use hyper::header::HeaderValue;
-use hyper::{Response, Version};
+use http_body_util::combinators::BoxBody;
+use hyper::Response;
+use hyper::body::{Body, Frame, SizeHint};
 use tokio::time::{Instant, Sleep, sleep};
+
+/// The maximum size of a request's head (request line and headers) in bytes. nginx allows 32 KiB by default.
+pub(crate) const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Why a body ended early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BodyError {
     #[error("the other side is gone: {0}")]
     Disconnected(#[from] hyper::Error),
+    #[error("the HTTP/2 stream failed: {0}")]
+    Http2(#[from] h2::Error),
     #[error("the body is larger than this Ingress allows")]
     TooLong,
     #[error("the backend was silent for {} s", .0.as_secs())]
     ReadTimeout(Duration),
 }
 
-/// A response body, from a backend or from the proxy itself.
-pub(crate) type ResponseBody = UnsyncBoxBody<Bytes, BodyError>;
+/// A body from a client, from a backend, or from the proxy itself.
+pub(crate) type BoxedBody = BoxBody<Bytes, BodyError>;
+
+/// Hides which version of HTTP a body comes from.
+pub(crate) fn boxed(
+    body: impl Body<Data = Bytes, Error: Into<BodyError>> + Send + Sync + 'static,
+) -> BoxedBody {
+    body.map_err(Into::into).boxed()
+}
 
 /// A response body with a short text.
-pub(crate) fn text_body(text: impl Into<Bytes>) -> ResponseBody {
+pub(crate) fn text_body(text: impl Into<Bytes>) -> BoxedBody {
     let text = http_body_util::Full::new(text.into());
-    text.map_err(|never| match never {}).boxed_unsync()
+    text.map_err(|never| match never {}).boxed()
 }
 
 /// Records when the request's body was last read, and whether it exceeded the size limit. The timeout for the backend's
@@ -68,14 +79,14 @@ impl UploadProgress {
 #[derive(Clone, Debug)]
 pub(crate) struct ClientBody {
     /// `None` if the request has no body, or if an [`Upload`] has taken the body.
-    unread_body: Arc<Mutex<Option<Incoming>>>,
+    unread_body: Arc<Mutex<Option<BoxedBody>>>,
     is_empty: bool,
     bytes_max: Option<u64>,
     pub(crate) progress: Arc<UploadProgress>,
 }
 
 impl ClientBody {
-    pub(crate) fn new(body: Incoming, bytes_max: Option<u64>) -> Self {
+    pub(crate) fn new(body: BoxedBody, bytes_max: Option<u64>) -> Self {
         let is_empty = body.is_end_stream();
         Self {
             unread_body: Arc::new(Mutex::new(Some(body).filter(|_| !is_empty))),
@@ -132,7 +143,7 @@ impl ClientBody {
 pub(crate) struct Upload {
     source: ClientBody,
     /// The body, once the first poll has taken it from `source`.
-    active_body: Option<Incoming>,
+    active_body: Option<BoxedBody>,
     size: SizeHint,
     /// How many more bytes the size limit allows. `None` if there is no limit.
     bytes_left: Option<u64>,
@@ -178,7 +189,7 @@ impl Body for Upload {
             };
             *bytes_left = remaining;
         }
-        Poll::Ready(frame.map(|frame| frame.map_err(BodyError::from)))
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
@@ -196,14 +207,14 @@ impl Body for Upload {
 /// The body of a backend's response. It ends with an error if the backend is silent for too long.
 #[derive(Debug)]
 pub(crate) struct Download {
-    body: Incoming,
+    body: BoxedBody,
     read_timeout: Duration,
     /// The idle timer, set while waiting for the next chunk.
     idle_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Download {
-    pub(crate) fn new(body: Incoming, read_timeout: Duration) -> Self {
+    pub(crate) fn new(body: BoxedBody, read_timeout: Duration) -> Self {
         Self {
             body,
             read_timeout,
@@ -222,7 +233,7 @@ impl Body for Download {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
             self.idle_timer = None;
-            return Poll::Ready(frame.map(|frame| frame.map_err(BodyError::from)));
+            return Poll::Ready(frame);
         }
         let read_timeout = self.read_timeout;
         let idle_timer = self
@@ -241,53 +252,26 @@ impl Body for Download {
     }
 }
 
-/// Makes a response hold a guard, such as a permit, until all of it has been sent to a client with this HTTP `version`.
-///
-/// With HTTP/2, hyper drops a response as soon as it has queued its parts. They then stay in memory for as long as the
-/// client does not read. So each chunk and one header hold the guard too.
-pub(crate) fn with_guard<T: Send + Sync + 'static>(
-    mut response: Response<ResponseBody>,
-    version: Version,
-    guard: T,
-) -> Response<ResponseBody> {
-    let guard = Arc::new(guard);
-    if version == Version::HTTP_2
-        && let Some(value) = response.headers_mut().values_mut().next()
-    {
-        let bytes = guarded_bytes(value.clone(), &guard);
-        *value = HeaderValue::from_maybe_shared(bytes).expect("the bytes were a header's value");
-        // Otherwise the connection's table for header compression would keep the value, and so the guard.
-        value.set_sensitive(true);
-    }
-    response.map(|body| GuardedBody { body, guard }.boxed_unsync())
-}
-
-fn guarded_bytes<T: Send + Sync + 'static>(
-    bytes: impl AsRef<[u8]> + Send + 'static,
-    guard: &Arc<T>,
-) -> Bytes {
-    struct Owner<B, T> {
-        bytes: B,
-        _guard: Arc<T>,
-    }
-    impl<B: AsRef<[u8]>, T> AsRef<[u8]> for Owner<B, T> {
-        fn as_ref(&self) -> &[u8] {
-            self.bytes.as_ref()
+/// Makes the body of a response hold a guard, such as a permit.
+pub(crate) fn with_guard(
+    response: Response<BoxedBody>,
+    guard: impl Unpin + Send + Sync + 'static,
+) -> Response<BoxedBody> {
+    response.map(|body| {
+        GuardedBody {
+            body,
+            _guard: guard,
         }
-    }
-    Bytes::from_owner(Owner {
-        bytes,
-        _guard: guard.clone(),
+        .boxed()
     })
 }
 
-/// A response body that shares a guard with its chunks.
 struct GuardedBody<T> {
-    body: ResponseBody,
-    guard: Arc<T>,
+    body: BoxedBody,
+    _guard: T,
 }
 
-impl<T: Send + Sync + 'static> Body for GuardedBody<T> {
+impl<T: Unpin> Body for GuardedBody<T> {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -295,9 +279,7 @@ impl<T: Send + Sync + 'static> Body for GuardedBody<T> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx)?);
-        let add_guard = |bytes| guarded_bytes(bytes, &self.guard);
-        Poll::Ready(frame.map(|frame| Ok(frame.map_data(add_guard))))
+        Pin::new(&mut self.body).poll_frame(cx)
     }
 
     fn is_end_stream(&self) -> bool {

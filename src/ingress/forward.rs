@@ -8,19 +8,18 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::upgrade::OnUpgrade;
 use hyper::{Method, Request, Response, StatusCode, Uri, Version};
-use hyper_util::client::legacy::Error;
 use hyper_util::rt::TokioIo;
 use tokio::io::copy_bidirectional;
 use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout};
 
 use crate::State;
-use crate::bodies::{ClientBody, Download, ResponseBody, text_body};
+use crate::bodies::{BoxedBody, ClientBody, Download, text_body};
+use crate::send_error::SendError;
 use crate::spawner::Spawner;
 use crate::table::{Protocol, Route};
 use crate::upstream::Upstream;
@@ -97,10 +96,7 @@ pub(crate) struct Forwarder {
 }
 
 /// Builds a plain-text response from the proxy itself.
-pub(crate) fn text_response(
-    code: StatusCode,
-    message: impl Into<String>,
-) -> Response<ResponseBody> {
+pub(crate) fn text_response(code: StatusCode, message: impl Into<String>) -> Response<BoxedBody> {
     let mut response = Response::new(text_body(message.into() + "\n"));
     *response.status_mut() = code;
     let content_type = HeaderValue::from_static("text/plain; charset=utf-8");
@@ -114,9 +110,9 @@ impl Forwarder {
     /// Routes a request, and returns the response for the client.
     pub(crate) async fn handle_request(
         &self,
-        request: Request<Incoming>,
+        request: Request<BoxedBody>,
         client: Client,
-    ) -> Response<ResponseBody> {
+    ) -> Response<BoxedBody> {
         let Destination {
             mut route,
             host,
@@ -165,21 +161,18 @@ impl Forwarder {
     async fn forward(
         &self,
         route: &Route,
-        mut request: Request<Incoming>,
+        mut request: Request<BoxedBody>,
         host: &str,
         path: Option<String>,
         client: Client,
         auth: Option<&AuthHeaders>,
-    ) -> Response<ResponseBody> {
+    ) -> Response<BoxedBody> {
         let is_http1 = request.version() <= Version::HTTP_11;
         let upgrade = request.headers().get(header::UPGRADE).cloned();
         let upgrade = upgrade
             .filter(|protocol| is_http1 && !is_grpc(route.protocol) && !is_http2_upgrade(protocol));
         let client_upgrade = upgrade.as_ref().map(|_| hyper::upgrade::on(&mut request));
         let (mut parts, body) = request.into_parts();
-        // While a request waits for authentication, a guard in its extensions limits how much is read from the
-        // connection (see `ReadGate`). Drop the guard to lift this limit.
-        parts.extensions.clear();
         rewrite_headers_for_backend(&mut parts.headers, host, upgrade, client);
         // Add the authentication headers last. Otherwise they would be removed if a client listed them in `Connection`.
         if let Some(auth) = auth {
@@ -220,7 +213,7 @@ impl Forwarder {
         parts: &Parts,
         path: &str,
         client_body: &ClientBody,
-    ) -> Result<Response<Incoming>, Box<Response<ResponseBody>>> {
+    ) -> Result<Response<BoxedBody>, Box<Response<BoxedBody>>> {
         // A single endpoint gets a second attempt, because the first may have used a stale pooled connection.
         let attempts_max = if route.endpoints.len() == 1 {
             2
@@ -260,7 +253,7 @@ impl Forwarder {
             tracing::debug!(route = route.name, %endpoint, %error, "an endpoint failed");
             // Retry only if nothing has reached the endpoint, or if the request is safe to repeat.
             let is_repeatable = client_body.is_empty() && is_idempotent(&parts.method);
-            if !(error.is_connect() && client_body.is_unread() || is_repeatable) {
+            if !(error.is_unsent() && client_body.is_unread() || is_repeatable) {
                 last_error = Some(error);
                 break;
             }
@@ -309,10 +302,10 @@ impl Forwarder {
     /// Turns an endpoint's response into the response for the client.
     fn to_client_response(
         &self,
-        mut response: Response<Incoming>,
+        mut response: Response<BoxedBody>,
         client_upgrade: Option<OnUpgrade>,
         route: &Route,
-    ) -> Response<ResponseBody> {
+    ) -> Response<BoxedBody> {
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let Some(client_upgrade) = client_upgrade else {
                 let message = format!("{} changes the protocol without being asked", route.name);
@@ -332,17 +325,17 @@ impl Forwarder {
         // An old backend may answer with HTTP/1.0, which would make the client close its connection.
         *response.version_mut() = Version::HTTP_11;
         let read_timeout = route.read_timeout;
-        response.map(|body| Download::new(body, read_timeout).boxed_unsync())
+        response.map(|body| Download::new(body, read_timeout).boxed())
     }
 }
 
 /// Waits for the backend's response. Returns `None` if `route.read_timeout` passes with neither a response from the
 /// backend nor a new chunk of the body from the client.
 async fn with_read_timeout<T>(
-    response_future: impl Future<Output = Result<T, Error>>,
+    response_future: impl Future<Output = Result<T, SendError>>,
     route: &Route,
     client_body: &ClientBody,
-) -> Option<Result<T, Error>> {
+) -> Option<Result<T, SendError>> {
     if client_body.is_empty() {
         return timeout(route.read_timeout, response_future).await.ok();
     }
@@ -360,7 +353,7 @@ async fn with_read_timeout<T>(
     }
 }
 
-fn payload_too_large() -> Response<ResponseBody> {
+fn payload_too_large() -> Response<BoxedBody> {
     text_response(
         StatusCode::PAYLOAD_TOO_LARGE,
         "the body is larger than this Ingress allows",

@@ -5,8 +5,9 @@
 //! | `path`, `table` | finds the backend for a host and path; no I/O |
 //! | `certificates` | selects the TLS certificate for a client |
 //! | `passwords` | HTTP basic authentication |
-//! | `bodies`, `write_timeout`, `read_gate` | limits for clients and backends that are slow or send too much |
+//! | `bodies`, `write_timeout` | limits for clients and backends that are slow or send too much |
 //! | `spawner` | starts tasks so that a panic ends only one connection |
+//! | `send_error`, `http2` | HTTP/2 for clients and for gRPC backends; hyper speaks HTTP/1 |
 //! | `upstream`, `forward` | forwards one request, after external authentication if the route requires it |
 //! | `server` | listens on the ports, and serves the connections |
 //!
@@ -17,9 +18,10 @@
 mod bodies;
 mod certificates;
 mod forward;
+mod http2;
 mod passwords;
 mod path;
-mod read_gate;
+mod send_error;
 mod server;
 mod spawner;
 mod table;
@@ -32,6 +34,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 pub use certificates::{CertificateError, Certificates, parse_certificate, self_signed};
+pub use http2::MemoryCheck;
 pub use passwords::Users;
 pub use server::{Listeners, Observer, Proxy, Settings, bind};
 pub use spawner::{CatchPanics, ConnectionTask};

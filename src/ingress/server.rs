@@ -9,9 +9,9 @@
 )]
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fmt;
-use std::future::poll_fn;
-use std::io;
+use std::io::{self, Cursor};
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,22 +20,23 @@ use std::thread;
 use std::time::Duration;
 
 use hyper::body::Incoming;
+use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request, StatusCode, Version};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, join, split};
 use tokio::net::TcpStream;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use crate::State;
-use crate::bodies::with_guard;
+use crate::bodies::{BoxedBody, HEAD_BYTES_MAX, boxed, with_guard};
 use crate::certificates::CertificateResolver;
 use crate::forward::{Client, Forwarder, text_response};
-use crate::read_gate::ReadGate;
+use crate::http2::{self, MemoryCheck};
 use crate::spawner::{CatchPanics, Spawner};
 use crate::upstream::Upstream;
 use crate::write_timeout::WriteTimeoutStream;
@@ -44,22 +45,13 @@ use crate::write_timeout::WriteTimeoutStream;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for reading a request's head, and for waiting for the next request. nginx has the same default.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum size of a request's head (request line and headers) in bytes. nginx allows 32 KiB by default.
-const HEAD_BYTES_MAX: usize = 64 << 10;
 /// The connection is closed if the client reads nothing of its response for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum number of concurrent requests on one HTTP/2 connection. nginx has the same default.
-const STREAMS_MAX: u32 = 128;
-/// The HTTP/2 flow-control window of a connection in bytes. It limits how many bytes of request bodies a client can
-/// send before the proxy reads them. hyper's default of one megabyte is too large.
-const WINDOW_BYTES: u32 = 128 << 10;
-/// The send buffer of one HTTP/2 response, in bytes. hyper's default is 400 KB. With that default and 128 requests per
-/// connection, a hundred clients that never read their responses would use 5 GB.
-const SEND_BUFFER_BYTES: usize = 64 << 10;
-/// Interval of pings to HTTP/2 clients, and the time limit for their answers.
-const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// One client may use at most `connections_max` divided by this number, that is, a quarter of all connections.
 const CLIENT_SHARE_DIVISOR: usize = 4;
+/// One client may have at most `connections_max` divided by this number of HTTP/2 connections, because it can make each
+/// take megabytes. A browser needs one for each host.
+const HTTP2_SHARE_DIVISOR: usize = 64;
 /// The pause after `accept` fails. Such a failure means that the process has run out of file descriptors or memory.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -86,6 +78,8 @@ pub struct Settings {
     /// The maximum number of connections of all clients together. Each connection uses up to two file descriptors. The
     /// same number also limits the concurrent requests, because one connection may carry many requests.
     pub connections_max: usize,
+    /// When HTTP/2 connections are closed for lack of memory.
+    pub memory: MemoryCheck,
     /// Keeps a panic in one connection from stopping the process.
     pub catch_panics: CatchPanics,
     /// Is notified of each response.
@@ -112,28 +106,26 @@ impl Proxy {
     pub fn start(listeners: &Listeners, state: State, settings: Settings) -> io::Result<Self> {
         let (state, state_receiver) = watch::channel(Arc::new(state));
         let (stop_sender, stop_receiver) = watch::channel(());
-        let mut tls = ServerConfig::builder_with_provider(Arc::new(default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(io::Error::other)?
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::new(CertificateResolver(state_receiver.clone())));
-        tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        let tls = TlsAcceptor::from(Arc::new(tls));
-        let connection_limiter = Arc::new(ClientLimiter::new(settings.connections_max));
-        let request_limiter = Arc::new(ClientLimiter::new(settings.connections_max));
+        let tls = TlsAcceptors::new(state_receiver.clone())?;
+        let limiter = |divisor| Arc::new(ClientLimiter::new(settings.connections_max, divisor));
+        let connection_limiter = limiter(CLIENT_SHARE_DIVISOR);
+        let request_limiter = limiter(CLIENT_SHARE_DIVISOR);
+        let http2_limiter = limiter(HTTP2_SHARE_DIVISOR);
         let tls_port = listeners.https.local_addr()?.port();
         for number in 0..settings.threads.max(1) {
             let spawner = Spawner(settings.catch_panics);
             let http_server = PortServer {
                 forwarder: Arc::new(Forwarder {
                     state: state_receiver.clone(),
-                    upstream: Upstream::new(spawner).map_err(io::Error::other)?,
+                    upstream: Upstream::new(spawner, settings.memory).map_err(io::Error::other)?,
                     spawner,
                     tls_port,
                     request_counter: AtomicUsize::new(number),
                     auth_request_counter: AtomicUsize::new(number),
                 }),
                 connection_limiter: connection_limiter.clone(),
+                http2_limiter: http2_limiter.clone(),
+                memory: settings.memory,
                 request_limiter: request_limiter.clone(),
                 observer: settings.observer.clone(),
                 tls: None,
@@ -148,11 +140,13 @@ impl Proxy {
                 .enable_all()
                 .build()?;
             let mut stop_receiver = stop_receiver.clone();
+            let forwarder = http_server.forwarder.clone();
             let run_thread = move || {
                 runtime.block_on(async move {
                     tokio::select! {
                         () = http_server.accept_all(http_listener) => {}
                         () = https_server.accept_all(https_listener) => {}
+                        () = forwarder.upstream.close_idle_connections() => {}
                         // An error means that the proxy was dropped.
                         _ = stop_receiver.changed() => {}
                     }
@@ -182,7 +176,36 @@ struct PortServer {
     /// Limits the number of requests in flight.
     request_limiter: Arc<ClientLimiter>,
     observer: Arc<dyn Observer>,
-    tls: Option<TlsAcceptor>,
+    /// Limits the number of HTTP/2 connections.
+    http2_limiter: Arc<ClientLimiter>,
+    memory: MemoryCheck,
+    tls: Option<TlsAcceptors>,
+}
+
+/// The TLS settings of the HTTPS port. They differ in the protocols that they offer.
+#[derive(Clone)]
+struct TlsAcceptors {
+    with_http2: TlsAcceptor,
+    only_http1: TlsAcceptor,
+}
+
+impl TlsAcceptors {
+    fn new(state: watch::Receiver<Arc<State>>) -> io::Result<Self> {
+        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(io::Error::other)?
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(CertificateResolver(state)));
+        let offering = |protocols: &[&str]| {
+            let mut config = config.clone();
+            config.alpn_protocols = protocols.iter().map(|name| Vec::from(*name)).collect();
+            TlsAcceptor::from(Arc::new(config))
+        };
+        Ok(Self {
+            with_http2: offering(&["h2", "http/1.1"]),
+            only_http1: offering(&["http/1.1"]),
+        })
+    }
 }
 
 impl PortServer {
@@ -223,100 +246,132 @@ impl PortServer {
             port,
         };
         let stream = WriteTimeoutStream::new(stream, WRITE_TIMEOUT, permit);
-        match &self.tls {
-            None => self.serve_http(stream, client).await,
-            Some(tls) => match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
-                Ok(Ok(stream)) => self.serve_http(stream, client).await,
-                Ok(Err(error)) => tracing::debug!(from = %peer, %error, "the TLS handshake failed"),
-                Err(_) => tracing::debug!(from = %peer, "the TLS handshake timed out"),
-            },
+        let Some(tls) = &self.tls else {
+            return self.serve_http(stream, client, None).await;
+        };
+        let http2_permit = self.http2_limiter.try_acquire(client.address);
+        let tls = match http2_permit {
+            Some(_) => &tls.with_http2,
+            None => &tls.only_http1,
+        };
+        match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
+            Ok(Ok(stream)) => {
+                let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+                let http2_permit = http2_permit.filter(|_| is_http2);
+                self.serve_http(stream, client, http2_permit).await;
+            }
+            Ok(Err(error)) => tracing::debug!(from = %peer, %error, "the TLS handshake failed"),
+            Err(_) => tracing::debug!(from = %peer, "the TLS handshake timed out"),
         }
     }
 
-    async fn serve_http<S>(&self, stream: S, client: Client)
+    /// Serves a connection until it ends or is idle. `http2_permit` is set if the TLS handshake has chosen HTTP/2.
+    async fn serve_http<S>(&self, mut stream: S, client: Client, http2_permit: Option<Permit>)
     where
-        S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let builder = http_builder(self.forwarder.spawner);
-        let gate = ReadGate::default();
-        let stream = gate.wrap(stream);
-        // Each request sets this flag, and holds a clone of the `Arc` while it is in flight (see `wait_until_idle`).
-        let was_used = Arc::new(AtomicBool::new(false));
-        let service = service_fn(|mut request: Request<Incoming>| {
-            gate.on_request(&mut request);
-            was_used.store(true, Ordering::Relaxed);
-            let in_flight_marker = was_used.clone();
-            let (forwarder, observer) = (self.forwarder.clone(), self.observer.clone());
-            let version = request.version();
-            let permit = self.request_limiter.try_acquire(client.address);
-            async move {
-                // On HTTP/2, refuse the request by resetting its stream. An error response would stay in memory until
-                // the client reads it, and each connection could hold 128 such responses.
-                if permit.is_none() && version == Version::HTTP_2 {
-                    observer.on_response(StatusCode::SERVICE_UNAVAILABLE.as_u16(), Duration::ZERO);
-                    return Err(io::Error::other("too many requests at once"));
-                }
-                let started_at = Instant::now();
-                let response = if permit.is_some() {
-                    forwarder.handle_request(request, client).await
-                } else {
-                    text_response(
-                        StatusCode::SERVICE_UNAVAILABLE,
-                        "too many requests at once: wait for the answers",
-                    )
+        let preface = timeout(HEAD_TIMEOUT, http2::server::read_preface(&mut stream));
+        let Ok(Ok(first_bytes)) = preface.await else {
+            return tracing::trace!("a connection sent no request");
+        };
+        let is_http2 = first_bytes == http2::server::PREFACE;
+        let (reader, writer) = split(stream);
+        let reader = Cursor::new(first_bytes).chain(reader);
+        let (was_used, shutdown) = (Arc::new(AtomicBool::new(false)), Notify::new());
+        let handle = |request| self.admit(request, client, &was_used);
+        let serving = async {
+            let (spawner, shutdown) = (self.forwarder.spawner, shutdown.notified());
+            if is_http2 {
+                let permit =
+                    http2_permit.or_else(|| self.http2_limiter.try_acquire(client.address));
+                let Some(_permit) = permit else {
+                    self.report_refusal();
+                    return Err(io::Error::other(
+                        "the client has too many HTTP/2 connections",
+                    ));
                 };
-                observer.on_response(response.status().as_u16(), started_at.elapsed());
-                // Keep the request counted until the client has received the whole response.
-                let guard = (permit, in_flight_marker);
-                Ok::<_, io::Error>(with_guard(response, version, guard))
+                let serving =
+                    http2::server::serve((reader, writer), spawner, self.memory, shutdown, handle);
+                Box::pin(serving).await.map_err(io::Error::other)
+            } else {
+                let serving = serve_http1(join(reader, writer), shutdown, handle);
+                serving.await.map_err(io::Error::other)
             }
-        });
-        let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
-        let mut connection = pin!(connection);
-        let serving = poll_fn(|cx| {
-            gate.start_poll();
-            connection.as_mut().poll(cx)
-        });
+        };
+        let idling = async {
+            wait_until_idle(&was_used, HEAD_TIMEOUT).await;
+            // Tell the client that the connection will close, but still answer a request that is already on its way.
+            shutdown.notify_one();
+            wait_until_idle(&was_used, SHUTDOWN_GRACE).await;
+        };
         tokio::select! {
             result = serving => if let Err(error) = result {
                 tracing::trace!(%error, "a connection ended early");
             },
-            () = wait_until_idle(&was_used, HEAD_TIMEOUT) => {
-                // Tell the client that the connection will close, but still answer a request that is already on its
-                // way.
-                connection.as_mut().graceful_shutdown();
-                let closing = poll_fn(|cx| {
-                    gate.start_poll();
-                    connection.as_mut().poll(cx)
-                });
-                tokio::select! {
-                    _ = closing => {}
-                    () = wait_until_idle(&was_used, SHUTDOWN_GRACE) => {}
-                }
-            }
+            () = idling => {}
         }
+    }
+
+    fn report_refusal(&self) {
+        let code = StatusCode::SERVICE_UNAVAILABLE.as_u16();
+        self.observer.on_response(code, Duration::ZERO);
+    }
+
+    /// Counts a request, and returns the future of its response. `None` if the client has too many requests.
+    fn admit(
+        &self,
+        request: Request<BoxedBody>,
+        client: Client,
+        was_used: &Arc<AtomicBool>,
+    ) -> Option<(impl Future<Output = Response<BoxedBody>> + use<>, InFlight)> {
+        was_used.store(true, Ordering::Relaxed);
+        let (forwarder, observer) = (self.forwarder.clone(), self.observer.clone());
+        let Some(permit) = self.request_limiter.try_acquire(client.address) else {
+            self.report_refusal();
+            return None;
+        };
+        let response = Box::pin(async move {
+            let started_at = Instant::now();
+            let response = forwarder.handle_request(request, client).await;
+            observer.on_response(response.status().as_u16(), started_at.elapsed());
+            response
+        });
+        Some((response, (permit, was_used.clone())))
     }
 }
 
-/// Configures the limits and timeouts of HTTP/1 and HTTP/2.
-fn http_builder(spawner: Spawner) -> auto::Builder<Spawner> {
-    let mut builder = auto::Builder::new(spawner);
-    builder
-        .http1()
+/// A request holds this until its whole response is sent. It counts for the client's limit and for [`wait_until_idle`].
+type InFlight = (Permit, Arc<AtomicBool>);
+
+/// Like [`http2::server::serve`], but a refused request gets 503.
+async fn serve_http1<F: Future<Output = Response<BoxedBody>>>(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    shutdown: impl Future<Output = ()>,
+    handle: impl Fn(Request<BoxedBody>) -> Option<(F, InFlight)>,
+) -> hyper::Result<()> {
+    let service = service_fn(|request: Request<Incoming>| {
+        let admitted = handle(request.map(boxed));
+        async move {
+            Ok::<_, Infallible>(match admitted {
+                Some((response, in_flight)) => with_guard(response.await, in_flight),
+                None => text_response(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    "too many requests at once: wait for the answers",
+                ),
+            })
+        }
+    });
+    let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
-        .max_buf_size(HEAD_BYTES_MAX);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .max_concurrent_streams(STREAMS_MAX)
-        .max_header_list_size(HEAD_BYTES_MAX as u32)
-        .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
-        .max_send_buf_size(SEND_BUFFER_BYTES)
-        .keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_INTERVAL);
-    builder
+        .max_buf_size(HEAD_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), service);
+    let mut connection = pin!(connection.with_upgrades());
+    tokio::select! {
+        result = &mut connection => return result,
+        () = shutdown => connection.as_mut().graceful_shutdown(),
+    }
+    connection.await
 }
 
 /// How long an idle connection stays open after the graceful shutdown has begun.
@@ -358,10 +413,10 @@ struct Permit {
 }
 
 impl ClientLimiter {
-    fn new(total_max: usize) -> Self {
+    fn new(total_max: usize, share_divisor: usize) -> Self {
         Self {
             total_max,
-            per_client_max: (total_max / CLIENT_SHARE_DIVISOR).max(1),
+            per_client_max: total_max.div_ceil(share_divisor),
             usage: Mutex::default(),
         }
     }
@@ -406,7 +461,7 @@ mod tests {
 
     #[test]
     fn one_client_cannot_use_all_connections() {
-        let connection_limiter = Arc::new(ClientLimiter::new(8));
+        let connection_limiter = Arc::new(ClientLimiter::new(8, 4));
         let (greedy_client, other_client) =
             ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
         let permits: Vec<_> = (0..9)

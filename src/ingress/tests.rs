@@ -1,7 +1,9 @@
 //! Tests that send real requests through the proxy, on the loopback interface.
 #![expect(clippy::disallowed_types, reason = "these tests need real sockets")]
 
+mod http2;
 mod memory;
+mod small_frames;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -75,6 +77,7 @@ fn start_proxy(routes: Vec<(&str, Route)>) -> TestProxy {
     let settings = Settings {
         threads: 1,
         connections_max: 100,
+        memory: crate::MemoryCheck::NONE,
         catch_panics: |task| task,
         observer: codes.clone(),
     };
@@ -490,34 +493,6 @@ async fn an_authentication_server_decides_which_requests_pass() {
             "{path}: {response}"
         );
     }
-}
-
-#[tokio::test]
-async fn reading_from_a_connection_is_limited_while_a_request_waits_for_authentication() {
-    let listener = bind_any_port().await;
-    let mut silent_route = route(&[listener.local_addr().unwrap()]);
-    silent_route.read_timeout = Duration::from_secs(60);
-    let url = "http://auth.example.com/";
-    let auth = ExternalAuth::new(url, None, "x-user", |_, _| Some(silent_route.clone()));
-    let auth_route = Route {
-        external_auth: Some(Arc::new(auth.unwrap())),
-        ..silent_route.clone()
-    };
-    let proxy = start_proxy(vec![("/", auth_route)]);
-    let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
-        let [.., high, low] = payload.len().to_be_bytes();
-        [&[0, high, low, kind, flags, 0, 0, 0, stream][..], payload].concat()
-    };
-    // Send the HTTP/2 preface, a SETTINGS frame, a HEADERS frame for `POST http://a/`, and one byte of DATA.
-    // Then send 64 MB in frames of an unknown type. The proxy must stop reading, so the write must time out.
-    let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
-    bytes.extend(frame(4, 0, 0, b""));
-    bytes.extend(frame(1, 4, 1, b"\x83\x86\x84\x01\x01a"));
-    bytes.extend(frame(0, 0, 1, b"a"));
-    bytes.extend(frame(0x20, 0, 0, &[0; 16_000]).repeat(4_000));
-    let mut stream = TcpStream::connect(proxy.http).await.unwrap();
-    let write_result = tokio::time::timeout(Duration::from_secs(2), stream.write_all(&bytes)).await;
-    assert!(write_result.is_err(), "{write_result:?}");
 }
 
 #[tokio::test]

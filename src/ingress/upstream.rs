@@ -7,23 +7,26 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hyper::body::Incoming;
 use hyper::{Request, Response};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
-use hyper_util::client::legacy::{Client, Error};
-use hyper_util::rt::TokioTimer;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::sleep;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tower_service::Service;
 
-use crate::bodies::Upload;
+use crate::bodies::{BoxedBody, Upload, boxed};
+use crate::http2::MemoryCheck;
+use crate::http2::client::Http2Client;
+use crate::send_error::SendError;
 use crate::spawner::Spawner;
 use crate::table::Protocol;
 
@@ -37,17 +40,15 @@ const IDLE_PER_ENDPOINT_MAX: usize = 64;
 /// The size of the read buffer for a backend, in bytes. It also limits the size of a response head. With hyper's
 /// default of 400 KB, the proxy would hold 1.3 MB for each response that its client does not read.
 const READ_BUFFER_BYTES: usize = 64 << 10;
-/// The HTTP/2 flow-control window for one response from a backend, in bytes.
-const STREAM_WINDOW_BYTES: u32 = 128 << 10;
-/// The flow-control window of a whole connection to a backend. The window is large because many clients share the
-/// connection, and one slow client must not block the others.
-const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
+
+type Connector = HttpsConnector<HttpConnector<ExternalResolver>>;
 
 /// Sends requests to endpoints.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Upstream {
-    http1: Client<HttpsConnector<HttpConnector<ExternalResolver>>, Upload>,
-    http2: Client<HttpsConnector<HttpConnector<ExternalResolver>>, Upload>,
+    http1: Client<Connector, Upload>,
+    http2: Http2Client,
+    http2_connector: Connector,
 }
 
 /// Resolves names of servers outside the cluster with the operating system's resolver. Keeps only the addresses for
@@ -109,7 +110,7 @@ pub fn is_remote_address(address: IpAddr) -> bool {
 }
 
 impl Upstream {
-    pub(crate) fn new(spawner: Spawner) -> Result<Self, rustls::Error> {
+    pub(crate) fn new(spawner: Spawner, memory: MemoryCheck) -> Result<Self, rustls::Error> {
         let mut tcp_connector =
             HttpConnector::new_with_resolver(ExternalResolver(GaiResolver::new()));
         tcp_connector.enforce_http(false);
@@ -125,8 +126,6 @@ impl Upstream {
             .timer(TokioTimer::new())
             .pool_timer(TokioTimer::new())
             .http1_max_buf_size(READ_BUFFER_BYTES)
-            .http2_initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .http2_initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_PER_ENDPOINT_MAX);
         let http1 = builder.build(
@@ -134,9 +133,19 @@ impl Upstream {
                 .enable_http1()
                 .wrap_connector(tcp_connector.clone()),
         );
-        let http2 = connector().enable_http2().wrap_connector(tcp_connector);
-        let http2 = builder.http2_only(true).build(http2);
-        Ok(Self { http1, http2 })
+        Ok(Self {
+            http1,
+            http2: Http2Client::new(spawner, memory),
+            http2_connector: connector().enable_http2().wrap_connector(tcp_connector),
+        })
+    }
+
+    /// Closes unused HTTP/2 connections from time to time, and never returns. hyper closes those of HTTP/1 by itself.
+    pub(crate) async fn close_idle_connections(&self) {
+        loop {
+            sleep(IDLE_TIMEOUT).await;
+            self.http2.close_idle(IDLE_TIMEOUT);
+        }
     }
 
     /// Sends a request to the endpoint in its URI.
@@ -144,12 +153,22 @@ impl Upstream {
         &self,
         protocol: Protocol,
         request: Request<Upload>,
-    ) -> Result<Response<Incoming>, Error> {
-        let client = match protocol {
-            Protocol::Http | Protocol::Https => &self.http1,
-            Protocol::Grpc | Protocol::Grpcs => &self.http2,
-        };
-        client.request(request).await
+    ) -> Result<Response<BoxedBody>, SendError> {
+        match protocol {
+            Protocol::Http | Protocol::Https => match self.http1.request(request).await {
+                Ok(response) => Ok(response.map(boxed)),
+                Err(error) if error.is_connect() => Err(SendError::connect(error)),
+                Err(error) => Err(SendError::no_response(error)),
+            },
+            Protocol::Grpc | Protocol::Grpcs => {
+                let uri = request.uri().clone();
+                let connect = async {
+                    let stream = self.http2_connector.clone().call(uri).await;
+                    stream.map(TokioIo::new).map_err(SendError::connect)
+                };
+                self.http2.send(request, connect).await
+            }
+        }
     }
 }
 

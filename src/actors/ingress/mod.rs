@@ -27,7 +27,7 @@ use std::time::Duration;
 use actix::Recipient;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_ingress::{ConnectionTask, Listeners, Proxy, Settings, State, bind};
+use kagero_ingress::{ConnectionTask, Listeners, MemoryCheck, Proxy, Settings, State, bind};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::{Mutex, watch};
@@ -41,6 +41,7 @@ use super::replica::Replica;
 use crate::control::{EventSource, Level, event};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
+use crate::env::machine::own_resident_bytes;
 use crate::env::timers;
 use crate::env::worker_threads::catch_panic_async;
 use crate::raft::PeerId;
@@ -68,6 +69,9 @@ const OPEN_FILES_DIVISOR: u64 = 8;
 /// The connection limit is at most `memory_bytes / MEMORY_BYTES_PER_CONNECTION`. A connection with an unfinished
 /// request uses about 256 KiB, and the node must survive a flood of such connections.
 const MEMORY_BYTES_PER_CONNECTION: u64 = 512 << 10;
+/// While the process takes more than this share of its memory limit, the proxy closes HTTP/2 connections that receive
+/// much. The cluster's state alone stays below it, because the leader refuses writes earlier.
+const HTTP2_MEMORY_PERCENT_MAX: u64 = 60;
 const WRITER: Writer = Writer {
     user: "system:kagero:ingress-server",
 };
@@ -121,7 +125,16 @@ pub fn start(
     });
     let connections_max =
         connections_max.min((memory_bytes / MEMORY_BYTES_PER_CONNECTION) as usize);
-    match IngressServer::new(options, deps.clone(), connections_max.min(CONNECTIONS_MAX)) {
+    let memory = MemoryCheck {
+        resident_bytes: own_resident_bytes,
+        resident_bytes_max: memory_bytes / 100 * HTTP2_MEMORY_PERCENT_MAX,
+    };
+    match IngressServer::new(
+        options,
+        deps.clone(),
+        connections_max.min(CONNECTIONS_MAX),
+        memory,
+    ) {
         Ok(server) => drop(tokio::task::spawn_local(server.run())),
         Err(error) => tracing::error!(%error, "cannot serve Ingresses"),
     }
@@ -131,6 +144,7 @@ pub fn start(
 struct IngressServer {
     options: IngressOptions,
     connections_max: usize,
+    memory: MemoryCheck,
     deps: Dependencies,
     /// The objects from which the proxy's state is built. The thread that builds the state holds the lock.
     sources: Arc<Mutex<Sources>>,
@@ -161,10 +175,12 @@ impl IngressServer {
         options: IngressOptions,
         deps: Dependencies,
         connections_max: usize,
+        memory: MemoryCheck,
     ) -> Result<Self, kagero_ingress::CertificateError> {
         Ok(Self {
             options,
             connections_max,
+            memory,
             deps,
             sources: Arc::new(Mutex::new(Sources::new()?)),
             proxy: None,
@@ -264,6 +280,7 @@ impl IngressServer {
         let settings = Settings {
             threads: threads.min(THREADS_MAX),
             connections_max: self.connections_max,
+            memory: self.memory,
             catch_panics,
             observer: Arc::new(self.deps.metrics.clone()),
         };

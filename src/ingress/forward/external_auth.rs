@@ -17,7 +17,7 @@ use super::{
     rewrite_headers_for_backend, text_response,
 };
 use crate::State;
-use crate::bodies::{ClientBody, ResponseBody};
+use crate::bodies::{BoxedBody, ClientBody};
 use crate::path::normalize;
 use crate::table::{ExternalAuth, Route, RouteMatch};
 
@@ -214,7 +214,7 @@ impl Forwarder {
         request: &Request<B>,
         host: &str,
         client: Client,
-    ) -> Result<AuthHeaders, Box<Response<ResponseBody>>> {
+    ) -> Result<AuthHeaders, Box<Response<BoxedBody>>> {
         let path = request.uri().path_and_query();
         let original = OriginalRequest {
             host,
@@ -257,7 +257,7 @@ impl Forwarder {
         auth: &ExternalAuth,
         auth_host: &str,
         mut path: String,
-    ) -> Result<(Route, String), Box<Response<ResponseBody>>> {
+    ) -> Result<(Route, String), Box<Response<BoxedBody>>> {
         let state = self.state.borrow().clone();
         let unavailable = |reason: String| {
             let reason = format!("the authentication server does not answer: {reason}");
@@ -345,7 +345,7 @@ fn refusal_response<B>(
     original: &OriginalRequest,
     name: &str,
     response: &Response<B>,
-) -> Response<ResponseBody> {
+) -> Response<BoxedBody> {
     let code = response.status();
     let location = auth.sign_in_url(original);
     let location = location.filter(|_| code == StatusCode::UNAUTHORIZED);

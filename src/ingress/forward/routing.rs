@@ -7,7 +7,6 @@ use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, StatusCode, Uri};
 
@@ -15,7 +14,7 @@ use super::{
     Client, ENDPOINTS_TRIED_MAX, Forwarder, PATH_BYTES_MAX, normalize_host, payload_too_large,
     text_response, without_port,
 };
-use crate::bodies::{ResponseBody, text_body};
+use crate::bodies::{BoxedBody, text_body};
 use crate::path::{as_java_or_windows_path, has_parent_segment, normalize};
 use crate::table::{AddressRanges, Route};
 use crate::upstream::has_only_host_characters;
@@ -37,9 +36,9 @@ impl Forwarder {
     /// Finds where a request goes. Returns the response for the client if the proxy answers by itself.
     pub(super) fn find_destination(
         &self,
-        request: &Request<Incoming>,
+        request: &Request<BoxedBody>,
         client: Client,
-    ) -> Result<Destination, Box<Response<ResponseBody>>> {
+    ) -> Result<Destination, Box<Response<BoxedBody>>> {
         let state = self.state.borrow().clone();
         let Some(host) = requested_host(request).filter(|host| is_valid_host(host)) else {
             return Err(text_response(StatusCode::BAD_REQUEST, "the request names no host").into());
@@ -93,10 +92,10 @@ impl Forwarder {
     fn check_conditions(
         &self,
         route: &Route,
-        request: &Request<Incoming>,
+        request: &Request<BoxedBody>,
         host: &str,
         client: Client,
-    ) -> Option<Response<ResponseBody>> {
+    ) -> Option<Response<BoxedBody>> {
         if let Some(message) = &route.closed_reason {
             return Some(text_response(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -127,7 +126,7 @@ impl Forwarder {
         None
     }
 
-    fn redirect_to_https(&self, uri: &Uri, host: &str) -> Response<ResponseBody> {
+    fn redirect_to_https(&self, uri: &Uri, host: &str) -> Response<BoxedBody> {
         let name = without_port(host);
         let port = match self.tls_port {
             443 => String::new(),
@@ -160,7 +159,7 @@ pub(super) fn copy_for_request(route: &Route, request_counter: &AtomicUsize) -> 
 }
 
 /// The host that the client asks for, with its port.
-fn requested_host(request: &Request<Incoming>) -> Option<String> {
+fn requested_host(request: &Request<BoxedBody>) -> Option<String> {
     if let Some(authority) = request.uri().authority() {
         return Some(authority.as_str().to_owned());
     }

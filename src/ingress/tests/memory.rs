@@ -50,16 +50,3 @@ async fn an_http2_response_counts_until_the_client_has_taken_it() {
     }
     assert_eq!(send().await.unwrap().status(), 200);
 }
-
-/// Regression test: responses without a body piled up in the same way, if the client did not read its socket.
-#[test]
-fn the_headers_of_an_http2_response_hold_its_guard() {
-    let guard = Arc::new(());
-    let response = crate::forward::text_response(hyper::StatusCode::OK, "");
-    let headers = response.headers().clone();
-    let response = crate::bodies::with_guard(response, hyper::Version::HTTP_2, guard.clone());
-    let (head, _) = response.into_parts();
-    assert_eq!((&head.headers, Arc::strong_count(&guard)), (&headers, 2));
-    drop(head);
-    assert_eq!(Arc::strong_count(&guard), 1);
-}

@@ -1,0 +1,166 @@
+//! Serves the HTTP/2 connection of one client. The caller answers the requests.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use h2::server::{Builder, SendResponse};
+use h2::{Ping, PingPong, Reason};
+use hyper::body::Body;
+use hyper::header::{self, HeaderValue};
+use hyper::{Method, Request, Response};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, join};
+use tokio::time::{sleep, timeout};
+
+use super::read_gate::ReadGate;
+use super::receive::Http2Body;
+use super::send::{SendQueue, copy_values};
+use super::{MemoryCheck, REQUESTS_MAX, WINDOW_BYTES};
+use crate::bodies::{BoxedBody, HEAD_BYTES_MAX, boxed};
+use crate::spawner::Spawner;
+
+/// The first bytes that an HTTP/2 client sends (RFC 9113, 3.4).
+pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// The maximum number of concurrent requests on one connection. nginx has the same default.
+const STREAMS_MAX: u32 = 128;
+/// A connection is closed if its client sends this many more requests than [`REQUESTS_MAX`], although it was told to stop.
+const LATE_REQUESTS_MAX: usize = 1_000;
+/// `h2` closes a connection whose uncopied small frames take more bytes than this. It counts up to 256 bytes for each.
+/// With its default, a burst of 280 small gRPC messages would be too much.
+const SMALL_FRAME_BYTES_MAX: usize = 2 << 20;
+/// The interval of pings to clients, and the time limit for their answers.
+const PING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Reads until it is clear whether a connection begins with [`PREFACE`]. Returns the bytes that were read.
+pub(crate) async fn read_preface(mut reader: impl AsyncRead + Unpin) -> io::Result<Vec<u8>> {
+    let (mut bytes, mut length) = ([0; PREFACE.len()], 0);
+    while length < PREFACE.len() && PREFACE.starts_with(&bytes[..length]) {
+        match reader.read(&mut bytes[length..]).await? {
+            0 => break,
+            count => length += count,
+        }
+    }
+    Ok(bytes[..length].to_vec())
+}
+
+/// Serves a connection until it ends. When `shutdown` completes, the client is told to send no more requests.
+///
+/// `handle` returns the future of a response, and a guard that is dropped when all of the response is written. It
+/// returns `None` to refuse a request. The stream is then reset, because an error response would stay in memory until
+/// the client reads it.
+pub(crate) async fn serve<F, G>(
+    (reader, writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+    spawner: Spawner,
+    memory: MemoryCheck,
+    shutdown: impl Future<Output = ()>,
+    handle: impl Fn(Request<BoxedBody>) -> Option<(F, G)>,
+) -> Result<(), h2::Error>
+where
+    F: Future<Output = Response<BoxedBody>> + Send + 'static,
+    G: Send + 'static,
+{
+    let gate = ReadGate::default();
+    let handshake = Builder::new()
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEAD_BYTES_MAX as u32)
+        .initial_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .data_frame_budget(SMALL_FRAME_BYTES_MAX)
+        .handshake(join(gate.wrap(reader, memory), writer));
+    gate.run(async move {
+        let mut connection = handshake.await?;
+        let pings = connection.ping_pong().expect("this is the first call");
+        let (mut silence, mut shutdown) = (pin!(wait_for_lost_ping(pings)), pin!(shutdown));
+        let (mut is_closing, mut request_count) = (false, 0);
+        while request_count < REQUESTS_MAX + LATE_REQUESTS_MAX {
+            let accepted = tokio::select! {
+                biased;
+                accepted = connection.accept() => accepted.transpose()?,
+                () = &mut silence => None,
+                () = &mut shutdown, if !is_closing => {
+                    connection.graceful_shutdown();
+                    is_closing = true;
+                    continue;
+                }
+            };
+            let Some((request, mut sender)) = accepted else {
+                break;
+            };
+            request_count += 1;
+            if request_count == REQUESTS_MAX {
+                connection.graceful_shutdown();
+            }
+            let is_head = request.method() == Method::HEAD;
+            match handle(request.map(|body| boxed(Http2Body::new(body, spawner)))) {
+                Some((response, guard)) => spawner.spawn(async move {
+                    respond(sender, response, is_head).await;
+                    drop(guard);
+                }),
+                None => sender.send_reset(Reason::REFUSED_STREAM),
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Pings the client until it does not answer in time.
+async fn wait_for_lost_ping(mut pings: PingPong) {
+    loop {
+        sleep(PING_INTERVAL).await;
+        let pong = timeout(PING_INTERVAL, pings.ping(Ping::opaque())).await;
+        if !matches!(pong, Ok(Ok(_))) {
+            return;
+        }
+    }
+}
+
+/// Awaits a response and sends it. Returns when all of it is written, or when the stream is reset.
+async fn respond(
+    mut sender: SendResponse<Bytes>,
+    response: impl Future<Output = Response<BoxedBody>>,
+    is_head: bool,
+) {
+    let (mut head, body) = tokio::select! {
+        biased;
+        _ = poll_fn(|cx| sender.poll_reset(cx)) => return,
+        response = response => response.into_parts(),
+    };
+    head.headers.entry(header::DATE).or_insert_with(date);
+    if let Some(length @ 1..) = body.size_hint().exact() {
+        head.headers.insert(header::CONTENT_LENGTH, length.into());
+    }
+    let (queue, is_complete) = (SendQueue::default(), is_head || body.is_end_stream());
+    copy_values(&mut head.headers);
+    queue.add_headers(&mut head.headers).await;
+    match sender.send_response(Response::from_parts(head, ()), is_complete) {
+        Ok(_) if is_complete => queue.wait_until_empty().await,
+        Ok(stream) => queue.send_body(stream, body).await,
+        Err(error) => {
+            tracing::debug!(%error, "cannot send a response");
+            sender.send_reset(Reason::INTERNAL_ERROR);
+        }
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "simulated nodes have no Ingress")]
+fn date() -> HeaderValue {
+    let date = httpdate::fmt_http_date(SystemTime::now());
+    HeaderValue::try_from(date).expect("a date is a valid header value")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_preface_may_arrive_in_pieces() {
+        let pieces = PREFACE[..1].chain(&PREFACE[1..]).chain(&b"more"[..]);
+        assert_eq!(read_preface(pieces).await.unwrap(), PREFACE);
+        let pieces = b"P".chain(&b"UT"[..]).chain(&b"more"[..]);
+        assert_eq!(read_preface(pieces).await.unwrap(), b"PUT");
+        assert_eq!(read_preface(&b"PR"[..]).await.unwrap(), b"PR");
+    }
+}
