@@ -36,12 +36,14 @@ struct Monitor {
     limit_bytes: u64,
     /// The time of the last reading, and the bytes that the process took.
     last_reading: Cell<Option<(Instant, u64)>>,
+    /// See [`MemoryShortage::set_reserved_bytes`].
+    reserved_bytes: Cell<u64>,
 }
 
 /// A reading of the process's memory usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemoryUsage {
-    /// Bytes that the process takes; 0 if the machine does not report them.
+    /// Bytes that the process takes or has reserved; 0 if the machine does not report its memory.
     pub(crate) resident: u64,
     /// Bytes that it may use.
     pub(crate) limit: u64,
@@ -62,6 +64,7 @@ impl MemoryShortage {
             machine,
             limit_bytes,
             last_reading: Cell::default(),
+            reserved_bytes: Cell::default(),
         })))
     }
 
@@ -92,9 +95,18 @@ impl MemoryShortage {
         {
             return MemoryUsage { resident, limit };
         }
-        let resident = monitor.machine.resident_bytes().unwrap_or(0);
+        let resident = monitor.machine.resident_bytes();
+        let resident = resident.map_or(0, |bytes| bytes + monitor.reserved_bytes.get());
         monitor.last_reading.set(Some((Instant::now(), resident)));
         MemoryUsage { resident, limit }
+    }
+
+    /// Sets how much more memory the process may need at any moment. Later readings of this value and of its clones
+    /// count it as used.
+    pub(crate) fn set_reserved_bytes(&self, bytes: u64) {
+        if let Some(monitor) = &self.0 {
+            monitor.reserved_bytes.set(bytes);
+        }
     }
 
     /// Makes the next call of [`Self::usage`] take a new reading.

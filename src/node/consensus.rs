@@ -99,7 +99,9 @@ impl Consensus {
             let machines = background::machine_keeper(env, options, writers, inputs);
             let addrs = (submit.clone(), peer.clone(), &membership);
             let sources = (&outbound, &cluster_view);
-            let informer = start_informer(env, options, addrs, sources, metrics.cluster, machines);
+            let informer = new_informer(env, options, addrs, sources, metrics.cluster, machines);
+            let shortage = options.memory_shortage(env);
+            let informer = informer.with_shortage(shortage.clone()).start();
             let mut leader_listeners = vec![
                 LeaderListener::of(&membership),
                 LeaderListener::of(&informer),
@@ -121,7 +123,7 @@ impl Consensus {
             let config = options.consensus.clone();
             RaftPeer::new(id, config, clock, entropy, listeners, metrics.raft.clone())
                 .with_history(options.history)
-                .with_shortage(options.memory_shortage(env))
+                .with_shortage(shortage)
         });
         let (store_service, membership, archive_owner, save_now, outbound) =
             actors.expect("`create` has already run the closure that sets `actors`");
@@ -234,15 +236,15 @@ fn root_ca(signer: Signer) -> RootCa {
     RootCa::new(move || authorities.borrow().clone())
 }
 
-/// Starts the actors that run only on the leader, and the informer that sends all objects to these actors.
-fn start_informer(
+/// Starts the actors that run only on the leader. Returns the informer that will send all objects to these actors.
+fn new_informer(
     env: &Env,
     options: &Options,
     (submit, peer, membership): (Recipient<Submit>, Addr<RaftPeer>, &Addr<Membership>),
     (outbound, cluster_view): (&OutboundActors, &watch::Receiver<Option<ClusterView>>),
     metrics: ClusterMetrics,
     machines: MachineKeeper,
-) -> Addr<Informer> {
+) -> Informer {
     let machines = machines.start();
     let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
     let workers = env.workers.clone();
@@ -294,6 +296,4 @@ fn start_informer(
         CacheReader::of(&metrics_reader),
     ];
     Informer::new(readers, workers)
-        .with_memory_limit(options.process_memory_bytes)
-        .start()
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use actix::prelude::*;
 
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
+use crate::env::memory_shortage::MemoryShortage;
 use crate::env::worker_threads::WorkerThreads;
 use crate::raft::Term;
 use crate::resource::Cache;
@@ -143,6 +144,8 @@ pub struct Informer {
     backlog: Backlog,
     /// Drops the decoded form of unused pods.
     pod_release: PodRelease,
+    /// Is told how much memory it takes to decode those pods again.
+    shortage: MemoryShortage,
 }
 
 impl Informer {
@@ -155,15 +158,17 @@ impl Informer {
             next_batch: None,
             backlog: Backlog::default(),
             pod_release: PodRelease::default(),
+            shortage: MemoryShortage::default(),
         }
     }
 
-    /// Sets how many bytes of memory this process may use.
+    /// Sets the source of this process's memory limit. The informer reserves the memory of released pods there, so give
+    /// a clone of it to the Raft peer.
     #[must_use]
-    pub fn with_memory_limit(self, memory_bytes: u64) -> Self {
-        let pod_release = PodRelease::new(memory_bytes);
+    pub fn with_shortage(self, shortage: MemoryShortage) -> Self {
         Self {
-            pod_release,
+            pod_release: PodRelease::new(shortage.usage().limit),
+            shortage,
             ..self
         }
     }
@@ -211,6 +216,7 @@ impl Informer {
         let (changes, unreadable) = cache.apply(&events);
         log_unreadable(unreadable);
         self.pod_release.on_changes(cache, &changes);
+        self.shortage.set_reserved_bytes(cache.released_pod_bytes());
         announce_changes(&self.readers, cache, changes, &Arc::new(events));
         if self.backlog.must_yield() {
             let yield_once = tokio::task::yield_now().into_actor(self);
@@ -240,6 +246,7 @@ impl Informer {
         if let State::Complete(cache) = &mut self.state {
             let swept = self.pod_release.sweep(cache);
             if swept.released_count > 0 {
+                self.shortage.set_reserved_bytes(cache.released_pod_bytes());
                 // Send the readers a new clone, because their old clones keep the decoded pods in memory.
                 announce_changes(&self.readers, cache, Vec::new(), &Arc::default());
             }
@@ -341,6 +348,7 @@ impl Handler<LostLeadership> for Informer {
     fn handle(&mut self, _: LostLeadership, ctx: &mut Self::Context) {
         self.cancel_batches(ctx);
         self.pod_release.reset();
+        self.shortage.set_reserved_bytes(0);
         let cache_to_free = Arc::new(CacheToFree {
             state: std::mem::replace(&mut self.state, State::Idle),
             workers: self.workers.clone(),

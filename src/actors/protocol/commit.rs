@@ -74,12 +74,12 @@ pub enum Refused {
     },
     /// The leader's process has too little memory left.
     #[error(
-        "the leader's process takes {} of the {} MiB of memory that it may use: new objects are refused, and above 55 % \
+        "the leader's process needs {} of the {} MiB of memory that it may use: new objects are refused, and above 55 % \
          also most updates. Delete objects that nobody needs, or give the nodes more memory",
         resident >> 20, limit >> 20
     )]
     NoMemory {
-        /// Bytes that the process takes.
+        /// Bytes that the process takes, or has reserved for decoding pods.
         resident: u64,
         /// Bytes that the process may use.
         limit: u64,

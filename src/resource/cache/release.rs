@@ -5,9 +5,9 @@
 //! decoded while the controllers react to the change. A pod that is read later is decoded again. A periodic sweep over
 //! all pods releases the pods that were not read since the previous sweep.
 //!
-//! All released pods may be decoded at once: for a new Service that selects them, or by the next leader. The leader
-//! refuses new pods when its memory is short (`state_quota/pressure.rs`), but it cannot see that future need. So the
-//! released pods may need only a tenth of the memory, and further pods stay decoded.
+//! All released pods may be decoded at once: for a new Service that selects them, or by the next leader. So the leader
+//! counts that memory as used when it decides whether to accept a write (`state_quota/pressure.rs`). The amount is only
+//! an estimate. So the released pods may need only a tenth of the memory, and further pods stay decoded.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -102,6 +102,14 @@ impl PodRelease {
             released_count,
             is_finished: self.last_visited.is_none(),
         }
+    }
+}
+
+impl Cache {
+    /// About how much memory the released pods take when they are decoded, in bytes. A pod counts until it changes,
+    /// even if it has been decoded again.
+    pub fn released_pod_bytes(&self) -> u64 {
+        self.released_pod_bytes as u64
     }
 }
 

@@ -13,8 +13,10 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
+use super::commit::transaction_bytes;
 use crate::env::weak_map::WeakMap;
 use crate::resource::{Request, Status};
+use crate::store::{Operation, Transaction};
 
 /// Pairs of a write's smallest size, and the limit for all such writes, in bytes. With separate limits, usual writes never
 /// wait here for large ones. If a commit takes 50 ms, 2 MiB allow 40 MiB a second. A write above its limit is sent alone.
@@ -26,6 +28,23 @@ const TIME_FOR_COMMIT: Duration = Duration::from_secs(2);
 const SMALL_WRITES_AT_ONCE: usize = 32;
 /// How many topics the writes of one user have.
 const TOPICS: u64 = 8;
+/// A write counts at least this many bytes for each of its JSON objects, such as a volume. Decoded, `{}` may take 1 KB.
+/// The leader notices that memory only after the commit, so it cannot refuse the writes that are already on their way.
+/// With this number, those of one node take about 50 MB.
+const BYTES_PER_OBJECT_MIN: usize = 64;
+
+/// How much of a window a transaction takes.
+pub(super) fn window_bytes(transaction: &Transaction) -> usize {
+    // Braces in texts are counted too. At worst, fewer such writes are then sent at once.
+    let object_counts = transaction
+        .operations
+        .iter()
+        .map(|operation| match operation {
+            Operation::Put { value, .. } => memchr::memchr_iter(b'{', value).count(),
+            Operation::Delete { .. } => 0,
+        });
+    transaction_bytes(transaction).max(object_counts.sum::<usize>() * BYTES_PER_OBJECT_MIN)
+}
 
 /// A small hash of a write's verb and resource. Many programs may share one user. With a queue for each topic, a flood
 /// of one kind of write does not delay most other kinds.
@@ -94,4 +113,21 @@ impl CommitWindow {
 
 pub(super) fn replication_busy_error() -> Status {
     Status::too_many_requests("too many writes wait for replication", 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_with_many_small_objects_takes_more_of_a_window_than_its_bytes() {
+        let size_of_list = |item: &str| {
+            let (key, value) = (String::new(), item.repeat(1_000).into());
+            window_bytes(&Transaction {
+                compare: Vec::new(),
+                operations: vec![Operation::Put { key, value }],
+            })
+        };
+        assert_eq!(["12,", "{},"].map(size_of_list), [3_000, 64_000]);
+    }
 }

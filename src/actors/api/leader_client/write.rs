@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::commit::transaction_bytes;
-use super::commit_window::replication_busy_error;
+use super::commit_window::{replication_busy_error, window_bytes};
 use super::plan_memory::{plan_bytes, reply_bytes};
 use super::prefix_locks::{Lock, object_to_lock};
 use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in};
@@ -414,9 +413,9 @@ impl LeaderClient {
         if transactions.is_empty() {
             return Ok(Conflicts::default());
         }
-        let bytes = transactions.iter().map(transaction_bytes).sum();
         let permit = match committer {
             Committer::AnyLeader => {
+                let bytes = transactions.iter().map(window_bytes).sum();
                 let window = &self.commit_window;
                 window.acquire(&requests[0], bytes, deadline).await?
             }

@@ -1,10 +1,13 @@
 //! Tests of the messages that the informer sends to its *readers*, the actors that use its cache.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use tokio::sync::mpsc;
 
 use super::*;
+use crate::env::machine::FakeMachine;
 use crate::resource::ObjectKey;
 use crate::resource::cache::Partial;
 use crate::store::{Command, Operation, ProposalId, Store, Transaction};
@@ -284,7 +287,7 @@ async fn filling_the_cache_stops_when_leadership_is_lost() {
 }
 
 #[actix::test]
-async fn readers_of_an_idle_cluster_receive_a_cache_without_decoded_pods() {
+async fn an_idle_leader_drops_its_decoded_pods_and_reserves_their_memory() {
     tokio::time::pause();
     let mut store = Store::new();
     for index in 0..1_200 {
@@ -295,7 +298,9 @@ async fn readers_of_an_idle_cluster_receive_a_cache_without_decoded_pods() {
         );
     }
     let (reader, mut received) = ForwardingReader::start();
-    let informer = Informer::new(vec![reader], WorkerThreads::none()).start();
+    let shortage = MemoryShortage::new(Rc::new(FakeMachine::default()), 1 << 30);
+    let informer = Informer::new(vec![reader], WorkerThreads::none());
+    let informer = informer.with_shortage(shortage.clone()).start();
     let view = store.view();
     informer.send(BecameLeader { term: 1, view }).await.unwrap();
     let pod_count_once_none_is_decoded = async {
@@ -313,4 +318,17 @@ async fn readers_of_an_idle_cluster_receive_a_cache_without_decoded_pods() {
     )
     .await;
     assert_eq!(pod_count, Ok(1_200));
+
+    let reserved_bytes = || {
+        shortage.forget_reading();
+        shortage.usage().resident
+    };
+    let pod_bytes = reserved_bytes() / 1_200;
+    assert!(pod_bytes > 1_000, "{pod_bytes}");
+    let key = "pods/default/p0".to_owned();
+    let deleted = apply(&mut store, Operation::Delete { key });
+    informer.send(deleted).await.unwrap();
+    assert_eq!(reserved_bytes(), 1_199 * pod_bytes);
+    informer.send(LostLeadership).await.unwrap();
+    assert_eq!(reserved_bytes(), 0);
 }
