@@ -6,8 +6,8 @@ import time
 
 from admission import named
 from attacker import MERGE_PATCH
-from cluster import MAPS
-from crowds import DENSE_SPEC
+from cluster import MAPS, expect
+from crowds import DENSE_SPEC, connections
 from custom_resources import DEFINITIONS, definition, things
 from requests import running_pod
 
@@ -16,8 +16,7 @@ def abandon(attacker, request, wait_seconds, threads, content_type="application/
     """For 20 s, sends a request on new connections, and closes each after `wait_seconds`."""
 
     def send(_):
-        client = attacker.connect()
-        client.headers = f"Host: localhost\r\nContent-Type: {content_type}\r\n"
+        [client] = connections(attacker, 1, content_type=content_type)
         try:
             client.send(*request)
             time.sleep(wait_seconds)
@@ -28,6 +27,7 @@ def abandon(attacker, request, wait_seconds, threads, content_type="application/
         client.socket.close()
 
     attacker.repeat(send, 1_000_000, threads=threads)
+    expect(attacker.codes["abandoned"], "no request was sent")
 
 
 def dense_writes(attacker):
