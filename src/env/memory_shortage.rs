@@ -50,7 +50,7 @@ pub(crate) struct MemoryUsage {
 }
 
 impl MemoryUsage {
-    /// Whether the process takes more than this percentage of its limit.
+    /// Whether the process takes or has reserved more than this percentage of its limit.
     pub(crate) fn is_above(self, percent: u64) -> bool {
         self.resident > self.limit / 100 * percent
     }

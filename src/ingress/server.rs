@@ -26,11 +26,13 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, join, split};
+use rustls::server::Acceptor;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, copy, join, sink, split};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
 
 use crate::State;
 use crate::bodies::{BoxedBody, HEAD_BYTES_MAX, boxed, with_guard};
@@ -41,6 +43,11 @@ use crate::spawner::{CatchPanics, Spawner};
 use crate::upstream::Upstream;
 use crate::write_timeout::WriteTimeoutStream;
 
+/// The names of the protocols in a TLS handshake.
+const ALPN_HTTP1: &[u8] = b"http/1.1";
+const ALPN_HTTP2: &[u8] = b"h2";
+/// How long the proxy goes on reading after an HTTP/2 connection has ended. nginx has the same default.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest time for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for reading a request's head, and for waiting for the next request. nginx has the same default.
@@ -106,7 +113,7 @@ impl Proxy {
     pub fn start(listeners: &Listeners, state: State, settings: Settings) -> io::Result<Self> {
         let (state, state_receiver) = watch::channel(Arc::new(state));
         let (stop_sender, stop_receiver) = watch::channel(());
-        let tls = TlsAcceptors::new(state_receiver.clone())?;
+        let tls = TlsConfigs::new(state_receiver.clone())?;
         let limiter = |divisor| Arc::new(ClientLimiter::new(settings.connections_max, divisor));
         let connection_limiter = limiter(CLIENT_SHARE_DIVISOR);
         let request_limiter = limiter(CLIENT_SHARE_DIVISOR);
@@ -179,31 +186,31 @@ struct PortServer {
     /// Limits the number of HTTP/2 connections.
     http2_limiter: Arc<ClientLimiter>,
     memory: MemoryCheck,
-    tls: Option<TlsAcceptors>,
+    tls: Option<TlsConfigs>,
 }
 
-/// The TLS settings of the HTTPS port. They differ in the protocols that they offer.
+/// The TLS settings of the HTTPS port. They differ in the protocol that they offer.
 #[derive(Clone)]
-struct TlsAcceptors {
-    with_http2: TlsAcceptor,
-    only_http1: TlsAcceptor,
+struct TlsConfigs {
+    http2: Arc<ServerConfig>,
+    http1: Arc<ServerConfig>,
 }
 
-impl TlsAcceptors {
+impl TlsConfigs {
     fn new(state: watch::Receiver<Arc<State>>) -> io::Result<Self> {
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(CertificateResolver(state)));
-        let offering = |protocols: &[&str]| {
+        let offering = |protocol: &[u8]| {
             let mut config = config.clone();
-            config.alpn_protocols = protocols.iter().map(|name| Vec::from(*name)).collect();
-            TlsAcceptor::from(Arc::new(config))
+            config.alpn_protocols = vec![protocol.to_vec()];
+            Arc::new(config)
         };
         Ok(Self {
-            with_http2: offering(&["h2", "http/1.1"]),
-            only_http1: offering(&["http/1.1"]),
+            http2: offering(ALPN_HTTP2),
+            http1: offering(ALPN_HTTP1),
         })
     }
 }
@@ -249,20 +256,36 @@ impl PortServer {
         let Some(tls) = &self.tls else {
             return self.serve_http(stream, client, None).await;
         };
-        let http2_permit = self.http2_limiter.try_acquire(client.address);
-        let tls = match http2_permit {
-            Some(_) => &tls.with_http2,
-            None => &tls.only_http1,
-        };
-        match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
-            Ok(Ok(stream)) => {
-                let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-                let http2_permit = http2_permit.filter(|_| is_http2);
-                self.serve_http(stream, client, http2_permit).await;
-            }
+        match timeout(HANDSHAKE_TIMEOUT, self.accept_tls(tls, stream, client)).await {
+            Ok(Ok((stream, http2_permit))) => self.serve_http(stream, client, http2_permit).await,
             Ok(Err(error)) => tracing::debug!(from = %peer, %error, "the TLS handshake failed"),
             Err(_) => tracing::debug!(from = %peer, "the TLS handshake timed out"),
         }
+    }
+
+    /// Makes the TLS handshake. It chooses HTTP/2, and returns a permit for it, if the client offers it and may have it.
+    async fn accept_tls<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        tls: &TlsConfigs,
+        stream: S,
+        client: Client,
+    ) -> io::Result<(TlsStream<S>, Option<Permit>)> {
+        let handshake = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let [offers_http2, offers_http1] = [ALPN_HTTP2, ALPN_HTTP1].map(|protocol| {
+            let offered = handshake.client_hello().alpn();
+            offered.is_some_and(|mut offered| offered.any(|name| name == protocol))
+        });
+        let permit = offers_http2.then(|| self.http2_limiter.try_acquire(client.address));
+        let permit = permit.flatten();
+        if offers_http2 && !offers_http1 && permit.is_none() {
+            return Err(self.refuse_http2());
+        }
+        let config = if permit.is_some() {
+            &tls.http2
+        } else {
+            &tls.http1
+        };
+        Ok((handshake.into_stream(config.clone()).await?, permit))
     }
 
     /// Serves a connection until it ends or is idle. `http2_permit` is set if the TLS handshake has chosen HTTP/2.
@@ -276,7 +299,7 @@ impl PortServer {
         };
         let is_http2 = first_bytes == http2::server::PREFACE;
         let (reader, writer) = split(stream);
-        let reader = Cursor::new(first_bytes).chain(reader);
+        let mut reader = Cursor::new(first_bytes).chain(reader);
         let (was_used, shutdown) = (Arc::new(AtomicBool::new(false)), Notify::new());
         let handle = |request| self.admit(request, client, &was_used);
         let serving = async {
@@ -284,15 +307,15 @@ impl PortServer {
             if is_http2 {
                 let permit =
                     http2_permit.or_else(|| self.http2_limiter.try_acquire(client.address));
-                let Some(_permit) = permit else {
-                    self.report_refusal();
-                    return Err(io::Error::other(
-                        "the client has too many HTTP/2 connections",
-                    ));
-                };
-                let serving =
-                    http2::server::serve((reader, writer), spawner, self.memory, shutdown, handle);
-                Box::pin(serving).await.map_err(io::Error::other)
+                let permit = permit.ok_or_else(|| self.refuse_http2())?;
+                let stream = (&mut reader, writer);
+                let serving = http2::server::serve(stream, spawner, self.memory, shutdown, handle);
+                Box::pin(serving).await.map_err(io::Error::other)?;
+                drop(permit);
+                // If a frame arrived at a closed socket, the kernel would discard the unsent end of the last responses.
+                timeout(LINGER_TIMEOUT, copy(&mut reader, &mut sink()))
+                    .await?
+                    .map(drop)
             } else {
                 let serving = serve_http1(join(reader, writer), shutdown, handle);
                 serving.await.map_err(io::Error::other)
@@ -310,6 +333,12 @@ impl PortServer {
             },
             () = idling => {}
         }
+    }
+
+    /// Reports that an HTTP/2 connection is refused, and returns the reason.
+    fn refuse_http2(&self) -> io::Error {
+        self.report_refusal();
+        io::Error::other("the client has too many HTTP/2 connections")
     }
 
     fn report_refusal(&self) {

@@ -112,16 +112,22 @@ SETTINGS_RECEIVED = frame(SETTINGS_FRAME, 1, 0, b"")
 FILLER = frame(UNKNOWN_FRAME, 0, 0, bytes(16_000))
 
 
+def own_address(number):
+    """One address may have only a few HTTP/2 connections. With 16 addresses, an attack tests what each connection keeps."""
+    return (f"127.0.1.{1 + number % 16}", 0)
+
+
 def pile_up_http2_responses(attacker, answer):
     """Sends 128 requests on each of many connections that have a flow-control window of one byte, and reads nothing."""
     serve_backend(attacker, answer)
     add_rule(attacker, "a")
     requests = b"".join(frame(HEADERS_FRAME, END_HEADERS | END_STREAM, 2 * number + 1, GET) for number in range(128))
     connections = []
-    for _ in range(600):
+    for number in range(600):
         connections.append(connection := socket.socket())
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1_024)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 128)
+        connection.bind(own_address(number))
         connection.connect(("127.0.0.1", 80))
         connection.sendall(PREFACE + WINDOW_OF_ONE_BYTE + requests)
         time.sleep(0.06)
@@ -153,11 +159,11 @@ def serve_grpc_backend(attacker, pieces, endpoints=1):
     add_rule(attacker, "a", backend_protocol="GRPC")
 
 
-def hold_http2_connections(attacker, frames, count=CONNECTIONS):
+def hold_http2_connections(attacker, frames, count=CONNECTIONS, addresses=1):
     """Sends `frames` on as many connections as the proxy accepts, up to `count`."""
     connections = []
-    for _ in range(count):
-        connection = socket.create_connection(("127.0.0.1", 80))
+    for number in range(count):
+        connection = socket.create_connection(("127.0.0.1", 80), source_address=own_address(number % addresses))
         try:
             connection.sendall(PREFACE + WINDOW_OF_ONE_BYTE)
             if connection.recv(100):
@@ -179,7 +185,8 @@ def small_frames_from_a_grpc_backend(attacker):
 
 def small_frames_for_a_slow_backend(attacker):
     serve_grpc_backend(attacker, [])
-    hold_http2_connections(attacker, frame(HEADERS_FRAME, END_HEADERS, 1, POST) + (frame(DATA_FRAME, 0, 1, bytes(256)) + FILLER) * 500)
+    hold_http2_connections(attacker, frame(HEADERS_FRAME, END_HEADERS, 1, POST) + (frame(DATA_FRAME, 0, 1, bytes(256)) + FILLER) * 500, addresses=16)
+    expect(not attacker.codes["closed by the proxy"], "the node's memory became full")
 
 
 # The header `:path: /`, with the order to keep it in the table for header compression. The table has room for 107 of them.

@@ -196,6 +196,6 @@ mod tests {
         client.close_idle(Duration::MAX);
         assert!((2..=POOL_SIZE_MAX).contains(&client.pool().len()));
         client.close_idle(Duration::ZERO);
-        assert_eq!(Vec::from_iter(client.pool().keys()), ["http://a:0"]);
+        assert!(client.pool().keys().eq(["http://a:0"]));
     }
 }

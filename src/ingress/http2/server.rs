@@ -78,7 +78,7 @@ where
             let accepted = tokio::select! {
                 biased;
                 accepted = connection.accept() => accepted.transpose()?,
-                () = &mut silence => None,
+                () = &mut silence => return Err(Reason::CANCEL.into()),
                 () = &mut shutdown, if !is_closing => {
                     connection.graceful_shutdown();
                     is_closing = true;
@@ -86,7 +86,7 @@ where
                 }
             };
             let Some((request, mut sender)) = accepted else {
-                break;
+                return Ok(());
             };
             request_count += 1;
             if request_count == REQUESTS_MAX {
@@ -101,7 +101,7 @@ where
                 None => sender.send_reset(Reason::REFUSED_STREAM),
             }
         }
-        Ok(())
+        Err(Reason::ENHANCE_YOUR_CALM.into())
     })
     .await
 }

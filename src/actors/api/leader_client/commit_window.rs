@@ -18,8 +18,8 @@ use crate::env::weak_map::WeakMap;
 use crate::resource::{Request, Status};
 use crate::store::{Operation, Transaction};
 
-/// Pairs of a write's smallest size, and the limit for all such writes, in bytes. With separate limits, usual writes never
-/// wait here for large ones. If a commit takes 50 ms, 2 MiB allow 40 MiB a second. A write above its limit is sent alone.
+/// Pairs of a write's smallest size, and the limit for all such writes, in [`window_bytes`]. With separate limits, small
+/// writes never wait here for large ones. If a commit takes 50 ms, 2 MiB allow 40 MiB a second. A write above its limit is sent alone.
 const WINDOWS: [(usize, usize); 3] = [(0, 512 << 10), (4 << 10, 512 << 10), (16 << 10, 2 << 20)];
 /// A write stops waiting this long before its deadline. If it were sent later, its outcome might remain unknown.
 const TIME_FOR_COMMIT: Duration = Duration::from_secs(2);
