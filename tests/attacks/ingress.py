@@ -185,7 +185,7 @@ def small_frames_from_a_grpc_backend(attacker):
 
 def small_frames_for_a_slow_backend(attacker):
     serve_grpc_backend(attacker, [])
-    hold_http2_connections(attacker, frame(HEADERS_FRAME, END_HEADERS, 1, POST) + (frame(DATA_FRAME, 0, 1, bytes(256)) + FILLER) * 500, addresses=16)
+    hold_http2_connections(attacker, frame(HEADERS_FRAME, END_HEADERS, 1, POST) + (frame(DATA_FRAME, 0, 1, bytes(256)) + FILLER) * 500, count=480, addresses=16)
     expect(not attacker.codes["closed by the proxy"], "the node's memory became full")
 
 
