@@ -1,4 +1,4 @@
-"""Attacks that fill the leader until it refuses writes, and then add what it still accepts. This one still fails: see ../README.md."""
+"""Attacks that fill the leader until it refuses writes, and then add what it still accepts."""
 
 import json
 import time
