@@ -70,7 +70,7 @@ const OPEN_FILES_DIVISOR: u64 = 8;
 /// request uses about 256 KiB, and the node must survive a flood of such connections.
 const MEMORY_BYTES_PER_CONNECTION: u64 = 512 << 10;
 /// While the process takes more than this share of its memory limit, the proxy closes HTTP/2 connections that receive
-/// much. The cluster's state alone stays below it, because the leader refuses writes earlier.
+/// much. The leader refuses writes at a lower share, but a full leader can still reach this one.
 const HTTP2_MEMORY_PERCENT_MAX: u64 = 60;
 const WRITER: Writer = Writer {
     user: "system:kagero:ingress-server",

@@ -144,7 +144,7 @@ pub struct Informer {
     backlog: Backlog,
     /// Drops the decoded form of unused pods.
     pod_release: PodRelease,
-    /// Is told how much memory it takes to decode those pods again.
+    /// The informer reserves memory here for decoding the released pods again.
     shortage: MemoryShortage,
 }
 

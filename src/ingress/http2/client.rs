@@ -24,7 +24,7 @@ use crate::spawner::{OwnedTask, Spawner};
 /// The flow-control window of a whole connection, in bytes. It is large because many clients share the connection, and
 /// one slow client must not block the others.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
-/// The maximum size of a response's headers, and of its trailers, in bytes. gRPC's own clients have the same limit.
+/// The maximum size of a response's headers, and of its trailers, in bytes. hyper has the same default.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// How many requests may be sent before the backend has announced its own limit (RFC 9113, 6.5.2).
 const INITIAL_STREAMS_MAX: usize = 100;

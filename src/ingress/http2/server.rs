@@ -45,7 +45,7 @@ pub(crate) async fn read_preface(mut reader: impl AsyncRead + Unpin) -> io::Resu
     Ok(bytes[..length].to_vec())
 }
 
-/// Serves a connection until it ends. When `shutdown` completes, the client is told to send no more requests.
+/// Serves a connection until it ends. When `shutdown` completes, the proxy tells the client to send no more requests.
 ///
 /// `handle` returns the future of a response, and a guard that is dropped when all of the response is written. It
 /// returns `None` to refuse a request. The stream is then reset, because an error response would stay in memory until

@@ -1,4 +1,4 @@
-//! Regression tests: small HTTP/2 frames that nobody read kept whole read buffers in memory.
+//! Regression tests: the proxy once kept a whole read buffer for each small HTTP/2 frame that waited in it.
 //!
 //! The tests count the memory of their process, so they need `cargo nextest`, which gives each test its own.
 
