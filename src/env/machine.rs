@@ -91,7 +91,7 @@ impl Machine for ThisMachine {
     }
 
     fn resident_bytes(&self) -> Option<u64> {
-        own_resident_bytes()
+        resident_bytes(&Process::myself().ok()?).ok()
     }
 
     fn usage(&self) -> Option<Usage> {
@@ -153,11 +153,6 @@ impl Machine for NoMachine {
 /// A process's resident memory in bytes.
 pub fn resident_bytes(process: &Process) -> ProcResult<u64> {
     Ok(process.stat()?.rss_bytes().get())
-}
-
-/// [`resident_bytes`] of this process; `None` if they cannot be read.
-pub(crate) fn own_resident_bytes() -> Option<u64> {
-    resident_bytes(&Process::myself().ok()?).ok()
 }
 
 /// Bytes that a process has written to disks since it started (`write_bytes` in `/proc/<pid>/io`, see proc(5)). The

@@ -41,7 +41,7 @@ use super::replica::Replica;
 use crate::control::{EventSource, Level, event};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::env::machine::own_resident_bytes;
+use crate::env::machine::{Machine, ThisMachine};
 use crate::env::timers;
 use crate::env::worker_threads::catch_panic_async;
 use crate::raft::PeerId;
@@ -126,7 +126,7 @@ pub fn start(
     let connections_max =
         connections_max.min((memory_bytes / MEMORY_BYTES_PER_CONNECTION) as usize);
     let memory = MemoryCheck {
-        resident_bytes: own_resident_bytes,
+        resident_bytes: || ThisMachine.resident_bytes(),
         resident_bytes_max: memory_bytes / 100 * HTTP2_MEMORY_PERCENT_MAX,
     };
     match IngressServer::new(
