@@ -32,6 +32,7 @@ mod manifest;
 mod name;
 mod platform;
 mod pull;
+mod pull_thread;
 mod registry;
 mod slots;
 mod specification;

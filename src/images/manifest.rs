@@ -7,11 +7,15 @@ use serde::Deserialize;
 use crate::ImageError;
 use crate::digest::{Digest, Hasher};
 use crate::platform::Platform;
-use crate::specification::{Configuration, Index, Manifest, TargetPlatform};
+use crate::specification::{Configuration, ImageConfig, Index, Manifest, TargetPlatform};
 
 /// The maximum number of layers in an image. The store may add layers of its own that repair directories (see
 /// `correction.rs`), and overlayfs must still be able to stack all layers. `containers/tests/host.rs` tests this limit.
 const LAYERS_MAX: usize = 250;
+/// The maximum number of items in each list or map of an image's defaults, such as its variables.
+const CONFIG_ITEMS_MAX: usize = 1_024;
+/// The maximum size of each default that a container gets. Labels may be larger: buildpacks store whole documents there.
+const CONFIG_FIELD_BYTES_MAX: usize = 128 << 10;
 
 /// An image as a registry or an imported tar archive describes it.
 pub(crate) struct ImageDescription {
@@ -79,7 +83,7 @@ pub(crate) fn verify_digest(name: &str, text: &[u8], expected: &Digest) -> Resul
 }
 
 /// Reads the digests of an image's uncompressed layers from its configuration. Fails if the image cannot run on
-/// `platform`.
+/// `platform`, or exceeds a limit.
 pub(crate) fn layer_ids(
     name: &str,
     config: &[u8],
@@ -90,12 +94,14 @@ pub(crate) fn layer_ids(
             "{name} is not a container image that can run: {reason}"
         ))
     };
-    let config: Configuration =
-        serde_json::from_slice(config).map_err(|error| corrupt(error.to_string()))?;
-    if !platform.can_run(&config.target) {
+    let malformed = |error: serde_json::Error| corrupt(error.to_string());
+    let target: TargetPlatform = serde_json::from_slice(config).map_err(malformed)?;
+    let config: Configuration = serde_json::from_slice(config).map_err(malformed)?;
+    check_limits(&config.config).map_err(corrupt)?;
+    if !platform.can_run(&target) {
         let TargetPlatform {
             os, architecture, ..
-        } = &config.target;
+        } = &target;
         return Err(ImageError::NoPlatform(format!(
             "{name} is for {os}/{architecture}, and this machine is {platform}"
         )));
@@ -108,4 +114,76 @@ pub(crate) fn layer_ids(
         )));
     }
     Ok(ids)
+}
+
+/// Fails if an image's defaults for its containers are too large. A node decodes and copies them for each container.
+fn check_limits(config: &ImageConfig) -> Result<(), String> {
+    let counts = [
+        ("Env", config.env.len()),
+        ("Entrypoint", config.entrypoint.len()),
+        ("Cmd", config.cmd.len()),
+        ("Volumes", config.volumes.len()),
+        ("Labels", config.labels.len()),
+    ];
+    if let Some((field, count)) = counts.iter().find(|(_, count)| *count > CONFIG_ITEMS_MAX) {
+        return Err(format!(
+            "its {field} has {count} items, and the limit is {CONFIG_ITEMS_MAX}"
+        ));
+    }
+    let total_bytes = |texts: &[String]| texts.iter().map(String::len).sum();
+    let sizes = [
+        ("Env", total_bytes(&config.env)),
+        ("Entrypoint", total_bytes(&config.entrypoint)),
+        ("Cmd", total_bytes(&config.cmd)),
+        ("User", config.user.len()),
+        ("WorkingDir", config.working_dir.len()),
+        ("StopSignal", config.stop_signal.len()),
+    ];
+    if let Some((field, bytes)) = sizes
+        .iter()
+        .find(|(_, bytes)| *bytes > CONFIG_FIELD_BYTES_MAX)
+    {
+        return Err(format!(
+            "its {field} has {bytes} bytes, and the limit is {CONFIG_FIELD_BYTES_MAX}"
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Checks that `field` is accepted at `limit`, and refused by name above it.
+    fn assert_limit(field: &str, limit: usize, value_of_size: impl Fn(usize) -> Value) {
+        let parse = |size| {
+            let text = json!({"config": {field: value_of_size(size)}, "rootfs": {}}).to_string();
+            layer_ids("a", text.as_bytes(), &Platform::of_this_machine())
+        };
+        assert_eq!(parse(limit), Ok(Vec::new()));
+        let error = parse(limit + 1).unwrap_err().to_string();
+        assert!(error.contains(&format!("its {field} has")), "{error}");
+    }
+
+    #[test]
+    fn an_image_with_too_large_defaults_is_refused() {
+        for field in ["Env", "Entrypoint", "Cmd"] {
+            assert_limit(field, CONFIG_ITEMS_MAX, |count| json!(vec![""; count]));
+            assert_limit(field, CONFIG_FIELD_BYTES_MAX, |bytes| {
+                json!(["a", "a".repeat(bytes - 1)])
+            });
+        }
+        for field in ["Volumes", "Labels"] {
+            assert_limit(field, CONFIG_ITEMS_MAX, |count| {
+                (0..count).map(|key| (key.to_string(), "")).collect()
+            });
+        }
+        for field in ["User", "WorkingDir", "StopSignal"] {
+            assert_limit(field, CONFIG_FIELD_BYTES_MAX, |bytes| {
+                json!("a".repeat(bytes))
+            });
+        }
+    }
 }

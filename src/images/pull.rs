@@ -98,8 +98,10 @@ impl ImageStore {
         self.check_free_space(reference, &image, &manifest)?;
         let locks = Mutex::new(Vec::new());
         let layers = image.layers.iter().zip(&manifest.layers);
-        let downloads =
-            layers.map(|(id, layer)| self.ensure_layer(&registry, id, layer, progress, &locks));
+        // Collected, because the compiler cannot prove that a future with this closure is `Send`.
+        let downloads: Vec<_> = layers
+            .map(|(id, layer)| self.ensure_layer(&registry, id, layer, progress, &locks))
+            .collect();
         stream::iter(downloads)
             .buffer_unordered(CONCURRENT_LAYERS_MAX)
             .try_collect::<()>()

@@ -48,12 +48,12 @@ pub(crate) struct Index {
     pub manifests: Vec<Descriptor>,
 }
 
-/// An image's configuration: its platform, its layers, and the defaults for its containers. [`Manifest::config`] refers
-/// to this document.
+/// An image's configuration: its layers, and the defaults for its containers. [`Manifest::config`] refers to this document.
+///
+/// The document also has the fields of [`TargetPlatform`]. They are read separately, because `#[serde(flatten)]` would
+/// keep all unknown fields in memory.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Configuration {
-    #[serde(flatten)]
-    pub target: TargetPlatform,
     #[serde(default, deserialize_with = "or_default")]
     pub config: ImageConfig,
     pub rootfs: RootFs,
@@ -105,8 +105,9 @@ fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
 }
 
 /// Reads a set, which Go writes as a map with empty values.
+#[expect(clippy::zero_sized_map_values, reason = "the JSON is a map")]
 fn map_keys<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeSet<String>, D::Error> {
-    let map: BTreeMap<String, serde_json::Value> = or_default(deserializer)?;
+    let map: BTreeMap<String, serde::de::IgnoredAny> = or_default(deserializer)?;
     Ok(map.into_keys().collect())
 }
 
@@ -119,11 +120,9 @@ mod tests {
         let text = r#"{"architecture": "amd64", "config": {"Env": null, "Cmd": ["a"], "Volumes": {"/data": {}}, "Healthcheck": {}},
             "rootfs": {"type": "layers", "diff_ids": null}, "history": []}"#;
         let parsed: Configuration = serde_json::from_str(text).unwrap();
+        let target: TargetPlatform = serde_json::from_str(text).unwrap();
         assert_eq!(
-            (
-                parsed.target.architecture.as_str(),
-                parsed.target.os.as_str()
-            ),
+            (target.architecture.as_str(), target.os.as_str()),
             ("amd64", "")
         );
         let expected = ImageConfig {

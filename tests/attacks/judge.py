@@ -94,7 +94,7 @@ def attack_in_process(attack, cluster):
 
 def harms(attack):
     """Runs one attack, prints its figures, and returns what went wrong."""
-    with Cluster() as cluster:
+    with Cluster(runtime=attack.__globals__.get("RUNTIME", "process")) as cluster:
         cluster.start()
         terms, peaks = cluster.total("kagero_raft_term"), dict.fromkeys(NODES, 0)
         bystanders = [Bystander(cluster, node) for node in NODES] + [NewBystander(cluster, cluster.leader())]
@@ -146,19 +146,21 @@ def show_small_machine():
 
 
 def container_cgroups():
-    """The cgroups of all containers of `--runtime process` on this machine, in cgroup v2 or v1."""
+    """The cgroups of all of Kagero's containers on this machine, in cgroup v2 or v1."""
     root = Path("/sys/fs/cgroup")
     return {*root.glob("kagero/*/"), *root.glob("*/kagero/*/")}
 
 
 def remove_cgroups(cgroups):
     """Killed nodes leave their containers' cgroups behind. Thousands of them slow down the whole machine."""
-    for cgroup in cgroups:
+    for cgroup in (Path(folder) for top in cgroups for folder, _, _ in os.walk(top, topdown=False)):
         until(f"{cgroup} is removed", lambda: not cgroup.exists() or cgroup.rmdir() is None)
 
 
 def main():
     show_small_machine()
+    # Keeps the files of `--runtime kagero` away from other clusters on this machine.
+    run("mount", "-t", "tmpfs", "tmpfs", "/run")
     failed, chosen = [], list(attacks(sys.argv[1:]))
     for name, attack in chosen:
         print(name)

@@ -103,7 +103,8 @@ class Client:
 
 
 class Cluster:
-    def __init__(self, is_secure=True):
+    def __init__(self, is_secure=True, runtime="process"):
+        self.runtime = runtime
         self.scratch = tempfile.TemporaryDirectory()
         self.folder = Path(self.scratch.name)
         self.secret, self.kubeconfig = self.folder / "secret", self.folder / "kubeconfig"
@@ -122,6 +123,9 @@ class Cluster:
         if failure:
             for log in sorted(self.folder.glob("*.log")):
                 print(f"  {log.name} ends with:", *log.read_text().splitlines()[-5:], sep="\n    ")
+        # Killed nodes leave the mounts of their pods behind.
+        for mount in reversed(re.findall(rf"^\S+ ({re.escape(self.scratch.name)}/\S+)", Path("/proc/self/mounts").read_text(), re.MULTILINE)):
+            run("umount", "--lazy", mount)
         self.scratch.cleanup()
 
     def log_in(self):
@@ -138,8 +142,10 @@ class Cluster:
         seeds = ",".join(f"127.0.0.1:744{node}" for node in NODES)
         for node in NODES:
             own = tempfile.mkdtemp(dir=self.folder)
-            command = (f"run --name n{node} --runtime process --cloud none --listen 127.0.0.1:744{node} --api 127.0.0.1:644{node} "
+            command = (f"run --name n{node} --runtime {self.runtime} --cloud none --listen 127.0.0.1:744{node} --api 127.0.0.1:644{node} "
                        f"--seeds {seeds} --machine-id n{node} --boot-id n{node}").split()
+            if self.runtime == "kagero":
+                command += ["--image-dir", own + "/images"]
             with open(self.folder / f"n{node}.log", "a") as log:
                 self.processes[node] = subprocess.Popen([KAGERO, *command, "--run-dir", own + "/run", "--data-dir", own + "/data", *self.flags],
                                                         stderr=log, env=os.environ | (environments or {}).get(node, {}))

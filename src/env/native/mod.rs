@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use kagero_containers::{ContainerInfo, Containers, Settings, State};
-use kagero_images::{Credentials, ImageError, ImageStore, Progress};
+use kagero_images::{Credentials, ImageError, ImageStore};
 use tokio::sync::{mpsc, watch};
 use tracing::warn;
 
@@ -542,10 +542,9 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError> {
-        let progress = watch::Sender::new(Progress::default());
         let images = &self.inner.images;
         let credentials = credentials_of(secrets)?.and(self.credentials.clone());
-        let pulled = images.pull(image, &credentials, &progress).await;
+        let pulled = images.pull_on_other_thread(image, credentials).await;
         let pulled = pulled.map_err(pull_error)?;
         Ok(pulled.id.to_string())
     }
