@@ -465,8 +465,9 @@ impl Policy {
         namespace: &'a str,
     ) -> impl Iterator<Item = Grant<'a>> {
         let (mut seen_bindings, mut seen_roles) = (BTreeSet::new(), BTreeSet::new());
+        // A user's groups may repeat their bindings 100,000 times. They share the keys, and addresses are fast to compare.
         self.bindings_of(user, namespace)
-            .filter(move |key| seen_bindings.insert(*key))
+            .filter(move |key| seen_bindings.insert(std::ptr::from_ref::<ObjectKey>(key).addr()))
             .filter_map(|key| Some((key, &self.bindings.get(key)?.role)))
             .filter(move |(_, role)| seen_roles.insert(*role))
             .flat_map(|(binding, role)| {
