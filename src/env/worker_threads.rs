@@ -21,6 +21,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
@@ -91,6 +92,9 @@ impl Pool {
     }
 }
 
+/// Whether [`catch_panic`] returns errors. Only [`stop_on_panic`] sets it, so a panic always fails a test or a simulation.
+static SURVIVES_PANICS: AtomicBool = AtomicBool::new(false);
+
 thread_local! {
     /// Whether this thread is inside `catch_panic`.
     static IS_CATCHING: Cell<bool> = const { Cell::new(false) };
@@ -110,6 +114,7 @@ pub(super) fn with_owner<T>(owner: &Rc<str>, work: impl FnOnce() -> T) -> T {
 /// and the node would go on with a broken invariant. In a build with debug assertions a panic in [`catch_panic`] ends
 /// the process too, so that tests notice it.
 pub fn stop_on_panic() {
+    SURVIVES_PANICS.store(true, Ordering::Relaxed);
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         default_hook(panic);
@@ -119,7 +124,7 @@ pub fn stop_on_panic() {
     }));
 }
 
-/// Runs a computation, and returns an error if it panics.
+/// Runs a computation, and returns an error if it panics. Before [`stop_on_panic`] is called, it passes the panic on.
 pub fn catch_panic<T>(job: impl FnOnce() -> T) -> Result<T, Panicked> {
     let was_catching = IS_CATCHING.replace(true);
     // Unwind-safe, because such a computation does not change shared data, and its partial results are dropped.
@@ -138,9 +143,9 @@ pub async fn catch_panic_async<F: Future>(future: F) -> Result<F::Output, Panick
     poll_fn(poll).await
 }
 
-/// Converts a caught panic to an error. In a build with debug assertions, resumes the panic instead.
+/// Converts a caught panic to an error. Outside of a real node, resumes the panic instead.
 fn error_or_resume(payload: Box<dyn Any + Send>) -> Panicked {
-    if cfg!(debug_assertions) {
+    if !SURVIVES_PANICS.load(Ordering::Relaxed) {
         resume_unwind(payload);
     }
     Panicked
@@ -220,7 +225,7 @@ impl WorkerThreads {
             Box::new(run_if_needed),
         );
         let _wait = Wait::begin();
-        // The sender is dropped without a result only if a panic ends the thread, which needs debug assertions.
+        // The sender is dropped without a result only if a panic ends the thread, which happens only in tests.
         result.await.unwrap_or(Err(Panicked))
     }
 
@@ -389,13 +394,9 @@ mod tests {
     }
 
     #[test]
-    fn a_caught_panic_propagates_only_with_debug_assertions() {
+    fn a_caught_panic_propagates_outside_of_a_real_node() {
         let catch_test_panic = || catch_panic(|| -> () { panic!("broken") });
-        if cfg!(debug_assertions) {
-            assert!(catch_unwind(catch_test_panic).is_err());
-        } else {
-            assert_eq!(catch_test_panic(), Err(Panicked));
-        }
+        assert!(catch_unwind(catch_test_panic).is_err());
         assert!(!IS_CATCHING.get());
     }
 
@@ -407,12 +408,8 @@ mod tests {
             panic!("broken")
         };
         let catching = catch_panic_async::<_>(panics_later);
-        let result = AssertUnwindSafe(catching).catch_unwind().await;
-        if cfg!(debug_assertions) {
-            assert!(result.is_err());
-        } else {
-            assert_eq!(result.unwrap(), Err::<(), _>(Panicked));
-        }
+        let result: Result<Result<(), _>, _> = AssertUnwindSafe(catching).catch_unwind().await;
+        assert!(result.is_err());
         assert!(!IS_CATCHING.get());
         assert_eq!(catch_panic_async(async { 1 }).await, Ok(1));
     }

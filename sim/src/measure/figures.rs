@@ -85,7 +85,7 @@ pub struct Distribution {
 impl Figures {
     /// Adds a time.
     pub fn add_time(&mut self, figure: Figure, took: Duration) {
-        debug_assert_eq!(figure.unit(), Unit::Milliseconds);
+        assert_eq!(figure.unit(), Unit::Milliseconds);
         let millis =
             u64::try_from(took.as_millis()).expect("the milliseconds of a run fit into a u64");
         self.0.entry(figure).or_default().push(millis);
@@ -93,7 +93,7 @@ impl Figures {
 
     /// Adds a number.
     pub fn add_count(&mut self, figure: Figure, number: usize) {
-        debug_assert_eq!(figure.unit(), Unit::Count);
+        assert_eq!(figure.unit(), Unit::Count);
         self.0.entry(figure).or_default().push(number as u64);
     }
 
