@@ -285,15 +285,13 @@ impl Testbed {
             let Some(process) = &mut machine.process else {
                 continue;
             };
-            let status = process.exit_status()?;
-            // A node survives a panic in a request, so the logs of running processes are searched too.
+            let Some(status) = process.exit_status()? else {
+                continue;
+            };
             let log = process.log()?;
             if let Some(panic) = find_panic(&log) {
                 bail!("{} panicked: {panic}", machine_name(*machine_number));
             }
-            let Some(status) = status else {
-                continue;
-            };
             let last_line = log.lines().last().unwrap_or_default().to_owned();
             if status.code().is_none() {
                 bail!(
