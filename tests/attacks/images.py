@@ -1,5 +1,6 @@
 """Attacks with pods whose image comes from a hostile registry."""
 
+import contextlib
 import hashlib
 import io
 import json
@@ -22,7 +23,11 @@ def start_registry(answer):
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
-            answer(self.path.rpartition("/")[2], self.connection)
+            # The node may give up, and close the connection.
+            with contextlib.suppress(ConnectionError):
+                answer(self.path.rpartition("/")[2], self.connection)
+
+        do_HEAD = do_GET
 
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -56,8 +61,8 @@ def endless_spaces_after_a_chunk_size(attacker):
     pull_endless_responses(attacker, b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1", b" ")
 
 
-def run_image(attacker, wanted_state, **configuration):
-    """Gives 100 containers an image with this configuration. Waits until the pod's status has `wanted_state` for each."""
+def run_image(attacker, wanted_state, fields):
+    """Gives 100 containers an image whose configuration has these `fields`, as JSON text. Waits until the pod's status has `wanted_state` for each."""
     files, archive = {}, io.BytesIO()
 
     def add(content):
@@ -68,17 +73,25 @@ def run_image(attacker, wanted_state, **configuration):
     with tarfile.open(fileobj=archive, mode="w", dereference=True) as tar:
         tar.add(shutil.which("busybox"), "sleep")
     layer = add(archive.getvalue())
-    config = add(json.dumps(configuration | {"rootfs": {"diff_ids": [layer["digest"]]}}, separators=(",", ":")).encode())
+    config = add(('{%s,"rootfs":{"diff_ids":["%s"]}}' % (fields, layer["digest"])).encode())
     files["1"] = json.dumps({"schemaVersion": 2, "config": config, "layers": [layer]}).encode()
-    registry = start_registry(lambda name, connection: connection.sendall(b"HTTP/1.0 200 OK\r\n\r\n" + files[name]))
+    head = f"HTTP/1.0 200 OK\r\nDocker-Content-Digest: {add(files['1'])['digest']}\r\n\r\n".encode()
+    registry = start_registry(lambda name, connection: connection.sendall(head + files[name]))
     create_pod(attacker, "p", [f"{registry}/a:1"] * 100)
     until(f"each container's state is {wanted_state}", lambda: json.dumps(attacker.must("GET", f"{PODS}/p")["status"]).count(wanted_state) >= 100)
 
 
 def too_many_variables(attacker):
-    run_image(attacker, "ImagePull", config={"Env": [f"A{number}=" for number in range(330_000)]})
+    variables = [f"A{number}=" for number in range(330_000)]
+    run_image(attacker, "ImagePull", '"config":{"Env":%s}' % json.dumps(variables))
 
 
-def largest_allowed_configuration(attacker):
-    config = {"Env": [f"A{number:0126}=" for number in range(1_024)], "Labels": {"a": "a" * 10**6}, "Volumes": {"/a": [{"": 0}] * 200_000}}
-    run_image(attacker, '"running"', config=config, history=[{"": 0}] * 200_000)
+def most_variables_and_a_long_label(attacker):
+    config = {"Env": [f"A{number:0126}=" for number in range(1_024)], "Labels": {"a": "a" * 4 * 10**6}}
+    run_image(attacker, '"running"', '"config":' + json.dumps(config))
+
+
+def repeated_labels_and_dense_unknown_fields(attacker):
+    """A repeated key counts only once against the limit."""
+    labels, dense = ",".join(['"a":"b"'] * 250_000), json.dumps([{"": 0}] * 110_000)
+    run_image(attacker, '"running"', '"history":%s,"config":{"Labels":{%s},"Volumes":{"/a":%s}}' % (dense, labels, dense))
