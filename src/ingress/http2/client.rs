@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::read_gate::ReadGate;
 use super::receive::Http2Body;
-use super::send::SendQueue;
+use super::send::{SendQueue, copy_values};
 use super::{MemoryCheck, REQUESTS_MAX, WINDOW_BYTES};
 use crate::bodies::{BoxedBody, Upload, boxed, with_guard};
 use crate::send_error::SendError;
@@ -84,6 +84,7 @@ impl Http2Client {
         let connection = shared.get_or_init(open).await.as_ref();
         let connection = connection.map_err(SendError::clone)?;
         let (mut head, body) = request.into_parts();
+        copy_values(&mut head.headers);
         let queue = SendQueue::default();
         queue.add_headers(&mut head.headers).await;
         connection.heads.add_headers(&mut head.headers).await;

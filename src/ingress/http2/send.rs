@@ -49,7 +49,6 @@ impl SendQueue {
 
     /// Waits until the queue has room for `headers`. They count until they are dropped. An empty map does not count.
     pub(super) async fn add_headers(&self, headers: &mut HeaderMap) {
-        copy_values(headers);
         if let Some(value) = headers.values_mut().next() {
             let bytes = self.add(value.clone()).await;
             *value =
@@ -113,6 +112,7 @@ impl SendQueue {
                 }
                 Err(frame) => {
                     let mut trailers = frame.into_trailers().unwrap_or_default();
+                    copy_values(&mut trailers);
                     self.add_headers(&mut trailers).await;
                     return Ok(stream.send_trailers(trailers)?);
                 }
@@ -122,8 +122,8 @@ impl SendQueue {
 }
 
 /// Gives each value its own memory. A value from HTTP/1 is a part of a read buffer, and the connection's table for header
-/// compression would keep that whole buffer. Sensitive values never enter that table, and may hold the permit of a queue.
-fn copy_values(headers: &mut HeaderMap) {
+/// compression would keep that whole buffer. Call this before [`SendQueue::add_headers`].
+pub(super) fn copy_values(headers: &mut HeaderMap) {
     for value in headers.values_mut() {
         if !value.is_sensitive()
             && let Ok(copy) = HeaderValue::from_bytes(value.as_bytes())

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::read_gate::ReadGate;
 use super::receive::Http2Body;
-use super::send::SendQueue;
+use super::send::{SendQueue, copy_values};
 use super::{MemoryCheck, REQUESTS_MAX, WINDOW_BYTES};
 use crate::bodies::{BoxedBody, HEAD_BYTES_MAX, boxed};
 use crate::spawner::Spawner;
@@ -133,6 +133,7 @@ async fn respond(
         head.headers.insert(header::CONTENT_LENGTH, length.into());
     }
     let (queue, is_complete) = (SendQueue::default(), is_head || body.is_end_stream());
+    copy_values(&mut head.headers);
     queue.add_headers(&mut head.headers).await;
     match sender.send_response(Response::from_parts(head, ()), is_complete) {
         Ok(_) if is_complete => queue.wait_until_empty().await,
