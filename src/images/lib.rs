@@ -11,7 +11,7 @@
 //! | `registry`, `credentials` | the registry's protocol |
 //! | `slots` | limits the number of pulls and downloads |
 //! | `lock`, `layers`, `correction`, `catalog` | the files on the disk, and their locks |
-//! | `store`, `pull`, `import`, `garbage` | the API of this crate |
+//! | `store`, `pull`, `pull_thread`, `import`, `garbage` | the API of this crate |
 //! | `blobs` | the files of images that users pushed to this node's own registry |
 //! | `folder` | packs the directory of a pod's volume into an archive, and unpacks it |
 //!
