@@ -45,6 +45,7 @@ pub mod volumes;
 pub(crate) mod waits;
 pub(crate) mod weak_map;
 pub mod worker_threads;
+pub(crate) mod yielding_stream;
 
 use std::rc::Rc;
 

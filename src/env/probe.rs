@@ -24,6 +24,7 @@ use tokio_rustls::TlsConnector;
 use url::{Position, Url};
 
 use super::network::{BoxStream, Network};
+use super::yielding_stream::yielding_stream;
 use crate::agent::{HttpCheck, Verdict};
 
 /// The maximum number of bytes that are read from a response body. The probe always reads the body, because some
@@ -102,7 +103,7 @@ impl NetworkProber {
         let timed_out = |_| TIMEOUT_MESSAGE.to_owned();
         let request = get_request(url, headers)?;
         let stream = timeout_at(deadline, self.connect(url)).await;
-        let stream = TokioIo::new(stream.map_err(timed_out)??);
+        let stream = TokioIo::new(yielding_stream(stream.map_err(timed_out)??));
         let mut builder = hyper::client::conn::http1::Builder::new();
         let handshake = builder.max_buf_size(HEAD_BYTES_MAX).handshake(stream).await;
         let (mut sender, connection) = handshake.map_err(|error| http_error(&error))?;
@@ -277,7 +278,7 @@ impl Prober for NetworkProber {
 impl NetworkProber {
     /// Calls `grpc.health.v1.Health/Check`, and returns the `ServingStatus` value of the response.
     async fn check_grpc_health(&self, address: &str, service: &str) -> Result<u64, String> {
-        let connected = self.network.connect(address).await;
+        let connected = self.network.connect(address).await.map(yielding_stream);
         let stream = connected.map_err(|error| {
             let error = dial_error(address, &error);
             format!("error: failed to connect service at {address:?}: {error}")

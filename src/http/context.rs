@@ -22,6 +22,7 @@ use super::metrics::{Metrics, register_flow_rejections};
 use super::policy_cache::PolicyCache;
 use super::state::State;
 use crate::actors::protocol::messages::{Consistency, GetView, Submit, Subscription, Watch};
+use crate::env::turns::Turns;
 use crate::resource::bound_objects::BoundMetadataCache;
 use crate::resource::plan::may_need_webhooks;
 use crate::resource::{Reply, Request, Status};
@@ -51,6 +52,8 @@ pub(super) struct Context {
     decoding_permits: DecodingPermits,
     /// Limits how many reads call each conversion webhook at once.
     pub(super) conversion_permits: ConversionPermits,
+    /// Shares the node's thread among the connections from clients, and those to the servers behind the proxy.
+    pub(super) turns: Turns,
     /// The clients that are reading containers' logs.
     pub(super) log_readers: Connections,
     /// Counts the memory of responses that clients have not read yet.
@@ -80,6 +83,7 @@ impl Context {
             policy_cache: PolicyCache::new(FlowControl::new(register_flow_rejections(
                 &state.registry,
             ))),
+            turns: Turns::new(state.clock.clone()),
             state,
             list_views: ViewCache::default(),
             bodies: Bodies::new(shortage.clone()),

@@ -169,7 +169,7 @@ async fn send(
         .front_proxy_certificate(context.wall_time().into(), &state.entropy)?;
     let webhooks = state.admission.webhooks();
     let stream = connect(webhooks, extension, certificate.as_deref()).await?;
-    proxy::send(stream, request).await
+    proxy::send(&context.turns, stream, request).await
 }
 
 #[cfg(test)]

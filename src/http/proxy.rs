@@ -28,7 +28,10 @@ use super::context::ask;
 use super::metrics::RequestLabels;
 use crate::actors::api::ports::into_stream;
 use crate::actors::protocol::messages::Consistency;
+use crate::env::network::Stream;
+use crate::env::turns::Turns;
 use crate::env::worker_threads::LONG_BYTES_MIN;
+use crate::env::yielding_stream::yielding_stream;
 use crate::resource::Status;
 
 /// How long the program in the pod may take to answer. Long polls are usually shorter.
@@ -131,15 +134,13 @@ pub(super) async fn forward(
     let opened = opened.map_err(|status| unreachable_error(status.message))?;
     let stream = into_stream(opened);
     let request = upstream_request(&call.headers, method, &target, body.bytes())?;
+    let turns = &call.context.turns;
     let sending = async {
         if server.has_tls {
-            send(
-                kagero_ingress::connect_tls_unverified(stream, None).await?,
-                request,
-            )
-            .await
+            let stream = kagero_ingress::connect_tls_unverified(stream, None).await?;
+            send(turns, stream, request).await
         } else {
-            send(stream, request).await
+            send(turns, stream, request).await
         }
     };
     let result = tokio::time::timeout(RESPONSE_TIMEOUT, sending).await;
@@ -193,21 +194,20 @@ pub(super) type ServerBody = UnsyncBoxBody<Bytes, hyper::Error>;
 
 /// Sends a request over a connection of its own. Dropping this future or the response's body closes the connection.
 /// hyper itself would first wait until the server has read the whole request, and keep the request in memory meanwhile.
-pub(super) async fn send<S>(
-    stream: S,
+pub(super) async fn send(
+    turns: &Turns,
+    stream: impl Stream,
     request: hyper::Request<Full<Bytes>>,
-) -> std::io::Result<hyper::Response<ServerBody>>
-where
-    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + 'static,
-{
+) -> std::io::Result<hyper::Response<ServerBody>> {
     let mut builder = hyper::client::conn::http1::Builder::new();
     let builder = builder.max_buf_size(BUFFER_BYTES_MAX);
-    let handshake = builder.handshake(TokioIo::new(stream)).await;
+    let stream = TokioIo::new(yielding_stream(stream));
+    let handshake = builder.handshake(stream).await;
     let (mut sender, connection) = handshake.map_err(std::io::Error::other)?;
     let connection = connection.unwrap_or_else(|error| {
         tracing::debug!(%error, "a connection to a pod broke off");
     });
-    let (task, keep_open) = connection.remote_handle();
+    let (task, keep_open) = turns.enter_as("proxy").take(connection).remote_handle();
     tokio::task::spawn_local(task);
     let upstream_response = sender.send_request(request).await;
     let keep_with_body = move |frame| {
@@ -276,7 +276,10 @@ pub(super) async fn client_response<G: 'static>(
 
 #[cfg(test)]
 mod tests {
+    use std::rc::Rc;
+
     use super::*;
+    use crate::env::clock::SystemClock;
 
     /// Regression test: the connection kept the request's body for as long as the server did not read it.
     #[actix::test]
@@ -284,7 +287,12 @@ mod tests {
         tokio::time::pause();
         let (stream, _server_that_never_reads) = tokio::io::duplex(1);
         let body = Bytes::from(vec![0; 1 << 20]);
-        let sending = send(stream, hyper::Request::new(Full::from(body.clone())));
+        let turns = Turns::new(Rc::new(SystemClock::new()));
+        let sending = send(
+            &turns,
+            stream,
+            hyper::Request::new(Full::from(body.clone())),
+        );
         let wait = Duration::from_secs(1);
         assert!(tokio::time::timeout(wait, sending).await.is_err());
         tokio::time::sleep(wait).await;

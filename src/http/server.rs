@@ -33,7 +33,7 @@ use crate::actors::protocol::messages::Consistency;
 use crate::env::connection_limiter::{ConnectionGuard, ConnectionLimiter};
 use crate::env::network::{BoxStream, Listener, Remote};
 use crate::env::timers;
-use crate::env::turns::{Turn, Turns};
+use crate::env::turns::Turn;
 use crate::env::worker_threads::catch_panic_async;
 use crate::resource::limits::HEAD_BYTES_MAX;
 
@@ -72,7 +72,6 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
     let connections =
         Connections::new(state.connections_max).with_shortage(state.memory_shortage.clone());
     let unauthenticated_limiter = ConnectionLimiter::new(UNAUTHENTICATED_MAX);
-    let turns = Turns::new(state.clock.clone());
     let context = web::Data::new(Context::new(state));
     let factory = map_config(app_with_context(context.clone()), |()| AppConfig::default());
     let Ok(application) = factory.new_service(()).await else {
@@ -93,7 +92,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                 Ok((stream, peer)) => {
                     let (slot, abort_registration) = connections.add(peer.address.ip());
                     let address = peer.address;
-                    let (application, turn) = (application.clone(), turns.enter_as(&slot.tier.queue_name(address.ip())));
+                    let (application, turn) = (application.clone(), context.turns.enter_as(&slot.tier.queue_name(address.ip())));
                     let unauthenticated_slot = needs_token(&context, &peer).then(|| unauthenticated_limiter.register(address.ip(), abort_registration.handle()));
                     let connection_future = serve_requests(application, stream, peer, (slot, unauthenticated_slot), head_budget.clone(), turn);
                     tasks.spawn_local(async move {

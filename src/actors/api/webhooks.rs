@@ -28,6 +28,7 @@ use crate::actors::protocol::streams::OpenStream;
 use crate::env::network::{BoxStream, Network};
 use crate::env::tls::TlsClient;
 use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use crate::env::yielding_stream::yielding_stream;
 use crate::resource::external_calls::{Address, Answer, Question};
 use crate::resource::schema::document;
 
@@ -167,7 +168,8 @@ impl Webhooks {
     ) -> io::Result<ResponseText<'_>> {
         let mut builder = hyper::client::conn::http1::Builder::new();
         let builder = builder.max_buf_size(HEAD_BYTES_MAX);
-        let handshake_result = builder.handshake(TokioIo::new(stream)).await;
+        let stream = TokioIo::new(yielding_stream(stream));
+        let handshake_result = builder.handshake(stream).await;
         let (mut sender, connection) = handshake_result.map_err(io::Error::other)?;
         let response_text = async {
             let response = sender.send_request(request).await;
