@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
@@ -21,17 +21,28 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use kagero_images::{Digest, Reference, Version};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
 use tokio::sync::Semaphore;
 
 use crate::actors::registry::{BlobStream, MANIFEST_BYTES_MAX, Registry, invalid, not_found};
 use crate::env::local_client::LocalClient;
 use crate::env::network::Listener;
+use crate::env::turns::Turns;
+use crate::env::yielding_stream::yielding_stream;
 use crate::resource::Status;
+use crate::resource::limits::shorten_message;
 
 /// How many connections the other, untrusted local users may have open at once. Such a connection only gets a 403
-/// response. Further connections of such users are closed at once. Connections of allowed users are not limited.
+/// response. Further connections of such users are closed at once.
 const UNTRUSTED_CONNECTIONS_MAX: usize = 16;
+/// The same limit for allowed users, and separately for this process.
+const CONNECTIONS_MAX: usize = 256;
+/// How many requests of one kind of client are served at once. Further ones wait. Each may hold a whole manifest.
+const REQUESTS_MAX: usize = 16;
+/// The size of a connection's buffers, in bytes. Also the limit for the head of a request.
+const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Pause after a failed accept, so that the loop does not spin.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const DIGEST_HEADER: &str = "docker-content-digest";
@@ -40,9 +51,26 @@ const DIGEST_HEADER: &str = "docker-content-digest";
 type ResponseParts = (Builder, BlobStream);
 type Body = StreamBody<LocalBoxStream<'static, Result<Frame<Bytes>, Status>>>;
 
+/// The permits of one kind of [`LocalClient`].
+struct Permits {
+    connections: Arc<Semaphore>,
+    requests: Arc<Semaphore>,
+}
+
+impl Permits {
+    fn new(connections_max: usize) -> Self {
+        Self {
+            connections: Arc::new(Semaphore::new(connections_max)),
+            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+        }
+    }
+}
+
 /// Accepts connections forever.
 pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Registry>) {
-    let untrusted_slots = Arc::new(Semaphore::new(UNTRUSTED_CONNECTIONS_MAX));
+    let [owners, this_process, strangers] =
+        [CONNECTIONS_MAX, CONNECTIONS_MAX, UNTRUSTED_CONNECTIONS_MAX].map(Permits::new);
+    let turns = Turns::new(registry.clock.clone());
     loop {
         let (Ok((stream, peer)), Ok(local_address)) =
             (listener.accept().await, listener.local_addr())
@@ -52,18 +80,36 @@ pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Regist
         };
         let client = LocalClient::identify(peer.address, local_address).await;
         let is_untrusted = client == LocalClient::Stranger;
-        let permit = is_untrusted.then(|| untrusted_slots.clone().try_acquire_owned());
-        let Ok(permit) = permit.transpose() else {
+        let permits = match client {
+            LocalClient::Owner => &owners,
+            LocalClient::ThisProcess => &this_process,
+            LocalClient::Stranger => &strangers,
+        };
+        let Ok(permit) = permits.connections.clone().try_acquire_owned() else {
+            tracing::debug!(
+                ?client,
+                "the registry closed a connection, because too many are open"
+            );
             continue;
         };
-        let registry = Rc::clone(&registry);
-        let service = service_fn(move |request| respond(Rc::clone(&registry), client, request));
+        let (registry, request_permits) = (Rc::clone(&registry), permits.requests.clone());
+        let service = service_fn(move |request| {
+            respond(
+                Rc::clone(&registry),
+                request_permits.clone(),
+                client,
+                request,
+            )
+        });
+        let turn = turns.enter();
         tokio::task::spawn_local(async move {
             let _permit = permit;
             let mut server = http1::Builder::new();
             // Setting a timer makes hyper close a connection that sends no request for 30 s.
             server.timer(TokioTimer::new()).keep_alive(!is_untrusted);
-            if let Err(error) = server.serve_connection(TokioIo::new(stream), service).await {
+            server.max_buf_size(BUFFER_BYTES_MAX);
+            let stream = TokioIo::new(yielding_stream(stream));
+            if let Err(error) = turn.take(server.serve_connection(stream, service)).await {
                 tracing::debug!(%error, "a connection to the registry broke");
             }
         });
@@ -72,9 +118,12 @@ pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Regist
 
 async fn respond(
     registry: Rc<Registry>,
+    request_permits: Arc<Semaphore>,
     client: LocalClient,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
+    let permit = request_permits.acquire_owned().await;
+    let permit = permit.expect("nothing closes the semaphore");
     let answer = match refusal_reason(client, registry.is_worker, &request) {
         Some(why) => Err(Status::new(403, "Forbidden", why.to_owned())),
         None => route(&registry, request).await,
@@ -85,13 +134,18 @@ async fn respond(
             404 => "NAME_UNKNOWN",
             _ => "UNKNOWN",
         };
-        let errors = json!({"errors": [{"code": code, "message": status.message}]});
+        let errors =
+            json!({"errors": [{"code": code, "message": shorten_message(status.message)}]});
         with_body(
             head(status.code).header(CONTENT_TYPE, "application/json"),
             errors.to_string(),
         )
     });
-    let response = head.body(StreamBody::new(pieces.map_ok(Frame::data).boxed_local()));
+    let frames = pieces.map_ok(move |piece| {
+        let _held_until_the_body_ends = &permit;
+        Frame::data(piece)
+    });
+    let response = head.body(StreamBody::new(frames.boxed_local()));
     Ok(response.expect("headers have only numbers, digests, checked names and constants"))
 }
 
@@ -166,17 +220,12 @@ async fn route(
             // A pushing client uses HEAD to find out which blobs it can skip. So HEAD only finds the blobs on this
             // node's own disk. `renew` returns the blob's size, and keeps garbage collection from removing the blob
             // during the push.
-            let (size, pieces) = if method == Method::HEAD {
+            let blob = if method == Method::HEAD {
                 (registry.renew(&digest).await?, single_piece(Bytes::new()))
             } else {
                 registry.open(&digest).await?
             };
-            let head = head(200).header(CONTENT_TYPE, "application/octet-stream");
-            Ok((
-                head.header(DIGEST_HEADER, digest.as_str())
-                    .header(CONTENT_LENGTH, size),
-                pieces,
-            ))
+            Ok(blob_response("application/octet-stream", &digest, blob))
         }
         ((blobs_path, "uploads"), "POST" | "PATCH" | "PUT" | "DELETE") => {
             let repository = blobs_path.strip_suffix("/blobs").ok_or_else(not_served)?;
@@ -226,12 +275,6 @@ async fn upload(
 }
 
 async fn get_manifest(registry: &Rc<Registry>, name: Reference) -> Result<ResponseParts, Status> {
-    const OCI_IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
-    const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
-    const DOCKER_TYPES: [&str; 2] = [
-        "application/vnd.docker.distribution.manifest.v2+json",
-        "application/vnd.docker.distribution.manifest.list.v2+json",
-    ];
     let digest = match name.version {
         Version::Tag(tag) => {
             registry
@@ -240,19 +283,47 @@ async fn get_manifest(registry: &Rc<Registry>, name: Reference) -> Result<Respon
         }
         Version::Digest(digest) => digest,
     };
-    let text = registry.manifest(&digest).await?;
-    let parsed: Value = serde_json::from_slice(&text).map_err(|error| invalid(&error))?;
+    let media_type = registry.parse_manifest(&digest, media_type_of).await??;
+    Ok(blob_response(
+        media_type,
+        &digest,
+        registry.open(&digest).await?,
+    ))
+}
+
+/// The `Content-Type` of a manifest. Needs no memory for the manifest's other fields.
+fn media_type_of(manifest: &[u8]) -> Result<&'static str, Status> {
+    const OCI_IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
+    const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
+    const DOCKER_TYPES: [&str; 2] = [
+        "application/vnd.docker.distribution.manifest.v2+json",
+        "application/vnd.docker.distribution.manifest.list.v2+json",
+    ];
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct TypeFields {
+        media_type: Option<String>,
+        manifests: Option<IgnoredAny>,
+    }
+    let fields: TypeFields = serde_json::from_slice(manifest).map_err(|error| invalid(&error))?;
     // A manifest in a Docker format always has a `mediaType`. An OCI manifest may omit it.
-    let oci_type = if parsed["manifests"].is_array() {
-        OCI_INDEX
-    } else {
-        OCI_IMAGE
-    };
+    let oci_type = fields.manifests.map_or(OCI_IMAGE, |_| OCI_INDEX);
     let docker_type = DOCKER_TYPES
         .into_iter()
-        .find(|media_type| parsed["mediaType"] == *media_type);
-    let head = head(200).header(CONTENT_TYPE, docker_type.unwrap_or(oci_type));
-    Ok(with_body(head.header(DIGEST_HEADER, digest.as_str()), text))
+        .find(|media_type| fields.media_type.as_deref() == Some(media_type));
+    Ok(docker_type.unwrap_or(oci_type))
+}
+
+fn blob_response(
+    media_type: &str,
+    digest: &Digest,
+    (size, pieces): (u64, BlobStream),
+) -> ResponseParts {
+    let head = head(200)
+        .header(CONTENT_TYPE, media_type)
+        .header(DIGEST_HEADER, digest.as_str())
+        .header(CONTENT_LENGTH, size);
+    (head, pieces)
 }
 
 async fn put_manifest(
@@ -260,14 +331,17 @@ async fn put_manifest(
     name: Reference,
     body: Incoming,
 ) -> Result<ResponseParts, Status> {
-    let text = Limited::new(body, MANIFEST_BYTES_MAX).collect().await;
-    let text = text
+    // Each piece is copied, because a piece of one byte may keep a whole buffer of the connection in memory.
+    let pieces = Limited::new(body, MANIFEST_BYTES_MAX).into_data_stream();
+    let text = pieces
+        .try_collect::<BytesMut>()
+        .await
         .map_err(|error| {
             invalid(&format!(
                 "cannot read a manifest of up to {MANIFEST_BYTES_MAX} bytes: {error}"
             ))
         })?
-        .to_bytes();
+        .freeze();
     let digest = match &name.version {
         Version::Tag(_) => Digest::of(&text),
         Version::Digest(digest) => digest.clone(),
@@ -318,6 +392,22 @@ fn single_piece(piece: Bytes) -> BlobStream {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_manifests_type_is_dockers_only_if_the_manifest_says_so() {
+        let docker = "application/vnd.docker.distribution.manifest.list.v2+json";
+        let type_of = |manifest: serde_json::Value| media_type_of(manifest.to_string().as_bytes());
+        assert_eq!(type_of(json!({"mediaType": docker})), Ok(docker));
+        assert_eq!(
+            type_of(json!({"manifests": []})),
+            Ok("application/vnd.oci.image.index.v1+json")
+        );
+        assert_eq!(
+            type_of(json!({"mediaType": "text/html"})),
+            Ok("application/vnd.oci.image.manifest.v1+json")
+        );
+        assert_eq!(type_of(json!(1)).unwrap_err().code, 400);
+    }
 
     #[test]
     fn requests_through_a_browser_or_proxy_are_refused_even_for_root() {

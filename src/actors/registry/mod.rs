@@ -19,6 +19,7 @@ use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
 use kagero_images::{Blobs, Digest, referenced_digests};
 use rand::RngCore;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use self::image_service::ImageService;
@@ -29,7 +30,7 @@ use super::protocol::images::{BLOB_CHUNK_BYTES, ImageAnswer, ImageCall, PushedIm
 use super::protocol::wire::{Answer, Call};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::env::volumes::run_blocking;
+use crate::env::volumes::{run_blocking, run_blocking_with_permit};
 use crate::resource::Status;
 
 /// The largest manifest, in bytes, as in other registries.
@@ -104,13 +105,20 @@ impl Registry {
         )))
     }
 
-    /// Reads a whole manifest into memory.
-    pub async fn manifest(self: &Rc<Self>, digest: &Digest) -> Result<Vec<u8>, Status> {
+    /// Reads a whole manifest into memory, and passes it to `parse` on another thread. Only one is parsed at a time,
+    /// because the result may take many times the memory of the text.
+    pub async fn parse_manifest<T: Send + 'static>(
+        self: &Rc<Self>,
+        digest: &Digest,
+        parse: impl FnOnce(&[u8]) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        static PARSE_PERMITS: Semaphore = Semaphore::const_new(1);
         let (size, chunks) = self.open(digest).await?;
         if size > MANIFEST_BYTES_MAX as u64 {
             return Err(not_found(format!("{digest} is too large for a manifest")));
         }
-        Ok(chunks.try_collect::<Vec<_>>().await?.concat())
+        let chunks: Vec<_> = chunks.try_collect().await?;
+        Ok(run_blocking_with_permit(&PARSE_PERMITS, move || parse(&chunks.concat())).await)
     }
 
     /// Returns the size of a blob on this node's disk. Also resets the blob's age, so that garbage collection does not
@@ -179,7 +187,9 @@ impl Registry {
         let (mut blobs, mut unread_manifests) =
             (BTreeSet::from([digest.clone()]), vec![digest.clone()]);
         while let Some(next) = unread_manifests.pop() {
-            let references = referenced_digests(&image, &self.manifest(&next).await?);
+            let name = image.clone();
+            let parse = move |text: &[u8]| referenced_digests(&name, text);
+            let references = self.parse_manifest(&next, parse).await?;
             let (manifests, other_blobs) = references.map_err(|error| invalid(&error))?;
             unread_manifests.extend(
                 manifests
