@@ -80,7 +80,7 @@ impl NetworkProber {
         let host = url.host_str().unwrap_or_default();
         let address = format!("{host}:{}", url.port_or_known_default().unwrap_or_default());
         let connect = async {
-            let stream = self.network.connect(&address).await?;
+            let stream = yielding_stream(self.network.connect(&address).await?);
             if url.scheme() == "http" {
                 return Ok(stream);
             }
@@ -103,7 +103,7 @@ impl NetworkProber {
         let timed_out = |_| TIMEOUT_MESSAGE.to_owned();
         let request = get_request(url, headers)?;
         let stream = timeout_at(deadline, self.connect(url)).await;
-        let stream = TokioIo::new(yielding_stream(stream.map_err(timed_out)??));
+        let stream = TokioIo::new(stream.map_err(timed_out)??);
         let mut builder = hyper::client::conn::http1::Builder::new();
         let handshake = builder.max_buf_size(HEAD_BYTES_MAX).handshake(stream).await;
         let (mut sender, connection) = handshake.map_err(|error| http_error(&error))?;

@@ -43,7 +43,8 @@ const VERY_SLOW_POLL_MIN: Duration = Duration::from_micros(400);
 /// Roughly how many recent polls a client's average covers. One request needs about three polls.
 const AVERAGED_POLLS: u32 = 16;
 
-/// Shared by all clients of a node. Cheap to clone.
+/// Shared by all clients of one part of a node, such as the API or the agent. Each part has its own time slice. Cheap
+/// to clone.
 #[derive(Clone)]
 pub struct Turns {
     clock: Rc<dyn Clock>,

@@ -331,7 +331,7 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
 }
 
 /// Like [`run_blocking`], but first waits for one of `permits`. This limits the number of threads.
-pub(crate) async fn run_blocking_with_permit<T: Send + 'static>(
+pub(super) async fn run_blocking_with_permit<T: Send + 'static>(
     permits: &'static Semaphore,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {

@@ -9,15 +9,16 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf, Take};
 
-use super::network::Stream;
+use super::network::{BoxStream, Stream};
 
 /// The reader yields whenever it has read this many bytes.
 const YIELD_INTERVAL_BYTES: u64 = 16 << 10;
 
-/// Wraps a connection whose other end may be hostile. Writes are passed on unchanged.
-pub(crate) fn yielding_stream(stream: impl Stream) -> impl Stream {
+/// Wraps a connection whose other end may be hostile. Start TLS on the result, because rustls discards input too.
+pub(crate) fn yielding_stream(stream: impl Stream) -> BoxStream {
     let (reader, writer) = tokio::io::split(stream);
-    tokio::io::join(YieldingReader(reader.take(YIELD_INTERVAL_BYTES)), writer)
+    let reader = YieldingReader(reader.take(YIELD_INTERVAL_BYTES));
+    Box::new(tokio::io::join(reader, writer))
 }
 
 /// The limit of the `Take` is the number of bytes until the next yield.

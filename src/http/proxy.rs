@@ -132,7 +132,7 @@ pub(super) async fn forward(
         |why: String| Status::unavailable(format!("error trying to reach service: {why}"));
     let opened = ask(&call.context.state.streams, server.open_message.clone()).await?;
     let opened = opened.map_err(|status| unreachable_error(status.message))?;
-    let stream = into_stream(opened);
+    let stream = yielding_stream(into_stream(opened));
     let request = upstream_request(&call.headers, method, &target, body.bytes())?;
     let turns = &call.context.turns;
     let sending = async {
@@ -201,8 +201,7 @@ pub(super) async fn send(
 ) -> std::io::Result<hyper::Response<ServerBody>> {
     let mut builder = hyper::client::conn::http1::Builder::new();
     let builder = builder.max_buf_size(BUFFER_BYTES_MAX);
-    let stream = TokioIo::new(yielding_stream(stream));
-    let handshake = builder.handshake(stream).await;
+    let handshake = builder.handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(std::io::Error::other)?;
     let connection = connection.unwrap_or_else(|error| {
         tracing::debug!(%error, "a connection to a pod broke off");

@@ -37,10 +37,15 @@ use crate::resource::limits::shorten_message;
 /// How many connections the other, untrusted local users may have open at once. Such a connection only gets a 403
 /// response. Further connections of such users are closed at once.
 const UNTRUSTED_CONNECTIONS_MAX: usize = 16;
-/// The same limit for allowed users, and separately for this process.
+/// How many connections the allowed users may have open at once. This process may have as many again. A connection
+/// buffers about 1 MiB of a blob, and Docker needs one connection for each pod that starts.
 const CONNECTIONS_MAX: usize = 256;
-/// How many requests of one kind of client are served at once. Further ones wait. Each may hold a whole manifest.
-const REQUESTS_MAX: usize = 16;
+/// How many manifests are received at once, because each is kept in memory. Further ones wait.
+const MANIFEST_UPLOADS_MAX: usize = 8;
+/// How long a client may take to send a manifest, once it has its turn.
+const MANIFEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many pieces of an upload are written together. A piece has up to 16 KiB, and each write opens the file.
+const PIECES_PER_WRITE: usize = 16;
 /// The size of a connection's buffers, in bytes. Also the limit for the head of a request.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Pause after a failed accept, so that the loop does not spin.
@@ -51,25 +56,12 @@ const DIGEST_HEADER: &str = "docker-content-digest";
 type ResponseParts = (Builder, BlobStream);
 type Body = StreamBody<LocalBoxStream<'static, Result<Frame<Bytes>, Status>>>;
 
-/// The permits of one kind of [`LocalClient`].
-struct Permits {
-    connections: Arc<Semaphore>,
-    requests: Arc<Semaphore>,
-}
-
-impl Permits {
-    fn new(connections_max: usize) -> Self {
-        Self {
-            connections: Arc::new(Semaphore::new(connections_max)),
-            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
-        }
-    }
-}
-
 /// Accepts connections forever.
 pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Registry>) {
-    let [owners, this_process, strangers] =
-        [CONNECTIONS_MAX, CONNECTIONS_MAX, UNTRUSTED_CONNECTIONS_MAX].map(Permits::new);
+    let [allowed, this_process, untrusted] =
+        [CONNECTIONS_MAX, CONNECTIONS_MAX, UNTRUSTED_CONNECTIONS_MAX]
+            .map(Semaphore::new)
+            .map(Arc::new);
     let turns = Turns::new(registry.clock.clone());
     loop {
         let (Ok((stream, peer)), Ok(local_address)) =
@@ -81,26 +73,19 @@ pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Regist
         let client = LocalClient::identify(peer.address, local_address).await;
         let is_untrusted = client == LocalClient::Stranger;
         let permits = match client {
-            LocalClient::Owner => &owners,
+            LocalClient::Owner => &allowed,
             LocalClient::ThisProcess => &this_process,
-            LocalClient::Stranger => &strangers,
+            LocalClient::Stranger => &untrusted,
         };
-        let Ok(permit) = permits.connections.clone().try_acquire_owned() else {
+        let Ok(permit) = permits.clone().try_acquire_owned() else {
             tracing::debug!(
                 ?client,
                 "the registry closed a connection, because too many are open"
             );
             continue;
         };
-        let (registry, request_permits) = (Rc::clone(&registry), permits.requests.clone());
-        let service = service_fn(move |request| {
-            respond(
-                Rc::clone(&registry),
-                request_permits.clone(),
-                client,
-                request,
-            )
-        });
+        let registry = Rc::clone(&registry);
+        let service = service_fn(move |request| respond(Rc::clone(&registry), client, request));
         let turn = turns.enter();
         tokio::task::spawn_local(async move {
             let _permit = permit;
@@ -118,12 +103,9 @@ pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Regist
 
 async fn respond(
     registry: Rc<Registry>,
-    request_permits: Arc<Semaphore>,
     client: LocalClient,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
-    let permit = request_permits.acquire_owned().await;
-    let permit = permit.expect("nothing closes the semaphore");
     let answer = match refusal_reason(client, registry.is_worker, &request) {
         Some(why) => Err(Status::new(403, "Forbidden", why.to_owned())),
         None => route(&registry, request).await,
@@ -141,11 +123,7 @@ async fn respond(
             errors.to_string(),
         )
     });
-    let frames = pieces.map_ok(move |piece| {
-        let _held_until_the_body_ends = &permit;
-        Frame::data(piece)
-    });
-    let response = head.body(StreamBody::new(frames.boxed_local()));
+    let response = head.body(StreamBody::new(pieces.map_ok(Frame::data).boxed_local()));
     Ok(response.expect("headers have only numbers, digests, checked names and constants"))
 }
 
@@ -260,6 +238,8 @@ async fn upload(
     let pieces = request
         .into_body()
         .into_data_stream()
+        .try_chunks(PIECES_PER_WRITE)
+        .map_ok(|pieces| Bytes::from(pieces.concat()))
         .map_err(|error| invalid(&error));
     let size = registry
         .append(id, pieces.boxed_local(), digest.clone())
@@ -331,22 +311,15 @@ async fn put_manifest(
     name: Reference,
     body: Incoming,
 ) -> Result<ResponseParts, Status> {
-    // Each piece is copied, because a piece of one byte may keep a whole buffer of the connection in memory.
-    let pieces = Limited::new(body, MANIFEST_BYTES_MAX).into_data_stream();
-    let text = pieces
-        .try_collect::<BytesMut>()
-        .await
-        .map_err(|error| {
-            invalid(&format!(
-                "cannot read a manifest of up to {MANIFEST_BYTES_MAX} bytes: {error}"
-            ))
-        })?
-        .freeze();
+    static UPLOAD_PERMITS: Semaphore = Semaphore::const_new(MANIFEST_UPLOADS_MAX);
+    let permit = UPLOAD_PERMITS.acquire().await;
+    let text = receive_manifest(body).await?;
     let digest = match &name.version {
         Version::Tag(_) => Digest::of(&text),
         Version::Digest(digest) => digest.clone(),
     };
     registry.write(&digest, single_piece(text)).await?;
+    drop(permit);
     // Only a tagged manifest is published. An untagged one is a part of a multi-platform image, whose tagged index is
     // pushed later.
     if let Version::Tag(tag) = &name.version {
@@ -355,6 +328,23 @@ async fn put_manifest(
             .await?;
     }
     Ok(created_response(&name.repository, "manifests", &digest))
+}
+
+async fn receive_manifest(
+    body: impl hyper::body::Body<Data = Bytes, Error = hyper::Error>,
+) -> Result<Bytes, Status> {
+    // Each piece is copied, because a piece of one byte may keep a whole buffer of the connection in memory.
+    let pieces = Limited::new(body, MANIFEST_BYTES_MAX).into_data_stream();
+    match tokio::time::timeout(MANIFEST_TIMEOUT, pieces.try_collect::<BytesMut>()).await {
+        Ok(Ok(text)) => Ok(text.freeze()),
+        Ok(Err(error)) => Err(invalid(&format!(
+            "cannot read a manifest of up to {MANIFEST_BYTES_MAX} bytes: {error}"
+        ))),
+        Err(_) => Err(invalid(&format!(
+            "the manifest did not arrive within {} s: push again",
+            MANIFEST_TIMEOUT.as_secs()
+        ))),
+    }
 }
 
 /// Parses the name of an image. `version` is a tag or a digest.
@@ -392,6 +382,16 @@ fn single_piece(piece: Bytes) -> BlobStream {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_manifest_that_stalls_or_is_too_long_is_refused() {
+        for (bytes, reason) in [(1, "did not arrive"), (MANIFEST_BYTES_MAX + 1, "of up to")] {
+            let frames = stream::iter([Ok(Frame::data(Bytes::from(vec![b' '; bytes])))]);
+            let body = StreamBody::new(frames.chain(stream::pending()));
+            let message = receive_manifest(body).await.unwrap_err().message;
+            assert!(message.contains(reason), "{message}");
+        }
+    }
 
     #[test]
     fn a_manifests_type_is_dockers_only_if_the_manifest_says_so() {

@@ -83,7 +83,7 @@ def run_image(attacker, wanted_state, fields):
 
 def too_many_variables(attacker):
     variables = [f"A{number}=" for number in range(330_000)]
-    run_image(attacker, "ImagePull", '"config":{"Env":%s}' % json.dumps(variables))
+    run_image(attacker, "its Env has 330000 items", '"config":{"Env":%s}' % json.dumps(variables))
 
 
 def most_variables_and_a_long_label(attacker):

@@ -168,8 +168,7 @@ impl Webhooks {
     ) -> io::Result<ResponseText<'_>> {
         let mut builder = hyper::client::conn::http1::Builder::new();
         let builder = builder.max_buf_size(HEAD_BYTES_MAX);
-        let stream = TokioIo::new(yielding_stream(stream));
-        let handshake_result = builder.handshake(stream).await;
+        let handshake_result = builder.handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = handshake_result.map_err(io::Error::other)?;
         let response_text = async {
             let response = sender.send_request(request).await;
@@ -272,14 +271,15 @@ impl Webhooks {
     }
 
     async fn connect_backend(&self, backend: Backend) -> io::Result<BoxStream> {
-        match backend {
-            Backend::Address(address) => self.network.connect_without_tls(&address).await,
+        let stream = match backend {
+            Backend::Address(address) => self.network.connect_without_tls(&address).await?,
             Backend::Pod(open) => {
                 let opened = self.pod_connector.send(open).await;
                 let opened = opened.unwrap_or_else(|_| Err(stopping()));
-                Ok(Box::new(into_stream(opened.map_err(io::Error::other)?)))
+                Box::new(into_stream(opened.map_err(io::Error::other)?))
             }
-        }
+        };
+        Ok(yielding_stream(stream))
     }
 
     /// Reads a response. Fails if it is too large, or if all responses together use too much memory.

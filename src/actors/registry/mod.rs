@@ -30,11 +30,13 @@ use super::protocol::images::{BLOB_CHUNK_BYTES, ImageAnswer, ImageCall, PushedIm
 use super::protocol::wire::{Answer, Call};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::env::volumes::{run_blocking, run_blocking_with_permit};
+use crate::env::volumes::run_blocking;
 use crate::resource::Status;
 
 /// The largest manifest, in bytes, as in other registries.
 pub const MANIFEST_BYTES_MAX: usize = 4 << 20;
+/// How many manifests are read and parsed at once. A parsed manifest may take many times the memory of its text.
+const PARSED_MANIFESTS_MAX: usize = 2;
 /// The maximum number of blobs in one image. This is enough for a dozen platforms with 80 layers each.
 const BLOBS_MAX: usize = 1_000;
 /// The number of chunks of a blob that are requested in parallel.
@@ -105,20 +107,22 @@ impl Registry {
         )))
     }
 
-    /// Reads a whole manifest into memory, and passes it to `parse` on another thread. Only one is parsed at a time,
-    /// because the result may take many times the memory of the text.
+    /// Reads a whole manifest into memory, and passes it to `parse` on another thread.
     pub async fn parse_manifest<T: Send + 'static>(
         self: &Rc<Self>,
         digest: &Digest,
         parse: impl FnOnce(&[u8]) -> T + Send + 'static,
     ) -> Result<T, Status> {
-        static PARSE_PERMITS: Semaphore = Semaphore::const_new(1);
+        static PARSE_PERMITS: Semaphore = Semaphore::const_new(PARSED_MANIFESTS_MAX);
         let (size, chunks) = self.open(digest).await?;
         if size > MANIFEST_BYTES_MAX as u64 {
             return Err(not_found(format!("{digest} is too large for a manifest")));
         }
+        let permit = PARSE_PERMITS.acquire().await;
         let chunks: Vec<_> = chunks.try_collect().await?;
-        Ok(run_blocking_with_permit(&PARSE_PERMITS, move || parse(&chunks.concat())).await)
+        // The thread keeps the permit, because it goes on if the client disconnects.
+        let (parsed, _permit) = run_blocking(move || (parse(&chunks.concat()), permit)).await;
+        Ok(parsed)
     }
 
     /// Returns the size of a blob on this node's disk. Also resets the blob's age, so that garbage collection does not
