@@ -31,12 +31,6 @@ use crate::env::tcp::Tcp;
 use crate::env::turns::Turns;
 use crate::env::worker_threads::WorkerThreads;
 
-/// If a step of the agent leaves work unfinished, the next step follows after at least this pause. Other tasks on the
-/// thread run during the pause.
-const STEP_DELAY_MIN: Duration = Duration::from_millis(20);
-/// The pause is at least this many times as long as the steps before it. So the agent's steps take at most a quarter of
-/// the thread's time, also on a slow or busy machine.
-const STEP_DELAY_FACTOR: u32 = 3;
 /// How often back-offs and deadlines are checked.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the containers are listed even without a change notification, because notifications may be lost.
@@ -69,6 +63,7 @@ mod policies;
 mod probes;
 mod services;
 mod slow_queue;
+mod step_pace;
 mod streams;
 mod tokens;
 
@@ -78,6 +73,7 @@ use known_pods::KnownPods;
 pub use leases::LeaseStore;
 pub use services::ServicesChanged;
 use slow_queue::SlowQueue;
+use step_pace::StepPace;
 pub use tokens::TokenIssuer;
 use tokens::Tokens;
 
@@ -146,10 +142,7 @@ pub struct NodeAgent {
     running_count: usize,
     is_listing: bool,
     should_relist: bool,
-    /// Another step is scheduled.
-    is_step_scheduled: bool,
-    /// How long the last tick and the steps after it have taken.
-    step_time: Duration,
+    step_pace: StepPace,
     last_listing_at: Duration,
     /// The time (of `Clock::now`) at which the pods' resource usage must next be measured for the leader.
     next_usage_measurement_at: Duration,
@@ -191,8 +184,7 @@ impl NodeAgent {
             running_count: 0,
             is_listing: false,
             should_relist: false,
-            is_step_scheduled: false,
-            step_time: Duration::ZERO,
+            step_pace: StepPace::default(),
             last_listing_at: Duration::ZERO,
             next_usage_measurement_at: Duration::ZERO,
             listing_error: None,
@@ -418,14 +410,12 @@ impl NodeAgent {
     fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
         // This clock keeps counting while the machine is suspended, because leases expire meanwhile.
         let now = self.clock.since_boot();
-        if input == Input::Tick {
-            self.step_time = Duration::ZERO;
-        }
-        let began = self.clock.now();
+        let (is_tick, began) = (input == Input::Tick, self.clock.now());
         let actions = self.agent.step(input, now, self.clock.wall_time());
-        self.step_time += self.clock.now().saturating_sub(began);
         self.save_leases();
+        // This counts as a part of the step, because it encodes the pods' statuses.
         self.perform(actions, ctx);
+        self.step_pace.on_step(is_tick, began..self.clock.now());
     }
 
     fn perform(&mut self, actions: Vec<Action>, ctx: &mut Context<Self>) {
@@ -449,15 +439,7 @@ impl NodeAgent {
                 Action::WriteEvent(event) => events.push(probes::encode_event(*event)),
                 Action::Report(report) => reports.push(encode_report(&report)),
                 Action::Relist => self.list(ctx),
-                Action::StepAgain if self.is_step_scheduled => {}
-                Action::StepAgain => {
-                    self.is_step_scheduled = true;
-                    let delay = STEP_DELAY_MIN.max(self.step_time * STEP_DELAY_FACTOR);
-                    ctx.run_later(delay, |agent, ctx| {
-                        agent.is_step_scheduled = false;
-                        agent.step(Input::Tick, ctx);
-                    });
-                }
+                Action::StepAgain => self.schedule_tick(ctx),
             }
         }
         if !reports.is_empty() {

@@ -25,7 +25,7 @@ impl PodState {
         container: &Container,
         step: &mut StepContext<'_>,
     ) -> bool {
-        let is_pulling = self.is_pulling(&container.name);
+        let is_pulling = self.in_flight.is_pulling(&container.name);
         let slot = self.slots.entry(container.name.clone()).or_default();
         let mut required = required_images(assignment, container);
         let Some((image, policy)) = required.find(|(image, _)| !slot.images.contains_key(*image))
@@ -59,13 +59,6 @@ impl PodState {
             self.perform(entry, operation, step);
         }
         false
-    }
-
-    /// Whether an image for this container is being pulled.
-    pub(super) fn is_pulling(&self, container: &str) -> bool {
-        let is_pull =
-            |entry: &InFlight| matches!(entry, InFlight::Image(name, _) if name == container);
-        self.in_flight.values().any(is_pull)
     }
 }
 

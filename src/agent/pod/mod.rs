@@ -8,6 +8,7 @@ mod ephemeral;
 mod evicted;
 mod failures;
 mod images;
+mod in_flight;
 mod plan;
 mod probes;
 mod render_limit;
@@ -18,6 +19,7 @@ mod watch;
 
 use ended::{ReportState, terminal_phase_of};
 use evicted::FilesState;
+use in_flight::{InFlight, InFlightOperations};
 pub(super) use plan::should_restart;
 pub(super) use render_limit::RenderLimiter;
 use resize::ResizeObstacle;
@@ -36,7 +38,7 @@ use super::maps::{Data, Maps};
 use super::operation::{Action, Operation, Outcome, Report};
 use super::render::{self, Context, NodeInfo};
 use super::types::{
-    Assignment, ContainerRecord, ContainerState, DesiredPod, Limits, PodRef, SandboxRecord,
+    Assignment, ContainerRecord, ContainerState, DesiredPod, PodRef, SandboxRecord,
 };
 use crate::resource::cache::pods::{Requests, ephemeral_containers};
 use crate::resource::cache::reads::ReadTarget;
@@ -52,27 +54,6 @@ pub(super) struct StepContext<'a> {
     /// Whether unique pods (pods that must never run on two nodes at once) may start, because no other node runs them.
     pub(super) may_start_unique: bool,
     pub(super) render_limiter: &'a mut RenderLimiter,
-}
-
-/// An entry in `PodState::in_flight`: an operation that has begun and not ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum InFlight {
-    /// The hash of the volumes that are being written.
-    Volumes(u64),
-    /// The number of the attempt, and the grace period in seconds.
-    Sandbox(u32, u64),
-    RemoveSandbox(String),
-    /// The container's name and the image's name.
-    Image(String, String),
-    Start(Box<super::types::ContainerSpec>),
-    /// The container's id, and when SIGKILL is sent.
-    Stop(String, Duration),
-    RemoveContainer(String),
-    RemovePod,
-    /// The container's name and id.
-    Hook(String, String),
-    /// The container's name and id, and its new limits.
-    Resize(String, String, Limits),
 }
 
 /// The fields of an [`EventContent`](super::checks::EventContent): whether it is a warning, the reason and the message.
@@ -142,8 +123,7 @@ pub(super) struct PodState {
     stale_containers: BTreeSet<String>,
     /// The ids of containers that the runtime has removed, but that are still in `slots`.
     removed_containers: BTreeSet<String>,
-    /// The operations in flight, by ticket (the number that identifies an operation).
-    in_flight: BTreeMap<u64, InFlight>,
+    in_flight: InFlightOperations,
     runtime_backoff: Backoff,
     /// The volumes must be rendered again, which means computed from the pod's definition.
     volumes_dirty: bool,
@@ -189,7 +169,7 @@ impl PodState {
             stale_sandboxes: BTreeSet::new(),
             stale_containers: BTreeSet::new(),
             removed_containers: BTreeSet::new(),
-            in_flight: BTreeMap::new(),
+            in_flight: InFlightOperations::default(),
             runtime_backoff: Backoff::quick(),
             volumes_dirty: true,
             volumes_hash: None,
@@ -381,10 +361,10 @@ impl PodState {
         let present_ids: BTreeSet<String> = containers.iter().map(|c| c.id.clone()).collect();
         self.stale_containers.retain(|id| present_ids.contains(id));
         containers.sort_by_key(|container| container.attempt);
-        let starting: BTreeSet<String> =
-            self.starting_containers().map(ToOwned::to_owned).collect();
         for container in containers {
-            if starting.contains(&container.name) || self.stale_containers.contains(&container.id) {
+            if self.in_flight.is_starting(&container.name)
+                || self.stale_containers.contains(&container.id)
+            {
                 continue;
             }
             let slot = self.slots.entry(container.name.clone()).or_default();
@@ -407,7 +387,7 @@ impl PodState {
                 .current
                 .as_ref()
                 .is_some_and(|c| !present_ids.contains(&c.id));
-            if is_lost && !starting.contains(name) {
+            if is_lost && !self.in_flight.is_starting(name) {
                 slot.on_vanished(now, wall_time);
             }
         }
@@ -451,13 +431,6 @@ impl PodState {
         self.slots.values().map(Box::as_ref)
     }
 
-    fn starting_containers(&self) -> impl Iterator<Item = &str> {
-        self.in_flight.values().filter_map(|entry| match entry {
-            InFlight::Start(spec) => Some(spec.name.as_str()),
-            _ => None,
-        })
-    }
-
     /// An operation of this pod has ended. `ended_operation_count` counts the ended operations of all pods, including
     /// this one. Returns whether the pod needs a new inventory before it can continue.
     pub(super) fn on_performed(
@@ -468,7 +441,7 @@ impl PodState {
         now: Duration,
         wall_time: Timestamp,
     ) -> bool {
-        let Some(entry) = self.in_flight.remove(&ticket) else {
+        let Some(entry) = self.in_flight.remove(ticket) else {
             return false;
         };
         if outcome == Outcome::Skipped {

@@ -6,6 +6,7 @@
 //! A *unique* pod must never run on two nodes at once, so it runs only while this node has a *lease* from the leader.
 //! To *render* is to compute container specs and volume files from the pod's definition.
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ impl PodState {
     /// Starts all operations that are due. `may_kill` allows stopping a pod that the leader does not want. It is true
     /// once the leader has sent its full set of pods.
     pub(crate) fn plan(&mut self, may_kill: bool, step: &mut StepContext<'_>) {
-        if self.is_in_flight(&InFlight::RemovePod) || self.gone && !self.restart_if_undeleted(step)
+        if self.in_flight.contains(&InFlight::RemovePod)
+            || self.gone && !self.restart_if_undeleted(step)
         {
             return;
         }
@@ -167,33 +169,30 @@ impl PodState {
 
     pub(super) fn remove_sandbox(&mut self, id: String, step: &mut StepContext<'_>) {
         let entry = InFlight::RemoveSandbox(id.clone());
-        if !self.is_in_flight(&entry) {
+        if !self.in_flight.contains(&entry) {
             self.perform(entry, Operation::RemoveSandbox { id }, step);
         }
     }
 
     fn remove_container(&mut self, id: String, step: &mut StepContext<'_>) {
         let entry = InFlight::RemoveContainer(id.clone());
-        if !self.is_in_flight(&entry) {
+        if !self.in_flight.contains(&entry) {
             self.perform(entry, Operation::RemoveContainer { id }, step);
         }
-    }
-
-    pub(super) fn is_in_flight(&self, entry: &InFlight) -> bool {
-        self.in_flight.values().any(|other| other == entry)
     }
 
     /// Stops all containers, sidecars last. A pod that is deleted or unwanted is then removed completely.
     fn terminate(&mut self, assignment: Option<&Assignment>, step: &mut StepContext<'_>) {
         let grace = self.grace_period(assignment);
         let running: Vec<(String, String)> = self.running_containers().collect();
-        let is_sidecar = |name: &str| {
-            assignment.is_some_and(|a| {
-                render::init_containers(a).any(|c| c.name == name && render::is_sidecar(c))
-            })
-        };
-        let (sidecars, regular): (Vec<_>, Vec<_>) =
-            running.into_iter().partition(|(name, _)| is_sidecar(name));
+        let init_containers = assignment.into_iter().flat_map(render::init_containers);
+        let sidecar_names: BTreeSet<&String> = init_containers
+            .filter(|init| render::is_sidecar(init))
+            .map(|init| &init.name)
+            .collect();
+        let (sidecars, regular): (Vec<_>, Vec<_>) = running
+            .into_iter()
+            .partition(|(name, _)| sidecar_names.contains(name));
         let to_stop = if regular.is_empty() {
             sidecars
         } else {
@@ -274,14 +273,15 @@ impl PodState {
         step: &mut StepContext<'_>,
     ) {
         let kill_at = step.now + grace;
-        let is_stop = |entry: &&InFlight| matches!(entry, InFlight::Stop(other, _) if other == id);
+        let is_stop = |entry: &&InFlight| matches!(entry, InFlight::Stop(..));
         let kills_early_enough =
             |entry: &InFlight| matches!(entry, InFlight::Stop(_, at) if *at <= kill_at);
-        let mut stops = self.in_flight.values().filter(is_stop);
-        let is_first_stop = stops.clone().next().is_none();
+        let stops = || self.in_flight.with_target(id).filter(is_stop);
+        let is_first_stop = stops().next().is_none();
         // A client may shorten the grace period many times. After `STOPS_MAX` stops, only an immediate kill is added.
-        let is_at_limit = !grace.is_zero() && stops.clone().count() >= STOPS_MAX;
-        if is_at_limit || stops.any(kills_early_enough) || !self.runtime_backoff.is_over(step.now) {
+        let is_at_limit = !grace.is_zero() && stops().count() >= STOPS_MAX;
+        if is_at_limit || stops().any(kills_early_enough) || !self.runtime_backoff.is_over(step.now)
+        {
             return;
         }
         // A second stop does not run the preStop hook again, and a kill skips the hook.
@@ -433,10 +433,7 @@ impl PodState {
         is_init: bool,
         step: &mut StepContext<'_>,
     ) -> bool {
-        if self
-            .starting_containers()
-            .any(|name| name == container.name)
-        {
+        if self.in_flight.is_starting(&container.name) {
             return !has_post_start(container);
         }
         let slot = self.slots.entry(container.name.clone()).or_default();
@@ -489,8 +486,7 @@ impl PodState {
             self.start(assignment, container, step);
         }
         let name = &container.name;
-        let is_starting =
-            self.is_pulling(name) || self.starting_containers().any(|other| other == name);
+        let is_starting = self.in_flight.is_pulling(name) || self.in_flight.is_starting(name);
         !(is_starting && has_post_start(container))
     }
 

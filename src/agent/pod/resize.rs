@@ -82,8 +82,10 @@ impl PodState {
         let Some(limits) = self.pending_limits(current, container) else {
             return;
         };
-        let is_resizing = |in_flight: &InFlight| matches!(in_flight, InFlight::Resize(_, id, _) if *id == current.id);
-        if !slot.resize_backoff.is_over(step.now) || self.in_flight.values().any(is_resizing) {
+        let is_resizing = |in_flight: &InFlight| matches!(in_flight, InFlight::Resize(..));
+        if !slot.resize_backoff.is_over(step.now)
+            || self.in_flight.with_target(&current.id).any(is_resizing)
+        {
             return;
         }
         let id = current.id.clone();

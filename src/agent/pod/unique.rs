@@ -72,8 +72,8 @@ impl PodState {
         let grace = Duration::ZERO;
         let ids: Vec<String> = self.running_containers().map(|(_, id)| id).collect();
         for id in ids {
-            let is_kill_in_flight = |entry: &InFlight| matches!(entry, InFlight::Stop(other, kill_at) if *other == id && *kill_at <= step.now);
-            if self.in_flight.values().any(is_kill_in_flight) {
+            let is_kill_in_flight = |entry: &InFlight| matches!(entry, InFlight::Stop(_, kill_at) if *kill_at <= step.now);
+            if self.in_flight.with_target(&id).any(is_kill_in_flight) {
                 continue;
             }
             self.next_kill_at = step.now + KILL_RETRY_DELAY;
@@ -87,7 +87,10 @@ impl PodState {
         let sandboxes = self.sandbox.iter().map(|sandbox| sandbox.id.clone());
         let sandboxes: Vec<String> = sandboxes.chain(self.stale_sandboxes.clone()).collect();
         for id in sandboxes {
-            if !self.is_in_flight(&InFlight::RemoveSandbox(id.clone())) {
+            if !self
+                .in_flight
+                .contains(&InFlight::RemoveSandbox(id.clone()))
+            {
                 self.next_kill_at = step.now + KILL_RETRY_DELAY;
                 self.remove_sandbox(id, step);
             }

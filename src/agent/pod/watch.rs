@@ -206,7 +206,7 @@ impl PodState {
             return true;
         };
         let in_flight_hook = InFlight::Hook(container.name.clone(), id.clone());
-        if !self.is_in_flight(&in_flight_hook) {
+        if !self.in_flight.contains(&in_flight_hook) {
             match render::hook(&self.context(assignment, step.node), container, hook) {
                 Ok(check) => {
                     let check = Box::new(check);
