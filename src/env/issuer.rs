@@ -17,6 +17,8 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
 use super::clock::Clock;
+use super::own_thread::run_on_own_thread;
+use crate::resource::limits::shorten_message;
 
 /// After this time the keys are fetched again, because the issuer may have revoked a key.
 const KEYS_TTL: Duration = Duration::from_secs(3_600);
@@ -78,6 +80,8 @@ impl Issuer {
         let mut client = Client::builder()
             .https_only(true)
             .http1_only()
+            // A connection ends with the thread of its fetch.
+            .pool_max_idle_per_host(0)
             .timeout(RESPONSE_TIMEOUT)
             .redirect(Policy::none());
         if !authorities.is_empty() {
@@ -103,7 +107,12 @@ impl Issuer {
         let result_with_cached_keys = self.cache.borrow().keys.claims(token);
         match result_with_cached_keys {
             Ok(claims) if self.are_keys_fresh() => return Ok(claims),
-            Err(error) if !matches!(error, VerifyError::UnknownKey(_)) => {
+            Err(error)
+                if !matches!(
+                    error,
+                    VerifyError::UnknownKey(_) | VerifyError::AmbiguousKey
+                ) =>
+            {
                 return Err(error.to_string());
             }
             _ => {}
@@ -117,7 +126,10 @@ impl Issuer {
         {
             self.cache.borrow_mut().attempted_at = Some(now);
             let server = self.server.clone();
-            *fetch_task = Some(tokio::spawn(async move { server.fetch_keys().await }));
+            let fetch = run_on_own_thread("login-keys", server.fetch_keys());
+            *fetch_task = Some(tokio::spawn(async {
+                fetch.await.map_err(|error| error.to_string())?
+            }));
             self.finish_fetch(&mut fetch_task).await;
         }
         let cache = self.cache.borrow();
@@ -144,7 +156,7 @@ impl Issuer {
         *fetch_task = None;
         let mut cache = self.cache.borrow_mut();
         let attempted_at = cache.attempted_at;
-        match fetched {
+        match fetched.map_err(shorten_message) {
             Ok(keys) => {
                 (cache.keys, cache.fetched_at, cache.last_error) = (keys, attempted_at, None);
             }
@@ -166,7 +178,7 @@ impl Issuer {
 }
 
 impl Server {
-    async fn fetch_keys(&self) -> Result<IssuerKeys, String> {
+    async fn fetch_keys(self) -> Result<IssuerKeys, String> {
         let url = self.url.trim_end_matches('/');
         let url = format!("{url}/.well-known/openid-configuration");
         let document: Discovery =

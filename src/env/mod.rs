@@ -3,6 +3,7 @@
 //!
 //! Only this module opens sockets, reads clocks and draws random numbers. It does not depend on actors or HTTP.
 
+pub(crate) mod acme_http;
 pub mod allocator;
 pub mod audit;
 pub mod bucket;
@@ -28,6 +29,7 @@ pub mod native;
 pub mod network;
 pub(crate) mod node_network;
 pub mod objects;
+pub(crate) mod own_thread;
 pub mod pace;
 pub mod pod_key;
 pub mod probe;

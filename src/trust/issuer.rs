@@ -11,6 +11,9 @@ use serde::Deserialize;
 
 use crate::jwt::TOKEN_BYTES_MAX;
 
+/// The most keys that are tried for one token. Each takes up to a millisecond. A token normally names exactly one.
+const TRIED_KEYS_MAX: usize = 8;
+
 /// The newest set of keys that the issuer has published.
 #[derive(Clone, Debug, Default)]
 pub struct IssuerKeys(Vec<Key>);
@@ -27,6 +30,11 @@ pub enum VerifyError {
     /// The token's algorithm does not match its key.
     #[error("it is signed with the algorithm {0:?}, which its issuer's key does not support")]
     Algorithm(String),
+    /// The token's key id is missing or not unique, and too many keys would have to be tried.
+    #[error(
+        "more than {TRIED_KEYS_MAX} keys of its issuer fit it: the issuer must give each key and token a `kid`"
+    )]
+    AmbiguousKey,
     /// The signature is invalid: the token was altered or forged.
     #[error("its signature is wrong")]
     Forged,
@@ -101,6 +109,9 @@ impl IssuerKeys {
         let usable_keys: Vec<_> = usable_keys.collect();
         if usable_keys.is_empty() {
             return Err(VerifyError::Algorithm(header.alg));
+        }
+        if usable_keys.len() > TRIED_KEYS_MAX {
+            return Err(VerifyError::AmbiguousKey);
         }
         let (claims, signature_bytes) = (decode(claims)?, decode(signature_bytes)?);
         let is_signed = usable_keys
@@ -181,6 +192,18 @@ mod tests {
             assert_eq!(claims.unwrap(), br#"{"sub":"alice"}"#, "{algorithm}");
         }
         assert_eq!(tokens.next(), None);
+    }
+
+    /// Regression test: a thousand keys with the same id took 0.3 s for each forged token.
+    #[test]
+    fn only_a_few_keys_are_tried_for_one_token() {
+        let token = TOKENS.lines().next().unwrap();
+        let with_copies = |count| IssuerKeys(vec![keys().0; count].concat()).claims(token);
+        assert!(with_copies(TRIED_KEYS_MAX).is_ok());
+        assert_eq!(
+            with_copies(TRIED_KEYS_MAX + 1),
+            Err(VerifyError::AmbiguousKey)
+        );
     }
 
     #[test]

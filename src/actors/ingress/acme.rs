@@ -28,6 +28,7 @@ use crate::actors::protocol::messages::Submit;
 use crate::actors::replica::{Objects, Replica};
 use crate::control::{EventSource, Level, event};
 use crate::resource::cache::ingresses::is_served_by_kagero;
+use crate::resource::limits::shorten_message;
 use crate::resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb, Writer};
 use crate::store::{Record, Revision, View};
 use order::{IssuedCertificate, OrderError};
@@ -243,7 +244,12 @@ impl AcmeClient {
         let hosts = due.hosts.iter().cloned().collect::<Vec<_>>().join(", ");
         tracing::info!(secret = %due.secret, hosts, "ordering a certificate");
         let submit = self.deps.submit.clone();
-        let ordering = order::order(&self.options, &due.hosts, view, &submit);
+        let ordering = order::order_on_own_thread(
+            self.options.clone(),
+            due.hosts.clone(),
+            view.clone(),
+            submit.clone(),
+        );
         let timed_out = |_| Err(OrderError::Timeout(ORDER_TIMEOUT));
         let issued = timeout(ORDER_TIMEOUT, ordering)
             .await
@@ -272,6 +278,7 @@ impl AcmeClient {
                     .min(RETRY_DELAY_MAX);
                 self.backoffs
                     .insert(due.secret.clone(), (failures + 1, Instant::now() + delay));
+                let error = shorten_message(error.to_string());
                 let minutes = delay.as_secs() / 60;
                 let message = format!(
                     "No certificate for {hosts}: {error}. The next attempt is in {minutes} min"

@@ -64,7 +64,8 @@ impl Default for Urls {
 #[derive(Debug, Deserialize)]
 struct Token {
     access_token: String,
-    expires_in: u64,
+    /// In seconds. A `u64` could overflow the clock.
+    expires_in: u32,
 }
 
 #[derive(Debug, Deserialize)]
@@ -194,7 +195,8 @@ impl Gcp {
         })?;
         let token: Token = serde_json::from_str(&answer)
             .map_err(|error| CloudError(format!("a token cannot be read: {error}")))?;
-        let lifetime = Duration::from_secs(token.expires_in).saturating_sub(TOKEN_RENEWAL_MARGIN);
+        let lifetime =
+            Duration::from_secs(token.expires_in.into()).saturating_sub(TOKEN_RENEWAL_MARGIN);
         let entry = (token.access_token.clone(), Instant::now() + lifetime);
         *self.token.borrow_mut() = Some(entry);
         Ok(token.access_token)

@@ -15,6 +15,8 @@ use tokio::time::sleep;
 
 use super::{ACCOUNT_SECRET, AcmeOptions, CHALLENGES_CONFIG_MAP, NAMESPACE, WRITER, patch, write};
 use crate::actors::protocol::messages::Submit;
+use crate::env::acme_http::AcmeHttp;
+use crate::env::own_thread::run_on_own_thread;
 use crate::resource::{ObjectKey, ResourceName, Status};
 use crate::store::View;
 
@@ -41,6 +43,8 @@ pub(super) enum OrderError {
     Timeout(Duration),
     #[error("cannot write to the cluster: {0}")]
     Store(Status),
+    #[error("the thread for the order failed: {0}")]
+    Thread(#[from] std::io::Error),
 }
 
 /// A certificate and its key, in PEM.
@@ -50,7 +54,17 @@ pub(super) struct IssuedCertificate {
 }
 
 /// Orders a certificate for these hosts.
-pub(super) async fn order(
+pub(super) async fn order_on_own_thread(
+    options: AcmeOptions,
+    hosts: BTreeSet<String>,
+    view: View,
+    submit: Recipient<Submit>,
+) -> Result<IssuedCertificate, OrderError> {
+    let ordering = async move { order(&options, &hosts, &view, &submit).await };
+    run_on_own_thread("acme-order", ordering).await?
+}
+
+async fn order(
     options: &AcmeOptions,
     hosts: &BTreeSet<String>,
     view: &View,
@@ -169,6 +183,7 @@ async fn load_or_create_account(
     struct AccountSecret {
         data: std::collections::BTreeMap<String, ByteString>,
     }
+    let builder = Account::builder_with_http(Box::new(AcmeHttp::new()?));
     let record = view.get(&format!("secrets/{NAMESPACE}/{ACCOUNT_SECRET}"));
     let stored_secret: Option<AccountSecret> =
         record.and_then(|record| serde_json::from_slice(&record.value).ok());
@@ -177,7 +192,7 @@ async fn load_or_create_account(
         && let Some(credentials) = field("credentials")
         && let Ok(credentials) = serde_json::from_slice::<AccountCredentials>(credentials)
     {
-        return Ok(Account::builder()?.from_credentials(credentials).await?);
+        return Ok(builder.from_credentials(credentials).await?);
     }
     let contact = format!("mailto:{}", options.email);
     let new_account = NewAccount {
@@ -185,7 +200,7 @@ async fn load_or_create_account(
         terms_of_service_agreed: true,
         only_return_existing: false,
     };
-    let created = Account::builder()?.create(&new_account, options.server.clone(), None);
+    let created = builder.create(&new_account, options.server.clone(), None);
     let (account, credentials) = created.await?;
     let credentials = serde_json::to_string(&credentials).map_err(instant_acme::Error::from)?;
     let string_data = json!({"server": options.server, "credentials": credentials});

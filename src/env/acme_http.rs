@@ -1,0 +1,129 @@
+//! [`AcmeHttp`]: the HTTPS client for one order at an ACME server. `instant-acme`'s own client has no limits.
+//!
+//! The server may be hostile: its address is also in the account's Secret, which a client of the API can write.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
+use http_body_util::{BodyExt, Full};
+use hyper::header::{HeaderValue, RETRY_AFTER};
+use hyper::{Request, Response};
+use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
+use reqwest::Client;
+use reqwest::redirect::Policy;
+
+/// The most bytes in the bodies of all responses together. Let's Encrypt allows 100 hosts, and each needs a few KiB.
+const ORDER_BYTES_MAX: usize = 2 << 20;
+/// A longer `Retry-After` is shortened to this, which is longer than any order. `instant-acme` 0.8 panics at 2^63.
+const RETRY_AFTER_SECONDS_MAX: u64 = 86_400;
+
+type BoxError = Box<dyn Error + Send + Sync>;
+
+/// The client. Clones share the count of bytes.
+#[derive(Clone)]
+pub(crate) struct AcmeHttp {
+    client: Client,
+    received_bytes: Arc<AtomicUsize>,
+}
+
+impl AcmeHttp {
+    /// Creates a client that trusts the machine's certificate authorities.
+    pub(crate) fn new() -> Result<Self, instant_acme::Error> {
+        // An error means that the same TLS provider was already installed.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let builder = Client::builder().https_only(true).http1_only().no_proxy();
+        let client = builder.redirect(Policy::none()).build();
+        Ok(Self {
+            client: client.map_err(|error| instant_acme::Error::Other(with_cause(&error)))?,
+            received_bytes: Arc::default(),
+        })
+    }
+
+    async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, BoxError> {
+        let (head, body) = request.into_parts();
+        let body = body.collect().await?.to_bytes();
+        let response = self
+            .client
+            .execute(Request::from_parts(head, body).try_into()?);
+        let response = response.await.map_err(|error| with_cause(&error))?;
+        read_response(response.into(), &self.received_bytes).await
+    }
+}
+
+impl HttpClient for AcmeHttp {
+    fn request(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
+        self.clone()
+            .send(request)
+            .map_err(instant_acme::Error::Other)
+            .boxed()
+    }
+}
+
+/// reqwest's own message does not say why a connection failed.
+fn with_cause(error: &reqwest::Error) -> BoxError {
+    match std::iter::successors(error.source(), |&cause| cause.source()).last() {
+        Some(cause) => format!("{error}: {cause}").into(),
+        None => error.to_string().into(),
+    }
+}
+
+async fn read_response(
+    response: Response<reqwest::Body>,
+    received_bytes: &AtomicUsize,
+) -> Result<BytesResponse, BoxError> {
+    let (mut head, mut body) = response.into_parts();
+    let parse_seconds = |value: &HeaderValue| value.to_str().ok()?.trim().parse().ok();
+    if head.headers.get(RETRY_AFTER).and_then(parse_seconds) > Some(RETRY_AFTER_SECONDS_MAX) {
+        head.headers
+            .insert(RETRY_AFTER, RETRY_AFTER_SECONDS_MAX.into());
+    }
+    let mut text = BytesMut::new();
+    while let Some(frame) = body.frame().await {
+        let piece = frame?.into_data().unwrap_or_default();
+        if received_bytes.fetch_add(piece.len(), Ordering::Relaxed) + piece.len() > ORDER_BYTES_MAX
+        {
+            return Err(format!(
+                "the ACME server sent more than {ORDER_BYTES_MAX} bytes for one order"
+            )
+            .into());
+        }
+        text.extend_from_slice(&piece);
+    }
+    Ok(Response::from_parts(head, Full::new(text.freeze())).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression test: the largest value ended the leader.
+    #[tokio::test]
+    async fn only_an_extreme_retry_after_is_shortened() {
+        for (sent, passed_on) in [(3, "3"), (u64::MAX, "86400")] {
+            let response = Response::builder()
+                .header(RETRY_AFTER, sent)
+                .body("".into());
+            let response = read_response(response.unwrap(), &AtomicUsize::new(0)).await;
+            assert_eq!(response.unwrap().parts.headers[RETRY_AFTER], passed_on);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_responses_of_one_order_share_a_limit() {
+        let received_bytes = AtomicUsize::new(0);
+        for (bytes, is_accepted) in [(ORDER_BYTES_MAX - 1, true), (1, true), (1, false)] {
+            let response = Response::new(vec![0; bytes].into());
+            assert_eq!(
+                read_response(response, &received_bytes).await.is_ok(),
+                is_accepted
+            );
+        }
+    }
+}
