@@ -10,7 +10,7 @@ import threading
 import time
 
 from attacker import MERGE_PATCH, PODS, pod_spec
-from cluster import MAPS
+from cluster import MAPS, expect
 
 ADMISSION = "/apis/admissionregistration.k8s.io/v1"
 DEFAULT = "/api/v1/namespaces/default"
@@ -183,6 +183,15 @@ def unfinished_answers_of_webhooks(attacker):
     config = serve_webhook(attacker, lambda _: b"a" * 390_000, head=b"HTTP/1.1 200 OK\r\nX: %d")
     webhooks(attacker, "w", 16, "secrets", seconds=20, **config)
     attacker.repeat(lambda _: attacker.ask("POST", f"{SECRETS}?dryRun=All", named("s")), 200, threads=200)
+
+
+def early_hints_of_webhooks(attacker):
+    """Each answer begins with 200,000 `103` heads, which hyper discards."""
+    hints = b"HTTP/1.1 103 X\r\n\r\n" * 200_000
+    config = serve_webhook(attacker, lambda _: attacker.codes.update(["calls"]) or hints, head=b"HTTP/1.1 103 %d\r\n\r\n")
+    webhooks(attacker, "w", 16, "secrets", seconds=10, **config)
+    attacker.repeat(lambda _: attacker.ask("POST", f"{SECRETS}?dryRun=All", named("s")), 30, threads=30)
+    expect(attacker.codes["calls"], "the node did not call the webhook")
 
 
 def owner_graphs(attacker):

@@ -94,7 +94,7 @@ def attack_in_process(attack, cluster):
 
 def harms(attack):
     """Runs one attack, prints its figures, and returns what went wrong."""
-    with Cluster(runtime=attack.__globals__.get("RUNTIME", "process")) as cluster:
+    with Cluster(runtime=attack.__globals__.get("RUNTIME", "process"), node_flags=attack.__globals__.get("FLAGS", "")) as cluster:
         cluster.start()
         terms, peaks = cluster.total("kagero_raft_term"), dict.fromkeys(NODES, 0)
         bystanders = [Bystander(cluster, node) for node in NODES] + [NewBystander(cluster, cluster.leader())]

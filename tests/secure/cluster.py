@@ -103,8 +103,9 @@ class Client:
 
 
 class Cluster:
-    def __init__(self, is_secure=True, runtime="process"):
-        self.runtime = runtime
+    def __init__(self, is_secure=True, runtime="process", node_flags=""):
+        """In `node_flags`, {node} stands for the node's number."""
+        self.runtime, self.node_flags = runtime, node_flags
         self.scratch = tempfile.TemporaryDirectory()
         self.folder = Path(self.scratch.name)
         self.secret, self.kubeconfig = self.folder / "secret", self.folder / "kubeconfig"
@@ -143,7 +144,7 @@ class Cluster:
         for node in NODES:
             own = tempfile.mkdtemp(dir=self.folder)
             command = (f"run --name n{node} --runtime {self.runtime} --cloud none --listen 127.0.0.1:744{node} --api 127.0.0.1:644{node} "
-                       f"--seeds {seeds} --machine-id n{node} --boot-id n{node}").split()
+                       f"--seeds {seeds} --machine-id n{node} --boot-id n{node} {self.node_flags.format(node=node)}").split()
             if self.runtime == "kagero":
                 command += ["--image-dir", own + "/images"]
             with open(self.folder / f"n{node}.log", "a") as log:
