@@ -145,11 +145,28 @@ def writes_that_wait_for_a_webhook(attacker):
         attacker.repeat(lambda _: attacker.ask("PATCH", f"{DEFAULT}/podtemplates/t?dryRun=All", {}, MERGE_PATCH), 100, threads=100)
 
 
-def serve_webhook(attacker, answer_to, head=b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n"):
-    """Starts a server whose answers come from `answer_to(request's body)`. Returns its `clientConfig`."""
-    key, certificate = attacker.cluster.folder / "hook.key", attacker.cluster.folder / "hook.crt"
+def make_certificate(folder):
+    """Returns the files of a certificate for 127.0.0.1, and of its key."""
+    key, certificate = folder / "hook.key", folder / "hook.crt"
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=hook", "-keyout", key,
                     "-out", certificate, "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"], check=True, capture_output=True)
+    return certificate, key
+
+
+def serve_https(handler, certificate, key, port=0):
+    """Starts a server, and returns its port."""
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(certificate, key)
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler, bind_and_activate=False)
+    server.socket = tls.wrap_socket(socket.create_server(("127.0.0.1", port), backlog=1_000), server_side=True)
+    server.handle_error = lambda *_: None
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return server.socket.getsockname()[1]
+
+
+def serve_webhook(attacker, answer_to, head=b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n"):
+    """Starts a server whose answers come from `answer_to(request's body)`. Returns its `clientConfig`."""
+    certificate, key = make_certificate(attacker.cluster.folder)
 
     class Hook(http.server.BaseHTTPRequestHandler):
         # Keeps the connection open. Python closes it without ending TLS, and then a call with a large answer may fail.
@@ -161,13 +178,8 @@ def serve_webhook(attacker, answer_to, head=b"HTTP/1.1 200 OK\r\nContent-Length:
 
         do_GET = do_POST
 
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(certificate, key)
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Hook, bind_and_activate=False)
-    server.socket = tls.wrap_socket(socket.create_server(("127.0.0.1", 0), backlog=1_000), server_side=True)
-    server.handle_error = lambda *_: None
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    return {"url": f"https://127.0.0.1:{server.socket.getsockname()[1]}/", "caBundle": base64.b64encode(certificate.read_bytes()).decode()}
+    port = serve_https(Hook, certificate, key)
+    return {"url": f"https://127.0.0.1:{port}/", "caBundle": base64.b64encode(certificate.read_bytes()).decode()}
 
 
 def large_answers_of_webhooks(attacker):

@@ -157,3 +157,10 @@ def unread_logs_of_a_full_leader(attacker):
         clients += connections(attacker, 400, nodes=[node])
         send_on_all(clients[-400:], 1, "GET", f"{pod}/log?timestamps=true")
         time.sleep(2)
+
+
+def failing_starts_on_all_nodes(attacker):
+    """Each node gets as many containers as it accepts. Their starts wait in its queue, and then fail."""
+    pod = {"metadata": {"generateName": "p"}, "spec": pod_spec(containers=containers(256, command=["/missing"]))}
+    attacker.repeat(lambda _: attacker.must("POST", PODS, pod), 100)
+    time.sleep(25)
