@@ -4,7 +4,7 @@
 //! belongs to a capability is allowed if the container has that capability. The seccomp actions for notifications,
 //! tracing and logging are not supported.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kagero_system_calls::Instruction;
 
@@ -109,23 +109,19 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
         .collect();
     allowed_calls.sort_unstable();
     allowed_calls.dedup();
-    let is_refused = |name: &str| {
-        REFUSED_CALLS
-            .split_whitespace()
-            .any(|refused| refused == name)
-    };
-    let lacks_capability = |name: &str| {
-        let mut restrictions = CALLS_BY_CAPABILITY.iter();
-        restrictions.any(|(required, names)| {
-            !has_any(required) && names.split_whitespace().any(|call| call == name)
-        })
-    };
+    let without_capability = CALLS_BY_CAPABILITY
+        .iter()
+        .filter(|(required, _)| !has_any(required))
+        .flat_map(|(_, names)| names.split_whitespace());
+    let refused_calls: BTreeSet<&str> = REFUSED_CALLS
+        .split_whitespace()
+        .chain(without_capability)
+        .collect();
     let has_own_rule = |name: &str| {
         matches!(name, "socket" | "personality")
             || (matches!(name, "clone" | "clone3") && !has_any(&["CAP_SYS_ADMIN"]))
     };
-    allowed_calls
-        .retain(|name| !is_refused(name) && !lacks_capability(name) && !has_own_rule(name));
+    allowed_calls.retain(|name| !refused_calls.contains(name) && !has_own_rule(name));
 
     let allow = SeccompAction::Allow;
     let mut rules = vec![rule(&allowed_calls, allow, Vec::new())];

@@ -18,7 +18,8 @@ use reqwest::redirect::Policy;
 
 /// The most bytes in the bodies of all responses together. Let's Encrypt allows 100 hosts, and each needs a few KiB.
 const ORDER_BYTES_MAX: usize = 2 << 20;
-/// A longer `Retry-After` is shortened to this, which is longer than any order. `instant-acme` 0.8 panics at 2^63.
+/// A longer `Retry-After` is shortened to this, which is longer than any order. `instant-acme` 0.8 panics if the time
+/// overflows.
 const RETRY_AFTER_SECONDS_MAX: u64 = 86_400;
 
 type BoxError = Box<dyn Error + Send + Sync>;

@@ -13,7 +13,7 @@ use super::worker_threads::catch_panic;
 /// Runs `work`, and the tasks that it spawns, on a new thread. Dropping the future cancels them.
 ///
 /// # Errors
-/// Fails if the thread cannot start, or if `work` panics.
+/// Fails if the thread cannot start, or if [`catch_panic`] catches a panic of `work`.
 pub(crate) async fn run_on_own_thread<T: Send + 'static>(
     thread_name: &str,
     work: impl Future<Output = T> + Send + 'static,

@@ -32,7 +32,7 @@ pub enum VerifyError {
     Algorithm(String),
     /// The token's key id is missing or not unique, and too many keys would have to be tried.
     #[error(
-        "more than {TRIED_KEYS_MAX} keys of its issuer fit it: the issuer must give each key and token a `kid`"
+        "more than {TRIED_KEYS_MAX} keys of its issuer fit it: the issuer must give each key a unique `kid`, and name it in its tokens"
     )]
     AmbiguousKey,
     /// The signature is invalid: the token was altered or forged.

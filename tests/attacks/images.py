@@ -12,6 +12,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from attacker import PODS, pod_spec
 from cluster import expect, until
+from node_agent import fail_starts
 
 # Pods of the runtime `process` have no images.
 RUNTIME = "kagero"
@@ -61,8 +62,8 @@ def endless_spaces_after_a_chunk_size(attacker):
     pull_endless_responses(attacker, b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1", b" ")
 
 
-def run_image(attacker, wanted_state, fields):
-    """Gives 100 containers an image whose configuration has these `fields`, as JSON text. Waits until the pod's status has `wanted_state` for each."""
+def serve_image(fields):
+    """Serves an image whose configuration has these `fields`, as JSON text. Returns its name."""
     files, archive = {}, io.BytesIO()
 
     def add(content):
@@ -77,8 +78,18 @@ def run_image(attacker, wanted_state, fields):
     files["1"] = json.dumps({"schemaVersion": 2, "config": config, "layers": [layer]}).encode()
     head = f"HTTP/1.0 200 OK\r\nDocker-Content-Digest: {add(files['1'])['digest']}\r\n\r\n".encode()
     registry = start_registry(lambda name, connection: connection.sendall(head + files[name]))
-    create_pod(attacker, "p", [f"{registry}/a:1"] * 100)
+    return f"{registry}/a:1"
+
+
+def run_image(attacker, wanted_state, fields):
+    """Gives 100 containers an image with these `fields`. Waits until the pod's status has `wanted_state` for each."""
+    create_pod(attacker, "p", [serve_image(fields)] * 100)
     until(f"each container's state is {wanted_state}", lambda: json.dumps(attacker.must("GET", f"{PODS}/p")["status"]).count(wanted_state) >= 100)
+
+
+def thousands_of_containers_on_all_nodes(attacker):
+    """Each container's image was looked up on its own thread."""
+    fail_starts(attacker, serve_image('"config":{}'))
 
 
 def too_many_variables(attacker):

@@ -159,8 +159,12 @@ def unread_logs_of_a_full_leader(attacker):
         time.sleep(2)
 
 
-def failing_starts_on_all_nodes(attacker):
+def fail_starts(attacker, image):
     """Each node gets as many containers as it accepts. Their starts wait in its queue, and then fail."""
-    pod = {"metadata": {"generateName": "p"}, "spec": pod_spec(containers=containers(256, command=["/missing"]))}
+    pod = {"metadata": {"generateName": "p"}, "spec": pod_spec(containers=containers(256, image=image, command=["/missing"]))}
     attacker.repeat(lambda _: attacker.must("POST", PODS, pod), 100)
     time.sleep(25)
+
+
+def failing_starts_on_all_nodes(attacker):
+    fail_starts(attacker, "i")

@@ -255,7 +255,9 @@ impl AcmeClient {
             .await
             .unwrap_or_else(timed_out);
         let stored = match issued {
-            Ok(issued) => store_certificate(&due, &issued, &submit).await,
+            Ok(issued) => {
+                store_certificate(&due, &issued, &submit, self.deps.clock.wall_time()).await
+            }
             Err(error) => Err(error),
         };
         match stored {
@@ -313,6 +315,7 @@ async fn store_certificate(
     due: &DueCertificate,
     issued: &IssuedCertificate,
     submit: &Recipient<Submit>,
+    now: Timestamp,
 ) -> Result<(), OrderError> {
     let certificate = CertificateDer::from_pem_slice(issued.chain.as_bytes()).ok();
     let validity = certificate
@@ -332,7 +335,12 @@ async fn store_certificate(
         let secrets = ResourceName::new("", "v1", "secrets");
         WRITER.create(secrets, &due.secret.namespace, secret)
     };
-    write(submit, request).await.map_err(OrderError::Store)
+    write(submit, request).await.map_err(OrderError::Store)?;
+    // Without the pause after an error, this certificate would be ordered again and again.
+    if renew_at <= now {
+        return Err(OrderError::AlreadyDue);
+    }
+    Ok(())
 }
 
 fn patch(plural: &str, key: &ObjectKey, patch: Value) -> Request {

@@ -10,6 +10,7 @@ mod own_image;
 pub(super) mod pod_files;
 mod probe;
 mod start;
+mod stop;
 mod usage;
 mod users;
 
@@ -22,9 +23,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::FutureExt;
 use kagero_containers::{ContainerInfo, Containers, Settings, State};
 use kagero_images::{Credentials, ImageError, ImageStore};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tracing::warn;
 
 use self::labels::Identity;
@@ -39,7 +41,7 @@ use super::runtime::{
     RemoveError, ResizeError, RuntimeOptions, RuntimeVersion, SandboxError, StartError,
     StartedContainer, StartedSandbox, StopError, VersionError, VolumeError, credentials_of,
 };
-use super::volumes::{CLOSED_MODE, VolumeStore, run_blocking};
+use super::volumes::{CLOSED_MODE, VolumeStore, run_blocking, run_blocking_with_permit};
 use crate::agent::bounds::MESSAGE_BYTES_MAX;
 use crate::agent::render::fingerprint;
 use crate::agent::{
@@ -56,6 +58,9 @@ pub const DOCKER_CONFIG: &str = "/root/.docker/config.json";
 pub const HELPER_SUBCOMMAND: &str = "container-helper";
 /// The maximum number of log lines in a termination message (the kubelet's `MaxContainerTerminationMessageLogLines`).
 const MESSAGE_LINES_MAX: u64 = 80;
+/// How many threads do one kind of short work, such as finding an image. The agent asks for 512 at once, and so many
+/// threads would leave Raft's thread almost no processor time.
+const LOOKUP_THREADS_MAX: usize = 2;
 /// How often the disk is checked. If it is nearly full, unused images are removed.
 const IMAGE_GC_INTERVAL: Duration = Duration::from_secs(300);
 /// Delay before the keeper (the parent process of all containers) is restarted after it has exited.
@@ -484,37 +489,7 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), StopError> {
-        let to_stop_error = |error: kagero_containers::Error| StopError::Engine(error.to_string());
-        if !grace.is_zero() {
-            // Wait asynchronously, not on a thread: hundreds of containers may be in their grace period at once.
-            let mut changed = self.changed();
-            let exited = async {
-                loop {
-                    let id = id.to_owned();
-                    let state = self.offload(move |inner| inner.containers.state(&id)).await;
-                    if !matches!(
-                        state.map_err(to_stop_error)?,
-                        Some(State::Created | State::Running { .. })
-                    ) {
-                        return Ok(());
-                    }
-                    if changed.changed().await.is_err() {
-                        return Err(StopError::Engine("the runtime has ended".to_owned()));
-                    }
-                }
-            };
-            let id_copy = id.to_owned();
-            let result = self
-                .offload(move |inner| inner.containers.send_stop_signal(&id_copy))
-                .await;
-            result.map_err(to_stop_error)?;
-            if let Ok(ended) = tokio::time::timeout(grace, exited).await {
-                return ended;
-            }
-        }
-        let id = id.to_owned();
-        let stopped = self.offload(move |inner| inner.containers.stop(&id, Duration::ZERO));
-        stopped.await.map(drop).map_err(to_stop_error)
+        self.stop(id, grace).await
     }
 
     async fn resize_container(&self, id: &str, limits: Limits) -> Result<(), ResizeError> {
@@ -535,8 +510,9 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn find_image(&self, image: &str) -> Result<Option<String>, ListError> {
-        let image = image.to_owned();
-        let found = self.offload(move |inner| inner.images.find(&image)).await;
+        static PERMITS: Semaphore = Semaphore::const_new(LOOKUP_THREADS_MAX);
+        let (inner, image) = (Arc::clone(&self.inner), image.to_owned());
+        let found = run_blocking_with_permit(&PERMITS, move || inner.images.find(&image)).await;
         let found = found.map_err(|error| ListError::Unavailable(error.to_string()))?;
         Ok(found.map(|image| image.id.to_string()))
     }
@@ -552,8 +528,9 @@ impl ContainerRuntime for NativeRuntime {
     async fn open_log(&self, id: &str, query: &LogQuery) -> Result<LogPieces, LogError> {
         let (inner, id_copy, query) = (Arc::clone(&self.inner), id.to_owned(), query.clone());
         let reader = log_files::run_on_log_thread(move || inner.open_log(&id_copy, &query)).await;
-        let exited = wait_for_exit(Arc::clone(&self.inner), id.to_owned(), self.changed());
-        Ok(log_files::stream(reader?, exited))
+        let exited = stop::wait_for_exit(Arc::clone(&self.inner), id.to_owned(), self.changed());
+        // The log also ends if the container's state cannot be read.
+        Ok(log_files::stream(reader?, exited.map(drop)))
     }
 
     async fn exec(&self, id: &str, spec: &ExecSpec) -> Result<Exec, ExecError> {
@@ -581,18 +558,5 @@ impl ContainerRuntime for NativeRuntime {
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
         let usage = self.offload(Inner::usage).await;
         usage.map_err(|error| ListError::Unavailable(error.to_string()))
-    }
-}
-
-/// Waits until a container does not run any more.
-async fn wait_for_exit(inner: Arc<Inner>, id: String, mut changed: watch::Receiver<u64>) {
-    loop {
-        changed.mark_unchanged();
-        let (inner, id) = (Arc::clone(&inner), id.clone());
-        let state = run_blocking(move || inner.containers.state(&id)).await;
-        let is_running = matches!(state, Ok(Some(State::Created | State::Running { .. })));
-        if !is_running || changed.changed().await.is_err() {
-            return;
-        }
     }
 }

@@ -39,6 +39,8 @@ pub(super) enum OrderError {
     Unverified(String),
     #[error("the certificate cannot be read")]
     Unreadable,
+    #[error("the new certificate is already due for renewal. Is this node's clock right?")]
+    AlreadyDue,
     #[error("it took more than {} s", .0.as_secs())]
     Timeout(Duration),
     #[error("cannot write to the cluster: {0}")]

@@ -10,8 +10,8 @@ use crate::agent::Input;
 
 /// The shortest pause before an extra tick. Other tasks on the thread run during the pause.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// The pause is at least this many times as long as the steps since the last tick began. So extra ticks never raise the
-/// agent's share of the thread above a quarter, also on a slow or busy machine.
+/// The pause is at least this many times as long as the steps since the last tick began. So the agent takes about a
+/// quarter of the thread. If its other steps alone take more, the work waits for the periodic tick, which never pauses.
 const PAUSE_FACTOR: u32 = 3;
 
 /// The state of the pause. Times are those of `Clock::now`.
