@@ -65,6 +65,7 @@ mod services;
 mod slow_queue;
 mod step_pace;
 mod streams;
+mod throttle;
 mod tokens;
 
 use decode::DecodedAssignment;
@@ -74,6 +75,7 @@ pub use leases::LeaseStore;
 pub use services::ServicesChanged;
 use slow_queue::SlowQueue;
 use step_pace::StepPace;
+use throttle::Throttle;
 pub use tokens::TokenIssuer;
 use tokens::Tokens;
 
@@ -140,6 +142,7 @@ pub struct NodeAgent {
     /// secrets. The start of a container may copy tens of thousands of variables.
     turns: Turns,
     running_count: usize,
+    throttle: Throttle,
     is_listing: bool,
     should_relist: bool,
     step_pace: StepPace,
@@ -182,6 +185,7 @@ impl NodeAgent {
             queue: FairQueue::default(),
             slow_queue: SlowQueue::default(),
             running_count: 0,
+            throttle: Throttle::new(),
             is_listing: false,
             should_relist: false,
             step_pace: StepPace::default(),
@@ -453,13 +457,23 @@ impl NodeAgent {
 
     fn start_queued(&mut self, ctx: &mut Context<Self>) {
         while self.running_count < OPERATIONS_MAX
-            && let Some(queued) = self.queue.pop()
+            && let Some(queued) = self.pop_queued()
         {
             self.running_count += 1;
             self.start_operation(queued, OperationLane::Ordinary, ctx);
         }
         while let Some(queued) = self.slow_queue.pop() {
             self.start_operation(queued, OperationLane::Slow, ctx);
+        }
+        self.measure_lag(ctx);
+    }
+
+    /// The throttle never delays a kill, because a pod whose lease has ended may soon run on another node.
+    fn pop_queued(&mut self) -> Option<QueuedOperation> {
+        if self.running_count < self.throttle.limit() {
+            self.queue.pop()
+        } else {
+            self.queue.pop_for_kill()
         }
     }
 

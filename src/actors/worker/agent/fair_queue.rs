@@ -29,8 +29,33 @@ impl FairQueue {
 
     /// Returns the next operation. A pod with an overdue operation is skipped until that operation has ended.
     pub(super) fn pop(&mut self) -> Option<QueuedOperation> {
+        self.pop_if(|_| true)
+    }
+
+    /// Like [`Self::pop`], but serves only pods that wait to kill a container or to remove their sandbox.
+    pub(super) fn pop_for_kill(&mut self) -> Option<QueuedOperation> {
+        self.pop_if(|operation| {
+            matches!(
+                operation,
+                Operation::StopContainer { .. } | Operation::RemoveSandbox { .. }
+            )
+        })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.order.is_empty()
+    }
+
+    /// Returns the oldest operation of the next pod that has any operation for which `is_wanted` is true.
+    fn pop_if(&mut self, is_wanted: impl Fn(&Operation) -> bool) -> Option<QueuedOperation> {
+        let has_wanted = |uid: &Uid| {
+            self.queued[uid]
+                .iter()
+                .any(|(_, operation)| is_wanted(operation))
+        };
         let mut pods = self.order.iter();
-        let index = pods.position(|uid| !self.overdue_counts.contains_key(uid))?;
+        let index =
+            pods.position(|uid| !self.overdue_counts.contains_key(uid) && has_wanted(uid))?;
         let uid = self.order.remove(index)?;
         let pod_queue = self.queued.get_mut(&uid)?;
         let (ticket, operation) = pod_queue.pop_front()?;
@@ -61,6 +86,17 @@ impl FairQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_kill_overtakes_other_pods_but_not_its_own_pods_operations() {
+        let (mut queue, id) = (FairQueue::default(), String::new);
+        queue.push((0, "a".to_owned(), Operation::RemoveContainer { id: id() }));
+        queue.push((1, "b".to_owned(), Operation::RemoveContainer { id: id() }));
+        queue.push((2, "b".to_owned(), Operation::RemoveSandbox { id: id() }));
+        let tickets = [(); 3].map(|()| queue.pop_for_kill().map(|(ticket, ..)| ticket));
+        assert_eq!(tickets, [Some(1), Some(2), None]);
+        assert!(!queue.is_empty());
+    }
 
     #[test]
     fn pods_take_turns_and_a_hanging_pod_is_skipped() {
