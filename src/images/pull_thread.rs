@@ -13,6 +13,10 @@ use tokio::sync::watch;
 
 use crate::{Credentials, Image, ImageError, ImageStore, Progress};
 
+/// Niceness of the thread, so that the node's other work goes first when processors are scarce. The threads that it
+/// starts to unpack layers inherit it.
+const NICENESS: i32 = 10;
+
 impl ImageStore {
     /// Like [`Self::pull`], but on a thread that only pulls share. Dropping the future cancels the pull.
     pub async fn pull_on_other_thread(
@@ -49,7 +53,12 @@ fn runtime() -> io::Result<Handle> {
     let runtime = std::mem::ManuallyDrop::new(runtime);
     thread::Builder::new()
         .name("image-pulls".to_owned())
-        .spawn(move || runtime.block_on(pending::<()>()))?;
+        .spawn(move || {
+            if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
+                tracing::debug!(%error, "cannot lower the priority of image pulls");
+            }
+            runtime.block_on(pending::<()>());
+        })?;
     Ok(started.insert(handle).clone())
 }
 
@@ -59,6 +68,13 @@ mod tests {
 
     use super::*;
     use crate::Options;
+
+    #[tokio::test]
+    async fn the_threads_of_a_pull_have_a_low_priority() {
+        let unpack = || rustix::process::getpriority_process(None).unwrap();
+        let pull = async move { tokio::task::spawn_blocking(unpack).await.unwrap() };
+        assert!(runtime().unwrap().spawn(pull).await.unwrap() >= NICENESS);
+    }
 
     /// This test has no runtime, and blocks its own thread while the pull connects.
     #[test]

@@ -8,6 +8,7 @@
 mod access;
 mod blob;
 mod source;
+mod tls;
 
 use std::time::Duration;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use reqwest::Url;
 
+use super::tls;
 use crate::ImageError;
 use crate::name::DOCKER_HUB;
 
@@ -98,9 +99,13 @@ impl Source {
     }
 
     pub fn client(&self, connect_timeout: Duration) -> Result<reqwest::Client, ImageError> {
-        // An error only means that another part of the program has already installed the same crypto provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let tls_config = tls::client_config().map_err(|error| {
+            ImageError::Unavailable(format!(
+                "no TLS: {error}; is the package ca-certificates installed?"
+            ))
+        })?;
         let builder = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls_config)
             .user_agent(concat!("kagero/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(connect_timeout)
             // Turn off reqwest's automatic decompression, which another crate may have enabled. A layer must arrive
@@ -117,9 +122,7 @@ impl Source {
         };
         let client = builder.build();
         client.map_err(|error| {
-            ImageError::Unavailable(format!(
-                "no TLS: {error}; is the package ca-certificates installed?"
-            ))
+            ImageError::Unavailable(format!("cannot create an HTTP client: {error}"))
         })
     }
 }
