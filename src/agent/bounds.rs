@@ -77,7 +77,7 @@ pub const MESSAGE_BYTES_MIN: usize = 256;
 /// The allowed average number of containers per pod: a node accepts at most `--max-pods` times this many containers in
 /// total. The limit exists because each step of the agent builds the status of all containers, and each container takes
 /// about 10 KB of memory.
-pub const CONTAINERS_PER_POD: u64 = 32;
+pub const CONTAINERS_PER_POD: u64 = 8;
 
 /// How many containers a node accepts even with a low `--max-pods`. This is enough for the largest valid pod.
 pub const NODE_CONTAINERS_MIN: u64 = 1_024;

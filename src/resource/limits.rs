@@ -28,7 +28,7 @@
 //! | each list and map of an object | [`ITEMS_MAX`], and for metadata [`OWNERS_MAX`], [`FINALIZERS_MAX`] | `validate.rs` |
 //! | a pod's variables, arguments and files after they are expanded | bytes, defined in `agent/bounds.rs`; the pod does not start | `agent/render/` |
 //! | an image's name | 255 bytes of path and 128 of tag, as registries define; the pod does not start | `image.rs`, `images/name.rs` |
-//! | an image's manifest and configuration | bytes and items, defined where they are checked; the pull or push fails | `images/manifest.rs`, `http/registry.rs` |
+//! | an image's manifest and configuration | bytes and items, defined where they are checked; the pull or push fails | `images/manifest.rs`, `actors/registry/mod.rs` |
 //! | a message from another node | bytes, depth and values, defined where they are checked; the connection is closed | `env/frames.rs`, `env/frames/shape.rs` |
 //!
 //! Two things are checked elsewhere: whether an object is valid for its kind, and how much memory and time all requests

@@ -1,6 +1,7 @@
 //! Gets the images that a container needs before it starts: the image that it runs, and the images that it mounts as
 //! volumes.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,11 +71,14 @@ fn required_images<'a>(
     let main_image = container.image.as_deref().unwrap_or_default();
     let spec = assignment.pod.spec.iter();
     let volumes = spec.flat_map(|spec| spec.volumes.iter().flatten());
+    let mount_names: LazyCell<BTreeSet<_>, _> = LazyCell::new(|| {
+        let mounts = container.volume_mounts.iter().flatten();
+        mounts.map(|mount| &mount.name).collect()
+    });
     let mounted = volumes.filter_map(move |volume| {
         let source = volume.image.as_ref()?;
-        let mut mounts = container.volume_mounts.iter().flatten();
         let image = source.reference.as_deref().unwrap_or_default();
-        let is_mounted = mounts.any(|mount| mount.name == volume.name);
+        let is_mounted = mount_names.contains(&volume.name);
         is_mounted.then_some((image, source.pull_policy.as_deref()))
     });
     std::iter::once((main_image, container.image_pull_policy.as_deref())).chain(mounted)
