@@ -70,6 +70,7 @@ mod tests {
     use crate::Options;
 
     #[tokio::test]
+    #[expect(clippy::disallowed_methods, reason = "no simulation pulls images")]
     async fn the_threads_of_a_pull_have_a_low_priority() {
         let unpack = || rustix::process::getpriority_process(None).unwrap();
         let pull = async move { tokio::task::spawn_blocking(unpack).await.unwrap() };
