@@ -19,6 +19,10 @@ use crate::resource::validate::Causes;
 const STEPS_MAX: usize = 20_000_000;
 /// The number of steps that are counted for each `enum` value that an error message lists.
 const STEPS_PER_ENUM_VALUE: usize = 100;
+/// The steps for each error, in addition to those for its bytes. An error allocates several strings.
+const STEPS_PER_ERROR: usize = 100;
+/// The steps for looking up a member's name, or for adding a name or an index to the path.
+const STEPS_PER_NAME: usize = 8;
 /// Reading or copying this many bytes counts as one step. Each byte of an error message counts as a whole step.
 const BYTES_PER_STEP: usize = 16;
 
@@ -52,6 +56,7 @@ impl Checker<'_> {
         self.path
             .write_fmt(segment)
             .expect("a string can always be written to");
+        self.steps += STEPS_PER_NAME + (self.path.len() - parent_len) / BYTES_PER_STEP;
         run(self);
         self.path.truncate(parent_len);
     }
@@ -116,6 +121,7 @@ impl Checker<'_> {
         let path = &self.path;
         let detail = format!("{path} in body must be of type {expected}: {found:?}");
         self.steps += detail.len();
+        self.steps += STEPS_PER_ERROR;
         self.causes.invalid_type(path, &found.into(), &detail);
     }
 
@@ -128,6 +134,7 @@ impl Checker<'_> {
     /// Adds an error that quotes the value.
     fn report(&mut self, value: &Value, detail: &str) {
         self.steps += min_encoded_bytes(value) + detail.len();
+        self.steps += STEPS_PER_ERROR;
         self.causes.invalid(&self.path, value, detail);
     }
 
@@ -142,11 +149,12 @@ impl Checker<'_> {
         let allowed: Vec<&str> = allowed.iter().map(String::as_str).collect();
         let steps = allowed.iter().map(|text| STEPS_PER_ENUM_VALUE + text.len());
         self.steps += bytes + steps.sum::<usize>();
+        self.steps += STEPS_PER_ERROR;
         self.causes.not_supported(&self.path, value, &allowed);
     }
 
     fn check_constraints(&mut self, value: &Value, constraints: &Constraints) {
-        self.steps += constraints.required.len() + self.path.len() / BYTES_PER_STEP;
+        self.steps += self.path.len() / BYTES_PER_STEP;
         if !constraints.allowed.is_empty() {
             self.check_enum(value, &constraints.allowed);
         }
@@ -165,14 +173,17 @@ impl Checker<'_> {
                     );
                 }
                 if let Some(max) = max.filter(|max| items.len() as u64 > *max) {
+                    self.steps += STEPS_PER_ERROR;
                     self.causes.too_many(&self.path, items.len(), max);
                 }
             }
             Value::Object(members) => {
                 for name in &constraints.required {
+                    self.steps += STEPS_PER_NAME + name.len() / BYTES_PER_STEP;
                     if !members.contains_key(name) {
-                        self.steps += (self.path.len() + name.len()) / BYTES_PER_STEP;
+                        self.steps += self.path.len() / BYTES_PER_STEP;
                         let dot = if self.path.is_empty() { "" } else { "." };
+                        self.steps += STEPS_PER_ERROR;
                         self.causes
                             .required(format!("{}{dot}{name}", self.path), "");
                     }
@@ -186,6 +197,7 @@ impl Checker<'_> {
                     );
                 }
                 if let Some(max) = max.filter(|max| members.len() as u64 > *max) {
+                    self.steps += STEPS_PER_ERROR;
                     self.causes.too_many(&self.path, members.len(), max);
                 }
             }
@@ -203,6 +215,7 @@ impl Checker<'_> {
                 self.report_with_path(value, &format!("should be at least {min} chars long"));
             }
             if let Some(max) = max.filter(|max| chars > *max) {
+                self.steps += STEPS_PER_ERROR;
                 self.causes
                     .too_long(&self.path, usize::try_from(max).unwrap_or(usize::MAX));
             }
@@ -302,6 +315,7 @@ impl Checker<'_> {
     fn check_embedded(&mut self, object: &Value) {
         for field in ["apiVersion", "kind"] {
             if object[field].as_str().is_none_or(str::is_empty) {
+                self.steps += STEPS_PER_ERROR;
                 self.causes
                     .required(format!("{}.{field}", self.path), "must not be empty");
             }
@@ -312,6 +326,7 @@ impl Checker<'_> {
             .filter(|problem| problem.kind == ProblemKind::WrongType)
         {
             let path = format!("{}.{}", self.path, problem.path);
+            self.steps += STEPS_PER_ERROR;
             self.causes.invalid(path, &Value::Null, &problem.message);
         }
     }
@@ -325,6 +340,7 @@ impl Checker<'_> {
                 return;
             };
             if !seen.insert(item_key.to_string()) {
+                self.steps += STEPS_PER_ERROR;
                 self.causes
                     .duplicate(format!("{}[{index}]", self.path), &item_key);
             }
