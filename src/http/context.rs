@@ -68,6 +68,8 @@ pub(super) struct Context {
     pub(super) extension_discovery: ExtensionDiscoveryCache,
     /// Held by the one request that works with a copy of all APIServices.
     pub(super) all_extensions_lock: tokio::sync::Mutex<()>,
+    /// Held by the one request that renders `/metrics`.
+    pub(super) scrape_lock: tokio::sync::Mutex<()>,
     /// The cached RBAC policy and flow control configuration.
     pub(super) policy_cache: PolicyCache,
     /// The cached metadata of large objects, such as pods, that ServiceAccount tokens are bound to.
@@ -86,6 +88,7 @@ impl Context {
             turns: Turns::new(state.clock.clone()),
             state,
             list_views: ViewCache::default(),
+            scrape_lock: tokio::sync::Mutex::default(),
             bodies: Bodies::new(shortage.clone()),
             large_body_permits: Semaphore::new(LARGE_BODIES_MAX),
             delete_collection_permits: Semaphore::new(1),

@@ -1,5 +1,7 @@
 //! Endpoints for operators and their tools: liveness, readiness, metrics, the cluster's status.
 
+use std::time::Duration;
+
 use actix_web::{HttpResponse, web};
 use prometheus::TextEncoder;
 
@@ -7,7 +9,12 @@ use super::answer;
 use super::context::{Context, ask};
 use super::query::Query;
 use crate::actors::protocol::messages::DescribeCluster;
+use crate::env::pace::Pace;
+use crate::env::waits::Wait;
 use crate::resource::Status;
+
+/// A pause follows each rendering of the metrics that takes at least this long.
+const SLOW_SCRAPE_MIN: Duration = Duration::from_micros(100);
 
 /// `/healthz`, `/livez`: whether the process answers.
 pub(super) async fn live(request: actix_web::HttpRequest) -> HttpResponse {
@@ -45,10 +52,16 @@ fn report(request: &actix_web::HttpRequest, checks: &[(&str, Result<(), String>)
     answer::text(format!("{lines}{path} check passed\n"))
 }
 
-/// `/metrics`: the metrics in Prometheus' text format.
+/// `/metrics`: the metrics in Prometheus' text format. Scrapes run one at a time, with pauses, so thousands of them
+/// delay each other but not the node's other clients.
 pub(super) async fn metrics(context: web::Data<Context>) -> HttpResponse {
-    let metric_families = context.state.registry.gather();
-    match TextEncoder::new().encode_to_string(&metric_families) {
+    let wait = Wait::begin();
+    let _lock = context.scrape_lock.lock().await;
+    drop(wait);
+    let mut pace = Pace::pausing_after(SLOW_SCRAPE_MIN);
+    let text = TextEncoder::new().encode_to_string(&context.state.registry.gather());
+    pace.pause_if_due().await;
+    match text {
         Ok(text) => HttpResponse::Ok()
             .content_type(prometheus::TEXT_FORMAT)
             .body(text),
