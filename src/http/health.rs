@@ -10,7 +10,6 @@ use super::context::{Context, ask};
 use super::query::Query;
 use crate::actors::protocol::messages::DescribeCluster;
 use crate::env::pace::Pace;
-use crate::env::waits::Wait;
 use crate::resource::Status;
 
 /// A pause follows each rendering of the metrics that takes at least this long.
@@ -55,9 +54,7 @@ fn report(request: &actix_web::HttpRequest, checks: &[(&str, Result<(), String>)
 /// `/metrics`: the metrics in Prometheus' text format. Scrapes run one at a time, with pauses, so thousands of them
 /// delay each other but not the node's other clients.
 pub(super) async fn metrics(context: web::Data<Context>) -> HttpResponse {
-    let wait = Wait::begin();
     let _lock = context.scrape_lock.lock().await;
-    drop(wait);
     let mut pace = Pace::pausing_after(SLOW_SCRAPE_MIN);
     let text = TextEncoder::new().encode_to_string(&context.state.registry.gather());
     pace.pause_if_due().await;
