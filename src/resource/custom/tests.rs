@@ -162,3 +162,14 @@ fn large_defaults_raise_the_estimated_cost_of_a_read() {
     resource.convert_for_client(&mut object);
     assert!(object.to_string().len() < 2 * BODY_BYTES_MAX);
 }
+
+/// Regression test: an error counted as one step, so twenty million errors kept a thread busy for 6 s.
+#[test]
+fn errors_count_towards_the_limit_on_steps_even_if_they_are_not_reported() {
+    let names: Vec<String> = (0..100).map(|number| format!("a{number}")).collect();
+    let schema = json!({"type": "array", "items": {"type": "object", "not": {"required": names}}});
+    let errors = |items| invalid_fields(&schema, Value::Null, json!(vec![json!({}); items]));
+    assert_eq!(errors(1_000), [""; 0]);
+    // The error about the limit belongs to the whole object, whose path is empty.
+    assert_eq!(errors(2_000).last(), Some(&String::new()));
+}
