@@ -19,7 +19,7 @@ def millions_of_missing_fields(attacker):
     item = {"type": "object", "required": [f"a{number}" for number in range(1_000)]}
     attacker.must("POST", DEFINITIONS, definition(spec={"type": "array", "items": item}))
     attacker.repeat(lambda _: attacker.ask("POST", things(), thing([{}] * 20_000)), 40, threads=4, seconds=5)
-    expect(attacker.codes[422] > 0, "an object is validated")
+    expect(attacker.codes[422] > 0, "no validation ended with 422")
 
 
 def openapi_of_large_definitions(attacker):
@@ -41,4 +41,4 @@ def scrapes_from_thousands_of_addresses(attacker):
     for client in clients:
         client.socket.sendall(b"GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n" * 50)
     time.sleep(7)
-    expect(all(client.head()[0] == 200 for client in clients[::250]), "the scrapes are answered")
+    expect(all(client.head()[0] == 200 for client in clients[::250]), "a scrape was refused")
