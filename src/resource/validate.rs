@@ -75,6 +75,11 @@ impl Causes {
         self.reported.is_empty()
     }
 
+    /// The number of errors, including those that are not listed.
+    pub fn count(&self) -> usize {
+        self.reported.len() + self.omitted_count
+    }
+
     /// The first [`CAUSES_MAX`] errors.
     pub fn iter(&self) -> impl Iterator<Item = &Cause> {
         self.reported.iter()

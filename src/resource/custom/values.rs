@@ -35,7 +35,7 @@ pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, cau
         steps: 0,
     };
     checker.check_value(object, before, schema);
-    if checker.steps > STEPS_MAX {
+    if checker.total_steps() > STEPS_MAX {
         let detail = "takes too long to compare with the schema of its kind; make it smaller, or the schema simpler";
         causes.forbidden("", detail);
     }
@@ -45,11 +45,15 @@ struct Checker<'a> {
     causes: &'a mut Causes,
     /// The path of the current value, such as `spec.ports[0]`.
     path: String,
-    /// The number of steps taken so far.
+    /// The number of steps taken so far, without [`STEPS_PER_ERROR`] for each of `causes`.
     steps: usize,
 }
 
 impl Checker<'_> {
+    fn total_steps(&self) -> usize {
+        self.steps + self.causes.count() * STEPS_PER_ERROR
+    }
+
     /// Appends `segment` to the path, calls `run`, and then restores the path.
     fn with_path(&mut self, segment: std::fmt::Arguments<'_>, run: impl FnOnce(&mut Self)) {
         let parent_len = self.path.len();
@@ -63,7 +67,7 @@ impl Checker<'_> {
 
     fn check_value(&mut self, value: &Value, before: Option<&Value>, schema: &Schema) {
         self.steps += 1;
-        if self.steps > STEPS_MAX || before == Some(value) {
+        if self.total_steps() > STEPS_MAX || before == Some(value) {
             return;
         }
         if value.is_null() && schema.nullable {
@@ -121,7 +125,6 @@ impl Checker<'_> {
         let path = &self.path;
         let detail = format!("{path} in body must be of type {expected}: {found:?}");
         self.steps += detail.len();
-        self.steps += STEPS_PER_ERROR;
         self.causes.invalid_type(path, &found.into(), &detail);
     }
 
@@ -134,7 +137,6 @@ impl Checker<'_> {
     /// Adds an error that quotes the value.
     fn report(&mut self, value: &Value, detail: &str) {
         self.steps += min_encoded_bytes(value) + detail.len();
-        self.steps += STEPS_PER_ERROR;
         self.causes.invalid(&self.path, value, detail);
     }
 
@@ -142,14 +144,13 @@ impl Checker<'_> {
     fn check_enum(&mut self, value: &Value, allowed: &[Value]) {
         let bytes = min_encoded_bytes(value);
         self.steps += allowed.len() * (1 + bytes / BYTES_PER_STEP);
-        if self.steps > STEPS_MAX || allowed.contains(value) {
+        if self.total_steps() > STEPS_MAX || allowed.contains(value) {
             return;
         }
         let allowed: Vec<String> = allowed.iter().map(unquoted).collect();
         let allowed: Vec<&str> = allowed.iter().map(String::as_str).collect();
         let steps = allowed.iter().map(|text| STEPS_PER_ENUM_VALUE + text.len());
         self.steps += bytes + steps.sum::<usize>();
-        self.steps += STEPS_PER_ERROR;
         self.causes.not_supported(&self.path, value, &allowed);
     }
 
@@ -173,7 +174,6 @@ impl Checker<'_> {
                     );
                 }
                 if let Some(max) = max.filter(|max| items.len() as u64 > *max) {
-                    self.steps += STEPS_PER_ERROR;
                     self.causes.too_many(&self.path, items.len(), max);
                 }
             }
@@ -183,7 +183,6 @@ impl Checker<'_> {
                     if !members.contains_key(name) {
                         self.steps += self.path.len() / BYTES_PER_STEP;
                         let dot = if self.path.is_empty() { "" } else { "." };
-                        self.steps += STEPS_PER_ERROR;
                         self.causes
                             .required(format!("{}{dot}{name}", self.path), "");
                     }
@@ -197,7 +196,6 @@ impl Checker<'_> {
                     );
                 }
                 if let Some(max) = max.filter(|max| members.len() as u64 > *max) {
-                    self.steps += STEPS_PER_ERROR;
                     self.causes.too_many(&self.path, members.len(), max);
                 }
             }
@@ -215,14 +213,13 @@ impl Checker<'_> {
                 self.report_with_path(value, &format!("should be at least {min} chars long"));
             }
             if let Some(max) = max.filter(|max| chars > *max) {
-                self.steps += STEPS_PER_ERROR;
                 self.causes
                     .too_long(&self.path, usize::try_from(max).unwrap_or(usize::MAX));
             }
         }
         if let Some(pattern) = &constraints.pattern {
             self.steps += pattern.max_steps(text);
-            if self.steps <= STEPS_MAX && !pattern.matches(text) {
+            if self.total_steps() <= STEPS_MAX && !pattern.matches(text) {
                 self.report_with_path(value, &format!("should match '{}'", pattern.text));
             }
         }
@@ -304,10 +301,10 @@ impl Checker<'_> {
             causes: &mut causes,
             // An empty path would mean the root of the object, where `metadata` is skipped. So use a non-empty path.
             path: ".".to_owned(),
-            steps: self.steps,
+            steps: self.total_steps(),
         };
         checker.check_value(value, None, schema);
-        self.steps = checker.steps;
+        self.steps += checker.total_steps() - self.total_steps();
         causes.is_empty()
     }
 
@@ -315,7 +312,6 @@ impl Checker<'_> {
     fn check_embedded(&mut self, object: &Value) {
         for field in ["apiVersion", "kind"] {
             if object[field].as_str().is_none_or(str::is_empty) {
-                self.steps += STEPS_PER_ERROR;
                 self.causes
                     .required(format!("{}.{field}", self.path), "must not be empty");
             }
@@ -326,7 +322,6 @@ impl Checker<'_> {
             .filter(|problem| problem.kind == ProblemKind::WrongType)
         {
             let path = format!("{}.{}", self.path, problem.path);
-            self.steps += STEPS_PER_ERROR;
             self.causes.invalid(path, &Value::Null, &problem.message);
         }
     }
@@ -340,7 +335,6 @@ impl Checker<'_> {
                 return;
             };
             if !seen.insert(item_key.to_string()) {
-                self.steps += STEPS_PER_ERROR;
                 self.causes
                     .duplicate(format!("{}[{index}]", self.path), &item_key);
             }
