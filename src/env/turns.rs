@@ -13,8 +13,18 @@
 //!
 //! One request needs many polls, and each could wait for a round of every group. So the clients of groups with a short
 //! queue also get *priority rounds* between the normal rounds, like the sparse flows of `fq_codel` (RFC 8290).
+//! A flood from thousands of addresses has thousands of short queues. Then some priority rounds begin with the oldest
+//! clients and some with the newest, so those that came before or after the flood do not wait for all of it.
+//!
+//! A poll cannot be interrupted. So after a very long poll, there is a pause in which only other groups run (see
+//! `pause.rs`).
+
+mod pause;
+#[cfg(test)]
+mod tests;
 
 use std::cell::RefCell;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -24,13 +34,20 @@ use std::time::Duration;
 
 use super::clock::Clock;
 use super::worker_threads::with_owner;
+use pause::Pause;
 
 /// How long all clients together may run before everything else gets its turn: a fifth of Raft's heartbeat interval.
 const TIME_SLICE: Duration = Duration::from_millis(10);
 /// The time slice of a priority round. At least one normal round follows for each such slice that was used.
 const PRIORITY_SLICE: Duration = Duration::from_millis(5);
+/// The time that a priority round is charged for each batch of clients that it wakes, in addition to their polls.
+const BATCH_TIME: Duration = Duration::from_micros(50);
 /// How many clients of one group may wait for a priority round.
 const PRIORITY_CLIENTS_MAX: usize = 4;
+/// If at least this many clients wait for a priority round, they do not always run in the order of their tickets.
+const PRIORITY_CROWD_MIN: usize = 128;
+/// The time between two rounds while no client may run because of a [`Pause`].
+const PAUSED_ROUND_INTERVAL: Duration = Duration::from_millis(1);
 /// How many waiting clients are woken at once. If all clients were woken, each message between actors would wait until
 /// thousands of watchers had been polled. Raft needs several messages for one heartbeat.
 const WAKE_BATCH_MAX: usize = 32;
@@ -92,8 +109,13 @@ struct Round {
     last_ticket: u64,
     /// The clients that wait for the next round.
     waiting: BTreeMap<QueueKey, Waiter>,
-    /// The groups of those clients in `waiting` that may also run in a priority round, by ticket.
-    with_priority: BTreeMap<u64, Group>,
+    /// The [`Turn::number`] of the newest client.
+    last_client_number: u64,
+    /// The group and the number of those clients in `waiting` that may also run in a priority round, by ticket.
+    with_priority: BTreeMap<u64, (Group, u64)>,
+    /// How many priority rounds have begun with at least [`PRIORITY_CROWD_MIN`] clients.
+    crowded_rounds: u64,
+    pause: Pause,
     /// Whether this round is a priority round.
     is_priority: bool,
     /// How many normal rounds must begin before the next priority round.
@@ -117,8 +139,9 @@ impl Round {
         self.time_used < slice
     }
 
-    /// Returns the position for a client that starts to wait. Its priority never lets it overtake its own group.
-    fn issue_ticket(&mut self, group: Group) -> QueueKey {
+    /// Returns the position for a client that starts to wait. It gets priority only if all clients ahead of it in its
+    /// group have priority too.
+    fn issue_ticket(&mut self, group: Group, client_number: u64) -> QueueKey {
         self.last_ticket += 1;
         let queue_key = (group.clone(), self.last_ticket);
         let ahead = self.waiting.range((group.clone(), 0)..queue_key.clone());
@@ -126,7 +149,8 @@ impl Round {
             count < PRIORITY_CLIENTS_MAX && self.with_priority.contains_key(ticket)
         });
         if has_priority {
-            self.with_priority.insert(self.last_ticket, group);
+            self.with_priority
+                .insert(self.last_ticket, (group, client_number));
         }
         queue_key
     }
@@ -136,20 +160,25 @@ impl Round {
         self.with_priority.remove(&queue_key.1);
     }
 
-    /// Ends this round and begins the next. Returns the clients to wake, in order.
-    fn advance(&mut self) -> Vec<QueueKey> {
+    /// Begins the next round, or continues a priority round that has time left. Returns the clients to wake, in order.
+    fn advance(&mut self, now: Duration) -> Vec<QueueKey> {
+        if self.is_priority && !self.with_priority.is_empty() {
+            // A large body needs hundreds of short polls. They must not wait for a normal round each.
+            self.time_used += BATCH_TIME;
+            if self.has_time_left() {
+                return self.next_with_priority(now);
+            }
+        }
         let time_used = std::mem::take(&mut self.time_used);
         if self.waiting.is_empty() {
             self.rounds_before_priority = 0;
         } else if self.is_priority {
             self.rounds_before_priority = (time_used.as_nanos() / PRIORITY_SLICE.as_nanos()).max(1);
         }
-        self.is_priority = self.rounds_before_priority == 0 && !self.with_priority.is_empty();
+        self.is_priority = self.pause.is_active(now)
+            || (self.rounds_before_priority == 0 && !self.with_priority.is_empty());
         if self.is_priority {
-            let next = self.with_priority.iter().take(WAKE_BATCH_MAX);
-            return next
-                .map(|(ticket, group)| (group.clone(), *ticket))
-                .collect();
+            return self.next_with_priority(now);
         }
         self.rounds_before_priority = self.rounds_before_priority.saturating_sub(1);
         let later = self.waiting.range(self.next_start.clone()..);
@@ -162,11 +191,30 @@ impl Round {
         }
         queue_keys
     }
+
+    /// The clients to wake for a priority round, in order.
+    fn next_with_priority(&mut self, now: Duration) -> Vec<QueueKey> {
+        let mut clients: Vec<_> = self.with_priority.iter().collect();
+        clients.retain(|(_, (group, _))| !self.pause.applies_to(group, now));
+        if clients.len() >= PRIORITY_CROWD_MIN {
+            self.crowded_rounds += 1;
+            match self.crowded_rounds % 3 {
+                0 => clients.sort_by_key(|(_, (_, number))| *number),
+                1 => clients.sort_by_key(|(_, (_, number))| Reverse(*number)),
+                _ => {}
+            }
+        }
+        let next = clients.into_iter().take(WAKE_BATCH_MAX);
+        next.map(|(ticket, (group, _))| (group.clone(), *ticket))
+            .collect()
+    }
 }
 
 /// One client's access to the thread.
 pub struct Turn {
     turns: Turns,
+    /// Clients are numbered in the order of their registration.
+    number: u64,
     owner: Rc<str>,
     topic: u64,
     /// How long the client's recent polls took on average.
@@ -191,8 +239,11 @@ impl Turns {
 
     /// Registers a client of an owner, such as an address or a user.
     pub fn enter_as(&self, owner: &str) -> Turn {
+        let mut round = self.round.borrow_mut();
+        round.last_client_number += 1;
         Turn {
             turns: self.clone(),
+            number: round.last_client_number,
             owner: owner.into(),
             topic: 0,
             average_poll_time: Duration::ZERO,
@@ -212,17 +263,21 @@ impl Turns {
             // While tasks are ready, tokio checks sockets and timers only after 61 polls, however long these take.
             // `yield_now` waits for that check, so Raft's messages are not delayed by many rounds.
             tokio::task::yield_now().await;
-            turns.begin_next_round();
+            while !turns.begin_next_round() {
+                tokio::time::sleep(PAUSED_ROUND_INTERVAL).await;
+            }
         });
     }
 
-    fn begin_next_round(&self) {
+    /// Returns `false` if clients wait, but none may run before a [`Pause`] has ended.
+    fn begin_next_round(&self) -> bool {
         let round = &mut *self.round.borrow_mut();
-        round.is_next_scheduled = false;
-        let queue_keys = round.advance();
+        let queue_keys = round.advance(self.clock.now());
         if queue_keys.is_empty() {
-            return;
+            round.is_next_scheduled = !round.waiting.is_empty();
+            return round.waiting.is_empty();
         }
+        round.is_next_scheduled = false;
         for queue_key in &queue_keys {
             if let Some(waiter) = round.waiting.get_mut(queue_key) {
                 waiter.is_woken_by_round = true;
@@ -231,6 +286,7 @@ impl Turns {
         }
         // Clients that get no time in this round wait for the following round.
         self.schedule_next_round(round);
+        true
     }
 }
 
@@ -272,6 +328,10 @@ impl Turn {
         self.poll_count = AVERAGED_POLLS.min(self.poll_count + 1);
         self.average_poll_time =
             (self.average_poll_time * (self.poll_count - 1) + poll_time) / self.poll_count;
+        if poll_time >= pause::LONG_POLL_MIN {
+            let pause = &mut self.turns.round.borrow_mut().pause;
+            pause.begin(self.group(), poll_time, started_at + poll_time);
+        }
         polled
     }
 
@@ -299,7 +359,7 @@ impl Turn {
         let queue_key = self
             .queue_key
             .take()
-            .unwrap_or_else(|| round.issue_ticket(self.group()));
+            .unwrap_or_else(|| round.issue_ticket(self.group(), self.number));
         let (waker, is_woken_by_round) = (waker.clone(), false);
         round.waiting.insert(
             queue_key.clone(),
@@ -336,232 +396,5 @@ impl Drop for Turn {
         if let Some(queue_key) = &self.queue_key {
             self.turns.round.borrow_mut().remove(queue_key);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::cell::Cell;
-    use std::thread;
-
-    use futures::future::join_all;
-
-    use super::*;
-    use crate::env::clock::SystemClock;
-
-    const CLIENTS: usize = 30;
-    const WORK_PER_POLL: Duration = Duration::from_millis(2);
-
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "sleeping stands in for a computation"
-    )]
-    #[actix::test]
-    async fn other_tasks_run_between_clients_and_clients_take_turns() {
-        let turns = Turns::new(Rc::new(SystemClock::new()));
-        let polls_since_other_task = Rc::new(Cell::new(0));
-        let counter_to_reset = polls_since_other_task.clone();
-        let other_task = tokio::task::spawn_local(poll_fn::<(), _>(move |cx| {
-            counter_to_reset.set(0);
-            cx.waker().wake_by_ref();
-            Poll::Pending
-        }));
-        let poll_counts = Rc::new(RefCell::new([0; CLIENTS]));
-        let client = |index: usize| {
-            let (poll_counts, polls_since_other_task) =
-                (poll_counts.clone(), polls_since_other_task.clone());
-            let work = move |cx: &mut Context<'_>| {
-                thread::sleep(WORK_PER_POLL);
-                polls_since_other_task.set(polls_since_other_task.get() + 1);
-                assert!(
-                    polls_since_other_task.get() * WORK_PER_POLL.as_millis()
-                        <= (TIME_SLICE + WORK_PER_POLL).as_millis()
-                );
-                let mut poll_counts = poll_counts.borrow_mut();
-                poll_counts[index] += 1;
-                let lowest_count = poll_counts.iter().min().copied().unwrap_or_default();
-                assert!(poll_counts[index] <= lowest_count + 1, "{poll_counts:?}");
-                cx.waker().wake_by_ref();
-                if poll_counts[index] < 3 {
-                    return Poll::Pending;
-                }
-                Poll::Ready(())
-            };
-            tokio::task::spawn_local(turns.enter().take(poll_fn(work)))
-        };
-        let clients: Vec<_> = (0..CLIENTS).map(client).collect();
-        for result in join_all(clients).await {
-            result.unwrap();
-        }
-        other_task.abort();
-        assert!(turns.round.borrow().waiting.is_empty());
-    }
-
-    #[actix::test]
-    async fn only_a_few_clients_run_between_two_messages_of_other_tasks() {
-        let turns = Turns::new(Rc::new(SystemClock::new()));
-        turns.round.borrow_mut().time_used = TIME_SLICE;
-        let polls_since_other_task = Rc::new(Cell::new(0));
-        let client = |_| {
-            let polls_since_other_task = polls_since_other_task.clone();
-            let work = async move {
-                polls_since_other_task.set(polls_since_other_task.get() + 1);
-                assert!(polls_since_other_task.get() <= WAKE_BATCH_MAX);
-            };
-            tokio::task::spawn_local(turns.enter().take(work))
-        };
-        let clients: Vec<_> = (0..100 * WAKE_BATCH_MAX).map(client).collect();
-        let other_task = tokio::task::spawn_local(poll_fn::<(), _>(move |cx| {
-            polls_since_other_task.set(0);
-            cx.waker().wake_by_ref();
-            Poll::Pending
-        }));
-        for result in join_all(clients).await {
-            result.unwrap();
-        }
-        other_task.abort();
-    }
-
-    /// A clock that only the test advances.
-    #[derive(Default)]
-    struct ManualClock(Cell<Duration>);
-
-    impl Clock for ManualClock {
-        fn now(&self) -> Duration {
-            self.0.get()
-        }
-
-        fn wall_time(&self) -> jiff::Timestamp {
-            jiff::Timestamp::UNIX_EPOCH
-        }
-
-        fn since_boot(&self) -> Duration {
-            self.now()
-        }
-    }
-
-    /// Starts 1,000 new clients with slow work, all of the owner "a". Then starts one client of `owner`, which has
-    /// already made `fast_polls` fast polls. Returns how long this last client waited, by the test's clock.
-    async fn wait_behind_slow_clients(owner: &str, topic: u64, fast_polls: u32) -> Duration {
-        let clock = Rc::new(ManualClock::default());
-        let turns = Turns::new(clock.clone());
-        let mut turn = turns.enter_as(owner).with_topic(topic);
-        for _ in 0..fast_polls {
-            let mut cx = Context::from_waker(Waker::noop());
-            assert!(turn.poll(&mut cx, |_| Poll::Ready(())).is_ready());
-        }
-        for _ in 0..1_000 {
-            let clock = clock.clone();
-            let work = async move { clock.0.set(clock.now() + WORK_PER_POLL) };
-            tokio::task::spawn_local(turns.enter_as("a").take(work));
-        }
-        let client = tokio::task::spawn_local(turn.take(async move { clock.now() }));
-        client.await.unwrap()
-    }
-
-    #[actix::test]
-    async fn a_client_does_not_wait_for_all_clients_of_another_owner_or_topic() {
-        assert!(wait_behind_slow_clients("b", 0, 0).await <= 3 * TIME_SLICE);
-        assert!(wait_behind_slow_clients("a", 1, 0).await <= 3 * TIME_SLICE);
-    }
-
-    #[actix::test]
-    async fn a_fast_client_does_not_wait_for_all_new_clients_of_its_owner() {
-        assert!(wait_behind_slow_clients("a", 0, AVERAGED_POLLS).await <= 3 * TIME_SLICE);
-    }
-
-    /// Regression test: each poll of a write waited for a round of each of twenty crowded groups.
-    #[actix::test]
-    async fn a_client_with_a_short_queue_does_not_wait_for_every_crowd() {
-        const POLLS: u32 = 10;
-        let clock = Rc::new(ManualClock::default());
-        let turns = Turns::new(clock.clone());
-        for number in 0..2_000 {
-            let clock = clock.clone();
-            let work = async move { clock.0.set(clock.now() + WORK_PER_POLL) };
-            tokio::task::spawn_local(turns.enter_as(&(number % 20).to_string()).take(work));
-        }
-        let client = tokio::task::spawn_local(async move {
-            while clock.now() < 30 * TIME_SLICE {
-                tokio::task::yield_now().await;
-            }
-            let start = clock.now();
-            for _ in 0..POLLS {
-                turns.enter_as("quiet").take(async {}).await;
-            }
-            clock.now().saturating_sub(start)
-        });
-        let waited = client.await.unwrap();
-        assert!(waited <= 2 * POLLS * TIME_SLICE, "{waited:?}");
-    }
-
-    #[actix::test]
-    async fn a_dropped_client_is_removed_from_the_queue() {
-        let turns = Turns::new(Rc::new(SystemClock::new()));
-        turns.round.borrow_mut().time_used = TIME_SLICE;
-        let mut turn = turns.enter();
-        let poll = |turn: &mut Turn| {
-            let mut cx = Context::from_waker(Waker::noop());
-            turn.poll(&mut cx, |_| Poll::Ready(()))
-        };
-        assert_eq!(poll(&mut turn), Poll::Pending);
-        drop(turn);
-        assert!(turns.round.borrow().waiting.is_empty());
-        turns.enter().take(async {}).await;
-        assert_eq!(poll(&mut turns.enter()), Poll::Ready(()));
-    }
-
-    #[actix::test]
-    async fn a_client_that_ran_alone_does_not_make_later_rounds_unfair() {
-        for rounds_alone in 1..=4 {
-            let clock = Rc::new(ManualClock::default());
-            let turns = Turns::new(clock.clone());
-            // Returns work that needs this many rounds, and the time at which the work ends.
-            let slow_work = |mut rounds: u32| {
-                let clock = clock.clone();
-                poll_fn(move |cx| {
-                    clock.0.set(clock.now() + TIME_SLICE);
-                    cx.waker().wake_by_ref();
-                    rounds -= 1;
-                    match rounds {
-                        0 => Poll::Ready(clock.now()),
-                        _ => Poll::Pending,
-                    }
-                })
-            };
-            let spawn = |owner, rounds| {
-                tokio::task::spawn_local(turns.enter_as(owner).take(slow_work(rounds)))
-            };
-            let start = spawn("a", rounds_alone).await.unwrap();
-            let crowds =
-                ["a", "c"].map(|owner| (0..100).map(|_| spawn(owner, 1)).collect::<Vec<_>>());
-            let waited = spawn("b", 1).await.unwrap().saturating_sub(start);
-            assert!(waited <= 4 * TIME_SLICE, "{rounds_alone}: {waited:?}");
-            join_all(crowds.into_iter().flatten()).await;
-        }
-    }
-
-    #[actix::test]
-    async fn a_socket_is_read_after_one_round() {
-        let clock = Rc::new(ManualClock::default());
-        let turns = Turns::new(clock.clone());
-        let (sender, receiver) = tokio::net::UnixDatagram::pair().unwrap();
-        sender.send(b"heartbeat").await.unwrap();
-        receiver.recv(&mut [0]).await.unwrap();
-        let reader_clock = clock.clone();
-        let reader = tokio::task::spawn_local(async move {
-            receiver.recv(&mut [0]).await.unwrap();
-            reader_clock.now()
-        });
-        let busy_client = poll_fn::<(), _>(move |cx| {
-            if clock.now().is_zero() {
-                sender.try_send(b"heartbeat").unwrap();
-            }
-            clock.0.set(clock.now() + WORK_PER_POLL);
-            cx.waker().wake_by_ref();
-            Poll::Pending
-        });
-        tokio::task::spawn_local(turns.enter().take(busy_client));
-        assert!(reader.await.unwrap() <= 2 * TIME_SLICE);
     }
 }
