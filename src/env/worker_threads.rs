@@ -9,9 +9,10 @@
 //! the other threads (see `slow_jobs.rs`).
 //!
 //! Computations do not run in the order of their arrival. Different clients and kinds of work take turns (see
-//! `queue.rs`).
+//! `queue.rs`). If long computations occupy the pool, others get extra threads (see `running_jobs.rs`).
 
 mod queue;
+mod running_jobs;
 mod slow_jobs;
 
 use std::any::{Any, TypeId};
@@ -23,17 +24,19 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::thread;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::waits::Wait;
 use crate::resource::Status;
-use queue::{JobKind, JobQueue};
-use slow_jobs::SlowJobs;
+use queue::{JobKind, JobQueue, LONGEST_BYTES_MIN};
+use running_jobs::{JobLabel, LONG_TIME_MIN, RunningJobs};
+use slow_jobs::{SlowJobs, monotonic_time};
 
 /// Computations on at least this many bytes run on another thread. A computation of this size takes about 1 ms, which
 /// is about 100 times the cost of passing it to another thread.
@@ -50,6 +53,8 @@ const STACK_BYTES: usize = 8 << 20;
 const QUEUES_PER_OPERATION: u64 = 64;
 /// Niceness of the threads, so that Raft's thread goes first when processors are scarce.
 const NICENESS: i32 = 10;
+/// How often a waiting job asks for an extra thread. The intervals double, because thousands of jobs may wait.
+const EXTRA_THREAD_ATTEMPTS: u32 = 6;
 
 /// A computation panicked. The panic's message is in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,8 +68,12 @@ impl From<Panicked> for Status {
 }
 
 type Job = Box<dyn FnOnce() + Send>;
+/// Holds a job until a thread takes it. Only the caller owns the slot. So if the caller gives up, the job and its inputs
+/// are freed at once.
+type JobSlot = Mutex<Option<Job>>;
 
-/// Runs computations. Clones share the threads. The threads are started up front, because creating one later may fail.
+/// Runs computations. Clones share the threads. The permanent threads are started up front, because creating one later
+/// may fail.
 #[derive(Clone, Debug, Default)]
 pub struct WorkerThreads {
     pool: Option<Arc<Pool>>,
@@ -80,16 +89,49 @@ struct Pool {
     queue: Arc<Mutex<JobQueue>>,
     wakeups: Sender<()>,
     slow_jobs: SlowJobs,
+    running: RunningJobs,
 }
 
 impl Pool {
-    fn add(&self, kind: JobKind, operation_and_namespace: (Option<u64>, u64), job: Job) {
-        let owner = OWNER.with_borrow(|owner| owner.as_deref().unwrap_or_default().to_owned());
+    fn add(&self, label: JobLabel, namespace: u64, job: Job) {
+        let (kind, operation) = label.work;
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        queue.push(kind, owner, operation_and_namespace, job);
+        queue.push(kind, label.owner, (operation, namespace), job);
         drop(queue);
         self.wakeups.send(()).expect("the threads never end");
     }
+
+    /// Queues the job in a slot. If the slot is empty or dropped when its turn comes, nothing happens.
+    fn add_slot(&self, label: JobLabel, namespace: u64, slot: Weak<JobSlot>) {
+        let (running, own_label) = (self.running.clone(), label.clone());
+        let run_if_needed = move || {
+            if let Some(job) = take_job(&slot) {
+                let _registration = running.register(own_label, monotonic_time());
+                job();
+            }
+        };
+        self.add(label, namespace, Box::new(run_if_needed));
+    }
+
+    /// Starts an extra thread for the job in a slot, if [`RunningJobs`] allows that.
+    fn try_extra_thread(&self, label: &JobLabel, slot: Weak<JobSlot>) {
+        let Some(registration) = self.running.register_extra(label, monotonic_time()) else {
+            return;
+        };
+        let started = start_thread("worker-extra".to_owned(), move || {
+            let _registration = registration;
+            if let Some(job) = take_job(&slot) {
+                job();
+            }
+        });
+        if let Err(error) = started {
+            tracing::debug!(%error, "cannot start an extra worker thread; the job stays in the queue");
+        }
+    }
+}
+
+fn take_job(slot: &Weak<JobSlot>) -> Option<Job> {
+    slot.upgrade()?.lock().ok()?.take()
 }
 
 /// Whether [`catch_panic`] returns errors. Only [`stop_on_panic`] sets it, so a panic always fails a test or a simulation.
@@ -108,6 +150,11 @@ pub(super) fn with_owner<T>(owner: &Rc<str>, work: impl FnOnce() -> T) -> T {
     let result = work();
     OWNER.set(previous);
     result
+}
+
+/// The owner that [`with_owner`] has set, or "" outside of it.
+pub(super) fn current_owner() -> String {
+    OWNER.with_borrow(|owner| owner.as_deref().unwrap_or_default().to_owned())
 }
 
 /// Makes every panic end the process, except in [`catch_panic`]. Otherwise tokio would end only the task that panicked,
@@ -208,23 +255,22 @@ impl WorkerThreads {
                     .measure(operation, bytes, || catch_panic(job));
             }
         }
-        let (result_sender, result) = oneshot::channel();
-        // The queue does not own the job. So if the caller gives up, the job and its inputs are freed at once.
-        let job = Arc::new(Mutex::new(Some(job)));
-        let queued_job = Arc::downgrade(&job);
-        let run_if_needed = move || {
-            let job = queued_job.upgrade().and_then(|job| job.lock().ok()?.take());
-            if let Some(job) = job {
-                drop(result_sender.send(catch_panic(job)));
-            }
-        };
-        let kind = JobKind::new(TypeId::of::<F>(), bytes);
-        pool.add(
-            kind,
-            (self.operation, self.namespace),
-            Box::new(run_if_needed),
-        );
+        let (result_sender, mut result) = oneshot::channel();
+        let job: Job = Box::new(move || drop(result_sender.send(catch_panic(job))));
+        let slot = Arc::new(Mutex::new(Some(job)));
+        let label = self.label(JobKind::new(TypeId::of::<F>(), bytes));
+        pool.add_slot(label.clone(), self.namespace, Arc::downgrade(&slot));
         let _wait = Wait::begin();
+        // The largest jobs get no extra threads, because more of them at once would take too much memory.
+        if bytes < LONGEST_BYTES_MIN {
+            for attempt in 0..EXTRA_THREAD_ATTEMPTS {
+                let interval = LONG_TIME_MIN * 2_u32.pow(attempt);
+                if let Ok(received) = timeout(interval, &mut result).await {
+                    return received.unwrap_or(Err(Panicked));
+                }
+                pool.try_extra_thread(&label, Arc::downgrade(&slot));
+            }
+        }
         // The sender is dropped without a result only if a panic ends the thread, which happens only in tests.
         result.await.unwrap_or(Err(Panicked))
     }
@@ -235,12 +281,26 @@ impl WorkerThreads {
         if let Some(pool) = &self.pool {
             let kind = JobKind::new(TypeId::of::<T>(), LONG_BYTES_MIN);
             pool.add(
-                kind,
-                (self.operation, self.namespace),
+                self.label(kind),
+                self.namespace,
                 Box::new(move || drop(value)),
             );
         }
     }
+
+    /// The label for a job of the current owner.
+    fn label(&self, kind: JobKind) -> JobLabel {
+        JobLabel {
+            owner: current_owner(),
+            work: (kind, self.operation),
+        }
+    }
+}
+
+/// The number of permanent threads in each pool.
+fn thread_count() -> usize {
+    let processors = thread::available_parallelism().map_or(1, usize::from);
+    processors.saturating_sub(1).clamp(THREADS_MIN, THREADS_MAX)
 }
 
 /// Starts the threads of a new pool.
@@ -248,28 +308,35 @@ fn start_threads() -> Pool {
     let (wakeups, receiver) = channel();
     let receiver = Arc::new(Mutex::new(receiver));
     let queue = Arc::new(Mutex::new(JobQueue::default()));
-    let processors = thread::available_parallelism().map_or(1, usize::from);
-    for number in 1..=processors.saturating_sub(1).clamp(THREADS_MIN, THREADS_MAX) {
+    for number in 1..=thread_count() {
         let (receiver, queue) = (receiver.clone(), queue.clone());
-        let thread = thread::Builder::new()
-            .name(format!("worker-{number}"))
-            .stack_size(STACK_BYTES);
-        thread
-            .spawn(move || run_jobs(&receiver, &queue))
-            .expect("the system lets a process have a few threads");
+        start_thread(format!("worker-{number}"), move || {
+            run_jobs(&receiver, &queue)
+        })
+        .expect("the system lets a process have a few threads");
     }
     Pool {
         queue,
         wakeups,
         slow_jobs: SlowJobs::default(),
+        running: RunningJobs::default(),
     }
+}
+
+/// Starts a thread with a low priority.
+fn start_thread(name: String, work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+    let thread = thread::Builder::new().name(name).stack_size(STACK_BYTES);
+    thread.spawn(move || {
+        if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
+            tracing::debug!(%error, "cannot lower the priority of a worker thread");
+        }
+        work();
+    })?;
+    Ok(())
 }
 
 /// Runs jobs from the queue, one after the other.
 fn run_jobs(wakeups: &Mutex<Receiver<()>>, queue: &Mutex<JobQueue>) {
-    if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
-        tracing::debug!(%error, "cannot lower the priority of a worker thread");
-    }
     loop {
         let wakeup = wakeups
             .lock()
@@ -334,6 +401,31 @@ mod tests {
         assert!(runs_here(("secrets", "a"), 8_000, fast).await);
     }
 
+    #[tokio::test]
+    async fn a_job_runs_while_long_jobs_occupy_all_permanent_threads() {
+        let workers = WorkerThreads::with_threads();
+        let (started_sender, started) = channel();
+        // Each job ends when its sender is dropped.
+        let start_long_job = |_| {
+            let (sender, end) = channel::<()>();
+            let started_sender = started_sender.clone();
+            let job = move || (started_sender.send(()), end.recv());
+            let mut result = Box::pin(workers.run(LONG_BYTES_MIN, job));
+            assert_eq!((&mut result).now_or_never(), None);
+            (sender, result)
+        };
+        let long_jobs: Vec<_> = (0..thread_count()).map(start_long_job).collect();
+        for _ in &long_jobs {
+            started.recv().unwrap();
+        }
+        let thread_name = || thread::current().name().unwrap().to_owned();
+        let result = timeout(
+            Duration::from_secs(30),
+            workers.run(LONG_BYTES_MIN, thread_name),
+        );
+        assert_eq!(result.await.unwrap().unwrap(), "worker-extra");
+    }
+
     /// A pool whose jobs stay in its queue, and the receiver that its threads would have.
     fn without_threads() -> (WorkerThreads, Arc<Mutex<JobQueue>>, Receiver<()>) {
         let (wakeups, receiver) = channel();
@@ -342,6 +434,7 @@ mod tests {
             queue: queue.clone(),
             wakeups,
             slow_jobs: SlowJobs::default(),
+            running: RunningJobs::default(),
         };
         let workers = WorkerThreads {
             pool: Some(Arc::new(pool)),
@@ -350,8 +443,8 @@ mod tests {
         (workers, queue, receiver)
     }
 
-    #[test]
-    fn a_queued_job_counts_as_a_wait_and_is_freed_when_its_caller_gives_up() {
+    #[tokio::test]
+    async fn a_queued_job_counts_as_a_wait_and_is_freed_when_its_caller_gives_up() {
         let (workers, _queue, _receiver) = without_threads();
         let (input, waits) = (Arc::new(()), Waits::default());
         let captured = input.clone();
@@ -362,8 +455,8 @@ mod tests {
         assert_eq!((waits.is_waiting(), Arc::strong_count(&input)), (false, 1));
     }
 
-    #[test]
-    fn a_job_does_not_wait_for_all_jobs_of_another_owner_size_operation_or_namespace() {
+    #[tokio::test]
+    async fn a_job_does_not_wait_for_all_jobs_of_another_owner_size_operation_or_namespace() {
         let (workers, queue, _receiver) = without_threads();
         let (done, order) = channel();
         let start = |name: &'static str, owner: &str, (operation, namespace), bytes: usize| {

@@ -12,10 +12,10 @@ use std::fmt;
 use super::Job;
 
 /// All jobs of at least this many bytes count as equally long.
-const LONGEST_BYTES_MIN: usize = 2 << 20;
+pub(super) const LONGEST_BYTES_MIN: usize = 2 << 20;
 
 /// Jobs that run the same code on inputs of a similar size.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct JobKind {
     /// The type of the job's closure, which differs for each call site.
     closure_type: TypeId,

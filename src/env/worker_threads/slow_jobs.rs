@@ -94,7 +94,7 @@ fn recent_processor_time() -> Duration {
         /// The time of the last reading, and its result.
         static LAST_READING: Cell<Option<(Duration, Duration)>> = const { Cell::new(None) };
     }
-    let now = read_clock(ClockId::Monotonic);
+    let now = monotonic_time();
     let reading = LAST_READING
         .get()
         .filter(|(read_at, _)| now < *read_at + READING_TTL)
@@ -106,6 +106,11 @@ fn recent_processor_time() -> Duration {
 /// The processor time that this thread has used.
 pub(super) fn thread_processor_time() -> Duration {
     read_clock(ClockId::ThreadCPUTime)
+}
+
+/// The time since some fixed moment. Any thread can read it.
+pub(super) fn monotonic_time() -> Duration {
+    read_clock(ClockId::Monotonic)
 }
 
 fn read_clock(clock: ClockId) -> Duration {

@@ -1,0 +1,134 @@
+//! [`RunningJobs`]: decides whether a waiting computation gets an extra thread.
+//!
+//! Nothing can interrupt a computation, so two long ones can occupy a whole pool for seconds. A job that waits behind
+//! them gets an extra thread, which ends with the job. The limits in this file keep the cause of the delay from taking
+//! all extra threads too.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::queue::JobKind;
+
+/// A job is long once it has run for this time.
+pub(super) const LONG_TIME_MIN: Duration = Duration::from_millis(50);
+/// The maximum number of extra threads of one pool. It is low because each running job may need much memory.
+const EXTRA_THREADS_MAX: usize = 4;
+/// The maximum number of extra threads for the jobs of one owner.
+const EXTRA_THREADS_PER_OWNER_MAX: usize = 2;
+
+/// Whose job this is, and what it does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct JobLabel {
+    pub(super) owner: String,
+    /// The job's kind, and the hash of its operation.
+    pub(super) work: (JobKind, Option<u64>),
+}
+
+#[derive(Debug)]
+struct RunningJob {
+    label: JobLabel,
+    /// A reading of the monotonic clock.
+    started_at: Duration,
+    is_on_extra_thread: bool,
+}
+
+/// The jobs that a pool's threads are running now. Clones share the list.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RunningJobs(Arc<Mutex<Vec<Arc<RunningJob>>>>);
+
+/// A job counts as running until this value is dropped.
+pub(super) struct Registration(RunningJobs, Arc<RunningJob>);
+
+impl RunningJobs {
+    /// Registers a job that one of the permanent threads begins.
+    pub(super) fn register(&self, label: JobLabel, now: Duration) -> Registration {
+        let job = RunningJob {
+            label,
+            started_at: now,
+            is_on_extra_thread: false,
+        };
+        self.add(&mut self.jobs(), job)
+    }
+
+    /// Registers a job for an extra thread. Returns `None` if the job must stay in the queue.
+    pub(super) fn register_extra(&self, label: &JobLabel, now: Duration) -> Option<Registration> {
+        let mut jobs = self.jobs();
+        let extras = || jobs.iter().filter(|job| job.is_on_extra_thread);
+        let extras_of_owner = extras().filter(|job| job.label.owner == label.owner);
+        let is_allowed = jobs.iter().any(|job| job.started_at + LONG_TIME_MIN <= now)
+            && jobs.iter().all(|job| job.label != *label)
+            && extras().all(|job| job.label.work != label.work)
+            && extras_of_owner.count() < EXTRA_THREADS_PER_OWNER_MAX
+            && extras().count() < EXTRA_THREADS_MAX;
+        is_allowed.then(|| {
+            let job = RunningJob {
+                label: label.clone(),
+                started_at: now,
+                is_on_extra_thread: true,
+            };
+            self.add(&mut jobs, job)
+        })
+    }
+
+    fn add(&self, jobs: &mut Vec<Arc<RunningJob>>, job: RunningJob) -> Registration {
+        let job = Arc::new(job);
+        jobs.push(job.clone());
+        Registration(self.clone(), job)
+    }
+
+    fn jobs(&self) -> MutexGuard<'_, Vec<Arc<RunningJob>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let Self(running, ended) = self;
+        running.jobs().retain(|job| !Arc::ptr_eq(job, ended));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::any::TypeId;
+
+    use super::*;
+
+    fn label(owner: &str, operation: u64) -> JobLabel {
+        JobLabel {
+            owner: owner.to_owned(),
+            work: (JobKind::new(TypeId::of::<()>(), 0), Some(operation)),
+        }
+    }
+
+    #[test]
+    fn there_are_extra_threads_only_while_a_long_job_runs() {
+        let running = RunningJobs::default();
+        let is_allowed = |now| running.register_extra(&label("b", 1), now).is_some();
+        let long_job = running.register(label("a", 0), Duration::ZERO);
+        assert!(!is_allowed(LONG_TIME_MIN / 2));
+        assert!(is_allowed(LONG_TIME_MIN));
+        drop(long_job);
+        assert!(!is_allowed(LONG_TIME_MIN));
+    }
+
+    #[test]
+    fn no_owner_and_no_operation_gets_all_extra_threads() {
+        let running = RunningJobs::default();
+        let mut registrations = vec![running.register(label("a", 0), Duration::ZERO)];
+        for (owner, operation, is_allowed) in [
+            ("a", 0, false),
+            ("a", 1, true),
+            ("a", 2, true),
+            ("a", 3, false),
+            ("b", 0, true),
+            ("c", 0, false),
+            ("c", 3, true),
+            ("d", 4, false),
+        ] {
+            let extra = running.register_extra(&label(owner, operation), LONG_TIME_MIN);
+            assert_eq!(extra.is_some(), is_allowed, "{owner} {operation}");
+            registrations.extend(extra);
+        }
+    }
+}
