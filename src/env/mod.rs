@@ -17,6 +17,7 @@ pub mod docker;
 pub mod entropy;
 mod event_loop;
 pub mod exec;
+pub(crate) mod fair_semaphore;
 pub mod frames;
 pub mod gateway_listener;
 mod image_user;

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use actix::{Message, Recipient};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::budget::{
     Bodies, CONCURRENT_DECODES_MAX, LARGE_BODIES_MAX, LOG_READERS_MAX, MemoryBudget,
@@ -22,6 +21,7 @@ use super::metrics::{Metrics, register_flow_rejections};
 use super::policy_cache::PolicyCache;
 use super::state::State;
 use crate::actors::protocol::messages::{Consistency, GetView, Submit, Subscription, Watch};
+use crate::env::fair_semaphore::{FairPermit, FairSemaphore};
 use crate::env::turns::Turns;
 use crate::resource::bound_objects::BoundMetadataCache;
 use crate::resource::plan::may_need_webhooks;
@@ -45,9 +45,9 @@ pub(super) struct Context {
     /// Bodies that are arriving or being processed.
     pub(super) bodies: Bodies,
     /// Limits how many large bodies are processed at once.
-    pub(super) large_body_permits: Semaphore,
+    pub(super) large_body_permits: FairSemaphore,
     /// Allows one deletion of a collection at a time.
-    pub(super) delete_collection_permits: Semaphore,
+    pub(super) delete_collection_permits: FairSemaphore,
     /// Limits how many bodies are decoded on other threads at once.
     decoding_permits: DecodingPermits,
     /// Limits how many reads call each conversion webhook at once.
@@ -68,8 +68,8 @@ pub(super) struct Context {
     pub(super) extension_discovery: ExtensionDiscoveryCache,
     /// Held by the one request that works with a copy of all APIServices.
     pub(super) all_extensions_lock: tokio::sync::Mutex<()>,
-    /// Held by the one request that renders `/metrics`.
-    pub(super) scrape_lock: tokio::sync::Mutex<()>,
+    /// Allows one request at a time to render `/metrics`.
+    pub(super) scrape_permits: FairSemaphore,
     /// The cached RBAC policy and flow control configuration.
     pub(super) policy_cache: PolicyCache,
     /// The cached metadata of large objects, such as pods, that ServiceAccount tokens are bound to.
@@ -88,10 +88,10 @@ impl Context {
             turns: Turns::new(state.clock.clone()),
             state,
             list_views: ViewCache::default(),
-            scrape_lock: tokio::sync::Mutex::default(),
+            scrape_permits: FairSemaphore::new(1),
             bodies: Bodies::new(shortage.clone()),
-            large_body_permits: Semaphore::new(LARGE_BODIES_MAX),
-            delete_collection_permits: Semaphore::new(1),
+            large_body_permits: FairSemaphore::new(LARGE_BODIES_MAX),
+            delete_collection_permits: FairSemaphore::new(1),
             decoding_permits: DecodingPermits::new(),
             conversion_permits: ConversionPermits::default(),
             log_readers: Connections::new(LOG_READERS_MAX).with_shortage(shortage.clone()),
@@ -116,7 +116,7 @@ impl Context {
     }
 
     /// Waits for a permit to process a large body.
-    async fn acquire_large_body_permit(&self) -> Result<SemaphorePermit<'_>, Status> {
+    async fn acquire_large_body_permit(&self) -> Result<FairPermit<'_>, Status> {
         let message = "this node is busy with other requests as large as this one";
         acquire(&self.large_body_permits, message).await
     }
@@ -126,14 +126,14 @@ impl Context {
     pub(super) async fn acquire_decoding_permit(
         &self,
         body_bytes: usize,
-    ) -> Result<SemaphorePermit<'_>, Status> {
+    ) -> Result<FairPermit<'_>, Status> {
         let message = "this node is busy with the bodies of other requests";
         acquire(self.decoding_permits.for_body(body_bytes), message).await
     }
 
     /// Waits until a collection may be deleted. Such a deletion checks all objects of the collection without yielding,
     /// which may take a second.
-    async fn acquire_delete_collection_permit(&self) -> Result<SemaphorePermit<'_>, Status> {
+    async fn acquire_delete_collection_permit(&self) -> Result<FairPermit<'_>, Status> {
         let message = "this node is busy with the deletion of another collection";
         acquire(&self.delete_collection_permits, message).await
     }
@@ -222,19 +222,19 @@ impl Context {
 /// The permits for decoding bodies on other threads. YAML is always decoded there, even a small server-side apply.
 /// Small bodies have their own permits, so that they do not wait behind large bodies.
 struct DecodingPermits {
-    small: Semaphore,
-    large: Semaphore,
+    small: FairSemaphore,
+    large: FairSemaphore,
 }
 
 impl DecodingPermits {
     fn new() -> Self {
         Self {
-            small: Semaphore::new(CONCURRENT_DECODES_MAX),
-            large: Semaphore::new(CONCURRENT_DECODES_MAX),
+            small: FairSemaphore::new(CONCURRENT_DECODES_MAX),
+            large: FairSemaphore::new(CONCURRENT_DECODES_MAX),
         }
     }
 
-    fn for_body(&self, bytes: usize) -> &Semaphore {
+    fn for_body(&self, bytes: usize) -> &FairSemaphore {
         if bytes <= SMALL_BODY_BYTES {
             &self.small
         } else {
@@ -258,17 +258,16 @@ pub(super) struct WriteNeeds {
 #[derive(Default)]
 pub(super) struct WritePermits<'a> {
     _seat: Option<Seat>,
-    _collection: Option<SemaphorePermit<'a>>,
-    _large_body: Option<SemaphorePermit<'a>>,
+    _collection: Option<FairPermit<'a>>,
+    _large_body: Option<FairPermit<'a>>,
 }
 
 async fn acquire<'a>(
-    semaphore: &'a Semaphore,
+    semaphore: &'a FairSemaphore,
     message: &str,
-) -> Result<SemaphorePermit<'a>, Status> {
+) -> Result<FairPermit<'a>, Status> {
     let permit = tokio::time::timeout(PERMIT_TIMEOUT, semaphore.acquire()).await;
-    let refused = || Status::too_many_requests(message, 1);
-    permit.ok().and_then(Result::ok).ok_or_else(refused)
+    permit.map_err(|_| Status::too_many_requests(message, 1))
 }
 
 /// Sends a message to an actor and waits for its answer, for at most [`ANSWER_SECONDS_MAX`].
@@ -287,14 +286,16 @@ where
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
 
     #[test]
     fn large_bodies_do_not_take_the_permits_of_small_bodies() {
         let permits = DecodingPermits::new();
-        let try_acquire = |bytes: usize| permits.for_body(bytes).try_acquire().ok();
+        let try_acquire = |bytes: usize| permits.for_body(bytes).acquire().now_or_never();
         let large: Vec<_> = std::iter::from_fn(|| try_acquire(SMALL_BODY_BYTES + 1)).collect();
-        assert_eq!(large.len(), CONCURRENT_DECODES_MAX);
+        assert_eq!(large.len(), CONCURRENT_DECODES_MAX / 2);
         assert!(try_acquire(SMALL_BODY_BYTES).is_some());
     }
 }

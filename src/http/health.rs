@@ -54,7 +54,7 @@ fn report(request: &actix_web::HttpRequest, checks: &[(&str, Result<(), String>)
 /// `/metrics`: the metrics in Prometheus' text format. Scrapes run one at a time, with pauses, so thousands of them
 /// delay each other but not the node's other clients.
 pub(super) async fn metrics(context: web::Data<Context>) -> HttpResponse {
-    let _lock = context.scrape_lock.lock().await;
+    let _permit = context.scrape_permits.acquire().await;
     let mut pace = Pace::pausing_after(SLOW_SCRAPE_MIN);
     let text = TextEncoder::new().encode_to_string(&context.state.registry.gather());
     pace.pause_if_due().await;
