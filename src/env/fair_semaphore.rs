@@ -6,7 +6,8 @@ use super::weak_map::WeakMap;
 use super::worker_threads::current_owner;
 
 /// One owner (see `turns.rs`) may hold or ask for half of the permits, rounded up. Its further requests wait in its own
-/// queue.
+/// queue. An address with many connections counts as up to three owners. So it can take all permits, but only a few of
+/// its requests can be ahead of another client.
 pub(crate) struct FairSemaphore {
     shared: Semaphore,
     by_owner: WeakMap<Semaphore>,

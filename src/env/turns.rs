@@ -16,8 +16,8 @@
 //! A flood from thousands of addresses has thousands of short queues. Then some priority rounds begin with the oldest
 //! clients and some with the newest, so those that came before or after the flood do not wait for all of it.
 //!
-//! A poll cannot be interrupted. So after a very long poll, there is a pause in which only other groups run (see
-//! `pause.rs`).
+//! A poll cannot be interrupted. So after a very long poll, there is a pause in which only clients of other groups
+//! run, and only those with priority (see `pause.rs`).
 
 mod pause;
 #[cfg(test)]
@@ -97,6 +97,18 @@ struct Waiter {
     is_woken_by_round: bool,
 }
 
+/// Which clients run in a round.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum RoundKind {
+    /// All clients, group by group.
+    #[default]
+    Normal,
+    /// The clients with priority.
+    Priority,
+    /// The clients with priority that the [`Pause`] does not apply to. A normal round follows each pause.
+    Pause,
+}
+
 /// The current round, and the clients that wait.
 ///
 /// Invariant: while any client waits, there is exactly one task that will begin the next round. With two such tasks,
@@ -113,11 +125,10 @@ struct Round {
     last_client_number: u64,
     /// The group and the number of those clients in `waiting` that may also run in a priority round, by ticket.
     with_priority: BTreeMap<u64, (Group, u64)>,
-    /// How many priority rounds have begun with at least [`PRIORITY_CROWD_MIN`] clients.
-    crowded_rounds: u64,
+    /// How many batches were chosen from at least [`PRIORITY_CROWD_MIN`] clients.
+    crowded_batches: u64,
     pause: Pause,
-    /// Whether this round is a priority round.
-    is_priority: bool,
+    kind: RoundKind,
     /// How many normal rounds must begin before the next priority round.
     rounds_before_priority: u128,
     /// The group with which the last normal round began.
@@ -131,10 +142,9 @@ struct Round {
 
 impl Round {
     fn has_time_left(&self) -> bool {
-        let slice = if self.is_priority {
-            PRIORITY_SLICE
-        } else {
-            TIME_SLICE
+        let slice = match self.kind {
+            RoundKind::Normal => TIME_SLICE,
+            RoundKind::Priority | RoundKind::Pause => PRIORITY_SLICE,
         };
         self.time_used < slice
     }
@@ -162,7 +172,7 @@ impl Round {
 
     /// Begins the next round, or continues a priority round that has time left. Returns the clients to wake, in order.
     fn advance(&mut self, now: Duration) -> Vec<QueueKey> {
-        if self.is_priority && !self.with_priority.is_empty() {
+        if self.kind == RoundKind::Priority && !self.with_priority.is_empty() {
             // A large body needs hundreds of short polls. They must not wait for a normal round each.
             self.time_used += BATCH_TIME;
             if self.has_time_left() {
@@ -172,12 +182,18 @@ impl Round {
         let time_used = std::mem::take(&mut self.time_used);
         if self.waiting.is_empty() {
             self.rounds_before_priority = 0;
-        } else if self.is_priority {
-            self.rounds_before_priority = (time_used.as_nanos() / PRIORITY_SLICE.as_nanos()).max(1);
+        } else if self.kind != RoundKind::Normal {
+            let slices_used = (time_used.as_nanos() / PRIORITY_SLICE.as_nanos()).max(1);
+            self.rounds_before_priority = self.rounds_before_priority.max(slices_used);
         }
-        self.is_priority = self.pause.is_active(now)
-            || (self.rounds_before_priority == 0 && !self.with_priority.is_empty());
-        if self.is_priority {
+        self.kind = if self.pause.is_active(now) {
+            RoundKind::Pause
+        } else if self.rounds_before_priority == 0 && !self.with_priority.is_empty() {
+            RoundKind::Priority
+        } else {
+            RoundKind::Normal
+        };
+        if self.kind != RoundKind::Normal {
             return self.next_with_priority(now);
         }
         self.rounds_before_priority = self.rounds_before_priority.saturating_sub(1);
@@ -197,8 +213,8 @@ impl Round {
         let mut clients: Vec<_> = self.with_priority.iter().collect();
         clients.retain(|(_, (group, _))| !self.pause.applies_to(group, now));
         if clients.len() >= PRIORITY_CROWD_MIN {
-            self.crowded_rounds += 1;
-            match self.crowded_rounds % 3 {
+            self.crowded_batches += 1;
+            match self.crowded_batches % 3 {
                 0 => clients.sort_by_key(|(_, (_, number))| *number),
                 1 => clients.sort_by_key(|(_, (_, number))| Reverse(*number)),
                 _ => {}
@@ -269,7 +285,7 @@ impl Turns {
         });
     }
 
-    /// Returns `false` if clients wait, but none may run before a [`Pause`] has ended.
+    /// Wakes the next clients. Returns `false` if clients wait, but none may run before a [`Pause`] has ended.
     fn begin_next_round(&self) -> bool {
         let round = &mut *self.round.borrow_mut();
         let queue_keys = round.advance(self.clock.now());
@@ -329,8 +345,12 @@ impl Turn {
         self.average_poll_time =
             (self.average_poll_time * (self.poll_count - 1) + poll_time) / self.poll_count;
         if poll_time >= pause::LONG_POLL_MIN {
-            let pause = &mut self.turns.round.borrow_mut().pause;
-            pause.begin(self.group(), poll_time, started_at + poll_time);
+            let (round, now) = (&mut *self.turns.round.borrow_mut(), started_at + poll_time);
+            round.pause.add_slow_group(self.group(), now);
+            // If one pause could begin the next, the clients without priority might never run.
+            if round.kind != RoundKind::Pause {
+                round.pause.begin(poll_time, now);
+            }
         }
         polled
     }
@@ -349,7 +369,7 @@ impl Turn {
         if is_next && round.has_time_left() {
             if let Some(queue_key) = self.queue_key.take() {
                 round.remove(&queue_key);
-                if !round.is_priority && queue_key.0 != round.first_group {
+                if round.kind == RoundKind::Normal && queue_key.0 != round.first_group {
                     round.next_start = (queue_key.0, 0);
                 }
             }

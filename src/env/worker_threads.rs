@@ -53,8 +53,9 @@ const STACK_BYTES: usize = 8 << 20;
 const QUEUES_PER_OPERATION: u64 = 64;
 /// Niceness of the threads, so that Raft's thread goes first when processors are scarce.
 const NICENESS: i32 = 10;
-/// How often a waiting job asks for an extra thread. The intervals double, because thousands of jobs may wait.
-const EXTRA_THREAD_ATTEMPTS: u32 = 6;
+/// A waiting job asks for an extra thread again and again. The intervals double up to this one, because thousands of jobs
+/// may wait.
+const EXTRA_THREAD_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 /// A computation panicked. The panic's message is in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -261,18 +262,18 @@ impl WorkerThreads {
         let label = self.label(JobKind::new(TypeId::of::<F>(), bytes));
         pool.add_slot(label.clone(), self.namespace, Arc::downgrade(&slot));
         let _wait = Wait::begin();
-        // The largest jobs get no extra threads, because more of them at once would take too much memory.
-        if bytes < LONGEST_BYTES_MIN {
-            for attempt in 0..EXTRA_THREAD_ATTEMPTS {
-                let interval = LONG_TIME_MIN * 2_u32.pow(attempt);
-                if let Ok(received) = timeout(interval, &mut result).await {
-                    return received.unwrap_or(Err(Panicked));
-                }
+        let mut interval = LONG_TIME_MIN;
+        loop {
+            if let Ok(received) = timeout(interval, &mut result).await {
+                // The sender is dropped without a result only if a panic ends the thread, which happens only in tests.
+                return received.unwrap_or(Err(Panicked));
+            }
+            // The largest jobs get no extra threads, because more of them at once would take too much memory.
+            if bytes < LONGEST_BYTES_MIN {
                 pool.try_extra_thread(&label, Arc::downgrade(&slot));
             }
+            interval = EXTRA_THREAD_INTERVAL_MAX.min(2 * interval);
         }
-        // The sender is dropped without a result only if a panic ends the thread, which happens only in tests.
-        result.await.unwrap_or(Err(Panicked))
     }
 
     /// Drops a value on one of the pool's threads, because freeing a large value takes long. A pool without threads
@@ -311,7 +312,7 @@ fn start_threads() -> Pool {
     for number in 1..=thread_count() {
         let (receiver, queue) = (receiver.clone(), queue.clone());
         start_thread(format!("worker-{number}"), move || {
-            run_jobs(&receiver, &queue)
+            run_jobs(&receiver, &queue);
         })
         .expect("the system lets a process have a few threads");
     }

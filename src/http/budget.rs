@@ -42,7 +42,7 @@ const SLOW_BODY_AGE: Duration = Duration::from_secs(1);
 /// Bodies with at least this many bytes wait for a semaphore permit before they are parsed: 3 MB may become 100 MB in
 /// memory.
 pub(super) const LARGE_BODY_BYTES: usize = 256 << 10;
-/// How many large bodies are processed at once, from parsing until the response. Two may have the same owner.
+/// How many large bodies are processed at once, from parsing until the response. At most two have the same owner.
 pub(super) const LARGE_BODIES_MAX: usize = 3;
 /// How long a request waits for a permit. This is as long as one write may take.
 pub(super) const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);

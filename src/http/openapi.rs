@@ -189,8 +189,8 @@ async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String
         return Err(not_found());
     };
     let view = context.definitions_view().await?;
-    // Even a tiny CustomResourceDefinition has a document of 20 KB. This value makes `run` always use another thread.
-    let work_bytes = LONG_BYTES_MIN;
+    // Even a tiny CustomResourceDefinition has a document of 20 KB. The minimum makes `run` always use another thread.
+    let work_bytes = custom::work_bytes(&view, Some(group)).max(LONG_BYTES_MIN);
     let (group, version) = (group.to_owned(), version.to_owned());
     let build = move || {
         let mut resources = custom::all(&view, Some(&group));

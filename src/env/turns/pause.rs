@@ -17,7 +17,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// For this time after its own long poll, a group also waits during the pauses that other groups cause.
 const SLOW_GROUP_TTL: Duration = Duration::from_secs(2);
 
-/// During a pause there are only priority rounds, without the groups that recently had a long poll.
+/// During a pause only clients with priority run, and not those whose group recently had a long poll.
 #[derive(Default)]
 pub(super) struct Pause {
     ends_at: Duration,
@@ -26,9 +26,13 @@ pub(super) struct Pause {
 }
 
 impl Pause {
-    /// Begins the pause after a long poll of a client in `group`.
-    pub(super) fn begin(&mut self, group: Group, poll_time: Duration, now: Duration) {
+    /// Begins the pause after a long poll.
+    pub(super) fn begin(&mut self, poll_time: Duration, now: Duration) {
         self.ends_at = now + PAUSE_MAX.min(poll_time / PAUSE_DIVISOR);
+    }
+
+    /// Records that a client of this group has had a long poll.
+    pub(super) fn add_slow_group(&mut self, group: Group, now: Duration) {
         self.slow_groups
             .retain(|_, ended_at| now < *ended_at + SLOW_GROUP_TTL);
         self.slow_groups.insert(group, now);

@@ -292,3 +292,21 @@ async fn many_short_polls_fit_into_one_priority_round() {
         .unwrap();
     assert!(waited <= 5 * TIME_SLICE, "{waited:?}");
 }
+
+#[actix::test]
+async fn pauses_do_not_starve_the_clients_without_priority() {
+    for (slow_owners, poll_time) in [(1, pause::LONG_POLL_MIN), (20, 10 * pause::LONG_POLL_MIN)] {
+        let clock = Rc::new(ManualClock::default());
+        let turns = Turns::new(clock.clone());
+        for number in 0..slow_owners {
+            start_busy_client(turns.enter_as(&number.to_string()), &clock, poll_time);
+        }
+        let client = |_| tokio::task::spawn_local(turns.enter_as("crowd").take(async {}));
+        let clients: Vec<_> = (0..3 * PRIORITY_CLIENTS_MAX).map(client).collect();
+        while !clients.iter().all(tokio::task::JoinHandle::is_finished) {
+            assert!(clock.now() < 200 * poll_time, "{slow_owners} slow owners");
+            tokio::time::sleep(PAUSED_ROUND_INTERVAL).await;
+            clock.0.set(clock.now() + poll_time / 20);
+        }
+    }
+}

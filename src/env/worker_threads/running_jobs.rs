@@ -1,8 +1,8 @@
 //! [`RunningJobs`]: decides whether a waiting computation gets an extra thread.
 //!
 //! Nothing can interrupt a computation, so two long ones can occupy a whole pool for seconds. A job that waits behind
-//! them gets an extra thread, which ends with the job. The limits in this file keep the cause of the delay from taking
-//! all extra threads too.
+//! them gets an extra thread, which ends with the job. One owner cannot take all extra threads, and
+//! neither can one kind of work from many owners.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -55,6 +55,7 @@ impl RunningJobs {
         let mut jobs = self.jobs();
         let extras = || jobs.iter().filter(|job| job.is_on_extra_thread);
         let extras_of_owner = extras().filter(|job| job.label.owner == label.owner);
+        // If the same owner already runs the same work, the job only waits for its own kind.
         let is_allowed = jobs.iter().any(|job| job.started_at + LONG_TIME_MIN <= now)
             && jobs.iter().all(|job| job.label != *label)
             && extras().all(|job| job.label.work != label.work)
