@@ -24,22 +24,27 @@ ATTACK_SECONDS_MAX = 90
 AFTER_SECONDS = 2
 PAUSE_SECONDS = 0.1
 # The attacker's address is 127.0.0.1.
-OTHER_ADDRESS = "127.0.0.2"
+OTHER_ADDRESS, YAML_ADDRESS = "127.0.0.2", "127.0.0.254"
 NO_ATTACKS = ["attacker", "judge"]
 
 
 class Bystander:
     """Another client of one node, in a process of its own. It reads and writes a small object, and notes its longest wait."""
 
+    source = None
+
     def __init__(self, cluster, node):
         self.node, self.tls = node, cluster.tls
         self.request_began = multiprocessing.Value("d", time.monotonic(), lock=False)
         self.longest_wait = multiprocessing.Value("d", 0, lock=False)
-        client = cluster.client(node)
-        self.process = multiprocessing.Process(target=self.watch, args=(cluster, client, client.create("0" * 256)), daemon=True)
+        client = self.connect()
+        self.process = multiprocessing.Process(target=self.watch, args=(client, client.create("0" * 256)), daemon=True)
         self.process.start()
 
-    def watch(self, cluster, client, name):
+    def connect(self):
+        return Client(self.node, self.tls, source=self.source)
+
+    def watch(self, client, name):
         for number in range(sys.maxsize):
             is_write = number % 2
             self.request_began.value = time.monotonic()
@@ -48,7 +53,7 @@ class Bystander:
             while (code := self.ask(client, "PUT" if is_write else "GET", f"{MAPS}/{name}", body * is_write)) in (0, 429, 503, 504):
                 time.sleep(PAUSE_SECONDS)
                 try:
-                    client = client if code else cluster.client(self.node)
+                    client = client if code else self.connect()
                 except OSError:
                     pass  # the next request fails too
             self.longest_wait.value = max(self.longest_wait.value, time.monotonic() - self.request_began.value)
@@ -70,11 +75,23 @@ class Bystander:
 class NewBystander(Bystander):
     """A bystander that opens a new connection for each request, as kubectl does. It has its own address."""
 
+    source = OTHER_ADDRESS
+
     def ask(self, _client, *request):
         try:
-            return super().ask(Client(self.node, self.tls, source=OTHER_ADDRESS), *request)
+            return super().ask(self.connect(), *request)
         except OSError:
             return 0
+
+
+class YamlBystander(Bystander):
+    """A bystander that writes YAML, as a server-side apply does. That needs a worker thread. It has its own address."""
+
+    source = YAML_ADDRESS
+
+    def ask(self, client, *request):
+        client.headers = client.headers.replace("application/json", "application/yaml")
+        return super().ask(client, *request)
 
 
 def peak_mb(process_id):
@@ -97,7 +114,7 @@ def harms(attack):
     with Cluster(runtime=attack.__globals__.get("RUNTIME", "process"), node_flags=attack.__globals__.get("FLAGS", "")) as cluster:
         cluster.start()
         terms, peaks = cluster.total("kagero_raft_term"), dict.fromkeys(NODES, 0)
-        bystanders = [Bystander(cluster, node) for node in NODES] + [NewBystander(cluster, cluster.leader())]
+        bystanders = [Bystander(cluster, node) for node in NODES] + [kind(cluster, cluster.leader()) for kind in (NewBystander, YamlBystander)]
         attacking = multiprocessing.Process(target=attack_in_process, args=(attack, cluster))
         attacking.start()
         end = time.monotonic() + ATTACK_SECONDS_MAX
@@ -111,7 +128,7 @@ def harms(attack):
             time.sleep(PAUSE_SECONDS)
         waits = [bystander.stop() for bystander in bystanders]
         attacking.kill()
-        print(f"  another client's longest wait at each node {[round(wait, 2) for wait in waits[:-1]]} s, on new connections {waits[-1]:.2f} s; memory {list(peaks.values())} MB")
+        print(f"  another client's longest wait at each node {[round(wait, 2) for wait in waits[:-2]]} s, on new connections {waits[-2]:.2f} s, with YAML {waits[-1]:.2f} s; memory {list(peaks.values())} MB")
         logs = "".join(log.read_text(errors="replace") for log in cluster.folder.glob("*.log"))
         if folder := os.environ.get("LOGS"):
             Path(folder, f"{attack.__name__}.log").write_text(logs)

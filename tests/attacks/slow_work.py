@@ -3,7 +3,7 @@
 import time
 
 from admission import ADMISSION, bind, named, rule
-from cluster import Client, expect
+from cluster import MAPS, Client, expect
 from custom_resources import DEFINITIONS, definition, thing, things
 
 
@@ -23,7 +23,7 @@ def millions_of_missing_fields(attacker):
 
 
 def openapi_of_large_definitions(attacker):
-    """Not fixed: each document is built in one job of several seconds."""
+    """Each document is built in one job of several seconds."""
     group = {"type": "object", "properties": {f"f{number}": {"type": "string"} for number in range(20)}}
     spec = {"type": "object", "properties": {f"g{number}": group for number in range(1_000)}}
     attacker.repeat(lambda number: attacker.must("POST", DEFINITIONS, definition(number, spec)), 80, threads=4, seconds=25)
@@ -32,13 +32,31 @@ def openapi_of_large_definitions(attacker):
     attacker.repeat(lambda number: attacker.ask("GET", paths[number]), 2, threads=2)
 
 
-def scrapes_from_thousands_of_addresses(attacker):
+def flood_from_thousands_of_addresses(attacker, path):
     """Each address has its own turn on the node's thread."""
     clients = []
     for number in range(2_500):
         clients.append(Client(attacker.leader, attacker.cluster.tls, source=f"127.0.{1 + number // 250}.{1 + number % 250}"))
         clients[-1].ask("GET", "/version")
     for client in clients:
-        client.socket.sendall(b"GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n" * 50)
+        client.socket.sendall(f"GET {path} HTTP/1.1\r\nHost: a\r\n\r\n".encode() * 50)
     time.sleep(7)
-    expect(all(client.head()[0] == 200 for client in clients[::250]), "a scrape was refused")
+    expect(all(client.head()[0] == 200 for client in clients[::250]), "a request was refused")
+
+
+def scrapes_from_thousands_of_addresses(attacker):
+    flood_from_thousands_of_addresses(attacker, "/metrics")
+
+
+def discovery_from_thousands_of_addresses(attacker):
+    flood_from_thousands_of_addresses(attacker, "/api/v1")
+
+
+def small_dense_yaml_on_many_connections(attacker):
+    """Only a few bodies are decoded at once, and the others wait for a permit."""
+    body = "a: &a [" + "{}, " * 2_000 + "]\nb: [" + "*a, " * 20 + "]"
+    clients = [attacker.connect() for _ in range(1_500)]
+    for client in clients:
+        client.headers = "Host: a\r\nContent-Type: application/yaml\r\n"
+        client.send("POST", MAPS, body)
+    attacker.codes.update(client.head()[0] for client in clients)
