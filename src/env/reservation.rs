@@ -54,6 +54,12 @@ impl Reservation {
         }
     }
 
+    /// Moves the whole amount to a new reservation.
+    pub(crate) fn take(&mut self) -> Self {
+        let empty = Self::new(self.limit, &self.total, &self.shortage);
+        std::mem::replace(self, empty)
+    }
+
     /// Reserves more. Fails, and reserves nothing, if the limit is reached.
     pub(crate) fn grow(&mut self, extra: usize) -> Result<(), Status> {
         let (limit, amount) = (self.limit, self.amount + extra);

@@ -190,6 +190,13 @@ def large_answers_of_webhooks(attacker):
         attacker.ask("POST", SECRETS, named(name))
 
 
+def millions_of_values_in_answers_of_webhooks(attacker):
+    """When a write reaches the memory limit, all its answers are freed at once."""
+    answer = json.dumps({f"w{number}": "x" for number in range(45_000)}).encode()
+    webhooks(attacker, "w", 90, "secrets", seconds=30, **serve_webhook(attacker, lambda _: answer))
+    attacker.repeat(lambda _: attacker.ask("POST", f"{SECRETS}?dryRun=All", named("s")), 40, seconds=10)
+
+
 def unfinished_answers_of_webhooks(attacker):
     """Thousands of calls each get 390 KB of a header, and wait for its end."""
     config = serve_webhook(attacker, lambda _: b"a" * 390_000, head=b"HTTP/1.1 200 OK\r\nX: %d")

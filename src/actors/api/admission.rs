@@ -5,6 +5,8 @@
 //! answered, so no lock is held and no queue is blocked while a webhook is slow. If the object changes in the meantime,
 //! the webhooks are called again with the new object.
 
+mod reserved;
+
 use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
@@ -14,6 +16,7 @@ use std::time::Duration;
 use actix::Recipient;
 use futures::stream::{self, StreamExt};
 use rand::RngCore;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use super::webhooks::Webhooks;
@@ -26,6 +29,7 @@ use crate::env::reservation::{Limit, Reservation};
 use crate::resource::external_calls::{Answers, Question};
 use crate::resource::schema::json::memory_bytes;
 use crate::resource::{Reply, Request, Status};
+use reserved::Reserved;
 
 /// The time limit for all webhook calls of one write together. Kubernetes has the same limit for a request.
 const WEBHOOKS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -92,8 +96,16 @@ impl Admission {
         Self { shortage, ..self }
     }
 
-    fn empty_reservation(&self) -> Reservation {
-        Reservation::new(MEMORY_LIMIT, &self.reserved_bytes, &self.shortage)
+    fn reserved<T: Send + Sync + 'static>(&self, value: T) -> Reserved<T> {
+        let reservation = Reservation::new(MEMORY_LIMIT, &self.reserved_bytes, &self.shortage);
+        Reserved::new(value, reservation, self.webhooks.workers().clone())
+    }
+
+    fn empty_answers(&self) -> Reserved<Answers> {
+        self.reserved(Answers::new(
+            self.clock.wall_time(),
+            self.entropy.clone().next_u64(),
+        ))
     }
 
     /// The client that calls the webhooks.
@@ -117,11 +129,11 @@ impl Admission {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let mut request = Arc::new(request);
         let mut consistency = Consistency::AtLeast(0);
-        let mut answers_memory = self.empty_reservation();
+        let mut answers = self.empty_answers();
         for _ in 0..SUBMIT_ATTEMPTS_MAX {
             self.call_webhooks(
                 &mut request,
-                &mut answers_memory,
+                &mut answers,
                 consistency,
                 deadline,
                 &acquire_permit,
@@ -147,10 +159,10 @@ impl Admission {
     pub async fn check_connect(&self, request: Request) -> Result<(), Status> {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let (mut request, consistency) = (Arc::new(request), Consistency::AtLeast(0));
-        let mut answers_memory = self.empty_reservation();
+        let mut answers = self.empty_answers();
         self.call_webhooks(
             &mut request,
-            &mut answers_memory,
+            &mut answers,
             consistency,
             deadline,
             &async || Ok(()),
@@ -158,22 +170,18 @@ impl Admission {
         .await
     }
 
-    /// Calls webhooks until the request has all the answers that it needs. The answers are stored in
-    /// `request.options.webhook_answers`, and their size is added to `answers_memory`.
+    /// Calls webhooks until the request has all the answers that it needs. The answers are added to `answers`,
+    /// which `request.options.webhook_answers` then refers to.
     async fn call_webhooks<T>(
         &self,
         request: &mut Arc<Request>,
-        answers_memory: &mut Reservation,
+        answers: &mut Reserved<Answers>,
         consistency: Consistency,
         deadline: Instant,
         acquire_permit: &impl AsyncFn() -> Result<T, Status>,
     ) -> Result<(), Status> {
-        if request.options.webhook_answers.is_none() {
-            let empty_answers =
-                Answers::new(self.clock.wall_time(), self.entropy.clone().next_u64());
-            Arc::make_mut(request).options.webhook_answers = Some(Arc::new(empty_answers));
-        }
         loop {
+            Arc::make_mut(request).options.webhook_answers = Some(answers.value.clone());
             let planning_result = {
                 let _permit = acquire_permit().await?;
                 self.planner
@@ -184,38 +192,40 @@ impl Admission {
             if questions.is_empty() {
                 return Ok(());
             }
-            let mut questions_memory = self.empty_reservation();
-            questions_memory.grow(questions.iter().map(question_bytes).sum())?;
-            // The first call is not counted, so that a small write with one call at a time is always allowed.
-            let further_calls = questions.len().min(CONCURRENT_CALLS_MAX) - 1;
-            questions_memory.grow(further_calls * CONNECTION_BYTES)?;
-            let calls = stream::iter(&questions);
-            let calls = calls.map(async |question| {
-                let answer = self.webhooks.ask(question).await;
-                (question.id, answer)
-            });
-            let answers = async {
-                let mut calls = pin!(calls.buffer_unordered(CONCURRENT_CALLS_MAX));
-                let mut answers = Vec::new();
-                while let Some((id, answer)) = calls.next().await {
-                    answers_memory.grow(answer.as_ref().map_or(0, memory_bytes))?;
-                    answers.push((id, answer));
-                }
-                Ok::<_, Status>(answers)
-            };
-            let Ok(answers) = timeout_at(deadline, answers).await else {
+            // Without the request's reference, the answers can be changed in place.
+            Arc::make_mut(request).options.webhook_answers = None;
+            let Ok(result) = timeout_at(deadline, self.ask_all(questions, answers)).await else {
                 let seconds = WEBHOOKS_TIMEOUT.as_secs();
                 let reason = format!("the admission webhooks did not answer within {seconds} s");
                 return Err(Status::timeout(reason));
             };
-            let answers = answers?;
-            let stored_answers = &mut Arc::make_mut(request).options.webhook_answers;
-            if let Some(stored_answers) = stored_answers.as_mut().map(Arc::make_mut) {
-                for (question_id, answer) in answers {
-                    stored_answers.add(question_id, answer);
-                }
-            }
+            result?;
         }
+    }
+
+    /// Sends one or more questions, and adds their answers to `answers`.
+    async fn ask_all(
+        &self,
+        questions: Vec<Question>,
+        answers: &mut Reserved<Answers>,
+    ) -> Result<(), Status> {
+        let bytes: usize = questions.iter().map(question_bytes).sum();
+        // The first call is not counted, so that a small write with one call at a time is always allowed.
+        let further_calls = questions.len().min(CONCURRENT_CALLS_MAX) - 1;
+        let mut questions = self.reserved(questions);
+        questions.grow(bytes + further_calls * CONNECTION_BYTES)?;
+        let parse_lock = Mutex::new(());
+        let calls = stream::iter(questions.value.iter()).map(async |question| {
+            let answer = self.webhooks.ask(question, &parse_lock).await;
+            (question.id, answer)
+        });
+        let mut calls = pin!(calls.buffer_unordered(CONCURRENT_CALLS_MAX));
+        while let Some((question_id, answer)) = calls.next().await {
+            let bytes = answer.as_ref().map_or(0, memory_bytes);
+            Arc::make_mut(&mut answers.value).add(question_id, answer);
+            answers.grow(bytes)?;
+        }
+        Ok(())
     }
 }
 

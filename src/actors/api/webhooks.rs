@@ -17,7 +17,7 @@ use hyper_util::rt::TokioIo;
 use kagero_trust::{ChainAndKey, certificate_pem, key_pem};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde_json::Value;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use url::Url;
 
@@ -77,13 +77,21 @@ impl Webhooks {
         }
     }
 
+    pub(super) fn workers(&self) -> &WorkerThreads {
+        &self.workers
+    }
+
     /// Sends `question`, which is the request for one webhook. The call fails after the webhook's timeout.
-    pub async fn ask(&self, question: &Question) -> Answer {
+    ///
+    /// The calls of one write share `parse_lock`. Otherwise many parsed answers could arrive on this thread together,
+    /// before their memory is counted.
+    pub async fn ask(&self, question: &Question, parse_lock: &Mutex<()>) -> Answer {
         let body = Bytes::from(question.body.to_string());
         let (text, _permits) = self.ask_with_text(question, body).await?;
         // An AdmissionReview concerns one object, so the limits for a client's request body apply to its answer. A
         // ConversionReview has higher limits, because its answer may contain many objects.
         let is_admission_review = question.body["kind"] == "AdmissionReview";
+        let _lock = parse_lock.lock().await;
         let answer = self.parse(text, is_admission_review).await;
         answer.map_err(|error| error.to_string())
     }

@@ -103,7 +103,10 @@ impl MetricsClient {
         };
         let answer: io::Result<Value> = fetch.await;
         let answer = answer.map_err(|error| format!("{}: {error}", server.name))?;
-        query.parse_response(&answer)
+        // Reading and freeing a large answer takes long.
+        let query = query.clone();
+        let readings = workers.run(LONG_BYTES_MIN, move || query.parse_response(&answer));
+        readings.await.map_err(|error| error.to_string())?
     }
 
     /// Reads metrics, and gives up on those that take too long, or that do not fit into `free_bytes`.
