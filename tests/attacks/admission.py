@@ -129,6 +129,13 @@ def many_webhooks_for_one_object(attacker):
         attacker.ask("POST", f"{DEFAULT}/podtemplates?dryRun=All", MANY_MAPS)
 
 
+def repeated_writes_beyond_the_memory_limit_for_webhooks(attacker):
+    """The copies for the webhooks are made before the write is refused. They must be freed as fast as they are made."""
+    attacker.must("POST", f"{DEFAULT}/podtemplates", MANY_MAPS)
+    webhooks(attacker, "w", 20, "podtemplates")
+    attacker.repeat(lambda _: attacker.ask("PATCH", f"{DEFAULT}/podtemplates/t?dryRun=All", {}, MERGE_PATCH), 100_000, threads=40, seconds=15)
+
+
 def many_webhooks_for_other_kinds(attacker):
     """Each write of a controller is compared with all webhooks."""
     for n in range(14):
