@@ -163,7 +163,7 @@ impl<'a> Checker<'a> {
                     None => (!value.is_number()).then_some(QuantityError::Syntax),
                 };
                 if let Some(error) = error {
-                    self.report_parse_error(error.to_string());
+                    self.report_parse_error(&error.to_string());
                 }
                 return;
             }
@@ -202,14 +202,14 @@ impl<'a> Checker<'a> {
                 | base64::DecodeError::InvalidLastSymbol(index, _) => index,
                 _ => text.len(),
             };
-            self.report_parse_error(format!("illegal base64 data at input byte {offset}"));
+            self.report_parse_error(&format!("illegal base64 data at input byte {offset}"));
         }
     }
 
     fn check_time(&mut self, text: &str) {
         if !is_go_time(text) {
             let prefix: String = text.chars().take(MAX_SHOWN_CHARS).collect();
-            self.report_parse_error(format!(
+            self.report_parse_error(&format!(
                 "parsing time {prefix:?} as \"2006-01-02T15:04:05Z07:00\": cannot parse {prefix:?}"
             ));
         }
@@ -246,11 +246,14 @@ impl<'a> Checker<'a> {
         self.report(self.path(), message, ProblemKind::WrongType);
     }
 
-    fn report_parse_error(&mut self, message: String) {
+    /// Kubernetes' messages for these errors name no field, so the path is appended.
+    fn report_parse_error(&mut self, reason: &str) {
         if self.has_max_problems() {
             return;
         }
-        self.report(self.path(), message, ProblemKind::WrongType);
+        let path = self.path();
+        let message = format!("{reason} (in field {path:?})");
+        self.report(path, message, ProblemKind::WrongType);
     }
 
     fn report(&mut self, path: String, message: String, kind: ProblemKind) {

@@ -120,8 +120,11 @@ fn quantities_base64_and_times_are_checked() {
     let object = json!({"data": {"a": "aGVsbG8=", "b": "not base64!"}});
     assert_eq!(
         single_problem_message("v1", "Secret", &object),
-        "illegal base64 data at input byte 3"
+        "illegal base64 data at input byte 3 (in field \"data.b\")"
     );
+    let object = json!({"spec": {"containers": [{"resources": {"limits": {"memory": "1GB"}}}]}});
+    let field = "(in field \"spec.containers[0].resources.limits.memory\")";
+    assert!(single_problem_message("v1", "Pod", &object).ends_with(field));
     let object = json!({"metadata": {"deletionTimestamp": "yesterday"}});
     assert!(single_problem_message("v1", "Pod", &object).starts_with("parsing time \"yesterday\""));
     let object = json!({"metadata": {"creationTimestamp": "2026-01-02T03:04:05+00:00"}});
