@@ -274,6 +274,19 @@ async fn after_a_long_poll_another_client_makes_many_polls_before_the_next_long_
 }
 
 #[actix::test]
+async fn a_pause_in_which_nobody_waited_does_not_prevent_the_next_pause() {
+    let clock = Rc::new(ManualClock::default());
+    let turns = Turns::new(clock.clone());
+    for _ in 0..2 {
+        let long_poll = async { clock.0.set(clock.now() + pause::LONG_POLL_MIN) };
+        turns.enter().take(long_poll).await;
+        assert!(turns.round.borrow().pause.is_active(clock.now()));
+        turns.begin_next_round();
+        clock.0.set(clock.now() + Duration::from_secs(1));
+    }
+}
+
+#[actix::test]
 async fn many_short_polls_fit_into_one_priority_round() {
     let clock = Rc::new(ManualClock::default());
     let turns = Turns::new(clock.clone());
