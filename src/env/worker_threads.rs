@@ -263,17 +263,19 @@ impl WorkerThreads {
         pool.add_slot(label.clone(), self.namespace, Arc::downgrade(&slot));
         let _wait = Wait::begin();
         let mut interval = LONG_TIME_MIN;
-        loop {
-            if let Ok(received) = timeout(interval, &mut result).await {
-                // The sender is dropped without a result only if a panic ends the thread, which happens only in tests.
-                return received.unwrap_or(Err(Panicked));
-            }
+        let received = loop {
             // The largest jobs get no extra threads, because more of them at once would take too much memory.
-            if bytes < LONGEST_BYTES_MIN {
-                pool.try_extra_thread(&label, Arc::downgrade(&slot));
+            if bytes >= LONGEST_BYTES_MIN {
+                break result.await;
             }
+            if let Ok(received) = timeout(interval, &mut result).await {
+                break received;
+            }
+            pool.try_extra_thread(&label, Arc::downgrade(&slot));
             interval = EXTRA_THREAD_INTERVAL_MAX.min(2 * interval);
-        }
+        };
+        // The sender is dropped without a result only if a panic ends the thread, which happens only in tests.
+        received.unwrap_or(Err(Panicked))
     }
 
     /// Drops a value on one of the pool's threads, because freeing a large value takes long. A pool without threads
