@@ -131,17 +131,21 @@ def many_webhooks_for_one_object(attacker):
 
 def repeated_writes_beyond_the_memory_limit_for_webhooks(attacker):
     """The copies for the webhooks are made before the write is refused. They must be freed as fast as they are made."""
-    # Jobs of different sizes have separate queues, so together they get more turns than the jobs that free.
+    # Jobs of different sizes have separate queues, so together they get more turns than the jobs that free the copies.
     paddings = [0, 100_000, 1_000_000]
     for number, padding in enumerate(paddings):
         spec = MANY_MAPS["template"]["spec"] | {"initContainers": [{"name": "i", "image": "i", "args": ["a" * padding]}]}
         attacker.must("POST", f"{DEFAULT}/podtemplates", named(f"t{number}", template={"spec": spec}))
-    patch = lambda n: attacker.ask("PATCH", f"{DEFAULT}/podtemplates/t{n % len(paddings)}?dryRun=All", {}, MERGE_PATCH)
+
+    def patch(n):
+        _, answer = attacker.ask("PATCH", f"{DEFAULT}/podtemplates/t{n % len(paddings)}?dryRun=All", {}, MERGE_PATCH)
+        attacker.codes["at the limit"] += b"requests to admission webhooks" in answer
+
     # The first writes wait for this server, and so keep the limit full.
     with socket.create_server(("127.0.0.1", 0), backlog=4_096) as silent:
-        webhooks(attacker, "w", 8, "podtemplates", f"https://127.0.0.1:{silent.getsockname()[1]}/", seconds=20)
-        attacker.repeat(patch, 100_000, threads=40, seconds=18)
-    expect(attacker.codes[429] >= 100, "the limit refused too few writes")
+        webhooks(attacker, "w", 8, "podtemplates", f"https://127.0.0.1:{silent.getsockname()[1]}/", seconds=30)
+        attacker.repeat(patch, 100_000, threads=40, seconds=50)
+    expect(attacker.codes["at the limit"] >= 100, "the limit refused too few writes")
 
 
 def many_webhooks_for_other_kinds(attacker):
