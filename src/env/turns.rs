@@ -186,7 +186,7 @@ impl Round {
             let slices_used = (time_used.as_nanos() / PRIORITY_SLICE.as_nanos()).max(1);
             self.rounds_before_priority = self.rounds_before_priority.max(slices_used);
         }
-        // Without waiting clients no further round begins, so this kind would outlast the pause.
+        // If nobody waits, no further round begins. The kind would stay `Pause`, and a long poll could begin no pause.
         self.kind = if self.pause.is_active(now) && !self.waiting.is_empty() {
             RoundKind::Pause
         } else if self.rounds_before_priority == 0 && !self.with_priority.is_empty() {
