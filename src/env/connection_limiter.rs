@@ -20,6 +20,8 @@ pub struct ConnectionLimiter(Rc<RefCell<Connections>>);
 /// Invariants: `count` is the number of connections in `by_address`, and each address has at least one.
 struct Connections {
     limit: usize,
+    /// All addresses with at most this many connections count as equally busy.
+    kept_per_address: usize,
     count: usize,
     last_id: u64,
     /// The connections of each address, by id. A newer connection has a higher id.
@@ -38,10 +40,19 @@ impl ConnectionLimiter {
     pub fn new(limit: usize) -> Self {
         Self(Rc::new(RefCell::new(Connections {
             limit,
+            kept_per_address: 0,
             count: 0,
             last_id: 0,
             by_address: BTreeMap::new(),
         })))
+    }
+
+    /// Treats all addresses with at most this many connections alike. If no address has more, the limiter closes the
+    /// oldest of all connections.
+    #[must_use]
+    pub fn with_kept_per_address(self, count: usize) -> Self {
+        self.0.borrow_mut().kept_per_address = count;
+        self
     }
 
     /// Adds a connection that can be closed with `abort_handle`. At the limit, closes another connection.
@@ -84,15 +95,15 @@ impl ConnectionLimiter {
         connections.by_address.get(&from).map_or(0, BTreeMap::len)
     }
 
-    /// Whether the limit is not reached yet, or some address has more than `kept_per_address` connections and can lose
-    /// one. If neither is true, the caller may wait before it accepts a new connection.
-    pub fn has_room(&self, kept_per_address: usize) -> bool {
+    /// Whether the limit is not reached yet, or some address has more connections than it
+    /// [keeps](Self::with_kept_per_address). If neither is true, the caller may wait before it adds a connection.
+    pub fn has_room(&self) -> bool {
         let connections = self.0.borrow();
         connections.count < connections.limit
             || connections
                 .by_address
                 .values()
-                .any(|abort_handles| abort_handles.len() > kept_per_address)
+                .any(|abort_handles| abort_handles.len() > connections.kept_per_address)
     }
 }
 
@@ -101,7 +112,8 @@ impl Connections {
     fn close_oldest_of_busiest_address(&mut self) {
         let candidates = self.by_address.iter().filter_map(|(from, abort_handles)| {
             let id = *abort_handles.keys().next()?;
-            Some((Reverse(abort_handles.len()), id, *from))
+            let count = abort_handles.len().max(self.kept_per_address);
+            Some((Reverse(count), id, *from))
         });
         let Some((_, id, from)) = candidates.min() else {
             return;
@@ -136,13 +148,13 @@ mod tests {
 
     #[tokio::test]
     async fn the_address_with_the_most_connections_loses_its_oldest() {
-        let limiter = ConnectionLimiter::new(3);
+        let limiter = ConnectionLimiter::new(3).with_kept_per_address(1);
         let [quiet_address, busy_address, new_address] =
             [1_u8, 2, 3].map(|host| IpAddr::from([10, 0, 0, host]));
         let [first, second, third, fourth] =
             [quiet_address, busy_address, busy_address, new_address]
                 .map(|from| limiter.admit(from, ready(())));
-        assert!(limiter.has_room(0) && !limiter.has_room(1));
+        assert!(!limiter.has_room());
         assert_eq!(second.await, None);
         for connection in [first, third, fourth] {
             assert_eq!(connection.await, Some(()));

@@ -1,5 +1,6 @@
 """Attacks by somebody who knows Kubernetes, but not Kagero's code."""
 
+import collections
 import json
 import socket
 import time
@@ -235,3 +236,18 @@ def silent_connections(attacker):
 
     attacker.repeat(connect, 15_000, threads=4, seconds=8)
     time.sleep(5)
+
+
+def silent_connections_from_thousands_of_addresses(attacker):
+    """Like `silent_connections`, but no address has more than a few. One machine with an IPv6 prefix could do that."""
+    connections = collections.deque(maxlen=3_500)
+
+    def connect(number):
+        source = f"127.1.{number // 250 % 250}.{1 + number % 250}"
+        connections.append(socket.create_connection(api(attacker.leader), WAIT_SECONDS, (source, 0)))
+        attacker.codes["connections"] += 1
+
+    # First the connections stay open. Then new ones replace them as fast as possible.
+    attacker.repeat(connect, connections.maxlen, threads=1)
+    time.sleep(6)
+    attacker.repeat(connect, 200_000, threads=2, seconds=8)

@@ -33,8 +33,8 @@ const HANDSHAKES_EXTRA: usize = 64;
 /// The maximum number of accepted connections whose handshake has not begun. Each takes a file descriptor. They do not
 /// wait in the kernel's queue, because there all other clients would wait behind them.
 const WAITING_MAX: usize = 1_024;
-/// The number of unfinished handshakes that each client address may always keep. If an address has more, its oldest
-/// handshakes may be aborted to make room for waiting clients. The number must be greater than 1, because all clients
+/// The number of unfinished handshakes that an address keeps for at least [`HANDSHAKE_GRACE_PERIOD`]. If it has more, its
+/// oldest ones are aborted first to make room for others. The number must be greater than 1, because all clients
 /// behind a load balancer or a forwarding node share one address, and because a node opens three connections at once.
 const HANDSHAKES_KEPT_PER_ADDRESS: usize = 4;
 /// While the listener is full, at most [`HANDSHAKES_MAX`] waiting connections may start within this period. So if many
@@ -51,38 +51,67 @@ type HandshakeResult = io::Result<(BoxStream, Option<Rc<Certificate>>, PeerRole)
 /// Runs the handshake with one client.
 pub(super) type HandshakeFn = Rc<dyn Fn(BoxStream) -> LocalBoxFuture<'static, HandshakeResult>>;
 
-/// The connections that wait for their handshake, oldest first for each address. Invariant: no queue is empty.
+/// The connections that wait for their handshake.
+///
+/// One machine can have thousands of addresses, for example an IPv6 prefix. In sorted order these are one range, and
+/// all other clients are before or after it. So the lowest and the highest addresses start first, and those in the
+/// middle are closed first.
 #[derive(Default)]
-struct WaitingConnections(BTreeMap<IpAddr, VecDeque<(BoxStream, SocketAddr)>>);
+struct WaitingConnections {
+    /// The oldest connection of each address comes first. Invariant: no queue is empty.
+    queues: BTreeMap<IpAddr, VecDeque<(BoxStream, SocketAddr)>>,
+    /// Whether the highest address is next, or the lowest. They take turns.
+    is_highest_next: bool,
+}
 
 impl WaitingConnections {
-    /// Adds a connection. Beyond [`WAITING_MAX`], closes the oldest connection of the address that has the most.
+    /// Adds a connection. Beyond [`WAITING_MAX`], closes another one.
     fn push(&mut self, stream: BoxStream, address: SocketAddr) {
-        let queue = self.0.entry(address.ip()).or_default();
+        let queue = self.queues.entry(address.ip()).or_default();
         queue.push_back((stream, address));
-        if self.0.values().map(VecDeque::len).sum::<usize>() > WAITING_MAX
-            && let Some((&busiest, _)) = self.0.iter().max_by_key(|(_, queue)| queue.len())
+        if self.queues.values().map(VecDeque::len).sum::<usize>() > WAITING_MAX
+            && let Some(address) = self.address_to_close()
         {
-            tracing::debug!(address = %busiest, "closed a connection, because too many wait for their handshake");
-            self.pop_from(busiest);
+            tracing::debug!(%address, "closed a connection, because too many wait for their handshake");
+            self.remove_oldest(address);
         }
     }
 
-    /// Takes the oldest connection of the address with the fewest running handshakes. The length of a queue does not
-    /// count, because an attacker could keep its own queue short.
-    fn pop(&mut self, running: &ConnectionLimiter) -> Option<(BoxStream, SocketAddr)> {
-        let quietest = *self
-            .0
-            .keys()
-            .min_by_key(|from| running.count_from(**from))?;
-        self.pop_from(quietest)
+    /// The address with the longest queue. If all queues are short, the address in the middle.
+    fn address_to_close(&self) -> Option<IpAddr> {
+        let (busiest, queue) = self.queues.iter().max_by_key(|(_, queue)| queue.len())?;
+        if queue.len() > HANDSHAKES_KEPT_PER_ADDRESS {
+            return Some(*busiest);
+        }
+        self.queues.keys().nth(self.queues.len() / 2).copied()
     }
 
-    fn pop_from(&mut self, from: IpAddr) -> Option<(BoxStream, SocketAddr)> {
-        let queue = self.0.get_mut(&from)?;
+    /// An address that has only a few running handshakes, or else the one with the fewest. The length of a queue does
+    /// not count, because an attacker could keep its own queue short.
+    fn address_to_start(&self, running: &ConnectionLimiter) -> Option<IpAddr> {
+        let mut addresses = self.queues.keys().copied();
+        let has_few = |from: &IpAddr| running.count_from(*from) < HANDSHAKES_KEPT_PER_ADDRESS;
+        let quiet = if self.is_highest_next {
+            addresses.rfind(has_few)
+        } else {
+            addresses.find(has_few)
+        };
+        let addresses = self.queues.keys().copied();
+        quiet.or_else(|| addresses.min_by_key(|from| running.count_from(*from)))
+    }
+
+    /// Takes the connection whose handshake starts next.
+    fn pop(&mut self, running: &ConnectionLimiter) -> Option<(BoxStream, SocketAddr)> {
+        let from = self.address_to_start(running)?;
+        self.is_highest_next = !self.is_highest_next;
+        self.remove_oldest(from)
+    }
+
+    fn remove_oldest(&mut self, from: IpAddr) -> Option<(BoxStream, SocketAddr)> {
+        let queue = self.queues.get_mut(&from)?;
         let connection = queue.pop_front();
         if queue.is_empty() {
-            self.0.remove(&from);
+            self.queues.remove(&from);
         }
         connection
     }
@@ -106,10 +135,20 @@ impl HandshakeListener {
             listener,
             handshake_fn,
             handshakes: FuturesUnordered::new(),
-            limiter: ConnectionLimiter::new(HANDSHAKES_MAX + HANDSHAKES_EXTRA),
+            limiter: ConnectionLimiter::new(HANDSHAKES_MAX + HANDSHAKES_EXTRA)
+                .with_kept_per_address(HANDSHAKES_KEPT_PER_ADDRESS),
             start_times: VecDeque::new(),
             waiting: WaitingConnections::default(),
         }
+    }
+
+    /// When the next handshake of this address may start; `None` if it may start at once.
+    fn earliest_start(&self, from: IpAddr) -> Option<Instant> {
+        let has_few = self.limiter.count_from(from) < HANDSHAKES_KEPT_PER_ADDRESS;
+        if self.handshakes.len() < HANDSHAKES_MAX || (has_few && self.limiter.has_room()) {
+            return None;
+        }
+        Some(*self.start_times.front()? + HANDSHAKE_GRACE_PERIOD)
     }
 
     fn start_handshake(&mut self, stream: BoxStream, address: SocketAddr) {
@@ -140,15 +179,13 @@ impl Listener for HandshakeListener {
 
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
         loop {
-            let is_full = self.handshakes.len() >= HANDSHAKES_MAX;
-            let oldest_start = self.start_times.front().copied().filter(|_| is_full);
+            let next_address = self.waiting.address_to_start(&self.limiter);
+            let earliest_start = next_address.and_then(|from| self.earliest_start(from));
             let grace_period = async {
-                if let Some(oldest_start) = oldest_start {
-                    sleep_until(oldest_start + HANDSHAKE_GRACE_PERIOD).await;
+                if let Some(earliest_start) = earliest_start {
+                    sleep_until(earliest_start).await;
                 }
             };
-            // Without room, many addresses have a few handshakes each. Further clients wait in the kernel's queue.
-            let has_room = self.limiter.has_room(HANDSHAKES_KEPT_PER_ADDRESS);
             tokio::select! {
                 biased;
                 Some((address, result)) = self.handshakes.next(), if !self.handshakes.is_empty() => {
@@ -157,18 +194,14 @@ impl Listener for HandshakeListener {
                         Err(error) => tracing::debug!(%address, %error, "a client did not finish its handshake"),
                     }
                 }
-                () = grace_period, if has_room && !self.waiting.0.is_empty() => {
+                () = grace_period, if next_address.is_some() => {
                     if let Some((stream, address)) = self.waiting.pop(&self.limiter) {
                         self.start_handshake(stream, address);
                     }
                 }
-                accepted = self.listener.accept(), if has_room => {
+                accepted = self.listener.accept() => {
                     let (stream, Remote { address, .. }) = accepted?;
-                    if is_full && self.limiter.count_from(address.ip()) >= HANDSHAKES_KEPT_PER_ADDRESS {
-                        self.waiting.push(stream, address);
-                    } else {
-                        self.start_handshake(stream, address);
-                    }
+                    self.waiting.push(stream, address);
                 }
             }
         }
@@ -273,6 +306,31 @@ mod tests {
         Ok((stream, None, PeerRole::Unauthenticated))
     }
 
+    /// A listener for these clients, whose handshakes take a part of the grace period.
+    fn listener_with_latency(clients: Vec<SocketAddr>) -> HandshakeListener {
+        let handshake_fn: HandshakeFn = Rc::new(|stream| {
+            Box::pin(async {
+                tokio::time::sleep(HANDSHAKE_GRACE_PERIOD / 5).await;
+                read_a_byte(stream).await
+            })
+        });
+        HandshakeListener::new(Box::new(FakeListener::new(clients)), handshake_fn)
+    }
+
+    /// The first addresses of 10.0.0.0/16.
+    fn address_range(count: usize, port: u16) -> Vec<SocketAddr> {
+        let address =
+            |n: usize| SocketAddr::from(([10, 0, (n / 256) as u8, (n % 256) as u8], port));
+        (0..count).map(address).collect()
+    }
+
+    async fn assert_accepts(mut listener: HandshakeListener, count: usize) {
+        for _ in 0..count {
+            let accepted = timeout(HANDSHAKE_TIMEOUT, listener.accept()).await;
+            assert!(accepted.is_ok_and(|accepted| accepted.is_ok()));
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn silent_clients_do_not_block_an_honest_client() {
         // The honest client shares its address with half of the silent ones.
@@ -295,21 +353,14 @@ mod tests {
     async fn thousands_of_silent_connections_do_not_delay_another_address() {
         let honest_clients = vec![SocketAddr::from(([10, 0, 0, 2], HONEST_PORT)); 20];
         let silent_clients = vec![SocketAddr::from(([10, 0, 0, 1], SILENT_PORT)); 4 * WAITING_MAX];
-        let fake_listener = FakeListener::new([&honest_clients[..], &silent_clients].concat());
-        let handshake_fn: HandshakeFn = Rc::new(|stream| {
-            Box::pin(async {
-                tokio::time::sleep(HANDSHAKE_GRACE_PERIOD / 5).await;
-                read_a_byte(stream).await
-            })
-        });
-        let mut listener = HandshakeListener::new(Box::new(fake_listener), handshake_fn);
+        let mut listener = listener_with_latency([&honest_clients[..], &silent_clients].concat());
         let started_at = Instant::now();
         for number in 0..honest_clients.len() {
             let accepted = timeout(HANDSHAKE_TIMEOUT, listener.accept()).await;
             assert!(accepted.is_ok_and(|accepted| accepted.is_ok()));
             let periods = 1 + u32::from(number >= HANDSHAKES_KEPT_PER_ADDRESS);
             assert!(started_at.elapsed() < periods * HANDSHAKE_GRACE_PERIOD);
-            let waiting_count: usize = listener.waiting.0.values().map(VecDeque::len).sum();
+            let waiting_count: usize = listener.waiting.queues.values().map(VecDeque::len).sum();
             assert!(waiting_count <= WAITING_MAX, "{waiting_count}");
         }
     }
@@ -318,7 +369,8 @@ mod tests {
     fn the_address_with_the_fewest_handshakes_is_next_even_if_its_queue_is_longer() {
         let [busy, quiet] = [1, 2].map(|host| SocketAddr::from(([10, 0, 0, host], SILENT_PORT)));
         let running = ConnectionLimiter::new(HANDSHAKES_MAX);
-        let _handshake = running.admit(busy.ip(), pending::<()>());
+        let _handshakes = [busy.ip(); HANDSHAKES_KEPT_PER_ADDRESS]
+            .map(|from| running.admit(from, pending::<()>()));
         let mut waiting = WaitingConnections::default();
         for address in [busy, quiet, quiet] {
             waiting.push(Box::new(duplex(1).0), address);
@@ -332,17 +384,32 @@ mod tests {
         let mut clients = vec![SocketAddr::from(([10, 0, 0, 1], HONEST_PORT)); 3 * HANDSHAKES_MAX];
         // A client from another address, which comes last, must not abort any of them.
         clients[0] = SocketAddr::from(([10, 0, 0, 2], HONEST_PORT));
-        let handshake_fn: HandshakeFn = Rc::new(|stream| {
-            Box::pin(async {
-                tokio::time::sleep(HANDSHAKE_GRACE_PERIOD / 5).await;
-                read_a_byte(stream).await
-            })
-        });
-        let mut listener =
-            HandshakeListener::new(Box::new(FakeListener::new(clients)), handshake_fn);
-        for _ in 0..3 * HANDSHAKES_MAX {
-            let accepted = timeout(HANDSHAKE_TIMEOUT, listener.accept()).await;
-            assert!(accepted.is_ok_and(|accepted| accepted.is_ok()));
-        }
+        let count = clients.len();
+        assert_accepts(listener_with_latency(clients), count).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn honest_clients_of_many_addresses_are_all_served_when_they_come_at_once() {
+        let count = HANDSHAKES_MAX + WAITING_MAX;
+        assert_accepts(
+            listener_with_latency(address_range(count, HONEST_PORT)),
+            count,
+        )
+        .await;
+    }
+
+    /// Regression test: each 320 of these connections blocked the port until their handshakes timed out.
+    #[tokio::test(start_paused = true)]
+    async fn silent_connections_from_a_range_of_addresses_do_not_block_clients_outside_of_it() {
+        // Like nodes, the clients open three connections at once.
+        let honest_clients = [9, 11]
+            .map(|network| SocketAddr::from(([network, 0, 0, 1], HONEST_PORT)))
+            .repeat(3);
+        let silent_clients = address_range(4 * WAITING_MAX, SILENT_PORT);
+        let (later, earlier) = silent_clients.split_at(2 * WAITING_MAX);
+        let listener = listener_with_latency([later, &honest_clients, earlier].concat());
+        let started_at = Instant::now();
+        assert_accepts(listener, honest_clients.len()).await;
+        assert!(started_at.elapsed() < 2 * HANDSHAKE_GRACE_PERIOD);
     }
 }
