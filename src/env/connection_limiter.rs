@@ -108,7 +108,8 @@ impl ConnectionLimiter {
 }
 
 impl Connections {
-    /// Closes the oldest connection of the address that has the most connections.
+    /// Closes the oldest connection of the address that has the most connections. Counts up to `kept_per_address` are
+    /// treated as equal.
     fn close_oldest_of_busiest_address(&mut self) {
         let candidates = self.by_address.iter().filter_map(|(from, abort_handles)| {
             let id = *abort_handles.keys().next()?;
@@ -160,5 +161,13 @@ mod tests {
             assert_eq!(connection.await, Some(()));
         }
         assert!(limiter.0.borrow().by_address.is_empty());
+    }
+
+    #[tokio::test]
+    async fn the_oldest_connection_is_closed_if_all_addresses_have_few() {
+        let limiter = ConnectionLimiter::new(3).with_kept_per_address(2);
+        let admit = |host: u8| limiter.admit(IpAddr::from([10, 0, 0, host]), ready(()));
+        let [first, second, ..] = [1, 2, 2, 3].map(admit);
+        assert_eq!((first.await, second.await), (None, Some(())));
     }
 }

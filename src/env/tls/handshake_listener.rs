@@ -37,9 +37,14 @@ const WAITING_MAX: usize = 1_024;
 /// oldest ones are aborted first to make room for others. The number must be greater than 1, because all clients
 /// behind a load balancer or a forwarding node share one address, and because a node opens three connections at once.
 const HANDSHAKES_KEPT_PER_ADDRESS: usize = 4;
-/// While the listener is full, at most [`HANDSHAKES_MAX`] waiting connections may start within this period. So if many
-/// honest clients connect at once, the earlier handshakes can finish without being aborted.
+/// A full listener lets at most [`HANDSHAKES_MAX`] handshakes start within this period (see `earliest_start` for the exception).
+/// So if many honest clients connect at once, the earlier handshakes can finish without being aborted.
 const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_millis(500);
+/// If no address has more than [`HANDSHAKES_KEPT_PER_ADDRESS`] handshakes, at most one is aborted in this time. Replacing
+/// all of them takes about 2 s, so most clients on slow links still finish.
+const ABORT_INTERVAL: Duration = Duration::from_millis(6);
+/// An address with at least this many waiting connections loses one first. A load balancer may have a shorter burst.
+const LONG_QUEUE_MIN: usize = 32;
 /// The first byte of every TLS connection: the record type "handshake".
 const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 /// How much of a plain HTTP request is read before it is answered. Closing with unread data could lose the response.
@@ -53,9 +58,9 @@ pub(super) type HandshakeFn = Rc<dyn Fn(BoxStream) -> LocalBoxFuture<'static, Ha
 
 /// The connections that wait for their handshake.
 ///
-/// One machine can have thousands of addresses, for example an IPv6 prefix. In sorted order these are one range, and
-/// all other clients are before or after it. So the lowest and the highest addresses start first, and those in the
-/// middle are closed first.
+/// One machine can have thousands of addresses, for example an IPv6 prefix. In sorted order these are one range.
+/// So the lowest and the highest addresses start first, and those in the middle are closed first. This protects the
+/// clients outside of that range. It does not protect those inside, or between two such ranges.
 #[derive(Default)]
 struct WaitingConnections {
     /// The oldest connection of each address comes first. Invariant: no queue is empty.
@@ -65,7 +70,7 @@ struct WaitingConnections {
 }
 
 impl WaitingConnections {
-    /// Adds a connection. Beyond [`WAITING_MAX`], closes another one.
+    /// Adds a connection. Beyond [`WAITING_MAX`], closes one, which may be the new one.
     fn push(&mut self, stream: BoxStream, address: SocketAddr) {
         let queue = self.queues.entry(address.ip()).or_default();
         queue.push_back((stream, address));
@@ -80,24 +85,23 @@ impl WaitingConnections {
     /// The address with the longest queue. If all queues are short, the address in the middle.
     fn address_to_close(&self) -> Option<IpAddr> {
         let (busiest, queue) = self.queues.iter().max_by_key(|(_, queue)| queue.len())?;
-        if queue.len() > HANDSHAKES_KEPT_PER_ADDRESS {
+        if queue.len() >= LONG_QUEUE_MIN {
             return Some(*busiest);
         }
         self.queues.keys().nth(self.queues.len() / 2).copied()
     }
 
-    /// An address that has only a few running handshakes, or else the one with the fewest. The length of a queue does
-    /// not count, because an attacker could keep its own queue short.
+    /// An address with the fewest running handshakes. The length of a queue does not count, because an attacker could
+    /// keep its own queue short.
     fn address_to_start(&self, running: &ConnectionLimiter) -> Option<IpAddr> {
-        let mut addresses = self.queues.keys().copied();
-        let has_few = |from: &IpAddr| running.count_from(*from) < HANDSHAKES_KEPT_PER_ADDRESS;
-        let quiet = if self.is_highest_next {
-            addresses.rfind(has_few)
+        let addresses = || self.queues.keys().copied();
+        let has_none = |from: &IpAddr| running.count_from(*from) == 0;
+        let outermost = if self.is_highest_next {
+            addresses().rfind(has_none)
         } else {
-            addresses.find(has_few)
+            addresses().find(has_none)
         };
-        let addresses = self.queues.keys().copied();
-        quiet.or_else(|| addresses.min_by_key(|from| running.count_from(*from)))
+        outermost.or_else(|| addresses().min_by_key(|from| running.count_from(*from)))
     }
 
     /// Takes the connection whose handshake starts next.
@@ -142,13 +146,17 @@ impl HandshakeListener {
         }
     }
 
-    /// When the next handshake of this address may start; `None` if it may start at once.
+    /// The earliest time for the next handshake of this address, which may have passed. `None` if no limit applies.
     fn earliest_start(&self, from: IpAddr) -> Option<Instant> {
-        let has_few = self.limiter.count_from(from) < HANDSHAKES_KEPT_PER_ADDRESS;
-        if self.handshakes.len() < HANDSHAKES_MAX || (has_few && self.limiter.has_room()) {
+        if self.handshakes.len() < HANDSHAKES_MAX {
             return None;
         }
-        Some(*self.start_times.front()? + HANDSHAKE_GRACE_PERIOD)
+        let after_grace_period = *self.start_times.front()? + HANDSHAKE_GRACE_PERIOD;
+        if !self.limiter.has_room() {
+            return Some(after_grace_period.max(*self.start_times.back()? + ABORT_INTERVAL));
+        }
+        let is_busy = self.limiter.count_from(from) >= HANDSHAKES_KEPT_PER_ADDRESS;
+        is_busy.then_some(after_grace_period)
     }
 
     fn start_handshake(&mut self, stream: BoxStream, address: SocketAddr) {
@@ -264,6 +272,7 @@ mod tests {
     /// A client with this port sends one byte. All other clients stay silent.
     const HONEST_PORT: u16 = 1;
     const SILENT_PORT: u16 = 2;
+    const LATENCY: Duration = Duration::from_millis(100);
 
     /// Accepts one connection from each of `addresses`, the last address first.
     struct FakeListener {
@@ -306,11 +315,11 @@ mod tests {
         Ok((stream, None, PeerRole::Unauthenticated))
     }
 
-    /// A listener for these clients, whose handshakes take a part of the grace period.
-    fn listener_with_latency(clients: Vec<SocketAddr>) -> HandshakeListener {
-        let handshake_fn: HandshakeFn = Rc::new(|stream| {
-            Box::pin(async {
-                tokio::time::sleep(HANDSHAKE_GRACE_PERIOD / 5).await;
+    /// A listener for these clients. Each handshake takes `latency`.
+    fn listener_for(clients: Vec<SocketAddr>, latency: Duration) -> HandshakeListener {
+        let handshake_fn: HandshakeFn = Rc::new(move |stream| {
+            Box::pin(async move {
+                tokio::time::sleep(latency).await;
                 read_a_byte(stream).await
             })
         });
@@ -353,7 +362,7 @@ mod tests {
     async fn thousands_of_silent_connections_do_not_delay_another_address() {
         let honest_clients = vec![SocketAddr::from(([10, 0, 0, 2], HONEST_PORT)); 20];
         let silent_clients = vec![SocketAddr::from(([10, 0, 0, 1], SILENT_PORT)); 4 * WAITING_MAX];
-        let mut listener = listener_with_latency([&honest_clients[..], &silent_clients].concat());
+        let mut listener = listener_for([&honest_clients[..], &silent_clients].concat(), LATENCY);
         let started_at = Instant::now();
         for number in 0..honest_clients.len() {
             let accepted = timeout(HANDSHAKE_TIMEOUT, listener.accept()).await;
@@ -369,8 +378,7 @@ mod tests {
     fn the_address_with_the_fewest_handshakes_is_next_even_if_its_queue_is_longer() {
         let [busy, quiet] = [1, 2].map(|host| SocketAddr::from(([10, 0, 0, host], SILENT_PORT)));
         let running = ConnectionLimiter::new(HANDSHAKES_MAX);
-        let _handshakes = [busy.ip(); HANDSHAKES_KEPT_PER_ADDRESS]
-            .map(|from| running.admit(from, pending::<()>()));
+        let _handshake = running.admit(busy.ip(), pending::<()>());
         let mut waiting = WaitingConnections::default();
         for address in [busy, quiet, quiet] {
             waiting.push(Box::new(duplex(1).0), address);
@@ -385,31 +393,37 @@ mod tests {
         // A client from another address, which comes last, must not abort any of them.
         clients[0] = SocketAddr::from(([10, 0, 0, 2], HONEST_PORT));
         let count = clients.len();
-        assert_accepts(listener_with_latency(clients), count).await;
+        assert_accepts(listener_for(clients, LATENCY), count).await;
     }
 
     #[tokio::test(start_paused = true)]
     async fn honest_clients_of_many_addresses_are_all_served_when_they_come_at_once() {
         let count = HANDSHAKES_MAX + WAITING_MAX;
         assert_accepts(
-            listener_with_latency(address_range(count, HONEST_PORT)),
+            listener_for(address_range(count, HONEST_PORT), LATENCY),
             count,
         )
         .await;
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn most_clients_on_slow_links_are_served_when_they_come_at_once() {
+        let clients = address_range(1_000, HONEST_PORT);
+        assert_accepts(listener_for(clients, 12 * LATENCY), 600).await;
+    }
+
     /// Regression test: each 320 of these connections blocked the port until their handshakes timed out.
     #[tokio::test(start_paused = true)]
     async fn silent_connections_from_a_range_of_addresses_do_not_block_clients_outside_of_it() {
-        // Like nodes, the clients open three connections at once.
+        // Each client opens several connections at once.
         let honest_clients = [9, 11]
             .map(|network| SocketAddr::from(([network, 0, 0, 1], HONEST_PORT)))
-            .repeat(3);
+            .repeat(2 * HANDSHAKES_KEPT_PER_ADDRESS);
         let silent_clients = address_range(4 * WAITING_MAX, SILENT_PORT);
         let (later, earlier) = silent_clients.split_at(2 * WAITING_MAX);
-        let listener = listener_with_latency([later, &honest_clients, earlier].concat());
+        let listener = listener_for([later, &honest_clients, earlier].concat(), LATENCY);
         let started_at = Instant::now();
         assert_accepts(listener, honest_clients.len()).await;
-        assert!(started_at.elapsed() < 2 * HANDSHAKE_GRACE_PERIOD);
+        assert!(started_at.elapsed() < HANDSHAKE_TIMEOUT / 3);
     }
 }
