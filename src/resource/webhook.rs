@@ -6,6 +6,7 @@
 
 pub(crate) mod conditions;
 pub(crate) mod expressions;
+mod lazy_program;
 pub(crate) mod matching;
 pub(crate) mod notes;
 mod parse_cache;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::lazy_program::LazyProgram;
 use crate::resource::cel::{self, CompileError, Program, Val};
 use crate::resource::rbac::Authorizer;
 use crate::resource::request::names;
@@ -62,17 +63,17 @@ impl StepBudget {
 #[derive(Debug)]
 pub(crate) struct Condition {
     name: String,
-    program: Program,
+    program: LazyProgram,
 }
 
 impl Condition {
-    /// Parses all conditions. Validation has already rejected conditions that cannot be parsed.
+    /// Reads all conditions.
     pub(crate) fn read_all(conditions: &Value) -> Vec<Self> {
         let conditions = conditions.as_array().into_iter().flatten();
         let read_condition = |condition: &Value| {
             Some(Self {
                 name: condition["name"].as_str()?.to_owned(),
-                program: Program::parse_standalone(condition["expression"].as_str()?).ok()?,
+                program: LazyProgram::read(condition, "expression")?,
             })
         };
         conditions.filter_map(read_condition).collect()

@@ -10,8 +10,7 @@ use crate::resource::cel::{Patterns, Program};
 use crate::store::View;
 
 /// The maximum memory of the parsed expressions of all objects of one kind, in bytes. Each node keeps the parsed
-/// expressions in memory, and needs about 0.1 s to parse this many expressions. The expressions of a typical policy
-/// take 30 KB.
+/// expressions in memory. The expressions of a typical policy take 30 KB.
 pub(crate) const BYTES_MAX: usize = 32 << 20;
 /// The fields that hold an expression.
 const EXPRESSION_FIELDS: [&str; 3] = ["expression", "messageExpression", "valueExpression"];

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::conditions::{self, Condition, StepBudget};
+use super::lazy_program::LazyProgram;
 use super::matching::{Matching, Target};
 use super::parse_cache::ParseCache;
-use crate::resource::cel::{self, Program, Text, Val};
+use crate::resource::cel::{self, Text, Val};
 use crate::resource::limits::DEPTH_MAX;
 use crate::resource::rbac::Authorizer;
 use crate::resource::schema::json::{min_encoded_bytes, non_empty_str};
@@ -45,10 +46,10 @@ pub(crate) struct Policy {
     /// The `apiVersion` and `kind` of the objects that hold the policy's parameters.
     pub param_kind: Option<(String, String)>,
     /// `variables`: each name with the expression that computes its value.
-    variables: Vec<(String, Program)>,
+    variables: Vec<(String, LazyProgram)>,
     validations: Vec<Validation>,
     /// `auditAnnotations`: each key with the expression that computes its value.
-    audit_annotations: Vec<(String, Program)>,
+    audit_annotations: Vec<(String, LazyProgram)>,
     mutations: Vec<Mutation>,
     /// The steps that each evaluation costs in addition to the steps of its expressions.
     fixed_steps: usize,
@@ -56,20 +57,18 @@ pub(crate) struct Policy {
 
 #[derive(Debug)]
 struct Validation {
-    program: Program,
-    /// The source text of `program`.
-    expression: String,
+    program: LazyProgram,
     message: Option<String>,
-    message_program: Option<Program>,
+    message_program: Option<LazyProgram>,
     reason: Option<String>,
 }
 
 #[derive(Debug)]
 enum Mutation {
     /// The expression returns a configuration that is merged into the object.
-    Merge(Program),
+    Merge(LazyProgram),
     /// The expression returns a JSON patch.
-    Patch(Program),
+    Patch(LazyProgram),
 }
 
 /// A binding, which puts a policy into effect.
@@ -166,17 +165,12 @@ fn string_or_empty(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-/// Parses the expression in a field. Validation has already rejected expressions that cannot be parsed.
-fn parse_program(parent: &Value, field: &str) -> Option<Program> {
-    Program::parse_standalone(non_empty_str(&parent[field])?).ok()
-}
-
 impl Policy {
     fn read(object: &Value) -> Self {
         let spec = &object["spec"];
         let list = |field: &str| spec[field].as_array().into_iter().flatten();
         let read_named_program = |item: &Value, name_field: &str, expression_field: &str| {
-            let program = parse_program(item, expression_field)?;
+            let program = LazyProgram::read(item, expression_field)?;
             Some((string_or_empty(&item[name_field]), program))
         };
         let read_variable = |item: &Value| read_named_program(item, "name", "expression");
@@ -361,10 +355,9 @@ impl Validation {
     fn read(rule: &Value) -> Option<Self> {
         let text_of = |field: &str| non_empty_str(&rule[field]).map(str::to_owned);
         Some(Self {
-            program: parse_program(rule, "expression")?,
-            expression: string_or_empty(&rule["expression"]),
+            program: LazyProgram::read(rule, "expression")?,
             message: text_of("message"),
-            message_program: parse_program(rule, "messageExpression"),
+            message_program: LazyProgram::read(rule, "messageExpression"),
             reason: text_of("reason"),
         })
     }
@@ -374,7 +367,7 @@ impl Validation {
         variables: &BTreeMap<&str, Val<'_>>,
         steps: &mut usize,
     ) -> Result<Option<Violation>, String> {
-        let expression = self.expression.trim();
+        let expression = self.program.text.trim();
         match self.program.run(variables.clone(), steps) {
             Ok(Val::Bool(true)) => return Ok(None),
             Ok(Val::Bool(false)) => {}
@@ -412,9 +405,9 @@ impl Validation {
 impl Mutation {
     fn read(mutation: &Value) -> Option<Self> {
         if mutation["patchType"] == "JSONPatch" {
-            return parse_program(&mutation["jsonPatch"], "expression").map(Self::Patch);
+            return LazyProgram::read(&mutation["jsonPatch"], "expression").map(Self::Patch);
         }
-        parse_program(&mutation["applyConfiguration"], "expression").map(Self::Merge)
+        LazyProgram::read(&mutation["applyConfiguration"], "expression").map(Self::Merge)
     }
 }
 
