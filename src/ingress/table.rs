@@ -31,6 +31,8 @@ const PATTERN_SIZE_LIMITS: [usize; 7] = [
     32 << 10,
     64 << 10,
 ];
+/// The maximum length of a pattern, in bytes. The time to parse it grows with the square of the number of named groups.
+const PATTERN_TEXT_BYTES_MAX: usize = 4 << 10;
 /// The maximum total size of one host's patterns, in bytes. A request may be matched against all of these patterns. At
 /// this limit and with the longest allowed path, matching takes a few tenths of a second.
 const HOST_PATTERN_BYTES_MAX: usize = 256 << 10;
@@ -342,7 +344,12 @@ fn might_match(pattern: &str, path: &str) -> bool {
 }
 
 /// Compiles a pattern. Also returns its size: the smallest of [`PATTERN_SIZE_LIMITS`] that it fits into.
-fn compile(pattern: &str) -> Result<(Regex, usize), regex_lite::Error> {
+fn compile(pattern: &str) -> Result<(Regex, usize), String> {
+    if pattern.len() > PATTERN_TEXT_BYTES_MAX {
+        return Err(format!(
+            "a pattern may have at most {PATTERN_TEXT_BYTES_MAX} bytes"
+        ));
+    }
     let mut builder = RegexBuilder::new(&format!("^(?:{pattern})"));
     builder.case_insensitive(true);
     let mut compile_within = |size: usize| {
@@ -353,7 +360,7 @@ fn compile(pattern: &str) -> Result<(Regex, usize), regex_lite::Error> {
     for size in &PATTERN_SIZE_LIMITS[1..] {
         compiled = compiled.or_else(|_| compile_within(*size));
     }
-    compiled
+    compiled.map_err(|error| error.to_string())
 }
 
 impl CompiledRule {

@@ -2,9 +2,11 @@
 
 import base64
 import http.server
+import itertools
 import json
 import socket
 import ssl
+import string
 import subprocess
 import threading
 import time
@@ -98,6 +100,18 @@ def regular_expressions_in_policies(attacker):
         policy(attacker, f"p{n}", validations=[{"expression": expression}] * count)
     bind(attacker, "p0")
     attacker.ask("POST", SECRETS, named("s"))
+
+
+def thousands_of_named_groups_in_policies(attacker):
+    """The parser inserts each name at the start of a sorted list. Because of `{0}`, the groups take no memory afterwards."""
+    groups = [f"(?P<{''.join(name)}>)" for name in itertools.product(string.ascii_uppercase, repeat=3)]
+    for count, expressions in (11_000, 13), (1_800, 40):
+        pattern = f"(?:{''.join(groups[:count])}){{0}}a{{5000}}"
+        for n in range(3):
+            policy(attacker, f"p{count}-{n}", validations=[{"expression": f"''.matches('{pattern}')"}] * expressions)
+            bind(attacker, f"p{count}-{n}")
+    expect(len(attacker.must("GET", f"{ADMISSION}/validatingadmissionpolicies")["items"]) >= 3, "too few policies were accepted")
+    attacker.must("POST", SECRETS, named("s"))
 
 
 def warnings_of_many_bindings(attacker):

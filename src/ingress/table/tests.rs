@@ -258,3 +258,11 @@ fn the_memory_for_the_patterns_of_all_hosts_is_limited() {
     assert!((1..50).contains(&pattern_count(&table)));
     assert!(errors[0].contains("all hosts"), "{errors:?}");
 }
+
+#[test]
+fn the_length_of_a_pattern_is_limited_even_if_it_compiles_to_nothing() {
+    let of_length = |bytes: usize| format!("({}){{0}}", "a".repeat(bytes - "(){0}".len()));
+    assert!(compile(&of_length(PATTERN_TEXT_BYTES_MAX)).is_ok());
+    let error = compile(&of_length(PATTERN_TEXT_BYTES_MAX + 1)).unwrap_err();
+    assert!(error.contains("at most 4096 bytes"), "{error}");
+}

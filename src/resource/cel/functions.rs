@@ -24,6 +24,8 @@ use net::{call_on_url, cidr_contains, masked, parse_cidr};
 const SEARCHED_BYTES_MAX: usize = 16 * 1024;
 /// The cost in evaluation steps of compiling a regular expression at run time, which takes up to a millisecond.
 const COMPILE_PATTERN_STEPS: usize = 10_000;
+/// The additional cost for each byte of such a regular expression.
+const COMPILE_STEPS_PER_BYTE: usize = 8;
 /// The cost in evaluation steps of a call with a time zone, such as `getHours('Europe/Berlin')`. Each call parses the
 /// zone's rules.
 const TIME_ZONE_STEPS: usize = 1_000;
@@ -412,7 +414,7 @@ fn search_with_regex<'a>(
     if text.len() > SEARCHED_BYTES_MAX || pattern.len() > SEARCHED_BYTES_MAX {
         return Err("the text is too long to be searched".to_owned());
     }
-    steps.spend(COMPILE_PATTERN_STEPS)?;
+    steps.spend(COMPILE_PATTERN_STEPS + pattern.len() * COMPILE_STEPS_PER_BYTE)?;
     let pattern = Patterns::default().compile(pattern)?;
     steps.spend_on_regex(pattern.max_steps(text))?;
     Ok(match name {

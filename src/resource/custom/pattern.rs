@@ -20,6 +20,11 @@ const TOTAL_BYTES_MAX: usize = 4 << 20;
 const FAILURES_MAX: usize = 100;
 /// Estimated memory for one instruction of a compiled expression.
 const INSTRUCTION_BYTES: usize = 32;
+/// The maximum length of an expression, in bytes. The time to parse it grows with the square of the number of named groups.
+const TEXT_BYTES_MAX: usize = 16 << 10;
+/// Each byte of an expression counts as at least this much memory. That limits the time to parse all expressions,
+/// even those that compile to nothing, like `(…){0}`.
+const BYTES_PER_TEXT_BYTE: usize = 16;
 
 /// A compiled expression.
 #[derive(Debug)]
@@ -89,6 +94,11 @@ impl Patterns {
     }
 
     fn compile_new(&mut self, text: &str) -> Result<Arc<Pattern>, String> {
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(format!(
+                "a regular expression may have at most {TEXT_BYTES_MAX} bytes"
+            ));
+        }
         let translated = translate_go_syntax(text);
         let compile_within = |size: &usize| {
             let regex = RegexBuilder::new(&translated).size_limit(*size).build();
@@ -101,7 +111,8 @@ impl Patterns {
         let (regex, bytes) = result.map_err(|error| error.to_string())?;
         // Matching stores the position of each capturing group for each instruction, so the memory grows with the
         // number of groups. `captures_len` counts the whole match as one group.
-        self.reserve(bytes * regex.captures_len())?;
+        let matching_bytes = bytes * regex.captures_len();
+        self.reserve(matching_bytes.max(text.len() * BYTES_PER_TEXT_BYTE))?;
         let text = text.to_owned();
         let pattern = Arc::new(Pattern {
             text: text.clone(),
@@ -211,6 +222,19 @@ mod tests {
         assert!(patterns.compile(r"^[(]\((?P<a>b)$").unwrap().matches("((b"));
         let named_groups: Vec<String> = (0..1_000).map(|n| format!("(?P<g{n}>)")).collect();
         assert!(patterns.compile(&named_groups.concat()).is_err());
+    }
+
+    #[test]
+    fn the_length_is_limited_even_if_expressions_compile_to_nothing() {
+        let of_length = |bytes: usize| format!("({}){{0}}", "a".repeat(bytes - "(){0}".len()));
+        let mut patterns = Patterns::default();
+        let error = patterns
+            .compile(&of_length(TEXT_BYTES_MAX + 1))
+            .unwrap_err();
+        assert!(error.contains("at most 16384 bytes"), "{error}");
+        let accepted =
+            (0..100).take_while(|n| patterns.compile(&of_length(TEXT_BYTES_MAX - n)).is_ok());
+        assert_eq!(accepted.count(), 16);
     }
 
     #[test]
