@@ -12,8 +12,8 @@
 
 mod client;
 mod crypto;
-mod first_byte;
 mod handshake_listener;
+mod handshake_stream;
 mod keys;
 mod recheck;
 mod verifiers;
@@ -31,7 +31,7 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use kagero_trust::ClusterSecret;
 use rustls::pki_types::ServerName;
-use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio_rustls::{TlsConnector, TlsStream};
 
 pub use client::TlsClient;
 pub(super) use crypto::provider;
@@ -41,6 +41,7 @@ use super::clock::Clock;
 use super::entropy::Entropy;
 use super::network::{BoxStream, Listener, Network, PeerRole};
 use handshake_listener::{HandshakeFn, HandshakeListener};
+use handshake_stream::accept_tls;
 use keys::Keys;
 use recheck::{PeerKind, Recheck};
 use verifiers::identify_peer;
@@ -187,11 +188,11 @@ impl Network for TlsNetwork {
         let listener = self.network.listen(address).await?;
         let (keys, clock) = (self.keys.clone(), self.clock.clone());
         let handshake_fn: HandshakeFn = Rc::new(move |stream| {
-            let acceptor = TlsAcceptor::from(keys.borrow().node_server.clone());
+            let config = keys.borrow().node_server.clone();
             let now = SystemTime::from(clock.wall_time());
             let recheck = Recheck::new(&keys, clock.clone(), PeerKind::Node);
             Box::pin(async move {
-                let stream = acceptor.accept(stream).await?;
+                let stream = accept_tls(config, None, stream).await?;
                 let peer_role = identify_peer(stream.get_ref().1.peer_certificates(), now);
                 Ok((recheck.guard(TlsStream::Server(stream)), None, peer_role))
             })

@@ -1,8 +1,10 @@
 """Attacks by somebody who knows Kubernetes, but not Kagero's code."""
 
 import collections
+import contextlib
 import json
 import socket
+import ssl
 import time
 
 from attacker import MERGE_PATCH, PODS, pod_spec
@@ -251,3 +253,26 @@ def silent_connections_from_thousands_of_addresses(attacker):
     attacker.repeat(connect, connections.maxlen, threads=1)
     time.sleep(6)
     attacker.repeat(connect, 200_000, threads=2, seconds=8)
+
+
+def handshakes_in_tiny_records(attacker):
+    """Each byte of a ClientHello has its own TLS record. Normal and invalid handshakes are mixed in, at both ports of the leader."""
+    outgoing = ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        attacker.cluster.tls.wrap_bio(ssl.MemoryBIO(), outgoing).do_handshake()
+    hello = outgoing.read()
+    tiny = b"".join(b"\x16\3\1\0\1%c" % byte for byte in b"\1\0\xff\0" + b"a" * 10_500)
+    messages = [hello, hello[:9].ljust(len(hello), b"\xff"), tiny, tiny]
+    host, api_port = api(attacker.leader)
+    ports, connections = [api_port, api_port + 1_000], collections.deque(maxlen=4_000)
+
+    def send(number):
+        try:
+            connections.append(connection := socket.create_connection((host, ports[number % 2]), 1))
+            connection.sendall(messages[number // 2 % len(messages)])
+            attacker.codes["sent"] += 1
+        except OSError:
+            attacker.codes["broken"] += 1
+
+    attacker.repeat(send, 200_000, threads=4, seconds=12)
+    expect(attacker.codes["sent"] > connections.maxlen, "too few handshakes were sent")

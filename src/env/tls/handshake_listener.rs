@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
-use futures::StreamExt;
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use kagero_trust::Authorities;
 use rustls::ServerConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
-use tokio_rustls::{TlsAcceptor, TlsStream};
+use tokio_rustls::TlsStream;
 
-use super::first_byte::PeekedStream;
+use super::handshake_stream::accept_tls;
 use super::recheck::Recheck;
 use crate::env::connection_limiter::ConnectionLimiter;
 use crate::env::network::{BoxStream, Certificate, Listener, PeerRole, Remote};
@@ -45,6 +45,8 @@ const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_millis(500);
 const ABORT_INTERVAL: Duration = Duration::from_millis(6);
 /// An address with at least this many waiting connections loses one first. A load balancer may have a shorter burst.
 const LONG_QUEUE_MIN: usize = 32;
+/// How many connections are taken from the kernel's queue after each handshake.
+const ACCEPT_BATCH_MAX: usize = 16;
 /// The first byte of every TLS connection: the record type "handshake".
 const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 /// How much of a plain HTTP request is read before it is answered. Closing with unread data could lose the response.
@@ -159,6 +161,19 @@ impl HandshakeListener {
         is_busy.then_some(after_grace_period)
     }
 
+    /// Accepts some of the connections that have arrived. Otherwise a flood of handshakes that end at once would never fill
+    /// the listener, and other clients would wait behind it in the kernel's queue.
+    fn accept_batch(&mut self) -> io::Result<()> {
+        for _ in 0..ACCEPT_BATCH_MAX {
+            let Some(accepted) = self.listener.accept().now_or_never() else {
+                break;
+            };
+            let (stream, Remote { address, .. }) = accepted?;
+            self.waiting.push(stream, address);
+        }
+        Ok(())
+    }
+
     fn start_handshake(&mut self, stream: BoxStream, address: SocketAddr) {
         if self.start_times.len() == HANDSHAKES_MAX {
             self.start_times.pop_front();
@@ -197,6 +212,10 @@ impl Listener for HandshakeListener {
             tokio::select! {
                 biased;
                 Some((address, result)) = self.handshakes.next(), if !self.handshakes.is_empty() => {
+                    // If the error lasts, the last branch returns it.
+                    if let Err(error) = self.accept_batch() {
+                        tracing::debug!(%error, "cannot accept a connection");
+                    }
                     match result {
                         Ok((stream, certificate, peer_role)) => return Ok((stream, Remote { address, certificate, peer_role })),
                         Err(error) => tracing::debug!(%address, %error, "a client did not finish its handshake"),
@@ -229,9 +248,7 @@ pub(super) async fn handshake_with_client(
         refuse_plain_http(stream).await?;
         return Err(io::Error::other("the client sent plain HTTP"));
     }
-    let stream = TlsAcceptor::from(config)
-        .accept(PeekedStream::new(first_byte, stream))
-        .await?;
+    let stream = accept_tls(config, Some(first_byte), stream).await?;
     let certificates = stream.get_ref().1.peer_certificates();
     let certificate = certificates.and_then(<[_]>::first);
     let certificate = certificate.map(|der| Rc::new(authorities.verify_client(der, now)));
@@ -410,6 +427,21 @@ mod tests {
     async fn most_clients_on_slow_links_are_served_when_they_come_at_once() {
         let clients = address_range(1_000, HONEST_PORT);
         assert_accepts(listener_for(clients, 12 * LATENCY), 600).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn another_address_overtakes_a_flood_of_handshakes_that_end_at_once() {
+        let mut clients = vec![SocketAddr::from(([10, 0, 0, 1], HONEST_PORT)); 4 * WAITING_MAX];
+        let last_client = SocketAddr::from(([10, 0, 0, 2], HONEST_PORT));
+        clients[0] = last_client;
+        let handshake_fn: HandshakeFn = Rc::new(|stream| Box::pin(read_a_byte(stream)));
+        let mut listener =
+            HandshakeListener::new(Box::new(FakeListener::new(clients)), handshake_fn);
+        let mut served_before = 0;
+        while listener.accept().await.unwrap().1.address != last_client {
+            served_before += 1;
+        }
+        assert!(served_before < WAITING_MAX, "{served_before}");
     }
 
     /// Regression test: each 320 of these connections blocked the port until their handshakes timed out.

@@ -314,6 +314,15 @@ async fn a_plain_http_client_is_told_to_use_https_and_a_silent_client_blocks_nob
         .unwrap();
 }
 
+#[tokio::test]
+async fn a_handshake_in_hundreds_of_tiny_records_is_refused() {
+    let config = member(&["one"]).keys.borrow().api_server.clone();
+    let hello = [1, 0, 0xff, 0].into_iter().chain([0; 200]);
+    let records: Vec<u8> = hello.flat_map(|byte| [0x16, 3, 1, 0, 1, byte]).collect();
+    let result = accept_tls(config, None, Box::new(io::Cursor::new(records))).await;
+    assert!(result.is_err_and(|error| error.to_string().contains("128 records")));
+}
+
 async fn can_transfer(from: &mut BoxStream, to: &mut BoxStream) -> bool {
     from.write_u8(1).await.is_ok() && from.flush().await.is_ok() && to.read_u8().await.is_ok()
 }
