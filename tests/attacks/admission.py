@@ -114,6 +114,17 @@ def thousands_of_named_groups_in_policies(attacker):
     attacker.must("POST", SECRETS, named("s"))
 
 
+def dense_policies_that_are_bound_last(attacker):
+    """A node decodes no policy while there is no binding. Then its main thread decodes all of them at once."""
+    patch = {"patchType": "JSONPatch", "jsonPatch": {"expression": "[]"}}
+    specs = {"validating": {"validations": [{"expression": "true"}] * 1_000}, "mutating": {"mutations": [patch] * 1_000, "reinvocationPolicy": "Never"}}
+    for kind, spec in specs.items():
+        attacker.repeat(lambda n: policy(attacker, f"p{n}", kind, **spec), 200, threads=1)
+    expect(attacker.codes[201] >= 30, "too few policies were accepted")
+    for kind in specs:
+        bind(attacker, "p0", kind=kind)
+
+
 def warnings_of_many_bindings(attacker):
     """Each binding of a policy adds all its messages to the warnings, and reads its parameters."""
     attacker.must("POST", MAPS, named("params", data={"a": "a" * 1_000_000}))
