@@ -255,14 +255,8 @@ def silent_connections_from_thousands_of_addresses(attacker):
     attacker.repeat(connect, 200_000, threads=2, seconds=8)
 
 
-def handshakes_in_tiny_records(attacker):
-    """Each byte of a ClientHello has its own TLS record. Normal and invalid handshakes are mixed in, at both ports of the leader."""
-    outgoing = ssl.MemoryBIO()
-    with contextlib.suppress(ssl.SSLWantReadError):
-        attacker.cluster.tls.wrap_bio(ssl.MemoryBIO(), outgoing).do_handshake()
-    hello = outgoing.read()
-    tiny = b"".join(b"\x16\3\1\0\1%c" % byte for byte in b"\1\0\xff\0" + b"a" * 10_500)
-    messages = [hello, hello[:9].ljust(len(hello), b"\xff"), tiny, tiny]
+def flood_both_ports(attacker, messages):
+    """Sends each message on many new connections, to the API and to the peer port of the leader."""
     host, api_port = api(attacker.leader)
     ports, connections = [api_port, api_port + 1_000], collections.deque(maxlen=4_000)
 
@@ -276,3 +270,23 @@ def handshakes_in_tiny_records(attacker):
 
     attacker.repeat(send, 200_000, threads=4, seconds=12)
     expect(attacker.codes["sent"] > connections.maxlen, "too few handshakes were sent")
+
+
+def handshakes_in_tiny_records(attacker):
+    """Each byte of a ClientHello has its own TLS record. Normal and invalid handshakes are mixed in."""
+    outgoing = ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        attacker.cluster.tls.wrap_bio(ssl.MemoryBIO(), outgoing).do_handshake()
+    hello = outgoing.read()
+    tiny = b"".join(b"\x16\3\1\0\1%c" % byte for byte in b"\1\0\xff\0" + b"a" * 10_500)
+    flood_both_ports(attacker, [hello, hello[:9].ljust(len(hello), b"\xff"), tiny, tiny])
+
+
+def handshakes_with_thousands_of_extensions(attacker):
+    """A ClientHello of 60 KB has room for 15,000 empty extensions."""
+    with_length = lambda data: len(data).to_bytes(2, "big") + data
+    extensions = b"".join(number.to_bytes(2, "big") + with_length(b"") for number in range(1_000, 16_000))
+    # The version, random bytes, no session, one cipher suite, no compression.
+    hello = b"\1\0" + with_length(b"\3\3" + b"a" * 32 + b"\0" + with_length(b"\x13\1") + b"\1\0" + with_length(extensions))
+    records = [b"\x16\3\1" + with_length(hello[start:start + 16_000]) for start in range(0, len(hello), 16_000)]
+    flood_both_ports(attacker, [b"".join(records)])
