@@ -149,12 +149,14 @@ mod tests {
 
     #[tokio::test]
     async fn the_address_with_the_most_connections_loses_its_oldest() {
-        let limiter = ConnectionLimiter::new(3).with_kept_per_address(1);
+        let limiter = ConnectionLimiter::new(3);
         let [quiet_address, busy_address, new_address] =
             [1_u8, 2, 3].map(|host| IpAddr::from([10, 0, 0, host]));
         let [first, second, third, fourth] =
             [quiet_address, busy_address, busy_address, new_address]
                 .map(|from| limiter.admit(from, ready(())));
+        assert!(limiter.has_room());
+        let limiter = limiter.with_kept_per_address(1);
         assert!(!limiter.has_room());
         assert_eq!(second.await, None);
         for connection in [first, third, fourth] {
