@@ -186,7 +186,8 @@ impl Round {
             let slices_used = (time_used.as_nanos() / PRIORITY_SLICE.as_nanos()).max(1);
             self.rounds_before_priority = self.rounds_before_priority.max(slices_used);
         }
-        // If nobody waits, no further round begins. The kind would stay `Pause`, and a long poll could begin no pause.
+        // A round without waiting clients may last for a long time. It must not be a `Pause` round, because
+        // `Turn::poll` starts no new pause during such a round.
         self.kind = if self.pause.is_active(now) && !self.waiting.is_empty() {
             RoundKind::Pause
         } else if self.rounds_before_priority == 0 && !self.with_priority.is_empty() {

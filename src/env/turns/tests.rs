@@ -274,7 +274,7 @@ async fn after_a_long_poll_another_client_makes_many_polls_before_the_next_long_
 }
 
 #[actix::test]
-async fn a_pause_in_which_nobody_waited_does_not_prevent_the_next_pause() {
+async fn a_long_poll_starts_a_new_pause_after_an_idle_period() {
     let clock = Rc::new(ManualClock::default());
     let turns = Turns::new(clock.clone());
     for _ in 0..2 {
