@@ -283,10 +283,14 @@ def handshakes_in_tiny_records(attacker):
 
 
 def handshakes_with_thousands_of_extensions(attacker):
-    """A ClientHello of 60 KB has room for 15,000 empty extensions."""
+    """A ClientHello of 60 KB has room for 15,000 empty extensions. One with 3,000 is just within the node's limit."""
     with_length = lambda data: len(data).to_bytes(2, "big") + data
-    extensions = b"".join(number.to_bytes(2, "big") + with_length(b"") for number in range(1_000, 16_000))
-    # The version, random bytes, no session, one cipher suite, no compression.
-    hello = b"\1\0" + with_length(b"\3\3" + b"a" * 32 + b"\0" + with_length(b"\x13\1") + b"\1\0" + with_length(extensions))
-    records = [b"\x16\3\1" + with_length(hello[start:start + 16_000]) for start in range(0, len(hello), 16_000)]
-    flood_both_ports(attacker, [b"".join(records)])
+
+    def records(count):
+        extensions = b"".join(number.to_bytes(2, "big") + with_length(b"") for number in range(1_000, 1_000 + count))
+        # The version, random bytes, no session, one cipher suite, no compression.
+        hello = b"\1\0" + with_length(b"\3\3" + b"a" * 32 + b"\0" + with_length(b"\x13\1") + b"\1\0" + with_length(extensions))
+        return b"".join(b"\x16\3\1" + with_length(hello[start:start + 16_000]) for start in range(0, len(hello), 16_000))
+
+    for count in (15_000, 3_000):
+        flood_both_ports(attacker, [records(count)])

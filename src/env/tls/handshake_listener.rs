@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::TlsStream;
 
-use super::handshake_stream::accept_tls;
+use super::handshake_stream::{HANDSHAKE_RECORD_TYPE, accept_tls};
 use super::recheck::Recheck;
 use crate::env::connection_limiter::ConnectionLimiter;
 use crate::env::network::{BoxStream, Certificate, Listener, PeerRole, Remote};
@@ -47,8 +47,6 @@ const ABORT_INTERVAL: Duration = Duration::from_millis(6);
 const LONG_QUEUE_MIN: usize = 32;
 /// How many connections are taken from the kernel's queue after each handshake.
 const ACCEPT_BATCH_MAX: usize = 16;
-/// The first byte of every TLS connection: the record type "handshake".
-const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 /// How much of a plain HTTP request is read before it is answered. Closing with unread data could lose the response.
 const REQUEST_READ_BYTES: usize = 4_096;
 
