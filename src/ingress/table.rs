@@ -33,6 +33,9 @@ const PATTERN_SIZE_LIMITS: [usize; 7] = [
 ];
 /// The maximum length of a pattern, in bytes. The time to parse it grows with the square of the number of named groups.
 const PATTERN_TEXT_BYTES_MAX: usize = 4 << 10;
+/// Each byte of a pattern counts as at least this much memory. That limits the time to parse all patterns, even those
+/// that compile to nothing, like `(…){0}`.
+const PATTERN_BYTES_PER_TEXT_BYTE: usize = 32;
 /// The maximum total size of one host's patterns, in bytes. A request may be matched against all of these patterns. At
 /// this limit and with the longest allowed path, matching takes a few tenths of a second.
 const HOST_PATTERN_BYTES_MAX: usize = 256 << 10;
@@ -216,44 +219,61 @@ pub(crate) struct RouteMatch<'a> {
     pub(crate) path: Option<String>,
 }
 
+/// Counts the patterns of a table, to limit their memory and the time to compile and to match them.
+#[derive(Default)]
+struct PatternBudget {
+    /// Counts towards [`ALL_PATTERN_BYTES_MAX`]. Refused patterns count too, because compiling them took time.
+    all_bytes: usize,
+    /// Counts towards [`HOST_PATTERN_BYTES_MAX`].
+    bytes_by_host: BTreeMap<String, usize>,
+}
+
+impl PatternBudget {
+    /// Compiles a pattern of a host. If it is refused, returns the route for its requests, and the reason.
+    fn compile(&mut self, host: &str, text: &str) -> Result<Regex, (&'static Arc<Route>, String)> {
+        let too_large = |hosts: &str| {
+            let error = format!("the patterns of {hosts} are too large together");
+            Err((LazyLock::force(&OVER_LIMIT_ROUTE), error))
+        };
+        if self.all_bytes >= ALL_PATTERN_BYTES_MAX {
+            return too_large("all hosts");
+        }
+        let (pattern, bytes) = compile(text).map_err(|error| {
+            self.all_bytes += PATTERN_SIZE_LIMITS[PATTERN_SIZE_LIMITS.len() - 1];
+            (LazyLock::force(&INVALID_PATTERN_ROUTE), error)
+        })?;
+        let compiling_bytes = bytes.max(text.len() * PATTERN_BYTES_PER_TEXT_BYTE);
+        let host_bytes = self.bytes_by_host.entry(host.to_owned()).or_default();
+        if *host_bytes + bytes > HOST_PATTERN_BYTES_MAX {
+            self.all_bytes += compiling_bytes;
+            return too_large(&format!("host {host:?}"));
+        }
+        // During a search, regex-lite stores the position of each capture group for each state of the pattern. So each
+        // group needs about as much memory as the pattern itself. The whole match counts as a group.
+        let memory_bytes = bytes * (1 + pattern.captures_len());
+        if self.all_bytes + memory_bytes > ALL_PATTERN_BYTES_MAX {
+            self.all_bytes += compiling_bytes;
+            return too_large("all hosts");
+        }
+        self.all_bytes += memory_bytes.max(compiling_bytes);
+        *host_bytes += bytes;
+        Ok(pattern)
+    }
+}
+
 impl Table {
     /// Builds a table from `rules`. A rule whose pattern is invalid or does not fit into a limit refuses all requests
     /// that it might match. An error message for each such rule is returned.
     pub fn new(rules: Vec<Rule>) -> (Self, Vec<String>) {
         let (mut hosts, mut errors) = (BTreeMap::<String, Vec<CompiledRule>>::new(), Vec::new());
-        let mut bytes_by_host = BTreeMap::<String, usize>::new();
-        let mut free_bytes = ALL_PATTERN_BYTES_MAX;
+        let mut budget = PatternBudget::default();
         for mut rule in rules {
             let pattern = match &rule.path {
-                PathMatch::Pattern(text) => match compile(text) {
-                    Ok((pattern, bytes)) => {
-                        let host_bytes = bytes_by_host.entry(rule.host.clone()).or_default();
-                        // During a search, regex-lite stores the position of each capture group for each state of the
-                        // pattern. So each group needs about as much memory as the pattern itself. The whole match
-                        // counts as a group.
-                        let memory_bytes = bytes * (1 + pattern.captures_len());
-                        if *host_bytes + bytes > HOST_PATTERN_BYTES_MAX {
-                            let host = &rule.host;
-                            errors.push(format!(
-                                "{text}: the patterns of host {host:?} are too large together"
-                            ));
-                            rule.route = OVER_LIMIT_ROUTE.clone();
-                            None
-                        } else if memory_bytes > free_bytes {
-                            errors.push(format!(
-                                "{text}: the patterns of all hosts are too large together"
-                            ));
-                            rule.route = OVER_LIMIT_ROUTE.clone();
-                            None
-                        } else {
-                            free_bytes -= memory_bytes;
-                            *host_bytes += bytes;
-                            Some(pattern)
-                        }
-                    }
-                    Err(error) => {
+                PathMatch::Pattern(text) => match budget.compile(&rule.host, text) {
+                    Ok(pattern) => Some(pattern),
+                    Err((route, error)) => {
                         errors.push(format!("{text}: {error}"));
-                        rule.route = INVALID_PATTERN_ROUTE.clone();
+                        rule.route = route.clone();
                         None
                     }
                 },

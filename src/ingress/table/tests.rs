@@ -266,3 +266,20 @@ fn the_length_of_a_pattern_is_limited_even_if_it_compiles_to_nothing() {
     let error = compile(&of_length(PATTERN_TEXT_BYTES_MAX + 1)).unwrap_err();
     assert!(error.contains("at most 4096 bytes"), "{error}");
 }
+
+#[test]
+fn patterns_that_take_time_but_no_memory_use_up_the_budget() {
+    let long = format!("({}){{0}}", "a".repeat(PATTERN_TEXT_BYTES_MAX - 10));
+    for text in [&long, "(", ".{1000}"] {
+        let mut budget = PatternBudget {
+            all_bytes: ALL_PATTERN_BYTES_MAX - (1 << 20),
+            ..PatternBudget::default()
+        };
+        for _ in 0..100 {
+            drop(budget.compile("a", text));
+        }
+        // This pattern is invalid, but it is not even parsed.
+        let (_, error) = budget.compile("b", "(").unwrap_err();
+        assert!(error.contains("all hosts"), "{error}");
+    }
+}
