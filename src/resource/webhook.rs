@@ -11,6 +11,7 @@ pub(crate) mod matching;
 pub(crate) mod notes;
 mod parse_cache;
 pub(crate) mod policy;
+mod rule_index;
 mod verdict;
 
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use super::external_calls::Server;
 use super::schema::json::non_empty_str;
 use crate::store::View;
 use conditions::Condition;
-use matching::Matching;
+use matching::{Matching, Target};
 pub(crate) use parse_cache::OBJECTS_MAX as CACHED_OBJECTS_MAX;
 use parse_cache::ParseCache;
 pub(crate) use verdict::Verdict;
@@ -109,7 +110,13 @@ fn read_hooks(configuration: &Value) -> Vec<Arc<Hook>> {
     hooks.collect()
 }
 
+/// Whether the rules of any webhook of one kind match `target`. Selectors are not checked here.
+pub(crate) fn any_hook_matches(view: &View, kind: HookKind, target: &Target<'_>) -> bool {
+    rule_index::any_rule_matches(view, kind.key_prefix(), target)
+}
+
 /// Returns all webhooks of one kind, sorted by the name of their configuration. They are called in this order.
+/// Call it only on a worker thread.
 pub(crate) fn all_hooks(view: &View, kind: HookKind) -> Vec<Arc<Hook>> {
     let configurations = CONFIGURATION_CACHE.all(view, kind.key_prefix(), read_hooks);
     let mut ordered_hooks = Vec::new();

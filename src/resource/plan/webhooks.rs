@@ -24,7 +24,8 @@ use crate::resource::request::{INTERNAL_USER_PREFIX, PatchType, Request, Status,
 use crate::resource::schema::json::{memory_bytes, non_empty_str};
 use crate::resource::webhook::matching::Target;
 use crate::resource::webhook::{
-    GROUP as ADMISSION_GROUP, Hook, HookKind, Verdict, all_hooks, conditions, policy,
+    GROUP as ADMISSION_GROUP, Hook, HookKind, Verdict, all_hooks, any_hook_matches, conditions,
+    policy,
 };
 use crate::store::View;
 
@@ -86,50 +87,37 @@ pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
     if resource.group == ADMISSION_GROUP {
         return false;
     }
-    let hooks =
-        [HookKind::Mutating, HookKind::Validating].map(|hook_kind| all_hooks(view, hook_kind));
-    let kind_info = kind.info();
-    let has_webhook = |operation: &&'static str| {
-        let target = Target {
-            operation,
-            kind: &kind_info,
-            subresource: request.subresource.as_deref().unwrap_or_default(),
-            name: None,
-        };
-        let mut hooks = hooks.iter().flatten();
-        hooks.any(|hook| hook.matching.matched_version(&target).is_some())
-    };
+    let kind = kind.info();
     // A controller's request goes through admission only if this function returns true. So also return true if
     // admission policies apply to such a request. For a client's request, planning always applies the policies.
-    operations(request).iter().any(has_webhook)
-        || request.is_internal() && needs_cel_evaluation(view, request, &kind_info)
+    if request.is_internal() {
+        return matches_any_rule(view, request, &kind);
+    }
+    targets(request, &kind).any(|target| has_matching_hook(view, &target))
 }
 
-/// Whether admission policies or webhook match conditions apply to a request. Evaluating their CEL expressions may take
-/// longer than all the other work of planning the request.
-pub(super) fn needs_cel_evaluation(view: &View, request: &Request, kind: &KindInfo<'_>) -> bool {
-    let target = |operation| Target {
+/// Whether the rules of any webhook or admission policy match a request. Planning it then decodes all of them and
+/// evaluates their CEL expressions, which may take longer than all its other work.
+pub(super) fn matches_any_rule(view: &View, request: &Request, kind: &KindInfo<'_>) -> bool {
+    targets(request, kind).any(|target| {
+        let has_policy = |is_mutating| policy::any_policy_matches(view, is_mutating, &target);
+        [true, false].into_iter().any(has_policy) || has_matching_hook(view, &target)
+    })
+}
+
+fn has_matching_hook(view: &View, target: &Target<'_>) -> bool {
+    let mut hook_kinds = [HookKind::Mutating, HookKind::Validating].into_iter();
+    hook_kinds.any(|hook_kind| any_hook_matches(view, hook_kind, target))
+}
+
+/// A target for each operation that a request may turn out to be.
+fn targets<'a>(request: &'a Request, kind: &'a KindInfo<'a>) -> impl Iterator<Item = Target<'a>> {
+    operations(request).iter().map(move |operation| Target {
         operation,
         kind,
         subresource: request.subresource.as_deref().unwrap_or_default(),
         name: None,
-    };
-    let has_policy = |operation: &&'static str| {
-        let matches =
-            |is_mutating| policy::any_policy_matches(view, is_mutating, &target(*operation));
-        [true, false].into_iter().any(matches)
-    };
-    let has_conditions = |hook: &Arc<Hook>| {
-        let mut operations = operations(request).iter();
-        !hook.conditions.is_empty()
-            && operations
-                .any(|operation| hook.matching.matched_version(&target(operation)).is_some())
-    };
-    let hooks = [HookKind::Mutating, HookKind::Validating].into_iter();
-    operations(request).iter().any(has_policy)
-        || hooks
-            .flat_map(|hook_kind| all_hooks(view, hook_kind))
-            .any(|hook| has_conditions(&hook))
+    })
 }
 
 /// The admission operations that a request may turn out to be. A patch may also create the object.
@@ -153,7 +141,7 @@ pub(super) fn mutate(
 ) -> Result<Value, Status> {
     let is_reinvocation = false;
     object = policies::mutate(ctx, object, before, is_reinvocation, normalize)?;
-    let hooks = ctx.hooks(HookKind::Mutating);
+    let hooks = ctx.hooks(HookKind::Mutating, Change::of(&object, before));
     if hooks.is_empty() {
         return Ok(object);
     }
@@ -254,7 +242,7 @@ fn run_webhooks(ctx: &Context<'_>, hook_kind: HookKind, change: Change<'_>) -> R
     if hook_kind == HookKind::Validating {
         policies::validate(ctx, change)?;
     }
-    for hook in ctx.hooks(hook_kind) {
+    for hook in ctx.hooks(hook_kind, change) {
         if let CallState::Responded(Verdict::Denied(status), _) = ctx.call_state(&hook, change)? {
             ctx.questions.borrow_mut().clear();
             return Err(status);
@@ -307,9 +295,13 @@ impl Context<'_> {
         }
     }
 
-    /// All mutating or all validating webhooks. Empty if the request is exempt from webhooks.
-    fn hooks(&self, hook_kind: HookKind) -> Vec<Arc<Hook>> {
-        if !self.is_subject_to_admission() || self.kind.group == ADMISSION_GROUP {
+    /// All mutating or all validating webhooks. Empty if the request is exempt from webhooks, or if no rule
+    /// matches the change. Such a request may be planned on the node's thread.
+    fn hooks(&self, hook_kind: HookKind, change: Change<'_>) -> Vec<Arc<Hook>> {
+        if !self.is_subject_to_admission()
+            || self.kind.group == ADMISSION_GROUP
+            || !any_hook_matches(self.view, hook_kind, &self.target(change))
+        {
             return Vec::new();
         }
         all_hooks(self.view, hook_kind)

@@ -35,12 +35,12 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     // An admission policy may be expensive too. Policies do not apply to Kagero's internal writes.
     let is_subject_to_admission =
         !request.is_internal() || request.options.webhook_answers.is_some();
-    let needs_cel_evaluation = is_subject_to_admission
+    let needs_admission = is_subject_to_admission
         && kind
             .as_ref()
-            .is_some_and(|kind| webhooks::needs_cel_evaluation(view, request, &kind.info()));
+            .is_some_and(|kind| webhooks::matches_any_rule(view, request, &kind.info()));
     let is_expensive = is_custom
-        || needs_cel_evaluation
+        || needs_admission
         // The object is copied for each webhook, and each answer may be large.
         || request.options.webhook_answers.is_some()
         || resource.group == ADMISSION_GROUP

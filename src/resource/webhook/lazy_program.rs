@@ -1,7 +1,7 @@
 //! [`LazyProgram`]: a CEL expression of a webhook or a policy, which is parsed when it first runs.
 //!
-//! The node's thread reads all webhooks and policies to see which ones match a write. Parsing their expressions there
-//! could cause an election. The expressions run on worker threads (see `plan::work_bytes`).
+//! A write that matches one policy reads all policies, but it must not wait until all their expressions are parsed.
+//! The expressions run on worker threads (see `plan::work_bytes`).
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;

@@ -15,6 +15,8 @@ pub const OBJECTS_MAX: usize = 1_000;
 
 /// Maps a store key to an object's JSON and its parsed form. The cache never returns outdated data, because an entry is
 /// used only if its JSON equals the JSON in the store.
+///
+/// The lock is held while an object is parsed. So the node's thread may use only a cache whose objects parse quickly.
 pub(crate) struct ParseCache<T>(Mutex<BTreeMap<String, (Bytes, Arc<T>)>>);
 
 impl<T> ParseCache<T> {
@@ -24,8 +26,19 @@ impl<T> ParseCache<T> {
 
     /// Returns the parsed form of all objects whose keys begin with `prefix`, ordered by key.
     pub(crate) fn all(&self, view: &View, prefix: &str, parse: fn(&Value) -> T) -> Vec<Arc<T>> {
+        let decode = |json: &[u8]| parse(&serde_json::from_slice(json).unwrap_or_default());
+        self.all_from_json(view, prefix, decode)
+    }
+
+    /// Like [`Self::all`], but `parse` gets the JSON text.
+    pub(crate) fn all_from_json(
+        &self,
+        view: &View,
+        prefix: &str,
+        parse: impl Fn(&[u8]) -> T,
+    ) -> Vec<Arc<T>> {
         let records = view.range(prefix);
-        let objects = records.map(|(key, record)| self.get_or_parse(key, &record.value, parse));
+        let objects = records.map(|(key, record)| self.get_or_parse(key, &record.value, &parse));
         let objects: Vec<_> = objects.collect();
         // Forget deleted objects. Otherwise a client could fill the memory by creating and deleting large objects.
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -36,7 +49,7 @@ impl<T> ParseCache<T> {
         objects
     }
 
-    fn get_or_parse(&self, key: &str, json: &Bytes, parse: fn(&Value) -> T) -> Arc<T> {
+    fn get_or_parse(&self, key: &str, json: &Bytes, parse: impl Fn(&[u8]) -> T) -> Arc<T> {
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // If both JSON texts are at the same memory address, they are equal, and their bytes need not be compared.
         if let Some((cached_json, parsed)) = entries.get(key)
@@ -44,8 +57,7 @@ impl<T> ParseCache<T> {
         {
             return parsed.clone();
         }
-        let object = serde_json::from_slice(json).unwrap_or_default();
-        let parsed = Arc::new(parse(&object));
+        let parsed = Arc::new(parse(json));
         entries.insert(key.to_owned(), (json.clone(), parsed.clone()));
         parsed
     }
@@ -59,7 +71,7 @@ mod tests {
     fn deleted_objects_are_forgotten() {
         let cache = ParseCache::new();
         for key in ["a/1", "b/1"] {
-            cache.get_or_parse(key, &Bytes::from_static(b"1"), Value::as_u64);
+            cache.get_or_parse(key, &Bytes::from_static(b"1"), |_| Some(1));
         }
         assert!(cache.all(&View::default(), "a/", Value::as_u64).is_empty());
         let entries = cache.0.lock().unwrap();

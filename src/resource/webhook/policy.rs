@@ -13,6 +13,7 @@ use super::conditions::{self, Condition, StepBudget};
 use super::lazy_program::LazyProgram;
 use super::matching::{Matching, Target};
 use super::parse_cache::ParseCache;
+use super::rule_index::any_rule_matches;
 use crate::resource::cel::{self, Text, Val};
 use crate::resource::limits::DEPTH_MAX;
 use crate::resource::rbac::Authorizer;
@@ -131,14 +132,17 @@ pub(crate) struct Write<'a> {
     pub steps: &'a StepBudget,
 }
 
-/// All mutating policies, or all validating policies.
+/// All mutating policies, or all validating policies. Call it only on a worker thread.
 pub(crate) fn policies(view: &View, mutating: bool) -> Vec<Arc<Policy>> {
-    let prefix = if mutating {
+    POLICIES.all(view, policies_prefix(mutating), Policy::read)
+}
+
+fn policies_prefix(mutating: bool) -> &'static str {
+    if mutating {
         MUTATING_PREFIX
     } else {
         VALIDATING_PREFIX
-    };
-    POLICIES.all(view, prefix, Policy::read)
+    }
 }
 
 /// The bindings of all mutating policies, or of all validating policies.
@@ -156,9 +160,8 @@ fn bindings_prefix(mutating: bool) -> &'static str {
 
 /// Whether any binding exists and the rules of any policy match `target`. Selectors are not checked here.
 pub(crate) fn any_policy_matches(view: &View, mutating: bool, target: &Target<'_>) -> bool {
-    let is_match = |policy: &Arc<Policy>| policy.matching.matched_version(target).is_some();
     let has_bindings = view.range(bindings_prefix(mutating)).next().is_some();
-    has_bindings && policies(view, mutating).iter().any(is_match)
+    has_bindings && any_rule_matches(view, policies_prefix(mutating), target)
 }
 
 fn string_or_empty(value: &Value) -> String {
