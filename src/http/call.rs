@@ -85,8 +85,8 @@ impl Call {
         }
     }
 
-    /// Asks the admission webhooks whether the client may connect to a pod. `kind` is the Kubernetes kind of `options`,
-    /// such as `PodExecOptions`.
+    /// Asks the admission policies and webhooks whether the client may connect to a pod. `kind` is the Kubernetes kind of
+    /// `options`, such as `PodExecOptions`.
     pub(super) async fn admit_connect(&self, kind: &str, mut options: Value) -> Result<(), Status> {
         options["apiVersion"] = "v1".into();
         options["kind"] = kind.into();

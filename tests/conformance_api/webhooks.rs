@@ -115,6 +115,18 @@ async fn a_webhook_can_deny_pods_and_config_maps() {
     );
 }
 
+/// Asks for a WebSocket to a subresource of the pod `p`.
+pub(super) async fn connect(api: &impl Api, subresource: &str) -> Answer {
+    let request = TestRequest::get().uri(&format!("{PODS}/p/{subresource}"));
+    let request = request
+        .insert_header(("connection", "Upgrade"))
+        .insert_header(("upgrade", "websocket"))
+        .insert_header(("sec-websocket-version", "13"))
+        .insert_header(("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ=="))
+        .insert_header(("sec-websocket-protocol", "v5.channel.k8s.io"));
+    send(api, request).await
+}
+
 /// Conformance: `webhook-deny-attach`.
 #[actix::test]
 async fn a_webhook_can_deny_attach_without_affecting_exec() {
@@ -135,17 +147,7 @@ async fn a_webhook_can_deny_attach_without_affecting_exec() {
         "pods/attach",
     );
     register_hooks(&api, VALIDATING, "deny", json!([attach_hook])).await;
-    let connect = async |subresource: &str| {
-        let request = TestRequest::get().uri(&format!("{PODS}/p/{subresource}"));
-        let request = request
-            .insert_header(("connection", "Upgrade"))
-            .insert_header(("upgrade", "websocket"))
-            .insert_header(("sec-websocket-version", "13"))
-            .insert_header(("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ=="))
-            .insert_header(("sec-websocket-protocol", "v5.channel.k8s.io"));
-        send(&api, request).await
-    };
-    let response = connect("attach?stdin=true").await;
+    let response = connect(&api, "attach?stdin=true").await;
     assert_eq!(response.code, 400);
     assert!(
         response
@@ -159,7 +161,7 @@ async fn a_webhook_can_deny_attach_without_affecting_exec() {
     );
     assert_eq!(request["object"]["kind"], "PodAttachOptions");
     assert_eq!(request["object"]["stdin"], true);
-    assert_eq!(connect("exec?command=ls").await.code, 101);
+    assert_eq!(connect(&api, "exec?command=ls").await.code, 101);
 }
 
 /// Conformance: `webhook-deny-crd`.

@@ -95,11 +95,30 @@ fn plan_approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
     let signer = stored.object["spec"]["signerName"].as_str();
     certificates::check_signer_permission(ctx, ctx.name()?, "approve", signer.unwrap_or_default())?;
-    let mut object = stored.object.clone();
-    let (old_conditions, mut conditions) = (
-        stored.object["status"]["conditions"].clone(),
-        decoded.object["status"]["conditions"].clone(),
-    );
+    let current = &stored.object;
+    let object = with_conditions_of(current, &decoded.object, now);
+    let object = webhooks::admit_subresource(ctx, object, current, &mut |patched| {
+        Ok(with_conditions_of(
+            current,
+            &ctx.decode_patched(patched)?,
+            now,
+        ))
+    })?;
+    certificates::check_conditions_kept(
+        ctx,
+        &current["status"]["conditions"],
+        &object["status"]["conditions"],
+        &["Approved", "Denied", "Failed"],
+    )?;
+    refuse_new_errors(ctx, &stored.object, &object)?;
+    let mut plan = ctx.plan_put(stored, &object, is_conditional)?;
+    plan.reply.warnings = decoded.warnings;
+    Ok(plan)
+}
+
+/// A copy of `current` with the conditions of `source`. Missing times in them are set to `now`.
+fn with_conditions_of(current: &Value, source: &Value, now: Timestamp) -> Value {
+    let mut conditions = source["status"]["conditions"].clone();
     for condition in conditions.as_array_mut().into_iter().flatten() {
         for field in ["lastTransitionTime", "lastUpdateTime"] {
             if condition[field].is_null() {
@@ -107,21 +126,13 @@ fn plan_approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
             }
         }
     }
-    certificates::check_conditions_kept(
-        ctx,
-        &old_conditions,
-        &conditions,
-        &["Approved", "Denied", "Failed"],
-    )?;
+    let mut object = current.clone();
     if conditions.is_null() {
         remove(&mut object["status"], "conditions");
     } else {
         object["status"]["conditions"] = conditions;
     }
-    refuse_new_errors(ctx, &stored.object, &object)?;
-    let mut plan = ctx.plan_put(stored, &object, is_conditional)?;
-    plan.reply.warnings = decoded.warnings;
-    Ok(plan)
+    object
 }
 
 /// Adds ephemeral containers to a running pod, for debugging. Changes nothing else.
@@ -168,8 +179,16 @@ fn plan_ephemeral_containers(ctx: &Context<'_>, inputs: &PlanInputs<'_>) -> Resu
 fn plan_finalize(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     let stored = ctx.load_stored()?;
     let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
-    let mut object = stored.object.clone();
-    copy_field(&mut object, &decoded.object, "spec");
+    let current = &stored.object;
+    let with_spec_of = |source: &Value| {
+        let mut object = current.clone();
+        copy_field(&mut object, source, "spec");
+        object
+    };
+    let object = with_spec_of(&decoded.object);
+    let object = webhooks::admit_subresource(ctx, object, current, &mut |patched| {
+        Ok(with_spec_of(&ctx.decode_patched(patched)?))
+    })?;
     let mut plan = put_or_remove(ctx, stored, &object, is_conditional)?;
     plan.reply.warnings = decoded.warnings;
     Ok(plan)

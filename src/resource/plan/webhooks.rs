@@ -88,9 +88,9 @@ pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
         return false;
     }
     let kind = kind.info();
-    // A controller's request goes through admission only if this function returns true. So also return true if
-    // admission policies apply to such a request. For a client's request, planning always applies the policies.
-    if request.is_internal() {
+    // A controller's request or a connection goes through admission only if this function returns true. So also return
+    // true if admission policies apply to it. For a client's write, planning always applies the policies.
+    if request.is_internal() || matches!(request.verb, Verb::Connect(_)) {
         return matches_any_rule(view, request, &kind);
     }
     targets(request, &kind).any(|target| has_matching_hook(view, &target))

@@ -32,7 +32,7 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     let kind = AnyKind::find(view, &resource.group, &resource.version, &resource.plural);
     // Even a small custom object may be expensive, depending on its schema.
     let is_custom = matches!(kind, Some(AnyKind::Custom(_)));
-    // An admission policy may be expensive too. Policies do not apply to Kagero's internal writes.
+    // A policy or a webhook that matches may be expensive too. They do not apply to Kagero's internal writes.
     let is_subject_to_admission =
         !request.is_internal() || request.options.webhook_answers.is_some();
     let needs_admission = is_subject_to_admission

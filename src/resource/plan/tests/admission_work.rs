@@ -181,18 +181,61 @@ fn a_create_is_expensive_even_if_the_policy_matches_only_certain_names() {
     assert!(is_expensive(&cluster, &create_secret_request()));
 }
 
-#[test]
-fn the_memory_for_copying_an_object_to_many_webhooks_is_limited() {
-    let mut cluster = Cluster::new();
+/// Creates validating webhooks that match all writes of Secrets.
+fn create_webhooks(cluster: &mut Cluster, count: usize) {
     let webhook = |n: usize| {
         json!({"name": format!("h{n}.a.b"), "clientConfig": {"url": "https://a/"}, "rules": [secrets_rule()],
             "sideEffects": "None", "admissionReviewVersions": ["v1"]})
     };
-    let webhooks: Vec<Value> = (0..1_000).map(webhook).collect();
+    let webhooks: Vec<Value> = (0..count).map(webhook).collect();
     cluster.create(
         "validatingwebhookconfigurations",
         json!({"metadata": {"name": "w"}, "webhooks": webhooks}),
     );
+}
+
+#[test]
+fn only_a_write_that_matches_a_webhook_is_expensive() {
+    let mut cluster = Cluster::new();
+    create_webhooks(&mut cluster, 1);
+    assert!(is_expensive(&cluster, &create_secret_request()));
+    assert!(!is_expensive(&cluster, &post("configmaps", json!({}))));
+}
+
+/// Regression test: `finalize` and `approval` skipped all policies and webhooks.
+#[test]
+fn policies_apply_to_the_subresources_of_namespaces_and_signing_requests() {
+    let (mut cluster, signing_requests) = (Cluster::new(), "certificatesigningrequests");
+    let mut signing_request = object_of_passive_kind(signing_requests).unwrap();
+    signing_request["metadata"] = json!({"name": "a"});
+    let signing_request = cluster.create(signing_requests, signing_request);
+    let namespace = cluster.create("namespaces", json!({"metadata": {"name": "a"}}));
+    let rule = json!({"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"], "resources": ["*/*"]});
+    let mut policy = policy("p", json!({"validations": [{"expression": "false"}]}));
+    policy["spec"]["matchConstraints"]["resourceRules"] = json!([rule]);
+    cluster.create("validatingadmissionpolicies", policy);
+    create_bindings(&mut cluster, 1, json!({"validationActions": ["Deny"]}));
+    for (plural, object) in [
+        ("namespaces", namespace),
+        (signing_requests, signing_request),
+    ] {
+        for subresource in kind_of(plural).subresources {
+            let path = format!("a/{}", subresource.name);
+            let refused = cluster
+                .send(&put(plural, &path, object.clone()))
+                .unwrap_err();
+            assert!(
+                refused.message.contains("denied request"),
+                "{path}: {refused}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_memory_for_copying_an_object_to_many_webhooks_is_limited() {
+    let mut cluster = Cluster::new();
+    create_webhooks(&mut cluster, 1_000);
     let mut count_webhook_calls = |bytes: usize| {
         let secret = json!({"metadata": {"name": "s"}, "stringData": {"a": "a".repeat(bytes)}});
         let mut request = post("secrets", secret);
