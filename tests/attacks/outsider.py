@@ -259,6 +259,7 @@ def flood_both_ports(attacker, messages):
     """Sends each message on many new connections, to the API and to the peer port of the leader."""
     host, api_port = api(attacker.leader)
     ports, connections = [api_port, api_port + 1_000], collections.deque(maxlen=4_000)
+    sent_before = attacker.codes["sent"]
 
     def send(number):
         try:
@@ -269,7 +270,7 @@ def flood_both_ports(attacker, messages):
             attacker.codes["broken"] += 1
 
     attacker.repeat(send, 200_000, threads=4, seconds=12)
-    expect(attacker.codes["sent"] > connections.maxlen, "too few handshakes were sent")
+    expect(attacker.codes["sent"] - sent_before > connections.maxlen, "too few handshakes were sent")
 
 
 def handshakes_in_tiny_records(attacker):

@@ -38,8 +38,9 @@ struct RecordCounter {
 }
 
 impl RecordCounter {
-    /// Reads the next bytes of the stream.
-    fn add(&mut self, mut bytes: &[u8]) {
+    /// Reads the next bytes of the stream. Fails if a record with [`HANDSHAKE_RECORD_TYPE`] is beyond a limit. Other
+    /// records may belong to the first request, so they fail only a later [`Self::check`].
+    fn add(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while let Some([byte, rest @ ..]) = bytes.get(self.missing_bytes..) {
             (bytes, self.missing_bytes) = (rest, 0);
             self.header.push(*byte);
@@ -49,10 +50,12 @@ impl RecordCounter {
                 self.count += 1;
                 if record_type == HANDSHAKE_RECORD_TYPE {
                     self.plain_bytes += self.missing_bytes;
+                    self.check()?;
                 }
             }
         }
         self.missing_bytes -= bytes.len();
+        Ok(())
     }
 
     /// Fails beyond [`RECORDS_MAX`] or [`PLAIN_BYTES_MAX`].
@@ -99,7 +102,6 @@ impl AsyncRead for HandshakeStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // Check only when the handshake needs more bytes. The last ones that it read may belong to the first request.
         self.records.as_ref().map_or(Ok(()), RecordCounter::check)?;
         let filled_before = buf.filled().len();
         if buf.remaining() > 0
@@ -110,7 +112,7 @@ impl AsyncRead for HandshakeStream {
             ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
         }
         if let Some(records) = &mut self.records {
-            records.add(&buf.filled()[filled_before..]);
+            records.add(&buf.filled()[filled_before..])?;
         }
         Poll::Ready(Ok(()))
     }
@@ -166,26 +168,26 @@ mod tests {
         for chunk_bytes in [1, 2, 5, 7, 4_096] {
             let mut counter = RecordCounter::default();
             for chunk in allowed.chunks(chunk_bytes) {
-                counter.add(chunk);
+                counter.add(chunk).unwrap();
             }
-            counter.check().unwrap();
-            counter.add(&record(1));
-            assert!(counter.check().is_err(), "{chunk_bytes}");
+            assert!(counter.add(&record(1)).is_err(), "{chunk_bytes}");
         }
     }
 
     #[test]
     fn only_unencrypted_handshake_messages_count_towards_the_limit_on_bytes() {
         let mut counter = RecordCounter::default();
-        counter.add(&record(HANDSHAKE_RECORD_TYPE, PLAIN_BYTES_MAX / 2).repeat(2));
-        counter.add(&record(ENCRYPTED_RECORD_TYPE, PLAIN_BYTES_MAX));
-        counter.check().unwrap();
-        counter.add(&record(HANDSHAKE_RECORD_TYPE, 1)[..HEADER_BYTES]);
-        assert!(counter.check().is_err());
+        let allowed = [
+            record(ENCRYPTED_RECORD_TYPE, PLAIN_BYTES_MAX),
+            record(HANDSHAKE_RECORD_TYPE, PLAIN_BYTES_MAX / 2).repeat(2),
+        ];
+        counter.add(&allowed.concat()).unwrap();
+        let header = &record(HANDSHAKE_RECORD_TYPE, 1)[..HEADER_BYTES];
+        assert!(counter.add(header).is_err());
     }
 
     #[tokio::test]
-    async fn only_a_read_after_the_limit_fails() {
+    async fn encrypted_records_beyond_the_limit_fail_only_the_next_read() {
         let bytes = record(ENCRYPTED_RECORD_TYPE, 1).repeat(RECORDS_MAX + 1);
         let mut buffer = vec![0; bytes.len()];
         let mut stream = HandshakeStream {
