@@ -40,7 +40,7 @@ const PATTERN_BYTES_PER_TEXT_BYTE: usize = 32;
 /// this limit and with the longest allowed path, matching takes a few tenths of a second.
 const HOST_PATTERN_BYTES_MAX: usize = 256 << 10;
 /// The maximum memory for the patterns of all hosts, in bytes. Ten thousand typical patterns fit. Without this
-/// limit, one Ingress with a thousand hosts could take hundreds of megabytes.
+/// limit, one Ingress with a thousand hosts could take hundreds of megabytes. Refused patterns count too.
 const ALL_PATTERN_BYTES_MAX: usize = 128 << 20;
 /// The maximum length of a rewritten path before it is percent-encoded, in bytes: twice the longest path of a request.
 /// A rewrite may repeat `$1` hundreds of times.
@@ -238,11 +238,13 @@ impl PatternBudget {
         if self.all_bytes >= ALL_PATTERN_BYTES_MAX {
             return too_large("all hosts");
         }
-        let (pattern, bytes) = compile(text).map_err(|error| {
-            self.all_bytes += PATTERN_SIZE_LIMITS[PATTERN_SIZE_LIMITS.len() - 1];
+        let (compiled, bytes) = compile(text);
+        let compiling_bytes =
+            bytes.max(text.len().min(PATTERN_TEXT_BYTES_MAX) * PATTERN_BYTES_PER_TEXT_BYTE);
+        let pattern = compiled.map_err(|error| {
+            self.all_bytes += compiling_bytes;
             (LazyLock::force(&INVALID_PATTERN_ROUTE), error)
         })?;
-        let compiling_bytes = bytes.max(text.len() * PATTERN_BYTES_PER_TEXT_BYTE);
         let host_bytes = self.bytes_by_host.entry(host.to_owned()).or_default();
         if *host_bytes + bytes > HOST_PATTERN_BYTES_MAX {
             self.all_bytes += compiling_bytes;
@@ -363,24 +365,30 @@ fn might_match(pattern: &str, path: &str) -> bool {
     start.is_some_and(|start| start.eq_ignore_ascii_case(&pattern[..length]))
 }
 
-/// Compiles a pattern. Also returns its size: the smallest of [`PATTERN_SIZE_LIMITS`] that it fits into.
-fn compile(pattern: &str) -> Result<(Regex, usize), String> {
+/// Compiles a pattern. Also returns the last of [`PATTERN_SIZE_LIMITS`] that was tried, which counts as its size.
+fn compile(pattern: &str) -> (Result<Regex, String>, usize) {
+    let [mut size, larger_sizes @ ..] = PATTERN_SIZE_LIMITS;
     if pattern.len() > PATTERN_TEXT_BYTES_MAX {
-        return Err(format!(
-            "a pattern may have at most {PATTERN_TEXT_BYTES_MAX} bytes"
-        ));
+        let error = format!("a pattern may have at most {PATTERN_TEXT_BYTES_MAX} bytes");
+        return (Err(error), size);
     }
     let mut builder = RegexBuilder::new(&format!("^(?:{pattern})"));
     builder.case_insensitive(true);
-    let mut compile_within = |size: usize| {
+    let mut compile_within = |size| {
         let regex = builder.size_limit(size).build();
-        regex.map(|regex| (regex, size))
+        regex.map_err(|error| error.to_string())
     };
-    let mut compiled = compile_within(PATTERN_SIZE_LIMITS[0]);
-    for size in &PATTERN_SIZE_LIMITS[1..] {
-        compiled = compiled.or_else(|_| compile_within(*size));
+    let mut compiled = compile_within(size);
+    for larger in larger_sizes {
+        // regex-lite tells the kind of an error only by its text.
+        if compiled
+            .as_ref()
+            .is_err_and(|error| error.contains("size limit"))
+        {
+            (compiled, size) = (compile_within(larger), larger);
+        }
     }
-    compiled.map_err(|error| error.to_string())
+    (compiled, size)
 }
 
 impl CompiledRule {

@@ -262,15 +262,17 @@ fn the_memory_for_the_patterns_of_all_hosts_is_limited() {
 #[test]
 fn the_length_of_a_pattern_is_limited_even_if_it_compiles_to_nothing() {
     let of_length = |bytes: usize| format!("({}){{0}}", "a".repeat(bytes - "(){0}".len()));
-    assert!(compile(&of_length(PATTERN_TEXT_BYTES_MAX)).is_ok());
-    let error = compile(&of_length(PATTERN_TEXT_BYTES_MAX + 1)).unwrap_err();
+    assert!(compile(&of_length(PATTERN_TEXT_BYTES_MAX)).0.is_ok());
+    let error = compile(&of_length(PATTERN_TEXT_BYTES_MAX + 1))
+        .0
+        .unwrap_err();
     assert!(error.contains("at most 4096 bytes"), "{error}");
 }
 
 #[test]
 fn patterns_that_take_time_but_no_memory_use_up_the_budget() {
     let long = format!("({}){{0}}", "a".repeat(PATTERN_TEXT_BYTES_MAX - 10));
-    for text in [&long, "(", ".{1000}"] {
+    for text in [&long, &long[1..], ".{1000}", "(.{900}){900}"] {
         let mut budget = PatternBudget {
             all_bytes: ALL_PATTERN_BYTES_MAX - (1 << 20),
             ..PatternBudget::default()
@@ -282,4 +284,11 @@ fn patterns_that_take_time_but_no_memory_use_up_the_budget() {
         let (_, error) = budget.compile("b", "(").unwrap_err();
         assert!(error.contains("all hosts"), "{error}");
     }
+}
+
+#[test]
+fn a_pattern_with_a_syntax_error_is_parsed_only_once() {
+    let (compiled, size) = compile("/a(?!b)");
+    assert!(compiled.is_err());
+    assert_eq!(size, PATTERN_SIZE_LIMITS[0]);
 }
