@@ -32,7 +32,8 @@ struct PolicySpec {
 struct Rules {
     #[serde(rename = "rules", alias = "resourceRules")]
     included: Value,
-    exclude_resource_rules: Value,
+    #[serde(rename = "excludeResourceRules")]
+    excluded: Value,
     match_policy: Value,
 }
 
@@ -42,7 +43,7 @@ impl Rules {
         self.included.get(0)?;
         let matching = json!({
             "rules": self.included,
-            "excludeResourceRules": self.exclude_resource_rules,
+            "excludeResourceRules": self.excluded,
             "matchPolicy": self.match_policy,
         });
         Some(Matching::read(&matching, "rules"))
