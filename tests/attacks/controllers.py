@@ -2,7 +2,7 @@
 
 import time
 
-from attacker import MERGE_PATCH, PODS
+from attacker import MERGE_PATCH, PODS, pod_spec
 from workloads import APPS, BATCH, CORE, named, set_status, waiting_spec, workload
 
 
@@ -58,3 +58,19 @@ def service_for_many_released_pods(attacker):
     attacker.repeat(lambda _: attacker.ask("POST", PODS, pod), 80_000, seconds=60)
     attacker.ask("POST", f"{CORE}/services", named("all", spec={"selector": {"a": "b"}, "ports": [{"port": 80}]}))
     time.sleep(5)
+
+
+def pods_with_hundreds_of_claims(attacker):
+    """120 StatefulSets want 100,000 pods with 250 claims each. The scheduler must write a node into each claim."""
+    claim_spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1"}}}
+    labels = {f"{number:x}": "" for number in range(80)}
+    claims = [{"metadata": {"name": f"v{number}", "labels": labels}, "spec": claim_spec} for number in range(250)]
+
+    def create(number):
+        body = workload(f"s{number}", pod_spec(), replicas=0, podManagementPolicy="Parallel", volumeClaimTemplates=claims)
+        attacker.must("POST", f"{APPS}/statefulsets", body)
+
+    attacker.repeat(create, 120, threads=2)
+    scale = {"spec": {"replicas": 100_000}}
+    attacker.repeat(lambda number: attacker.ask("PATCH", f"{APPS}/statefulsets/s{number}/scale", scale, MERGE_PATCH), 120, threads=30)
+    time.sleep(40)

@@ -37,13 +37,13 @@ impl Actor for LeaderOnly {
 impl Handler<Submit> for LeaderOnly {
     type Result = ResponseFuture<Vec<Result<Reply, Status>>>;
 
-    fn handle(&mut self, Submit(mut requests): Submit, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, Submit(requests): Submit, _: &mut Self::Context) -> Self::Result {
         let service = self.service.clone();
         Box::pin(async move {
             let mut replies = Vec::with_capacity(requests.len());
-            while !requests.is_empty() {
-                let rest = requests.split_off(requests.len().min(BATCH_SIZE_MAX));
-                let batch = std::mem::replace(&mut requests, rest);
+            let mut requests = requests.into_iter();
+            while !requests.as_slice().is_empty() {
+                let batch: Vec<_> = requests.by_ref().take(BATCH_SIZE_MAX).collect();
                 let count = batch.len();
                 let batch_replies = service.send(SubmitIfLeading(batch)).await;
                 replies.extend(batch_replies.unwrap_or_else(|_| vec![Err(stopping()); count]));

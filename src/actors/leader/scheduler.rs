@@ -37,8 +37,8 @@ use crate::schedule::{
 };
 use crate::store::Revision;
 
-/// The maximum number of plans with writes in flight. More plans would only delay client requests.
-const PLANS_IN_FLIGHT_MAX: usize = 2;
+/// No plan starts while this many [`Submit`] messages await their replies. More would only delay client requests.
+const SUBMITS_IN_FLIGHT_MAX: usize = 2;
 /// The maximum number of pods that one plan evicts. Each victim needs three requests, which are built on Raft's thread
 /// and must fit into one [`Submit`]. A later plan picks the remaining victims again.
 const VICTIMS_PER_PLAN_MAX: usize = SUBMIT_REQUESTS_MAX / 3;
@@ -115,7 +115,7 @@ struct LeaderState {
     /// Whether a plan is being made.
     is_planning: bool,
     slow_steps: SlowStepDetector,
-    plans_in_flight: usize,
+    submits_in_flight: usize,
 }
 
 impl LeaderState {
@@ -131,7 +131,7 @@ impl LeaderState {
             deferred_uids,
             is_planning: false,
             slow_steps: SlowStepDetector::default(),
-            plans_in_flight: 0,
+            submits_in_flight: 0,
         }
     }
 
@@ -213,7 +213,7 @@ impl Scheduler {
     fn schedule_due_pods(&mut self, ctx: &mut Context<Self>) {
         let now = self.clock.now();
         let may_plan = |leading: &&mut LeaderState| {
-            !leading.is_planning && leading.plans_in_flight < PLANS_IN_FLIGHT_MAX
+            !leading.is_planning && leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX
         };
         if let Some(leading) = self.leading.as_mut().filter(may_plan) {
             let pods = leading.take_due_pods(now);
@@ -341,12 +341,17 @@ impl Scheduler {
         }
     }
 
-    fn submit_plan(&mut self, planned: Vec<(Attempt, Request)>, ctx: &mut Context<Self>) {
-        let (attempts, requests): (Vec<Attempt>, Vec<Request>) = planned.into_iter().unzip();
+    /// Submits writes of a plan. `attempts` is empty if the replies need no handling.
+    fn submit_writes(
+        &mut self,
+        attempts: Vec<Attempt>,
+        requests: Vec<Request>,
+        ctx: &mut Context<Self>,
+    ) {
         let Some(leading) = self.leading.as_mut().filter(|_| !requests.is_empty()) else {
             return;
         };
-        leading.plans_in_flight += 1;
+        leading.submits_in_flight += 1;
         let answer = self.submit.send(Submit(requests));
         let (leadership, me) = (self.leadership, ctx.address());
         let wait = async move {
@@ -368,7 +373,7 @@ impl Scheduler {
         // No timer is needed while a plan cannot start, because `schedule_due_pods` runs when an earlier plan ends.
         let leading = self.leading.as_ref();
         let may_plan = |leading: &&LeaderState| {
-            !leading.is_planning && leading.plans_in_flight < PLANS_IN_FLIGHT_MAX
+            !leading.is_planning && leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX
         };
         let leading = leading.filter(may_plan);
         let due = leading.and_then(|leading| {
@@ -503,14 +508,13 @@ impl Handler<Planned> for Scheduler {
         // A selection tells the volume provisioner on which node a PersistentVolumeClaim needs its volume.
         let selections = message.plan.selected_nodes.iter();
         let selections = selections.map(|(claim, node)| select_node(claim, node));
-        let selections: Vec<Request> = selections.collect();
-        if !selections.is_empty() {
-            // If these writes are lost, the pods are scheduled again after a minute.
-            self.submit.do_send(Submit(selections));
-        }
+        // If these writes are lost, the pods are scheduled again after a minute. Further plans must wait for them: each
+        // changed claim wakes its pod, and the next plan selects the pod's other claims again.
+        self.submit_writes(Vec::new(), selections.collect(), ctx);
         self.preempt(&message.plan.preemptions);
         let planned = self.build_attempts(&message.pods, message.plan, now);
-        self.submit_plan(planned, ctx);
+        let (attempts, requests) = planned.into_iter().unzip();
+        self.submit_writes(attempts, requests, ctx);
         self.schedule_due_pods(ctx);
     }
 }
@@ -522,7 +526,7 @@ impl Handler<Submitted> for Scheduler {
         let Some(leading) = self.state_if_current(message.leadership) else {
             return;
         };
-        leading.plans_in_flight -= 1;
+        leading.submits_in_flight -= 1;
         let now = self.clock.now();
         let mut replies = message.replies.into_iter();
         let mut events = Vec::new();

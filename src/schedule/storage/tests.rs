@@ -4,6 +4,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
+use super::super::plan::SELECTED_CLAIMS_MAX;
 use super::super::tests::{cache, node};
 use super::super::{Cluster, Plan, needs_scheduling, plan};
 use super::*;
@@ -89,6 +90,25 @@ fn a_node_is_selected_once_for_a_new_volume_and_its_pods_wait() {
         "the claim should keep its node"
     );
     assert_eq!(plan.awaiting_volumes.len(), 1);
+}
+
+#[test]
+fn pods_are_postponed_when_a_plan_has_selected_nodes_for_many_claims() {
+    let mut objects = nodes();
+    objects.push(storage_class());
+    for pod_name in ["p", "q"] {
+        let names = (0..SELECTED_CLAIMS_MAX).map(|number| format!("{pod_name}{number}"));
+        let volumes = names.map(|name| {
+            objects.push(claim(json!({"metadata": {"name": name}})));
+            json!({"name": name, "persistentVolumeClaim": {"claimName": name}})
+        });
+        let mut pod = pod(pod_name);
+        pod.1["spec"]["volumes"] = volumes.collect();
+        objects.push(pod);
+    }
+    let plan = place(&cache(&objects));
+    assert_eq!(plan.selected_nodes.len(), SELECTED_CLAIMS_MAX);
+    assert_eq!((plan.awaiting_volumes.len(), plan.postponed.len()), (1, 1));
 }
 
 #[test]

@@ -9,11 +9,12 @@ use actix::prelude::*;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use super::{Preemption, Scheduler, VICTIMS_PER_PLAN_MAX, first_victims};
+use super::{Preemption, SUBMITS_IN_FLIGHT_MAX, Scheduler, VICTIMS_PER_PLAN_MAX, first_victims};
 use crate::actors::protocol::messages::Submit;
 use crate::actors::test_leader::LeaderHandle;
 use crate::env::clock::SystemClock;
 use crate::env::entropy::Entropy;
+use crate::resource::cache::storage::LOCAL_PATH;
 use crate::resource::{ObjectKey, Writer};
 
 fn start_scheduler(leader: &LeaderHandle) -> Addr<Scheduler> {
@@ -286,4 +287,29 @@ fn a_plan_evicts_a_limited_number_of_pods() {
     };
     let preemptions = [preemption.clone(), preemption];
     assert_eq!(first_victims(&preemptions).count(), VICTIMS_PER_PLAN_MAX);
+}
+
+/// Regression test: each change of a claim added writes for all other claims of its pod, until the memory was full.
+#[actix::test]
+async fn no_plan_starts_while_writes_to_claims_await_their_replies() {
+    let leader = leader_with_nodes(&["n1"]).await;
+    let class = json!({"metadata": {"name": "c"}, "provisioner": LOCAL_PATH, "volumeBindingMode": "WaitForFirstConsumer"});
+    leader.create("storageclasses.storage.k8s.io", class).await;
+    let object = |spec| json!({"metadata": {"name": "a", "namespace": "default"}, "spec": spec});
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "storageClassName": "c", "resources": {"requests": {"storage": "1"}}});
+    leader.create("persistentvolumeclaims", object(claim)).await;
+    let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "a"}});
+    let pod = json!({"containers": [{"name": "c", "image": "i"}], "volumes": [volume]});
+    leader.create("pods", object(pod)).await;
+    // The scheduler reads from `leader`, but its writes go to a store that never answers.
+    let silent = LeaderHandle::start();
+    silent.hold_writes(true).await;
+    leader.connect(&start_scheduler(&silent)).await;
+    for number in 0..50 {
+        let patch = json!({"metadata": {"labels": {"a": number.to_string()}}});
+        leader
+            .patch("persistentvolumeclaims/default/a", patch)
+            .await;
+    }
+    assert_eq!(silent.held_writes().await, SUBMITS_IN_FLIGHT_MAX);
 }
