@@ -26,6 +26,7 @@ use url::{Position, Url};
 use super::network::{BoxStream, Network};
 use super::yielding_stream::yielding_stream;
 use crate::agent::{HttpCheck, Verdict};
+use crate::resource::urls;
 
 /// The maximum number of bytes that are read from a response body. The probe always reads the body, because some
 /// servers log an error if a client closes the connection before it has read the body.
@@ -165,7 +166,7 @@ fn get_request(url: &Url, headers: &HeaderMap) -> Result<Request<Empty<Bytes>>, 
 fn redirect_target(url: &Url, response: &Response<Incoming>) -> Option<Url> {
     let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
     let location = response.headers().get(LOCATION).filter(|_| is_redirect)?;
-    let target = url.join(std::str::from_utf8(location.as_bytes()).ok()?);
+    let target = urls::join(url, std::str::from_utf8(location.as_bytes()).ok()?);
     target.ok().filter(|target| target.host() == url.host())
 }
 
@@ -229,9 +230,9 @@ impl Prober for NetworkProber {
             Err(error) => return Verdict::Errored(error),
         };
         let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);
-        let reply = match Url::parse(&check.url) {
+        let reply = match urls::parse(&check.url) {
             Ok(url) => self.get_with_redirects(url, &headers, deadline).await,
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error),
         };
         let (status, body) = match reply {
             Ok(reply) => reply,

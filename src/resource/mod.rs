@@ -32,6 +32,7 @@ pub mod rbac;
 pub mod request;
 pub mod schema;
 pub mod selector;
+pub mod urls;
 pub mod validate;
 mod version;
 pub(crate) mod webhook;

@@ -29,6 +29,7 @@ mod pod_resources;
 pub(crate) mod pod_update;
 pub(crate) mod pod_warnings;
 pub(crate) mod priority_class;
+mod probe;
 pub(crate) mod rbac;
 pub(crate) mod service;
 pub(crate) mod service_range;

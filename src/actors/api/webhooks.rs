@@ -31,6 +31,7 @@ use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
 use crate::env::yielding_stream::yielding_stream;
 use crate::resource::external_calls::{Address, Answer, Question};
 use crate::resource::schema::document;
+use crate::resource::urls;
 
 /// The maximum size of a response, in bytes. It is enough for a base64-encoded patch that replaces the largest possible
 /// object.
@@ -117,7 +118,7 @@ impl Webhooks {
         question: &Question,
         body: Bytes,
     ) -> io::Result<ResponseText<'_>> {
-        let url = Url::parse(&question.server.url()).map_err(io::Error::other)?;
+        let url = urls::parse(&question.server.url()).map_err(io::Error::other)?;
         let host = url.host_str().unwrap_or_default();
         let host = host.trim_matches(['[', ']']).to_owned();
         let stream = self.connect(&question.server.address, &url).await?;

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::fields::{check_one_of, items_with_paths};
-use super::{Causes, check_name, check_non_negative};
+use super::probe::check_probes_and_hooks;
+use super::{Causes, check_name};
 use crate::resource::request::names;
 use crate::resource::schema::quantity::Quantity;
 
@@ -68,9 +69,7 @@ pub(super) fn check_container(
         &format!("{path}.resources"),
         causes,
     );
-    for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
-        check_probe(container, name, path, causes);
-    }
+    check_probes_and_hooks(container, path, causes);
 }
 
 /// Adds an error if the file path in `field` is longer than Linux accepts. Without this limit, the node would have to
@@ -314,65 +313,6 @@ pub(super) fn check_resources(resources: &Value, path: &str, causes: &mut Causes
     }
 }
 
-fn check_probe(container: &Value, name: &str, path: &str, causes: &mut Causes) {
-    let probe = &container[name];
-    if probe.is_null() {
-        return;
-    }
-    let path = format!("{path}.{name}");
-    let handlers = ["exec", "httpGet", "tcpSocket", "grpc"];
-    let present_handlers = handlers
-        .iter()
-        .filter(|handler| !probe[**handler].is_null());
-    match present_handlers.count() {
-        1 => {}
-        0 => causes.required(path.clone(), "must specify a handler type"),
-        _ => causes.forbidden(path.clone(), "may not specify more than 1 handler type"),
-    }
-    for field in [
-        "initialDelaySeconds",
-        "timeoutSeconds",
-        "periodSeconds",
-        "successThreshold",
-        "failureThreshold",
-    ] {
-        check_non_negative(probe, &path, field, causes);
-    }
-    if name != "readinessProbe"
-        && probe["successThreshold"]
-            .as_i64()
-            .is_some_and(|count| count > 1)
-    {
-        causes.invalid(
-            format!("{path}.successThreshold"),
-            &probe["successThreshold"],
-            "must be 1",
-        );
-    }
-    for handler in ["httpGet", "tcpSocket", "grpc"] {
-        let path = format!("{path}.{handler}");
-        if !probe[handler].is_null() {
-            check_probe_port(&probe[handler]["port"], &path, causes);
-        }
-    }
-    if probe["exec"].is_object()
-        && probe["exec"]["command"]
-            .as_array()
-            .is_none_or(Vec::is_empty)
-    {
-        causes.required(format!("{path}.exec.command"), "");
-    }
-}
-
-fn check_probe_port(port: &Value, path: &str, causes: &mut Causes) {
-    let path = format!("{path}.port");
-    if port.is_null() {
-        causes.required(path, "");
-    } else {
-        check_port_number_or_name(port, &path, causes);
-    }
-}
-
 /// Validates a reference to a container port, which is either a port number or a port name.
 pub(super) fn check_port_number_or_name(port: &Value, path: &str, causes: &mut Causes) {
     match port {
@@ -383,7 +323,9 @@ pub(super) fn check_port_number_or_name(port: &Value, path: &str, causes: &mut C
 
 #[cfg(test)]
 mod tests {
+    use super::super::probe::HTTP_PATH_BYTES_MAX;
     use super::*;
+    use crate::resource::urls::HOST_BYTES_MAX;
 
     /// Sets `field` of a valid container to `value`, and returns the validation errors.
     fn errors_with(field: &str, value: Value) -> String {
@@ -512,6 +454,18 @@ mod tests {
                 "c.startupProbe.exec.command: Required value",
             ),
         ]);
+    }
+
+    /// Regression test: a probe's host of 1 MB froze the pod's node for 2.6 s.
+    #[test]
+    fn the_hosts_and_paths_of_probes_and_hooks_are_limited() {
+        let probe = |bytes| json!({"httpGet": {"port": 80, "host": "a".repeat(bytes)}});
+        assert_eq!(errors_with("readinessProbe", probe(HOST_BYTES_MAX)), "");
+        let errors = errors_with("readinessProbe", probe(HOST_BYTES_MAX + 1));
+        assert!(errors.starts_with("c.readinessProbe.httpGet.host: Too long"));
+        let hook = json!({"httpGet": {"port": 80, "path": "a".repeat(HTTP_PATH_BYTES_MAX + 1)}});
+        let errors = errors_with("lifecycle", json!({"preStop": hook}));
+        assert!(errors.starts_with("c.lifecycle.preStop.httpGet.path: Too long"));
     }
 
     #[test]

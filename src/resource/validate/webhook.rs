@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use url::Url;
 
 use super::Causes;
 use super::container::check_port_number;
@@ -12,6 +11,7 @@ use crate::resource::external_calls::decode_base64;
 use crate::resource::request::names;
 use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 use crate::resource::selector::Labels;
+use crate::resource::urls;
 use crate::resource::webhook::conditions::{self, AUTHORIZER};
 
 const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
@@ -190,7 +190,7 @@ pub(in crate::resource) fn check_client_config(config: &Value, path: &str, cause
 }
 
 fn url_error(text: &str) -> Option<&'static str> {
-    let Ok(url) = Url::parse(text) else {
+    let Ok(url) = urls::parse(text) else {
         return Some("url must be a valid URL");
     };
     if url.scheme() != "https" {

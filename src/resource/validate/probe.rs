@@ -1,0 +1,99 @@
+//! Validates a container's probes, and the requests of its lifecycle hooks.
+
+use serde_json::Value;
+
+use super::container::check_port_number_or_name;
+use super::{Causes, check_non_negative};
+use crate::resource::urls::HOST_BYTES_MAX;
+
+/// The longest path of an HTTP probe or hook, in bytes. Most web servers accept no longer one.
+pub(super) const HTTP_PATH_BYTES_MAX: usize = 8 << 10;
+const PROBES: [&str; 3] = ["livenessProbe", "readinessProbe", "startupProbe"];
+
+/// `path` is the path of the container.
+pub(super) fn check_probes_and_hooks(container: &Value, path: &str, causes: &mut Causes) {
+    for name in PROBES {
+        check_probe(container, name, path, causes);
+    }
+    check_request_lengths(container, path, causes);
+}
+
+fn check_probe(container: &Value, name: &str, path: &str, causes: &mut Causes) {
+    let probe = &container[name];
+    if probe.is_null() {
+        return;
+    }
+    let path = format!("{path}.{name}");
+    let handlers = ["exec", "httpGet", "tcpSocket", "grpc"];
+    let present_handlers = handlers
+        .iter()
+        .filter(|handler| !probe[**handler].is_null());
+    match present_handlers.count() {
+        1 => {}
+        0 => causes.required(path.clone(), "must specify a handler type"),
+        _ => causes.forbidden(path.clone(), "may not specify more than 1 handler type"),
+    }
+    for field in [
+        "initialDelaySeconds",
+        "timeoutSeconds",
+        "periodSeconds",
+        "successThreshold",
+        "failureThreshold",
+    ] {
+        check_non_negative(probe, &path, field, causes);
+    }
+    if name != "readinessProbe"
+        && probe["successThreshold"]
+            .as_i64()
+            .is_some_and(|count| count > 1)
+    {
+        causes.invalid(
+            format!("{path}.successThreshold"),
+            &probe["successThreshold"],
+            "must be 1",
+        );
+    }
+    for handler in ["httpGet", "tcpSocket", "grpc"] {
+        let path = format!("{path}.{handler}");
+        if !probe[handler].is_null() {
+            check_probe_port(&probe[handler]["port"], &path, causes);
+        }
+    }
+    if probe["exec"].is_object()
+        && probe["exec"]["command"]
+            .as_array()
+            .is_none_or(Vec::is_empty)
+    {
+        causes.required(format!("{path}.exec.command"), "");
+    }
+}
+
+fn check_probe_port(port: &Value, path: &str, causes: &mut Causes) {
+    let path = format!("{path}.port");
+    if port.is_null() {
+        causes.required(path, "");
+    } else {
+        check_port_number_or_name(port, &path, causes);
+    }
+}
+
+/// Limits the hosts and HTTP paths of probes and lifecycle hooks. The node's thread parses them for each request.
+fn check_request_lengths(container: &Value, path: &str, causes: &mut Causes) {
+    let hooks = &container["lifecycle"];
+    let probes = PROBES.map(|name| ("", name, &container[name]));
+    let hooks = ["postStart", "preStop"].map(|name| ("lifecycle.", name, &hooks[name]));
+    for (parent, name, check) in probes.into_iter().chain(hooks) {
+        for (handler, field, bytes_max) in [
+            ("httpGet", "host", HOST_BYTES_MAX),
+            ("httpGet", "path", HTTP_PATH_BYTES_MAX),
+            ("tcpSocket", "host", HOST_BYTES_MAX),
+        ] {
+            if check[handler][field].as_str().map_or(0, str::len) > bytes_max {
+                causes.too_long(
+                    format!("{path}.{parent}{name}.{handler}.{field}"),
+                    bytes_max,
+                );
+            }
+        }
+    }
+}
