@@ -168,8 +168,8 @@ fn plan_once(
         needs_webhook_call: Cell::new(false),
         webhook_copies: webhooks::CopiedBytes::default(),
         cel_budget: StepBudget::for_objects(match &request.verb {
-            // The deletion of a collection gets the CEL budget of ten objects, whatever the size of the collection.
-            Verb::DeleteCollection { .. } => 10,
+            // The deletion of a collection gets the CEL budget of 30 objects, whatever the size of the collection.
+            Verb::DeleteCollection { .. } => 30,
             _ => 1,
         }),
         warnings: RefCell::default(),

@@ -40,8 +40,8 @@ def replica_set(attacker, replicas):
     attacker.must("POST", "/apis/apps/v1/namespaces/default/replicasets", named("r", spec=spec))
 
 
-def policy(attacker, name, kind="validating", **spec):
-    spec["matchConstraints"] = {"resourceRules": [rule("secrets")]}
+def policy(attacker, name, kind="validating", resource="secrets", **spec):
+    spec["matchConstraints"] = {"resourceRules": [rule(resource)]}
     return attacker.ask("POST", f"{ADMISSION}/{kind}admissionpolicies", named(name, spec=spec))[0]
 
 
@@ -115,7 +115,7 @@ def thousands_of_named_groups_in_policies(attacker):
 
 
 def dense_policies_that_are_bound_last(attacker):
-    """A node decodes no policy while there is no binding. Then its main thread decodes all of them at once."""
+    """A node decodes no policy while there is no binding. Then its main thread reads the rules of all of them at once."""
     patch = {"patchType": "JSONPatch", "jsonPatch": {"expression": "[]"}}
     specs = {"validating": {"validations": [{"expression": "true"}] * 1_000}, "mutating": {"mutations": [patch] * 1_000, "reinvocationPolicy": "Never"}}
     for kind, spec in specs.items():

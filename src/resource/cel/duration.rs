@@ -2,7 +2,10 @@
 
 use jiff::SignedDuration;
 
-/// Parses a duration such as `1h30m`, `-1.5s` or `300ms`; `None` if the text is invalid.
+/// The maximum length of a duration's text. Parsing is slow for each unit, and Go writes at most 25 bytes.
+const TEXT_BYTES_MAX: usize = 48;
+
+/// Parses a duration such as `1h30m`, `-1.5s` or `300ms`; `None` if the text is invalid or too long.
 pub(in crate::resource) fn parse_duration(text: &str) -> Option<SignedDuration> {
     // Each unit with its length in nanoseconds. `µs` is listed twice: with the micro sign, and with the Greek letter
     // mu.
@@ -22,7 +25,7 @@ pub(in crate::resource) fn parse_duration(text: &str) -> Option<SignedDuration> 
         return Some(SignedDuration::ZERO);
     }
     let mut nanos = 0.0;
-    if rest.is_empty() {
+    if rest.is_empty() || text.len() > TEXT_BYTES_MAX {
         return None;
     }
     while !rest.is_empty() {

@@ -1,6 +1,7 @@
 //! The functions that expressions may call: CEL's own and Kubernetes' libraries.
 //! <https://kubernetes.io/docs/reference/using-api/cel/>
 
+mod costs;
 mod dates;
 mod format;
 mod net;
@@ -18,6 +19,7 @@ use super::value::{Val, no_overload};
 use crate::resource::custom::pattern::Patterns;
 use crate::resource::limits::truncated;
 use crate::resource::schema::quantity::Quantity;
+use crate::resource::urls;
 use net::{call_on_url, cidr_contains, masked, parse_cidr};
 
 /// The maximum length in bytes of a text that is searched with a regular expression compiled at run time.
@@ -26,9 +28,6 @@ const SEARCHED_BYTES_MAX: usize = 16 * 1024;
 const COMPILE_PATTERN_STEPS: usize = 10_000;
 /// The additional cost for each byte of such a regular expression.
 const COMPILE_STEPS_PER_BYTE: usize = 8;
-/// The cost in evaluation steps of a call with a time zone, such as `getHours('Europe/Berlin')`. Each call parses the
-/// zone's rules.
-const TIME_ZONE_STEPS: usize = 1_000;
 
 type EvalResult<'a> = Result<Val<'a>, String>;
 
@@ -124,7 +123,7 @@ pub(super) fn exists(name: &str) -> bool {
 ///
 /// Each `call_on_…` helper returns `None` if it has no function with this name for these argument types.
 pub(super) fn call<'a>(name: &str, arguments: &[Val<'a>], steps: &mut Steps<'_>) -> EvalResult<'a> {
-    spend_in_advance(name, arguments, steps)?;
+    costs::spend_in_advance(name, arguments, steps)?;
     let result = match arguments {
         [] => (name == "optional.none").then_some(Ok(Val::Optional(None))),
         [Val::Text(text), rest @ ..] => {
@@ -144,40 +143,6 @@ fn call_on_time_string<'a>(name: &str, text: &str, rest: &[Val<'a>]) -> Option<E
     let time = text.parse().ok().map(Val::Time);
     let time = time.or_else(|| parse_duration(text).map(Val::Duration))?;
     call_on_other(name, &time, rest)
-}
-
-/// Spends extra steps before an expensive call. A call is expensive if its result is larger than its arguments, or if
-/// it takes longer than the size of its arguments suggests.
-fn spend_in_advance(
-    name: &str,
-    arguments: &[Val<'_>],
-    steps: &mut Steps<'_>,
-) -> Result<(), String> {
-    match (name, arguments) {
-        ("split", [Val::Text(text), Val::Text(separator), ..]) => {
-            steps.spend_on_items(text.matches(&**separator).count())
-        }
-        ("replace", [Val::Text(text), Val::Text(from), Val::Text(to), ..]) => {
-            let matches = text.matches(&**from).count();
-            steps.spend_on_text(text.len() + matches.saturating_mul(to.len()))
-        }
-        ("join", [list, Val::Text(separator)]) => {
-            let items = list.size().unwrap_or_default();
-            steps.spend_on_text(items.saturating_mul(separator.len()))
-        }
-        ("format", [Val::Text(text), values]) => {
-            // The weight estimates the size of the values. Each unit of weight produces at most 32 characters.
-            steps.spend_on_text(steps.weight(values).saturating_mul(32) + text.len())
-        }
-        ("sets.contains" | "sets.intersects" | "sets.equivalent", [a, b]) => {
-            let item_count = b.size().unwrap_or_default();
-            steps.spend(item_count.saturating_mul(steps.weight(a)))
-        }
-        (_, [Val::Time(_) | Val::Text(_), Val::Text(_), ..]) if dates::getter(name).is_some() => {
-            steps.spend(TIME_ZONE_STEPS)
-        }
-        _ => Ok(()),
-    }
 }
 
 /// The result of `indexOf` or `lastIndexOf`: the index, or -1 if nothing was found.
@@ -399,7 +364,7 @@ fn or_parse_error<'a>(type_name: &str, text: &str, value: Option<Val<'a>>) -> Ev
 }
 
 fn parse_url<'a>(text: &str) -> Option<Val<'a>> {
-    url::Url::parse(text).ok().map(|url| Val::Url(Rc::new(url)))
+    urls::parse(text).ok().map(|url| Val::Url(Rc::new(url)))
 }
 
 /// Compiles a regular expression at run time and searches a text with it. This function is not used for `matches` with

@@ -243,3 +243,30 @@ fn a_built_map_equals_an_object_with_the_same_entries() {
     let text = "{'a': null} == self && self == {'a': null} && {'b': null} != self && {'a': 1} != self && {} != self";
     assert_eq!(run(text, &json!({"a": null})).unwrap(), "Bool(true)");
 }
+
+/// Regression test: one policy with such calls took 4 to 10 s for each write.
+#[test]
+fn formatting_doubles_and_parsing_urls_cost_extra_steps() {
+    let object = json!({"l": vec![0; 1_000], "u": format!("http://a/{}", "a/../".repeat(100))});
+    let repeat = |call| run(&format!("self.l.all(x, {call})"), &object);
+    assert_eq!(
+        repeat("'%s'.format([[1, 2]]) != self.u").unwrap(),
+        "Bool(true)"
+    );
+    for call in [
+        "'%.100e%f'.format([1e-308, 0.5]) != ''",
+        "'%s'.format([{'a': [0.5, 0.5]}]) != ''",
+        "isURL(self.u)",
+    ] {
+        assert!(
+            repeat(call).unwrap_err().contains("too many steps"),
+            "{call}"
+        );
+    }
+}
+
+#[test]
+fn the_longest_duration_of_go_is_valid_but_a_much_longer_text_is_not() {
+    assert!(parse_duration("-2500000h47m16.854775807s").is_some());
+    assert!(parse_duration(&"1h".repeat(25)).is_none());
+}

@@ -173,3 +173,15 @@ fn errors_count_towards_the_limit_on_steps_even_if_they_are_not_reported() {
     // The error about the limit belongs to the whole object, whose path is empty.
     assert_eq!(errors(2_000).last(), Some(&String::new()));
 }
+
+/// Regression test: thousands of formats for one long string kept a thread busy for more than 10 s.
+#[test]
+fn the_bytes_that_a_format_reads_count_towards_the_limit_on_steps() {
+    let text = json!(format!("http://a/{}", "a".repeat(20_000)));
+    let errors = |formats| {
+        let schema = json!({"type": "string", "allOf": vec![json!({"format": "uri"}); formats]});
+        invalid_fields(&schema, Value::Null, text.clone())
+    };
+    assert_eq!(errors(10), [""; 0]);
+    assert_eq!(errors(100), [""]);
+}

@@ -11,6 +11,7 @@ use crate::resource::request::names;
 use crate::resource::schema::json::min_encoded_bytes;
 use crate::resource::schema::quantity::Quantity;
 use crate::resource::schema::strict::{self, ProblemKind};
+use crate::resource::urls;
 use crate::resource::validate::Causes;
 
 /// The maximum number of steps in one validation. That many steps take about 0.2 s. A step compares a value with a
@@ -25,6 +26,8 @@ const STEPS_PER_ERROR: usize = 100;
 const STEPS_PER_NAME: usize = 8;
 /// Reading or copying this many bytes counts as one step. Each byte of an error message counts as a whole step.
 const BYTES_PER_STEP: usize = 16;
+/// The steps for each byte of a string with `format: uri`. The other formats take one step for each byte.
+const URL_STEPS_PER_BYTE: usize = 16;
 
 /// Adds an error to `causes` for each schema violation. `before` is the object before the update; unchanged values are
 /// not checked.
@@ -223,12 +226,16 @@ impl Checker<'_> {
                 self.report_with_path(value, &format!("should match '{}'", pattern.text));
             }
         }
-        if let Some(format) = constraints
-            .format
-            .as_deref()
-            .filter(|format| !has_format(text, format))
-        {
-            self.report_with_path(value, &format!("must be of type {format}: {text:?}"));
+        if let Some(format) = constraints.format.as_deref() {
+            let steps_per_byte = if format == "uri" {
+                URL_STEPS_PER_BYTE
+            } else {
+                1
+            };
+            self.steps += text.len() * steps_per_byte;
+            if self.total_steps() <= STEPS_MAX && !has_format(text, format) {
+                self.report_with_path(value, &format!("must be of type {format}: {text:?}"));
+            }
         }
     }
 
@@ -399,7 +406,7 @@ fn has_format(text: &str, format: &str) -> bool {
         "email" => text
             .split_once('@')
             .is_some_and(|(name, host)| !name.is_empty() && !host.is_empty()),
-        "uri" => text.starts_with('/') || url::Url::parse(text).is_ok(),
+        "uri" => text.starts_with('/') || urls::parse(text).is_ok(),
         "uuid" | "uuid3" | "uuid4" | "uuid5" => {
             let digits = text.replace('-', "");
             digits.len() == 32 && is_hex(&digits)

@@ -17,9 +17,9 @@ const CONDITIONS_MAX: usize = 64;
 /// The maximum number of CEL evaluation steps for all conditions of one webhook in one request. This many steps take
 /// about 50 ms.
 const CONDITION_STEPS_MAX: usize = 1_000_000;
-/// The maximum number of steps for all webhooks and policies together in one request. This many steps take about half a
-/// second.
-const REQUEST_STEPS_MAX: usize = 10_000_000;
+/// The maximum number of steps for all webhooks and policies together in one request. This many steps take 0.15 to 0.4 s,
+/// and a few times as long on a busy node.
+const REQUEST_STEPS_MAX: usize = 3_000_000;
 /// The variables that all expressions of webhooks and policies may read.
 const VARIABLES: [&str; 3] = ["object", "oldObject", "request"];
 /// The name of the variable with which an expression checks the client's permissions. It is not in [`VARIABLES`],
