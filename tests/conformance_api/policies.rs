@@ -3,8 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::webhooks::connect;
-use super::{MERGE_PATCH, PODS, assert_created, assert_lifecycle};
+use super::{MERGE_PATCH, assert_created, assert_lifecycle};
 use crate::support::client::{Api, get, patch, post, start};
 
 const ADMISSION_API: &str = "/apis/admissionregistration.k8s.io/v1";
@@ -25,13 +24,11 @@ fn deployment(name: &str, replicas: u32) -> Value {
     json!({"metadata": {"name": name}, "spec": spec})
 }
 
-/// Creates a policy, by default for Deployments, and binds it to namespaces with the label `bound=yes`. Adds that label
-/// to the namespace `default`. `kind_prefix` is `validatingadmission` or `mutatingadmission`. `actions` becomes the
-/// binding's `validationActions`. Pass null for a mutating policy.
+/// Creates a policy for Deployments, and binds it to namespaces with the label `bound=yes`. Adds that label to the
+/// namespace `default`. `kind_prefix` is `validatingadmission` or `mutatingadmission`. `actions` becomes the binding's
+/// `validationActions`. Pass null for a mutating policy.
 async fn create_bound_policy(api: &impl Api, kind_prefix: &str, mut spec: Value, actions: Value) {
-    if spec["matchConstraints"].is_null() {
-        spec["matchConstraints"] = match_deployments();
-    }
+    spec["matchConstraints"] = match_deployments();
     let policy = json!({"metadata": {"name": "p"}, "spec": spec});
     assert_created(
         &post(
@@ -236,19 +233,4 @@ async fn a_mutating_policy_can_add_annotations() {
     let created = post(&api, DEPLOYMENTS, &deployment("a", 1)).await.json();
     let annotations = json!({"my-annotation": "yes", "of": "a"});
     assert_eq!(created["metadata"]["annotations"], annotations);
-}
-
-/// Regression test: a policy for connections was ignored unless a webhook matched too.
-#[actix::test]
-async fn a_policy_can_deny_a_command_in_a_pod() {
-    let (_backend, api) = start().await;
-    let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]});
-    let pod = json!({"metadata": {"name": "p"}, "spec": spec});
-    assert_created(&post(&api, PODS, &pod).await);
-    let rule = json!({"operations": ["CONNECT"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods/exec"]});
-    let validation = json!({"expression": "object.command[0] != 'sh'", "reason": "Forbidden"});
-    let spec = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [validation]});
-    create_bound_policy(&api, "validatingadmission", spec, json!(["Deny"])).await;
-    assert_eq!(connect(&api, "exec?command=sh").await.code, 403);
-    assert_eq!(connect(&api, "exec?command=ls").await.code, 101);
 }

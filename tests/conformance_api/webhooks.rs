@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{CONFIG_MAPS, MERGE_PATCH, PODS, assert_created};
 use crate::hooks::{
     MUTATING, VALIDATING, allowed_config_map, config_map_hook, denied_config_map, hook,
-    register_hooks, start_webhook_server,
+    open_websocket, register_hooks, start_webhook_server,
 };
 use crate::support::client::{Answer, Api, get, names, patch, post, send, start};
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
@@ -115,18 +115,6 @@ async fn a_webhook_can_deny_pods_and_config_maps() {
     );
 }
 
-/// Asks for a WebSocket to a subresource of the pod `p`.
-pub(super) async fn connect(api: &impl Api, subresource: &str) -> Answer {
-    let request = TestRequest::get().uri(&format!("{PODS}/p/{subresource}"));
-    let request = request
-        .insert_header(("connection", "Upgrade"))
-        .insert_header(("upgrade", "websocket"))
-        .insert_header(("sec-websocket-version", "13"))
-        .insert_header(("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ=="))
-        .insert_header(("sec-websocket-protocol", "v5.channel.k8s.io"));
-    send(api, request).await
-}
-
 /// Conformance: `webhook-deny-attach`.
 #[actix::test]
 async fn a_webhook_can_deny_attach_without_affecting_exec() {
@@ -147,7 +135,7 @@ async fn a_webhook_can_deny_attach_without_affecting_exec() {
         "pods/attach",
     );
     register_hooks(&api, VALIDATING, "deny", json!([attach_hook])).await;
-    let response = connect(&api, "attach?stdin=true").await;
+    let response = open_websocket(&api, &format!("{PODS}/p/attach?stdin=true")).await;
     assert_eq!(response.code, 400);
     assert!(
         response
@@ -161,7 +149,8 @@ async fn a_webhook_can_deny_attach_without_affecting_exec() {
     );
     assert_eq!(request["object"]["kind"], "PodAttachOptions");
     assert_eq!(request["object"]["stdin"], true);
-    assert_eq!(connect(&api, "exec?command=ls").await.code, 101);
+    let response = open_websocket(&api, &format!("{PODS}/p/exec?command=ls")).await;
+    assert_eq!(response.code, 101);
 }
 
 /// Conformance: `webhook-deny-crd`.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::hooks::{
     MUTATING, SLOW_DELAY, VALIDATING, allowed_config_map, config_map_hook, config_map_with_data,
-    register_hooks, start_webhook_server,
+    open_websocket, register_hooks, start_webhook_server,
 };
 use crate::support::client::{Answer, Api, get, patch, post, send, start};
 
@@ -184,4 +184,30 @@ async fn an_admission_policy_warns_according_to_its_current_parameters() {
         post(&api, SECRETS, &secret("b")).await.header("warning"),
         ""
     );
+}
+
+/// Regression test: a policy for connections was ignored unless a webhook matched too.
+#[actix::test]
+async fn a_policy_can_deny_a_command_in_a_pod() {
+    let (_backend, api) = start().await;
+    let create = async |uri: &str, spec: Value| {
+        let object = json!({"metadata": {"name": "p"}, "spec": spec});
+        assert_created(&post(&api, uri, &object).await);
+    };
+    create(
+        PODS,
+        json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]}),
+    )
+    .await;
+    let group = "/apis/admissionregistration.k8s.io/v1";
+    let rule = json!({"operations": ["CONNECT"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods/exec"]});
+    let validation = json!({"expression": "object.command[0] != 'sh'", "reason": "Forbidden"});
+    let spec = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [validation]});
+    create(&format!("{group}/validatingadmissionpolicies"), spec).await;
+    let spec = json!({"policyName": "p", "validationActions": ["Deny"]});
+    create(&format!("{group}/validatingadmissionpolicybindings"), spec).await;
+    for (command, code) in [("sh", 403), ("ls", 101)] {
+        let answer = open_websocket(&api, &format!("{PODS}/p/exec?command={command}")).await;
+        assert_eq!(answer.code, code, "{command}");
+    }
 }

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actix_web::test::TestRequest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -26,7 +27,7 @@ use rustls::server::danger::ClientCertVerifier;
 use serde_json::{Value, json};
 use tokio_rustls::TlsAcceptor;
 
-use crate::support::client::{Answer, Api, post};
+use crate::support::client::{Answer, Api, post, send};
 
 pub const MUTATING: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations";
 pub const VALIDATING: &str =
@@ -251,4 +252,16 @@ pub fn allowed_config_map(name: &str) -> Value {
 /// A ConfigMap that the validating test webhook denies.
 pub fn denied_config_map(name: &str) -> Value {
     config_map_with_data(name, json!({"webhook-e2e-test": "webhook-disallow"}))
+}
+
+/// Asks for a WebSocket, as `kubectl exec` does. For admission, that is the operation `CONNECT`.
+pub async fn open_websocket(api: &impl Api, uri: &str) -> Answer {
+    let request = TestRequest::get()
+        .uri(uri)
+        .insert_header(("connection", "Upgrade"))
+        .insert_header(("upgrade", "websocket"))
+        .insert_header(("sec-websocket-version", "13"))
+        .insert_header(("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ=="))
+        .insert_header(("sec-websocket-protocol", "v5.channel.k8s.io"));
+    send(api, request).await
 }
