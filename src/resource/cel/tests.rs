@@ -175,7 +175,7 @@ fn long_keys_urls_and_numbers_cost_steps_by_their_length() {
     let long_url = format!("http://a/{}", "a".repeat(10_000));
     for (expression, short, long) in [
         (print, json!({"k": 0}), json!({"k".repeat(1_000): 0})),
-        (print, json!(1.5), json!(1e308)),
+        (print, json!(15), json!(1e308)),
         (copy_path, json!("http://a/a"), json!(long_url)),
     ] {
         assert_eq!(run_with(expression, short).unwrap(), "Bool(true)");
