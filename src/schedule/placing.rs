@@ -29,6 +29,9 @@ use crate::resource::{Cache, ObjectKey};
 const REASONS_MAX: usize = 10;
 /// The minimum number of feasible nodes to compare. In a cluster with fewer nodes, all nodes are compared.
 pub(super) const NODES_COMPARED_MIN: usize = 300;
+/// Once a plan has selected a node for this many PersistentVolumeClaims, further pods with such claims are postponed.
+/// Each claim needs a write, and one pod may have hundreds of them.
+pub(super) const SELECTED_CLAIMS_MAX: usize = 200;
 /// The maximum number of preemptions in one plan. One preemption takes as long as a few hundred normal placements.
 const PREEMPTIONS_MAX: usize = 10;
 
@@ -100,6 +103,11 @@ pub(super) fn place<'a>(
         .any(|claim| plan.selected_nodes.contains_key(claim))
     {
         return plan.awaiting_volumes.extend(keys());
+    }
+    if plan.selected_nodes.len() >= SELECTED_CLAIMS_MAX
+        && volume_needs.claims_without_node().next().is_some()
+    {
+        return plan.postponed.extend(keys());
     }
     let traits = &class.traits[0];
     let (neighbours, work) =

@@ -19,9 +19,6 @@ use crate::resource::ObjectKey;
 /// How often one plan may check whether a pod fits on a node. That many checks take a few milliseconds. If there are
 /// thousands of nodes and all pods differ, this limit lets one plan place only a few pods.
 const CHECKS_MAX: usize = 20_000;
-/// A plan takes no further class once it has selected a node for this many PersistentVolumeClaims. Each needs a write,
-/// and one pod may have hundreds of claims.
-pub(super) const SELECTED_CLAIMS_MAX: usize = 200;
 
 /// Places pods in order of priority, then in the order of `pending`. When the first pod of a class is reached, all pods
 /// of that class are placed. Ties between nodes are broken at random, so that the same nodes do not always fill up
@@ -55,9 +52,7 @@ pub(super) fn plan_comparing_at_least(
             .min(cluster.nodes.len());
         let class_checks = node_count * check_cost(&class.pods[0].1);
         // The first class is always considered.
-        let has_checks_left =
-            search_state.checks == 0 || search_state.checks + class_checks <= CHECKS_MAX;
-        if has_checks_left && plan.selected_nodes.len() < SELECTED_CLAIMS_MAX {
+        if search_state.checks == 0 || search_state.checks + class_checks <= CHECKS_MAX {
             reservations.begin_class(&mut cluster, class);
             place(
                 &mut cluster,

@@ -321,7 +321,7 @@ impl Scheduler {
     }
 
     /// Evicts pods in favour of pods with a higher priority. If a write is lost, the next plan picks the same victims.
-    fn preempt(&mut self, preemptions: &[Preemption]) {
+    fn preempt(&mut self, preemptions: &[Preemption], ctx: &mut Context<Self>) {
         let Some(leading) = &self.leading else { return };
         let wall_time = self.clock.wall_time();
         let (mut requests, mut preemption_events) = (Vec::new(), Vec::new());
@@ -337,7 +337,7 @@ impl Scheduler {
         if !requests.is_empty() {
             let now = self.clock.now();
             requests.extend(self.event_filter.retain_allowed(preemption_events, now));
-            self.submit.do_send(Submit(requests));
+            self.submit_writes(Vec::new(), requests, ctx);
         }
     }
 
@@ -508,10 +508,10 @@ impl Handler<Planned> for Scheduler {
         // A selection tells the volume provisioner on which node a PersistentVolumeClaim needs its volume.
         let selections = message.plan.selected_nodes.iter();
         let selections = selections.map(|(claim, node)| select_node(claim, node));
-        // If these writes are lost, the pods are scheduled again after a minute. Further plans must wait for them: each
+        // If these writes are lost, the pods are scheduled again after a minute. They must count as in flight: each
         // changed claim wakes its pod, and the next plan selects the pod's other claims again.
         self.submit_writes(Vec::new(), selections.collect(), ctx);
-        self.preempt(&message.plan.preemptions);
+        self.preempt(&message.plan.preemptions, ctx);
         let planned = self.build_attempts(&message.pods, message.plan, now);
         let (attempts, requests) = planned.into_iter().unzip();
         self.submit_writes(attempts, requests, ctx);

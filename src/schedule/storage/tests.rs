@@ -4,7 +4,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-use super::super::plan::SELECTED_CLAIMS_MAX;
+use super::super::placing::SELECTED_CLAIMS_MAX;
 use super::super::tests::{cache, node};
 use super::super::{Cluster, Plan, needs_scheduling, plan};
 use super::*;
@@ -93,7 +93,7 @@ fn a_node_is_selected_once_for_a_new_volume_and_its_pods_wait() {
 }
 
 #[test]
-fn pods_are_postponed_when_a_plan_has_selected_nodes_for_many_claims() {
+fn only_pods_with_new_claims_are_postponed_when_a_plan_has_selected_nodes_for_many_claims() {
     let mut objects = nodes();
     objects.push(storage_class());
     for pod_name in ["p", "q"] {
@@ -106,8 +106,11 @@ fn pods_are_postponed_when_a_plan_has_selected_nodes_for_many_claims() {
         pod.1["spec"]["volumes"] = volumes.collect();
         objects.push(pod);
     }
+    objects.extend(claim_and_volume("n1", json!({})));
+    objects.push(pod("r"));
     let plan = place(&cache(&objects));
     assert_eq!(plan.selected_nodes.len(), SELECTED_CLAIMS_MAX);
+    assert_eq!(plan.bindings[0].pod.name, "r");
     assert_eq!((plan.awaiting_volumes.len(), plan.postponed.len()), (1, 1));
 }
 
