@@ -458,7 +458,7 @@ mod tests {
 
     /// Regression test: a probe's host of 1 MB froze the pod's node for 2.6 s.
     #[test]
-    fn the_hosts_and_paths_of_probes_and_hooks_are_limited() {
+    fn the_urls_of_probes_and_hooks_are_limited() {
         let probe = |bytes| json!({"httpGet": {"port": 80, "host": "a".repeat(bytes)}});
         assert_eq!(errors_with("readinessProbe", probe(HOST_BYTES_MAX)), "");
         let errors = errors_with("readinessProbe", probe(HOST_BYTES_MAX + 1));
@@ -466,6 +466,9 @@ mod tests {
         let hook = json!({"httpGet": {"port": 80, "path": "a".repeat(HTTP_PATH_BYTES_MAX + 1)}});
         let errors = errors_with("lifecycle", json!({"preStop": hook}));
         assert!(errors.starts_with("c.lifecycle.preStop.httpGet.path: Too long"));
+        let probe = json!({"httpGet": {"port": 80, "scheme": "http://a#"}});
+        let errors = errors_with("startupProbe", probe);
+        assert!(errors.starts_with("c.startupProbe.httpGet.scheme: Unsupported value"));
     }
 
     #[test]

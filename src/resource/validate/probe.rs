@@ -15,7 +15,7 @@ pub(super) fn check_probes_and_hooks(container: &Value, path: &str, causes: &mut
     for name in PROBES {
         check_probe(container, name, path, causes);
     }
-    check_request_lengths(container, path, causes);
+    check_requests(container, path, causes);
 }
 
 fn check_probe(container: &Value, name: &str, path: &str, causes: &mut Causes) {
@@ -77,12 +77,17 @@ fn check_probe_port(port: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// Limits the hosts and HTTP paths of probes and lifecycle hooks. The node's thread parses them for each request.
-fn check_request_lengths(container: &Value, path: &str, causes: &mut Causes) {
+/// Validates the parts of the URLs of probes and lifecycle hooks. The node's thread parses them for each request.
+fn check_requests(container: &Value, path: &str, causes: &mut Causes) {
     let hooks = &container["lifecycle"];
     let probes = PROBES.map(|name| ("", name, &container[name]));
     let hooks = ["postStart", "preStop"].map(|name| ("lifecycle.", name, &hooks[name]));
     for (parent, name, check) in probes.into_iter().chain(hooks) {
+        let scheme = &check["httpGet"]["scheme"];
+        if !matches!(scheme.as_str(), None | Some("" | "HTTP" | "HTTPS")) {
+            let path = format!("{path}.{parent}{name}.httpGet.scheme");
+            causes.not_supported(path, scheme, &["HTTP", "HTTPS"]);
+        }
         for (handler, field, bytes_max) in [
             ("httpGet", "host", HOST_BYTES_MAX),
             ("httpGet", "path", HTTP_PATH_BYTES_MAX),
