@@ -28,6 +28,8 @@ EXPRESSIONS = [(expression, "0") for expression in [
     ("isURL(v)", "http://a/" + "<" * 9_000),
     ("isURL(v)", "http://a/" + "a/../" * 2_000),
     ("isURL(v)", "http://" + "A." * 4_000),
+    ("isURL(v)", "http://" + "<" * 2_000 + "@a" + "/.." * 3_000),
+    ("isURL(v)", f"http://{CHINESE[:84]}/"),
     ("size(v) > 0", "1h" * 5_000),
     ("duration(v) > duration('1s')", "1h" * 5_000),
     ("jsonpatch.escapeKey(v) != ''", "~/" * 5_000),
