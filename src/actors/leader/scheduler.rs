@@ -135,6 +135,11 @@ impl LeaderState {
         }
     }
 
+    /// Whether a new plan may start.
+    fn may_plan(&self) -> bool {
+        !self.is_planning && self.submits_in_flight < SUBMITS_IN_FLIGHT_MAX
+    }
+
     /// Applies changes. Returns which unschedulable pods should be retried.
     fn apply_changes(&mut self, cache: Cache, changes: &[Change], now: Duration) -> Retry {
         self.cache_revision = cache.revision();
@@ -212,10 +217,7 @@ impl Scheduler {
     /// Starts a plan for the pods that are due, and sets the timer for the pods that are due later.
     fn schedule_due_pods(&mut self, ctx: &mut Context<Self>) {
         let now = self.clock.now();
-        let may_plan = |leading: &&mut LeaderState| {
-            !leading.is_planning && leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX
-        };
-        if let Some(leading) = self.leading.as_mut().filter(may_plan) {
+        if let Some(leading) = self.leading.as_mut().filter(|leading| leading.may_plan()) {
             let pods = leading.take_due_pods(now);
             if !pods.is_empty() {
                 leading.is_planning = true;
@@ -371,11 +373,7 @@ impl Scheduler {
             ctx.cancel_future(timer);
         }
         // No timer is needed while a plan cannot start, because `schedule_due_pods` runs when an earlier plan ends.
-        let leading = self.leading.as_ref();
-        let may_plan = |leading: &&LeaderState| {
-            !leading.is_planning && leading.submits_in_flight < SUBMITS_IN_FLIGHT_MAX
-        };
-        let leading = leading.filter(may_plan);
+        let leading = self.leading.as_ref().filter(|leading| leading.may_plan());
         let due = leading.and_then(|leading| {
             let wake_time = leading.claims.has_pods_to_wake().then_some(now);
             wake_time.or(leading.pending.next_due())
