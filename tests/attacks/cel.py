@@ -8,6 +8,7 @@ from cluster import MAPS, expect
 # The longest time for one policy that uses all its steps, as a multiple of the time for a plain comparison.
 SLOWDOWN_MAX = 4
 CHINESE = "".join(map(chr, range(0x4E00, 0x4E00 + 300)))
+LONGEST_DURATION = "1h" * 24
 # Each expression reads `v`. A pair has the expression, and the CEL text of the value of `v`.
 EXPRESSIONS = [(expression, "0") for expression in [
     "'%.100e'.format([1.1e-308]) != ''",
@@ -16,8 +17,8 @@ EXPRESSIONS = [(expression, "0") for expression in [
     "string(1e-308) != ''",
     "isURL('http://é.ü.ß.com/a')",
     "isURL('http://a/')",
-    "size('1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h') > 0",
-    "'1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h1h' > duration('1s')",
+    f"size('{LONGEST_DURATION}') > 0",
+    f"'{LONGEST_DURATION}' > duration('1s')",
     "string(timestamp('2026-01-01T00:00:00.123456789+01:00')) != ''",
     "isQuantity('1.23456789012345678e-9')",
     "request == request",

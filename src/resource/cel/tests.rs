@@ -184,6 +184,13 @@ fn long_keys_urls_and_numbers_cost_steps_by_their_length() {
     }
 }
 
+/// `format` has its own cost for each double, so the test above would pass without this weight.
+#[test]
+fn a_double_with_hundreds_of_digits_weighs_more_than_a_short_one() {
+    assert_eq!(Val::Double(1.5).weight(100), 1);
+    assert!(Val::Double(1e308).weight(100) >= 10);
+}
+
 /// Regression test: a rule that looked up time zones kept a thread busy for 9 s.
 #[test]
 fn a_time_zone_costs_extra_steps() {
