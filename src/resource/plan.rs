@@ -194,6 +194,7 @@ fn plan_once(
         return Err(Status::awaiting_webhook());
     }
     plan.reply.warnings.extend(ctx.warnings.take());
+    plan.reply.warnings.extend(ctx.cel_budget.warning());
     let deprecation = |custom: &custom::Resource| custom.version().deprecation.clone();
     plan.reply
         .warnings

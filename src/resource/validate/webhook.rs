@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use url::Url;
 
 use super::Causes;
 use super::container::check_port_number;
@@ -160,7 +161,7 @@ pub(in crate::resource) fn check_client_config(config: &Value, path: &str, cause
     if let Some(text) = url.as_str()
         && let Some(error) = url_error(text)
     {
-        causes.invalid(format!("{path}.url"), url, error);
+        causes.invalid(format!("{path}.url"), url, &error);
     }
     if service.is_object() {
         for field in ["name", "namespace"] {
@@ -189,10 +190,15 @@ pub(in crate::resource) fn check_client_config(config: &Value, path: &str, cause
     }
 }
 
-fn url_error(text: &str) -> Option<&'static str> {
-    let Ok(url) = urls::parse(text) else {
-        return Some("url must be a valid URL");
-    };
+fn url_error(text: &str) -> Option<String> {
+    match urls::parse(text) {
+        Ok(url) => forbidden_part(&url).map(str::to_owned),
+        Err(why) => Some(format!("url must be a valid URL: {why}")),
+    }
+}
+
+/// The error for the first part of a valid URL that a webhook's URL may not have.
+fn forbidden_part(url: &Url) -> Option<&'static str> {
     if url.scheme() != "https" {
         Some("'https' is the only allowed URL scheme")
     } else if url.host_str().is_none_or(str::is_empty) {
@@ -226,6 +232,12 @@ mod tests {
             .iter()
             .map(|cause| cause.field.replace("webhooks[0].", ""));
         fields.collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn the_error_for_an_invalid_url_gives_the_reason() {
+        let error = url_error(&format!("https://{}/", "a".repeat(300))).unwrap();
+        assert!(error.contains("host has more than 253 bytes"), "{error}");
     }
 
     #[test]

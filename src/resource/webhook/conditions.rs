@@ -47,6 +47,13 @@ impl StepBudget {
         self.0.get() == 0
     }
 
+    /// The warning for a request that was allowed although it used up this budget.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let text = "this request used up its CEL evaluation steps, so admission policies and webhooks with \
+                    `failurePolicy: Ignore` may have been skipped; use fewer or simpler expressions, or a smaller object";
+        self.is_used_up().then(|| text.to_owned())
+    }
+
     /// Runs `compute` with at most `steps_max` steps. `compute` gets a counter of its remaining steps, and decreases
     /// that counter. Afterwards, the used steps are subtracted from this budget.
     pub(crate) fn spend<T>(&self, steps_max: usize, compute: impl FnOnce(&mut usize) -> T) -> T {

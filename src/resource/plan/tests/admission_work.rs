@@ -151,24 +151,45 @@ fn warnings_of_policies_are_limited() {
     );
 }
 
-#[test]
-fn reading_policy_parameters_uses_up_the_evaluation_budget() {
+/// A cluster with a policy whose `binding_count` bindings each read a parameter object of 1 MB.
+fn cluster_with_large_parameters(failure_policy: &str, binding_count: usize) -> Cluster {
     let mut cluster = Cluster::new();
     let data = json!({"a": "a".repeat(1_000_000)});
     cluster.create(
         "configmaps",
         json!({"metadata": {"name": "m"}, "data": data}),
     );
-    let spec = json!({"validations": [{"expression": "true"}], "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"}});
+    let spec = json!({"validations": [{"expression": "true"}], "failurePolicy": failure_policy,
+        "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"}});
     cluster.create("validatingadmissionpolicies", policy("p", spec));
     let reference = json!({"name": "m", "parameterNotFoundAction": "Deny"});
     create_bindings(
         &mut cluster,
-        100,
+        binding_count,
         json!({"validationActions": ["Deny"], "paramRef": reference}),
     );
+    cluster
+}
+
+#[test]
+fn reading_policy_parameters_uses_up_the_evaluation_budget() {
+    let mut cluster = cluster_with_large_parameters("Fail", 100);
     let refused = cluster.send(&create_secret_request()).unwrap_err();
     assert!(refused.message.contains("too many steps"), "{refused}");
+}
+
+#[test]
+fn the_client_is_warned_if_policies_are_skipped_for_lack_of_steps() {
+    let warnings = |binding_count| {
+        let mut cluster = cluster_with_large_parameters("Ignore", binding_count);
+        cluster.send(&create_secret_request()).unwrap().warnings
+    };
+    assert_eq!(warnings(1), [""; 0]);
+    let warnings = warnings(100);
+    assert!(
+        matches!(&warnings[..], [text] if text.contains("may have been skipped")),
+        "{warnings:?}"
+    );
 }
 
 #[test]
