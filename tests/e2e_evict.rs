@@ -16,8 +16,9 @@ use kagero::env::clock::{Clock, SystemClock};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
+use dev::ports::reserve_addresses;
 use dev::{FORMATION_TIMEOUT, STEP_TIMEOUT, block_on, client, is_running, status_of, until};
-use machines::{Machines, free_addresses};
+use machines::Machines;
 
 /// The time between the notice and the termination. No cloud gives less time than this.
 const NOTICE_PERIOD: Duration = Duration::from_secs(30);
@@ -29,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Starts four nodes (three voters and a learner) and three web servers. Returns the machines and the leader's name.
 fn start_four_nodes() -> (Machines, String) {
-    let peer_addresses: [String; 4] = free_addresses();
+    let peer_addresses: [String; 4] = reserve_addresses();
     let mut machines = Machines::new(&peer_addresses[..3]);
     for (name, peer_address) in ["n1", "n2", "n3", "n4"].into_iter().zip(&peer_addresses) {
         machines.start(name, peer_address, &[]);
@@ -51,7 +52,7 @@ fn start_four_nodes() -> (Machines, String) {
 
 /// Starts three nodes that save their snapshots at `url`, and waits until all of them vote.
 fn start_three_voters(url: &str) -> Machines {
-    let peer_addresses: [String; 3] = free_addresses();
+    let peer_addresses: [String; 3] = reserve_addresses();
     let mut machines = Machines::new(&peer_addresses);
     for (name, peer_address) in ["n1", "n2", "n3"].into_iter().zip(&peer_addresses) {
         machines.start(name, peer_address, &["--snapshots", url]);

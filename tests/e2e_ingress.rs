@@ -15,8 +15,9 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
+use dev::ports::reserve_addresses;
 use dev::until;
-use machines::{Machines, free_addresses};
+use machines::Machines;
 use pebble::{Pebble, REFUSED_HOST};
 use serde_json::json;
 use tempfile::NamedTempFile;
@@ -49,7 +50,7 @@ impl Cluster {
             first_https,
             second_http,
             second_https,
-        ] = free_addresses();
+        ] = reserve_addresses();
         let addresses = [acme_server, acme_management, dns_server, dns_management];
         let addresses = addresses.map(|address| address.parse().unwrap());
         let pebble = Pebble::start(addresses, second_http.parse().unwrap(), |program| {

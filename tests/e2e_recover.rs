@@ -16,10 +16,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use dev::ports::reserve_addresses;
 use dev::{
     FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, block_on, client, is_running, status_of, until,
 };
-use machines::{Machines, Proxy, free_addresses, pids_by_pod, pids_of};
+use machines::{Machines, Proxy, pids_by_pod, pids_of};
 
 /// The pods of a lost node must run elsewhere within this time. It takes 15 s to detect the loss; then new pods start.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -110,7 +111,7 @@ fn run_on_terminal(arguments: &str, answer: &str) -> (i32, String) {
 
 /// Starts three voters. Then creates a ConfigMap named `before` and three web server pods.
 fn start_three_voters() -> Machines {
-    let seeds: [String; 3] = free_addresses();
+    let seeds: [String; 3] = reserve_addresses();
     let mut machines = Machines::new(&seeds);
     for (name, listen) in ["n1", "n2", "n3"].into_iter().zip(&seeds) {
         machines.start(name, listen, &[]);
@@ -250,7 +251,7 @@ fn an_operator_recovers_the_cluster_after_two_of_three_voters_die() {
     recover_with_an_open_watch(&api);
 
     assert_cluster_serves_again(&machines, &api);
-    let new_addresses: [String; 2] = free_addresses();
+    let new_addresses: [String; 2] = reserve_addresses();
     for (name, listen) in ["n4", "n5"].into_iter().zip(&new_addresses) {
         machines.start(name, listen, &[]);
     }
@@ -300,7 +301,7 @@ fn await_adoption(machines: &Machines, orphan: &Value) {
 /// recovers the cluster without these two objects. The pod still runs on `n4`, so the cluster must adopt it.
 #[test]
 fn unreplicated_writes_are_lost_and_running_pods_are_adopted() {
-    let addresses: [String; 4] = free_addresses();
+    let addresses: [String; 4] = reserve_addresses();
     let proxy = Proxy::in_front_of(&addresses[0]);
     let seeds = [
         proxy.address.clone(),

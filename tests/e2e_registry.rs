@@ -9,9 +9,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command};
 
-use dev::{FORMATION_TIMEOUT, KAGERO, block_on, import_busybox_image, until};
-use kagero::env::network::Network;
-use kagero::env::tcp::Tcp;
+use dev::ports::{reserve_address, reserve_addresses};
+use dev::{FORMATION_TIMEOUT, KAGERO, import_busybox_image, until};
 use kagero_images::{Blobs, Digest};
 
 /// A node's process. Dropping this value kills the process.
@@ -25,13 +24,8 @@ struct Node {
 
 impl Node {
     fn start(dir: &Path, name: &str, flags: &str) -> Self {
-        let [peer_port, api_port, registry_port] = block_on(async {
-            let listen = async || Tcp.listen("127.0.0.1:0").await.unwrap();
-            [listen().await, listen().await, listen().await]
-                .map(|listener| listener.local_addr().unwrap().port())
-        });
-        let peer_address = format!("127.0.0.1:{peer_port}");
-        let api_address = format!("127.0.0.1:{api_port}");
+        let [peer_address, api_address] = reserve_addresses();
+        let registry_port = reserve_address().port();
         let command_line = format!(
             "run --runtime process --die-with-parent --voters 1 --name {name} --machine-id {name} --run-dir {name} \
              --data-dir {name} --listen {peer_address} --api {api_address} --registry-port {registry_port} {flags}"

@@ -21,8 +21,9 @@ use kagero::actors::archive::{Header, decode};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use dev::ports::reserve_addresses;
 use dev::{FORMATION_TIMEOUT, KAGERO, block_on, client, is_running, status_of, until};
-use machines::{Machines, free_addresses, pids_by_pod};
+use machines::{Machines, pids_by_pod};
 use vms::Vms;
 
 /// The pods of a lost node must run elsewhere within this time. It takes 15 s to detect the loss; then new pods start.
@@ -54,7 +55,7 @@ struct Cluster {
 
 impl Cluster {
     fn start() -> Self {
-        let seeds: [String; 3] = free_addresses();
+        let seeds: [String; 3] = reserve_addresses();
         let manifests = tempfile::tempdir().unwrap();
         fs::write(manifests.path().join("mine.yaml"), MANIFESTS).unwrap();
         let mut cluster = Self {

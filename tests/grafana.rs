@@ -14,6 +14,7 @@ use std::time::Duration;
 use kagero::cli::access::{Access, Credentials};
 use serde_json::Value;
 
+use dev::ports::reserve_address;
 use dev::{Dev, block_on, client, until, web_manifest};
 
 /// The metrics that nodes publish; the dashboard may use no others.
@@ -278,7 +279,7 @@ impl Prometheus {
         });
         let config = data.path().join("prometheus.yaml");
         fs::write(&config, text.to_string()).unwrap();
-        let address = block_on(free_address());
+        let address = reserve_address().to_string();
         let child = Command::new("prometheus")
             .arg(format!("--config.file={}", config.display()))
             .arg(format!(
@@ -315,12 +316,6 @@ impl Drop for Prometheus {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
-}
-
-async fn free_address() -> String {
-    use kagero::env::network::Network;
-    let listener = kagero::env::tcp::Tcp.listen("127.0.0.1:0").await.unwrap();
-    listener.local_addr().unwrap().to_string()
 }
 
 fn percent_encoded(text: &str) -> String {

@@ -33,6 +33,9 @@ pub mod objects;
 pub(crate) mod own_thread;
 pub mod pace;
 pub mod pod_key;
+#[cfg(test)]
+#[path = "../../tests/dev/ports.rs"]
+pub(crate) mod ports;
 pub mod probe;
 pub mod process;
 pub(crate) mod reservation;

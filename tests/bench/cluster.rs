@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::api::Api;
 use super::etcd::Etcd;
 use super::frames::MemberClient;
+use super::ports::reserve_addresses;
 
 /// A new cluster must have a leader within this time.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,16 +49,6 @@ impl Drop for Cluster {
             let _ = member.wait();
         }
     }
-}
-
-/// Returns free loopback addresses. They stay free for a while, because the kernel does not reuse a port at once.
-async fn free_addresses(count: usize) -> Result<Vec<String>> {
-    let mut listeners = Vec::new();
-    for _ in 0..count {
-        listeners.push(Tcp.listen("127.0.0.1:0").await?);
-    }
-    let addresses = listeners.iter().map(|l| Ok(l.local_addr()?.to_string()));
-    addresses.collect()
 }
 
 /// A command for the program that is measured: the executable in the variable `KAGERO`, or else the one that Cargo
@@ -94,8 +85,8 @@ impl Cluster {
     /// executable.
     pub async fn start_store_only() -> Result<Self> {
         let (peers, client_addresses, temp_dir) = (
-            free_addresses(MEMBERS).await?,
-            free_addresses(MEMBERS).await?,
+            reserve_addresses::<MEMBERS>(),
+            reserve_addresses::<MEMBERS>(),
             tmpfs_dir()?,
         );
         let members = (0..MEMBERS).map(|index| {
@@ -157,8 +148,8 @@ impl Cluster {
 
     async fn start_nodes_with(secret: Option<&Path>) -> Result<Self> {
         let (peers, client_addresses, temp_dir) = (
-            free_addresses(MEMBERS).await?,
-            free_addresses(MEMBERS).await?,
+            reserve_addresses::<MEMBERS>(),
+            reserve_addresses::<MEMBERS>(),
             tmpfs_dir()?,
         );
         let members = (0..MEMBERS).map(|index| {
@@ -190,8 +181,8 @@ impl Cluster {
     /// Starts three members of etcd, with their data in memory.
     pub async fn start_etcd() -> Result<Self> {
         let (peers, client_addresses, temp_dir) = (
-            free_addresses(MEMBERS).await?,
-            free_addresses(MEMBERS).await?,
+            reserve_addresses::<MEMBERS>(),
+            reserve_addresses::<MEMBERS>(),
             tmpfs_dir()?,
         );
         let initial_cluster: Vec<String> = (0..MEMBERS)

@@ -12,6 +12,8 @@ mod etcd;
 mod frames;
 mod load;
 mod member;
+#[path = "../dev/ports.rs"]
+mod ports;
 mod watched;
 
 use std::cell::Cell;

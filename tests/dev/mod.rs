@@ -9,6 +9,8 @@
 )]
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
+pub mod ports;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

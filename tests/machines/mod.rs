@@ -21,17 +21,8 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::dev::ports::reserve_address;
 use crate::dev::{KAGERO, NodeProcess, signal};
-
-/// Loopback addresses that were free a moment ago.
-#[expect(
-    clippy::disallowed_types,
-    reason = "tests are outside of the simulation"
-)]
-pub fn free_addresses<const N: usize>() -> [String; N] {
-    let listeners = [(); N].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap().to_string())
-}
 
 /// The process of one node.
 pub struct Machine {
@@ -87,7 +78,7 @@ impl Machines {
 
     /// Starts a node that listens for its peers at `peer_address`.
     pub fn start(&mut self, name: &str, peer_address: &str, flags: &[&str]) {
-        let [api] = free_addresses();
+        let api = reserve_address().to_string();
         let file = |extension: &str| self.temp_dir.path().join(format!("{name}.{extension}"));
         let log = fs::File::create(file("log")).unwrap();
         let child = Command::new(KAGERO)
@@ -139,6 +130,20 @@ impl Machines {
         let text = fs::read_to_string(path).unwrap();
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(40)..].join("\n")
+    }
+
+    /// Prints the state and the log of each node, because the node that made a test fail is often not the one that the
+    /// test asked.
+    fn print_logs(&mut self) {
+        for index in 0..self.running.len() {
+            let state = match self.running[index].child.try_wait() {
+                Ok(None) => "still runs".to_owned(),
+                Ok(Some(status)) => format!("has ended ({status})"),
+                Err(error) => format!("cannot be checked ({error})"),
+            };
+            let name = &self.running[index].name;
+            eprintln!("== {name} {state}; its log:\n{}", self.log(name));
+        }
     }
 
     /// The folders of PersistentVolumes on a node's disk.
@@ -193,6 +198,9 @@ impl Machines {
 
 impl Drop for Machines {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.print_logs();
+        }
         for machine in &mut self.running {
             signal(machine.child.id(), Signal::KILL);
             // The process may have ended by itself.

@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::actors::testing::store;
 use crate::env::clock::SystemClock;
+use crate::env::ports::reserve_address;
 use crate::raft::Role;
 use crate::resource::{Reply, Request, Status, Verb};
 use crate::store::Store;
@@ -43,11 +44,6 @@ struct TestNode {
     writes: mpsc::UnboundedReceiver<Request>,
 }
 
-async fn free_address() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    listener.local_addr().unwrap()
-}
-
 impl TestNode {
     async fn start(http: SocketAddr) -> Self {
         let (cluster_view, receiver) = watch::channel(None);
@@ -63,7 +59,7 @@ impl TestNode {
         };
         let options = IngressOptions {
             http: vec![http],
-            https: vec![free_address().await],
+            https: vec![reserve_address()],
             acme: None,
         };
         start(options, &deps, None, 1 << 30);
@@ -143,7 +139,7 @@ async fn start_backend(text: &'static str) -> SocketAddr {
 
 #[actix::test]
 async fn a_node_serves_the_ingresses_in_its_replica() {
-    let mut node = TestNode::start(free_address().await).await;
+    let mut node = TestNode::start(reserve_address()).await;
     let node_object =
         json!({"metadata": {"name": "n1", "annotations": {INCARNATION: PeerId(10).to_string()}}});
     node.set("nodes//n1", Some(&node_object));
@@ -178,7 +174,7 @@ async fn a_node_serves_the_ingresses_in_its_replica() {
 
 #[actix::test]
 async fn the_server_binds_a_busy_port_once_it_becomes_free() {
-    let other_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let other_listener = TcpListener::bind(reserve_address()).await.unwrap();
     let mut node = TestNode::start(other_listener.local_addr().unwrap()).await;
     node.add_ingress(start_backend("mine").await);
     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -188,7 +184,7 @@ async fn the_server_binds_a_busy_port_once_it_becomes_free() {
 
 #[actix::test]
 async fn an_ingress_that_does_not_fit_closes_its_hosts_and_gets_an_event() {
-    let mut node = TestNode::start(free_address().await).await;
+    let mut node = TestNode::start(reserve_address()).await;
     node.add_ingress(start_backend("open").await);
     node.wait_for_response("open").await;
     // Each of the rules has a copy of the annotation.

@@ -149,6 +149,7 @@ async fn respond(mut stream: BoxStream, answer: &str) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::env::ports::reserve_address;
     use crate::env::tcp::Tcp;
 
     async fn get_health(port: u16) -> std::io::Result<String> {
@@ -163,10 +164,7 @@ mod tests {
 
     #[actix::test]
     async fn health_check_reports_whether_there_are_pods() {
-        // Find a free port.
-        let listener = Tcp.listen("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
-        drop(listener);
+        let port = reserve_address().port();
         let mut checks = HealthChecks::new(Rc::new(Tcp));
         let service = ObjectKey::new("default", "web");
         for (ready_pods, code) in [(2, "200"), (0, "503")] {

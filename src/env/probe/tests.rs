@@ -4,6 +4,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::super::tcp::Tcp;
 use super::*;
+use crate::env::ports::reserve_address;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -145,10 +146,7 @@ async fn an_https_probe_accepts_any_certificate_and_sends_no_name_for_an_address
 
 #[actix::test]
 async fn a_closed_port_is_reported_with_the_kubelets_message() {
-    let address = {
-        let listener = Tcp.listen("127.0.0.1:0").await.unwrap();
-        listener.local_addr().unwrap().to_string()
-    };
+    let address = reserve_address().to_string();
     let refused = format!("dial tcp {address}: connect: connection refused");
     assert_eq!(
         prober().tcp(&address, TIMEOUT).await,

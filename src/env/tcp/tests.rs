@@ -6,6 +6,7 @@ use tokio::task::LocalSet;
 
 use super::*;
 use crate::env::frames::{ConnectionError, SendError, open, read_hello, write_hello};
+use crate::env::ports::{reserve_address, reserve_addresses};
 
 async fn in_local_set<T>(test: impl Future<Output = T>) -> T {
     LocalSet::new().run_until(test).await
@@ -111,11 +112,19 @@ async fn client_and_server_exchange_a_handshake_and_then_messages() {
 
 #[tokio::test]
 async fn a_refused_connection_reports_the_peer_as_gone() {
-    let (listener, address) = listen_on_free_port("127.0.0.1").await;
-    drop(listener);
+    let address = reserve_address().to_string();
     let refused = Tcp.connect(&address).await.err().map(ConnectionError::from);
     let gone = ConnectionError::Gone(io::ErrorKind::ConnectionRefused);
     assert_eq!(refused, Some(gone));
+}
+
+/// Regression test: a test's node failed to start, probably because another node had got the same port. Without a
+/// reservation, 500 ports nearly always include such a pair.
+#[tokio::test]
+async fn reserved_addresses_are_different_and_a_node_can_listen_on_them() {
+    let addresses: [String; 500] = reserve_addresses();
+    assert_eq!(std::collections::BTreeSet::from_iter(&addresses).len(), 500);
+    Tcp.listen(&addresses[0]).await.unwrap();
 }
 
 #[tokio::test]
