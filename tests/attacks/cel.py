@@ -1,6 +1,6 @@
 """Attacks with CEL functions that take longer than their evaluation steps suggest."""
 
-import time
+import timeit
 
 from admission import ADMISSION, SECRETS, bind, named, policy
 from cluster import MAPS, expect
@@ -41,6 +41,8 @@ EXPRESSIONS = [(expression, "0") for expression in [
     ("v.replace('', '') != ''", "a" * 9_000),
     ("v.split('aab').size() > 0", "a" * 9_000),
     ("v.lastIndexOf('ba') > 0", "a" * 9_000),
+    ("v.indexOf('aab') > 0", "a" * 9_000),
+    ("v.contains('aba')", "a" * 9_000),
     ("v.format([]) != ''", "%%" * 5_000),
     ("'%X'.format([v]) != ''", "a" * 9_000),
     ("double(v) > 0.0", "2.2250738585072011" + "1" * 9_000 + "e-308"),
@@ -58,9 +60,7 @@ def loop(expression):
 def seconds_of_one_policy(attacker, expression, value):
     validations = [{"expression": f"cel.bind(v, {value}, {loop(expression)})"}]
     expect(policy(attacker, "p", validations=validations) == 201, f"{expression} was refused")
-    started_at = time.monotonic()
-    attacker.ask("POST", f"{SECRETS}?dryRun=All", named("s"))
-    seconds = time.monotonic() - started_at
+    seconds = min(timeit.repeat(lambda: attacker.ask("POST", f"{SECRETS}?dryRun=All", named("s")), repeat=3, number=1))
     attacker.must("DELETE", f"{ADMISSION}/validatingadmissionpolicies/p")
     return seconds
 

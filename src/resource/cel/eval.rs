@@ -225,7 +225,9 @@ impl<'a, 's> Scope<'a, 's> {
     fn apply_operator(&mut self, operator: Operator, a: &Val<'a>, b: &Val<'a>) -> EvalResult<'a> {
         use Operator::{Equal, Greater, GreaterOrEqual, In, Less, LessOrEqual, NotEqual};
         // A weight is roughly the size of a value. A comparison stops at the end of the smaller operand.
-        self.steps.spend(self.steps.lighter_weight(a, b))?;
+        // Weighing lists and maps takes as long again.
+        let weight = self.steps.lighter_weight(a, b);
+        self.steps.spend(weight + weight.saturating_sub(1))?;
         let compare = |predicate: fn(Ordering) -> bool| {
             let order = a
                 .order(b)

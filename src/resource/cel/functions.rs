@@ -140,6 +140,8 @@ pub(super) fn call<'a>(name: &str, arguments: &[Val<'a>], steps: &mut Steps<'_>)
 
 /// Calls a time function on a string, because Kubernetes objects store `date-time` and `duration` fields as strings.
 fn call_on_time_string<'a>(name: &str, text: &str, rest: &[Val<'a>]) -> Option<EvalResult<'a>> {
+    // All functions of durations are functions of times too.
+    dates::getter(name)?;
     let time = text.parse().ok().map(Val::Time);
     let time = time.or_else(|| parse_duration(text).map(Val::Duration))?;
     call_on_other(name, &time, rest)

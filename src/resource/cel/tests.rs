@@ -277,3 +277,29 @@ fn the_longest_duration_of_go_is_valid_but_a_much_longer_text_is_not() {
     assert!(parse_duration("-2500000h47m16.854775807s").is_some());
     assert!(parse_duration(&"1h".repeat(25)).is_none());
 }
+
+/// The number of steps that an expression takes.
+fn steps_of(text: &str, object: &Value) -> usize {
+    let program = Program::parse(text, &mut Patterns::default()).unwrap();
+    let (variables, mut steps) = (BTreeMap::from([("self", from_json(object))]), 100_000);
+    program.run(variables, &mut steps).unwrap();
+    100_000 - steps
+}
+
+/// Regression test: a step of these expressions took up to seven times as long as a plain one.
+#[test]
+fn scanning_strings_comparing_lists_and_parsing_times_cost_extra_steps() {
+    let object = json!({"s": "a".repeat(8_000), "l": vec![0; 1_000], "d": "1h".repeat(24)});
+    for (text, steps_min) in [
+        ("self.s.substring(1)", 2_000),
+        ("self.s.lastIndexOf('ba')", 2_000),
+        ("self.s.split('aab')", 2_000),
+        ("self.s.replace('', '')", 10_000),
+        ("self.l == self.l", 2_000),
+        ("duration(self.d)", 20),
+        ("self.d.getHours()", 20),
+    ] {
+        assert!(steps_of(text, &object) >= steps_min, "{text}");
+    }
+    assert!(steps_of("self.s.startsWith('a')", &object) < 1_000);
+}

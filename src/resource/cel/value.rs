@@ -22,7 +22,9 @@ const BYTES_PER_WEIGHT: usize = 16;
 const MAP_WEIGHT: usize = 4;
 /// The weight of a double with more digits than any integer. It may have over 300 of them.
 const LONG_DOUBLE_WEIGHT: usize = 20;
-/// The longest string that is compared as a time or a duration. The comparison does not pay for parsing it.
+/// The weight of a time or a duration. It pays for parsing a string that is compared with the value.
+const TIME_WEIGHT: usize = 4;
+/// The longest string that is compared as a time or a duration.
 const TIME_BYTES_MAX: usize = 128;
 
 /// A value.
@@ -195,6 +197,7 @@ impl<'a> Val<'a> {
             Self::Bytes(bytes) => bytes.len() / BYTES_PER_WEIGHT + 1,
             Self::Url(url) => url.as_str().len() / BYTES_PER_WEIGHT + 1,
             Self::Double(number) if number.abs() > u64::MAX as f64 => LONG_DOUBLE_WEIGHT,
+            Self::Time(_) | Self::Duration(_) => TIME_WEIGHT,
             Self::Object(members) => {
                 let key_bytes: usize = members.keys().take(*remaining).map(String::len).sum();
                 key_bytes / BYTES_PER_WEIGHT + MAP_WEIGHT

@@ -10,9 +10,23 @@ use super::dates;
 /// The cost of a call with a time zone, such as `getHours('Europe/Berlin')`. Each call parses the zone's rules.
 const TIME_ZONE_STEPS: usize = 1_000;
 /// The cost of formatting a double with a fixed number of digits, which takes up to 30 µs.
-const DOUBLE_STEPS: usize = 300;
+const DOUBLE_STEPS: usize = 700;
 /// The cost of parsing a URL, for each byte.
-const URL_STEPS_PER_BYTE: usize = 3;
+const URL_STEPS_PER_BYTE: usize = 4;
+/// The cost of parsing a time or a duration.
+const TIME_STEPS: usize = 20;
+/// The functions that go through a string one character after the other. That takes as long as building the string.
+const SCANNING_FUNCTIONS: [&str; 9] = [
+    "charAt",
+    "contains",
+    "format",
+    "indexOf",
+    "lastIndexOf",
+    "replace",
+    "reverse",
+    "split",
+    "substring",
+];
 
 /// Spends the extra steps of a call, if it has any. Call it before the function runs.
 pub(super) fn spend_in_advance(
@@ -20,12 +34,20 @@ pub(super) fn spend_in_advance(
     arguments: &[Val<'_>],
     steps: &mut Steps<'_>,
 ) -> Result<(), String> {
+    if let [Val::Text(text), ..] = arguments {
+        if SCANNING_FUNCTIONS.contains(&name) {
+            steps.spend_on_text(text.len())?;
+        } else if matches!(name, "duration" | "timestamp") || dates::getter(name).is_some() {
+            steps.spend(TIME_STEPS)?;
+        }
+    }
     match (name, arguments) {
         ("split", [Val::Text(text), Val::Text(separator), ..]) => {
             steps.spend_on_items(text.matches(&**separator).count())
         }
         ("replace", [Val::Text(text), Val::Text(from), Val::Text(to), ..]) => {
             let matches = text.matches(&**from).count();
+            steps.spend(matches)?;
             steps.spend_on_text(text.len() + matches.saturating_mul(to.len()))
         }
         ("join", [list, Val::Text(separator)]) => {

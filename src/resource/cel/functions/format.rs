@@ -1,8 +1,6 @@
 //! CEL's function `format`, as in `'%s has %d pods'.format([name, count])`. The output is the same as in Kubernetes,
 //! which uses the library cel-go.
 
-use std::fmt::Write;
-
 use super::super::value::Val;
 use super::text_of;
 
@@ -85,10 +83,10 @@ fn in_base(clause: char, number: u64) -> String {
 }
 
 fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}"); // Writing to a `String` cannot fail.
-        text
-    })
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits
+        .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
+        .collect()
 }
 
 /// Separates the thousands of the integer part with commas: `1234.5` becomes `1,234.5`.
