@@ -83,7 +83,7 @@ fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
 impl Cluster {
     /// Starts three members that run only the replicated store. Each member is a process of this benchmark's
     /// executable.
-    pub async fn start_store_only() -> Result<Self> {
+    pub fn start_store_only() -> Result<Self> {
         let (peers, client_addresses, temp_dir) = (
             reserve_addresses::<MEMBERS>(),
             reserve_addresses::<MEMBERS>(),
@@ -111,15 +111,15 @@ impl Cluster {
     }
 
     /// Starts three complete Kagero nodes. The environment variable `KAGERO` can name a different executable.
-    pub async fn start_nodes() -> Result<Self> {
-        Self::start_nodes_with(None).await
+    pub fn start_nodes() -> Result<Self> {
+        Self::start_nodes_with(None)
     }
 
     /// Starts three complete nodes with a cluster secret, so that all connections have TLS. Clients are administrators.
-    pub async fn start_secure_nodes() -> Result<Self> {
+    pub fn start_secure_nodes() -> Result<Self> {
         let secret = tempfile::NamedTempFile::new()?;
         fs::write(&secret, checked_stdout(kagero().arg("secret"))?)?;
-        let mut cluster = Self::start_nodes_with(Some(secret.path())).await?;
+        let mut cluster = Self::start_nodes_with(Some(secret.path()))?;
         let mut command = kagero();
         command.args(["kubeconfig", "--server", &cluster.client_addresses[0]]);
         let config = checked_stdout(command.arg("--secret").arg(secret.path()))?;
@@ -146,7 +146,7 @@ impl Cluster {
         Api::new(address, self.network.clone())
     }
 
-    async fn start_nodes_with(secret: Option<&Path>) -> Result<Self> {
+    fn start_nodes_with(secret: Option<&Path>) -> Result<Self> {
         let (peers, client_addresses, temp_dir) = (
             reserve_addresses::<MEMBERS>(),
             reserve_addresses::<MEMBERS>(),
@@ -179,7 +179,7 @@ impl Cluster {
     }
 
     /// Starts three members of etcd, with their data in memory.
-    pub async fn start_etcd() -> Result<Self> {
+    pub fn start_etcd() -> Result<Self> {
         let (peers, client_addresses, temp_dir) = (
             reserve_addresses::<MEMBERS>(),
             reserve_addresses::<MEMBERS>(),

@@ -167,7 +167,7 @@ async fn measure(args: &Args) -> Result<()> {
     };
     let mut targets = vec![
         start_store_only(args).await?,
-        connect_to_nodes("kagero API", Cluster::start_nodes().await?).await?,
+        connect_to_nodes("kagero API", Cluster::start_nodes()?).await?,
     ];
     if !args.alone {
         targets.push(start_etcd(args).await?);
@@ -210,8 +210,8 @@ async fn measure_tls(args: &Args) -> Result<()> {
         value_bytes: args.value_bytes,
     };
     let targets = [
-        connect_to_nodes("without TLS", Cluster::start_nodes().await?).await?,
-        connect_to_nodes("with TLS", Cluster::start_secure_nodes().await?).await?,
+        connect_to_nodes("without TLS", Cluster::start_nodes()?).await?,
+        connect_to_nodes("with TLS", Cluster::start_secure_nodes()?).await?,
     ];
     let mut measurements = [Measurements::default(), Measurements::default()];
     for target in &targets {
@@ -246,7 +246,7 @@ async fn measure_tls(args: &Args) -> Result<()> {
 }
 
 async fn start_store_only(args: &Args) -> Result<Target> {
-    let cluster = Cluster::start_store_only().await?;
+    let cluster = Cluster::start_store_only()?;
     let leader_address = cluster.wait_for_leader(ClusterKind::StoreOnly).await?;
     let mut connections: Vec<Rc<dyn Store>> = Vec::new();
     for _ in 0..args.connections {
@@ -269,7 +269,7 @@ async fn connect_to_nodes(name: &'static str, cluster: Cluster) -> Result<Target
 }
 
 async fn start_etcd(args: &Args) -> Result<Target> {
-    let cluster = Cluster::start_etcd().await?;
+    let cluster = Cluster::start_etcd()?;
     let leader_address = cluster.wait_for_leader(ClusterKind::Etcd).await?;
     let mut connections: Vec<Rc<dyn Store>> = Vec::new();
     for _ in 0..args.connections {

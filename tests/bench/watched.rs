@@ -78,7 +78,7 @@ impl Latencies {
 
 /// Runs the load against three nodes, and prints the figures.
 pub async fn measure(load: Load) -> Result<()> {
-    let cluster = Cluster::start_nodes().await?;
+    let cluster = Cluster::start_nodes()?;
     let leader = cluster.wait_for_leader(ClusterKind::Nodes).await?;
     let nodes: Vec<_> = cluster
         .client_addresses

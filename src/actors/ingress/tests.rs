@@ -45,7 +45,7 @@ struct TestNode {
 }
 
 impl TestNode {
-    async fn start(http: SocketAddr) -> Self {
+    fn start(http: SocketAddr) -> Self {
         let (cluster_view, receiver) = watch::channel(None);
         let (sender, writes) = mpsc::unbounded_channel();
         let deps = Dependencies {
@@ -139,7 +139,7 @@ async fn start_backend(text: &'static str) -> SocketAddr {
 
 #[actix::test]
 async fn a_node_serves_the_ingresses_in_its_replica() {
-    let mut node = TestNode::start(reserve_address()).await;
+    let mut node = TestNode::start(reserve_address());
     let node_object =
         json!({"metadata": {"name": "n1", "annotations": {INCARNATION: PeerId(10).to_string()}}});
     node.set("nodes//n1", Some(&node_object));
@@ -175,7 +175,7 @@ async fn a_node_serves_the_ingresses_in_its_replica() {
 #[actix::test]
 async fn the_server_binds_a_busy_port_once_it_becomes_free() {
     let other_listener = TcpListener::bind(reserve_address()).await.unwrap();
-    let mut node = TestNode::start(other_listener.local_addr().unwrap()).await;
+    let mut node = TestNode::start(other_listener.local_addr().unwrap());
     node.add_ingress(start_backend("mine").await);
     tokio::time::sleep(Duration::from_millis(100)).await;
     drop(other_listener);
@@ -184,7 +184,7 @@ async fn the_server_binds_a_busy_port_once_it_becomes_free() {
 
 #[actix::test]
 async fn an_ingress_that_does_not_fit_closes_its_hosts_and_gets_an_event() {
-    let mut node = TestNode::start(reserve_address()).await;
+    let mut node = TestNode::start(reserve_address());
     node.add_ingress(start_backend("open").await);
     node.wait_for_response("open").await;
     // Each of the rules has a copy of the annotation.

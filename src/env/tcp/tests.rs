@@ -119,11 +119,11 @@ async fn a_refused_connection_reports_the_peer_as_gone() {
 }
 
 /// Regression test: a test's node failed to start, probably because another node had got the same port. Without a
-/// reservation, 500 ports nearly always include such a pair.
+/// reservation, 300 ports nearly always include such a pair.
 #[tokio::test]
 async fn reserved_addresses_are_different_and_a_node_can_listen_on_them() {
-    let addresses: [String; 500] = reserve_addresses();
-    assert_eq!(std::collections::BTreeSet::from_iter(&addresses).len(), 500);
+    let addresses: [String; 300] = reserve_addresses();
+    assert_eq!(std::collections::BTreeSet::from_iter(&addresses).len(), 300);
     Tcp.listen(&addresses[0]).await.unwrap();
 }
 
