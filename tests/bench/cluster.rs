@@ -104,7 +104,7 @@ impl Cluster {
         });
         Ok(Self {
             members: members.collect::<Result<_>>()?,
-            client_addresses,
+            client_addresses: client_addresses.into(),
             network: Rc::new(Tcp),
             _temp_dir: temp_dir,
         })
@@ -172,7 +172,7 @@ impl Cluster {
         });
         Ok(Self {
             members: members.collect::<Result<_>>()?,
-            client_addresses,
+            client_addresses: client_addresses.into(),
             network: Rc::new(Tcp),
             _temp_dir: temp_dir,
         })
@@ -220,7 +220,7 @@ impl Cluster {
         });
         Ok(Self {
             members: members.collect::<Result<_>>()?,
-            client_addresses,
+            client_addresses: client_addresses.into(),
             network: Rc::new(Tcp),
             _temp_dir: temp_dir,
         })
