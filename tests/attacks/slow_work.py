@@ -22,6 +22,19 @@ def millions_of_missing_fields(attacker):
     expect(attacker.codes[422] > 0, "no validation ended with 422")
 
 
+def slow_rules_of_many_definitions(attacker):
+    """Each write uses all its CEL steps. Each definition has its own operation, and each tier of connections its own owner."""
+    numbers = {"type": "array", "items": {"type": "integer"}, "default": [1] * 1_000}
+    comparison = "[self.l.map(x, self.l)].all(m, self.l.map(x, m) == self.l.map(x, m))"
+    spec = {"type": "object", "properties": {"l": numbers}, "x-kubernetes-validations": [{"rule": comparison}]}
+    for number in range(100):
+        attacker.must("POST", DEFINITIONS, definition(number, spec))
+    content_types = ["application/json", "application/yaml"]
+    write = lambda number: attacker.ask("POST", f"{things(number % 100)}?dryRun=All", thing({}), content_types[number % 2])
+    attacker.repeat(write, 1_000, threads=40, seconds=4)
+    expect(attacker.codes[422] > 0, "no validation ended with 422")
+
+
 def openapi_of_large_definitions(attacker):
     """Each document is built in one job of several seconds."""
     group = {"type": "object", "properties": {f"f{number}": {"type": "string"} for number in range(20)}}

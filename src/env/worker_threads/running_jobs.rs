@@ -15,6 +15,9 @@ pub(super) const LONG_TIME_MIN: Duration = Duration::from_millis(50);
 const EXTRA_THREADS_MAX: usize = 4;
 /// The maximum number of extra threads for the jobs of one owner.
 const EXTRA_THREADS_PER_OWNER_MAX: usize = 2;
+/// The maximum number of extra threads for the jobs of one [`JobKind`]. One client can have several owners (one for each
+/// tier of its connections) and many operations (one for each custom resource), so those limits do not stop it.
+const EXTRA_THREADS_PER_KIND_MAX: usize = EXTRA_THREADS_MAX - 1;
 
 /// Whose job this is, and what it does.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,11 +58,13 @@ impl RunningJobs {
         let mut jobs = self.jobs();
         let extras = || jobs.iter().filter(|job| job.is_on_extra_thread);
         let extras_of_owner = extras().filter(|job| job.label.owner == label.owner);
+        let extras_of_kind = extras().filter(|job| job.label.work.0 == label.work.0);
         // If the same owner already runs the same work, the job only waits for its own kind.
         let is_allowed = jobs.iter().any(|job| job.started_at + LONG_TIME_MIN <= now)
             && jobs.iter().all(|job| job.label != *label)
             && extras().all(|job| job.label.work != label.work)
             && extras_of_owner.count() < EXTRA_THREADS_PER_OWNER_MAX
+            && extras_of_kind.count() < EXTRA_THREADS_PER_KIND_MAX
             && extras().count() < EXTRA_THREADS_MAX;
         is_allowed.then(|| {
             let job = RunningJob {
@@ -124,11 +129,30 @@ mod tests {
             ("a", 3, false),
             ("b", 0, true),
             ("c", 0, false),
-            ("c", 3, true),
-            ("d", 4, false),
         ] {
             let extra = running.register_extra(&label(owner, operation), LONG_TIME_MIN);
             assert_eq!(extra.is_some(), is_allowed, "{owner} {operation}");
+            registrations.extend(extra);
+        }
+    }
+
+    /// Regression test: writes of many custom resources took all extra threads, so no YAML could be decoded.
+    #[test]
+    fn one_kind_of_job_leaves_an_extra_thread_for_the_others() {
+        let running = RunningJobs::default();
+        let mut registrations = vec![running.register(label("a", 0), Duration::ZERO)];
+        for (owner, operation, bytes, is_allowed) in [
+            ("b", 1, 1, true),
+            ("c", 2, 1, true),
+            ("d", 3, 1, true),
+            ("e", 4, 1, false),
+            ("e", 4, 100, true),
+            ("f", 5, 10_000, false),
+        ] {
+            let mut label = label(owner, operation);
+            label.work.0 = JobKind::new(TypeId::of::<()>(), bytes);
+            let extra = running.register_extra(&label, LONG_TIME_MIN);
+            assert_eq!(extra.is_some(), is_allowed, "{owner} {bytes}");
             registrations.extend(extra);
         }
     }
