@@ -7,8 +7,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use socket2::{Domain, Socket, Type};
 
-/// Returns a loopback address whose TCP port the kernel gives to nobody else until this process ends. A server can
-/// listen there if it sets `SO_REUSEADDR`, as Kagero, tokio and Go do. Until then, connections are refused.
+/// Reserves a TCP port on loopback until this process ends, and returns its address. The kernel no longer picks this
+/// port when a program asks for any free one. A server can listen on it if the server sets `SO_REUSEADDR`, as Kagero,
+/// tokio and Go do. While no server listens, the kernel refuses connections.
 ///
 /// # Panics
 /// If loopback has no free port.
