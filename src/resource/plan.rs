@@ -193,8 +193,9 @@ fn plan_once(
     if ctx.needs_webhook_call.get() {
         return Err(Status::awaiting_webhook());
     }
+    // This warning comes first, because a response has room for only a few.
+    plan.reply.warnings.splice(..0, ctx.cel_budget.warning());
     plan.reply.warnings.extend(ctx.warnings.take());
-    plan.reply.warnings.extend(ctx.cel_budget.warning());
     let deprecation = |custom: &custom::Resource| custom.version().deprecation.clone();
     plan.reply
         .warnings

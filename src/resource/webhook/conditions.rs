@@ -29,39 +29,48 @@ pub(crate) const AUTHORIZER: &str = "authorizer";
 /// The number of evaluation steps that a request may still use (see [`REQUEST_STEPS_MAX`]). All webhooks and policies
 /// share this budget, because there may be a thousand policies, and each write waits for all of them.
 #[derive(Debug)]
-pub(crate) struct StepBudget(Cell<usize>);
+pub(crate) struct StepBudget {
+    remaining: Cell<usize>,
+    /// Whether one policy or webhook has used all the steps that [`Self::spend`] gave it.
+    has_reached_limit: Cell<bool>,
+}
 
 impl StepBudget {
     /// The budget for a request that writes `count` objects.
     pub(crate) fn for_objects(count: usize) -> Self {
-        Self(Cell::new(count * REQUEST_STEPS_MAX))
+        Self {
+            remaining: Cell::new(count * REQUEST_STEPS_MAX),
+            has_reached_limit: Cell::new(false),
+        }
     }
 
     /// Subtracts steps for work outside of expressions, such as reading a policy's parameters.
     pub(crate) fn subtract(&self, steps: usize) {
-        self.0.set(self.0.get().saturating_sub(steps));
+        self.remaining.update(|left| left.saturating_sub(steps));
     }
 
     /// Whether no step is left.
     pub(crate) fn is_used_up(&self) -> bool {
-        self.0.get() == 0
+        self.remaining.get() == 0
     }
 
-    /// The warning for a request that was allowed although it used up this budget.
+    /// The warning for a request that was allowed although it used up this budget, or the steps of one policy or webhook.
     pub(crate) fn warning(&self) -> Option<String> {
-        let text = "this request used up its CEL evaluation steps, so admission policies and webhooks with \
+        let text = "this request reached a limit on CEL evaluation steps, so admission policies and webhooks with \
                     `failurePolicy: Ignore` may have been skipped; use fewer or simpler expressions, or a smaller object";
-        self.is_used_up().then(|| text.to_owned())
+        (self.is_used_up() || self.has_reached_limit.get()).then(|| text.to_owned())
     }
 
     /// Runs `compute` with at most `steps_max` steps. `compute` gets a counter of its remaining steps, and decreases
     /// that counter. Afterwards, the used steps are subtracted from this budget.
     pub(crate) fn spend<T>(&self, steps_max: usize, compute: impl FnOnce(&mut usize) -> T) -> T {
-        let allowance = steps_max.min(self.0.get());
+        let allowance = steps_max.min(self.remaining.get());
         let mut remaining = allowance;
         let result = compute(&mut remaining);
-        self.0
-            .set(self.0.get().saturating_sub(allowance - remaining));
+        self.subtract(allowance - remaining);
+        if remaining == 0 {
+            self.has_reached_limit.set(true);
+        }
         result
     }
 }
@@ -172,6 +181,17 @@ mod tests {
     use super::*;
     use crate::resource::rbac::User;
     use crate::store::View;
+
+    /// Regression test: a large object could skip a policy with `failurePolicy: Ignore`, and nobody was told.
+    #[test]
+    fn the_client_is_warned_if_one_computation_uses_all_its_steps() {
+        let budget = StepBudget::for_objects(1);
+        budget.spend(100, |steps| *steps = 1);
+        assert_eq!(budget.warning(), None);
+        budget.spend(100, |steps| *steps = 0);
+        assert!(!budget.is_used_up());
+        assert!(budget.warning().is_some());
+    }
 
     #[test]
     fn a_false_condition_hides_errors_in_other_conditions() {
