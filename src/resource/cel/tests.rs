@@ -6,13 +6,19 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Evaluates an expression with `object` as the variable `self`. Returns the result in its `Debug` form.
-fn run(text: &str, object: &Value) -> Result<String, String> {
+/// Evaluates an expression with `object` as the variable `self`. Returns the result in its `Debug` form, and the number
+/// of steps that it took.
+fn run_and_count(text: &str, object: &Value) -> Result<(String, usize), String> {
+    const STEPS_MAX: usize = 100_000;
     let program =
         Program::parse(text, &mut Patterns::default()).map_err(|error| error.to_string())?;
-    let mut steps = 100_000;
+    let mut steps = STEPS_MAX;
     let value = program.run(BTreeMap::from([("self", from_json(object))]), &mut steps)?;
-    Ok(format!("{value:?}"))
+    Ok((format!("{value:?}"), STEPS_MAX - steps))
+}
+
+fn run(text: &str, object: &Value) -> Result<String, String> {
+    run_and_count(text, object).map(|(value, _)| value)
 }
 
 #[test]
@@ -280,10 +286,7 @@ fn the_longest_duration_of_go_is_valid_but_a_much_longer_text_is_not() {
 
 /// The number of steps that an expression takes.
 fn steps_of(text: &str, object: &Value) -> usize {
-    let program = Program::parse(text, &mut Patterns::default()).unwrap();
-    let (variables, mut steps) = (BTreeMap::from([("self", from_json(object))]), 100_000);
-    program.run(variables, &mut steps).unwrap();
-    100_000 - steps
+    run_and_count(text, object).unwrap().1
 }
 
 /// Regression test: a step of these expressions took up to seven times as long as a plain one.

@@ -10,7 +10,7 @@ use super::dates;
 /// The cost of a call with a time zone, such as `getHours('Europe/Berlin')`. Each call parses the zone's rules.
 const TIME_ZONE_STEPS: usize = 1_000;
 /// The cost of formatting a double with a fixed number of digits, which takes up to 30 µs.
-const DOUBLE_STEPS: usize = 700;
+const DOUBLE_STEPS: usize = 1_000;
 /// The cost of parsing a URL, for each byte.
 const URL_STEPS_PER_BYTE: usize = 4;
 /// The cost of parsing a time or a duration.
