@@ -16,6 +16,9 @@
 //! A flood from thousands of addresses has thousands of short queues. Then some priority rounds begin with the oldest
 //! clients and some with the newest, so those that came before or after the flood do not wait for all of it.
 //!
+//! Nobody knows the speed of a client that has hardly run. So that it does not wait behind thousands of such clients,
+//! the newest ones of each owner can have a group of their own (see [`Turn::among_newcomers`]).
+//!
 //! A poll cannot be interrupted. So after a very long poll, there is a pause in which only clients of other groups
 //! run, and only those with priority (see `pause.rs`).
 
@@ -25,7 +28,7 @@ mod tests;
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -59,6 +62,8 @@ const SLOW_POLL_MIN: Duration = Duration::from_micros(200);
 const VERY_SLOW_POLL_MIN: Duration = Duration::from_micros(400);
 /// Roughly how many recent polls a client's average covers. One request needs about three polls.
 const AVERAGED_POLLS: u32 = 16;
+/// How many clients of one owner count as newcomers at the same time. All of them can have priority.
+const NEWCOMERS_MAX: usize = PRIORITY_CLIENTS_MAX;
 
 /// Shared by all clients of one part of a node, such as the API or the agent. Each part has its own time slice. Cheap
 /// to clone.
@@ -82,6 +87,8 @@ enum Speed {
     /// The client has made fewer than [`AVERAGED_POLLS`] polls.
     #[default]
     Unknown,
+    /// Like `Unknown`, but the client is one of its owner's [`Round::newcomers`].
+    Newcomer,
     Fast,
     Slow,
     VerySlow,
@@ -125,6 +132,8 @@ struct Round {
     last_client_number: u64,
     /// The group and the number of those clients in `waiting` that may also run in a priority round, by ticket.
     with_priority: BTreeMap<u64, (Group, u64)>,
+    /// The numbers of each owner's newest clients, at most [`NEWCOMERS_MAX`]. No set is empty.
+    newcomers: BTreeMap<Rc<str>, BTreeSet<u64>>,
     /// How many batches were chosen from at least [`PRIORITY_CROWD_MIN`] clients.
     crowded_batches: u64,
     pause: Pause,
@@ -168,6 +177,33 @@ impl Round {
     fn remove(&mut self, queue_key: &QueueKey) {
         self.waiting.remove(queue_key);
         self.with_priority.remove(&queue_key.1);
+    }
+
+    fn is_newcomer(&self, owner: &str, client_number: u64) -> bool {
+        let numbers = self.newcomers.get(owner);
+        numbers.is_some_and(|numbers| numbers.contains(&client_number))
+    }
+
+    fn add_newcomer(&mut self, group: Group, client_number: u64) {
+        let numbers = self.newcomers.entry(group.owner.clone()).or_default();
+        numbers.insert(client_number);
+        if numbers.len() > NEWCOMERS_MAX {
+            numbers.pop_first();
+            // If the displaced client waits, it moves to its usual queue when it is polled.
+            let queue = self.waiting.range((group.clone(), 0)..(group, u64::MAX));
+            for (_, waiter) in queue {
+                waiter.waker.wake_by_ref();
+            }
+        }
+    }
+
+    fn remove_newcomer(&mut self, owner: &str, client_number: u64) {
+        if let Some(numbers) = self.newcomers.get_mut(owner)
+            && numbers.remove(&client_number)
+            && numbers.is_empty()
+        {
+            self.newcomers.remove(owner);
+        }
     }
 
     /// Begins the next round, or continues a priority round that has time left. Returns the clients to wake, in order.
@@ -323,6 +359,22 @@ impl Turn {
         self
     }
 
+    /// Lets the client overtake the owner's older clients of unknown speed. That ends when [`NEWCOMERS_MAX`] newer
+    /// ones exist, when its speed is known, or when one of its polls takes a whole [`PRIORITY_SLICE`].
+    #[must_use]
+    pub fn among_newcomers(self) -> Self {
+        let group = Group {
+            owner: self.owner.clone(),
+            topic: self.topic,
+            speed: Speed::Newcomer,
+        };
+        self.turns
+            .round
+            .borrow_mut()
+            .add_newcomer(group, self.number);
+        self
+    }
+
     /// Runs a client's work, and pauses the work whenever the round's time slice is used up.
     pub async fn take<F: Future>(mut self, work: F) -> F::Output {
         let mut work = pin!(work);
@@ -342,13 +394,20 @@ impl Turn {
         let started_at = clock.now();
         let polled = with_owner(&self.owner, || work(cx));
         let poll_time = clock.now().saturating_sub(started_at);
-        self.turns.round.borrow_mut().time_used += poll_time;
         self.poll_count = AVERAGED_POLLS.min(self.poll_count + 1);
         self.average_poll_time =
             (self.average_poll_time * (self.poll_count - 1) + poll_time) / self.poll_count;
-        if poll_time >= pause::LONG_POLL_MIN {
-            let (round, now) = (&mut *self.turns.round.borrow_mut(), started_at + poll_time);
-            round.pause.add_slow_group(self.group(), now);
+        let round = &mut *self.turns.round.borrow_mut();
+        round.time_used += poll_time;
+        let group_before = (poll_time >= pause::LONG_POLL_MIN).then(|| self.group(round));
+        if poll_time >= PRIORITY_SLICE {
+            round.remove_newcomer(&self.owner, self.number);
+        }
+        if let Some(group_before) = group_before {
+            let now = started_at + poll_time;
+            // The client must not escape the pause, neither in its next group nor with a new connection.
+            round.pause.add_slow_group(group_before, now);
+            round.pause.add_slow_group(self.group(round), now);
             // If one pause could begin the next, the clients without priority might never run.
             if round.kind != RoundKind::Pause {
                 round.pause.begin(poll_time, now);
@@ -360,6 +419,13 @@ impl Turn {
     /// Returns whether the client must wait. Adds the client to the queue if it must wait, and removes it otherwise.
     fn must_wait(&mut self, waker: &Waker) -> bool {
         let round = &mut *self.turns.round.borrow_mut();
+        let is_displaced = |(group, _): &mut QueueKey| {
+            group.speed == Speed::Newcomer && !round.is_newcomer(&self.owner, self.number)
+        };
+        if let Some(queue_key) = self.queue_key.take_if(is_displaced) {
+            // The client loses its place, and must not overtake those in its usual queue.
+            round.remove(&queue_key);
+        }
         let is_next = match &self.queue_key {
             Some(queue_key) => round
                 .waiting
@@ -381,7 +447,7 @@ impl Turn {
         let queue_key = self
             .queue_key
             .take()
-            .unwrap_or_else(|| round.issue_ticket(self.group(), self.number));
+            .unwrap_or_else(|| round.issue_ticket(self.group(round), self.number));
         let (waker, is_woken_by_round) = (waker.clone(), false);
         round.waiting.insert(
             queue_key.clone(),
@@ -394,8 +460,11 @@ impl Turn {
         true
     }
 
-    fn group(&self) -> Group {
-        let speed = if self.poll_count < AVERAGED_POLLS {
+    fn group(&self, round: &Round) -> Group {
+        let is_new = self.poll_count < AVERAGED_POLLS;
+        let speed = if is_new && round.is_newcomer(&self.owner, self.number) {
+            Speed::Newcomer
+        } else if is_new {
             Speed::Unknown
         } else if self.average_poll_time < SLOW_POLL_MIN {
             Speed::Fast
@@ -415,8 +484,10 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
+        let mut round = self.turns.round.borrow_mut();
+        round.remove_newcomer(&self.owner, self.number);
         if let Some(queue_key) = &self.queue_key {
-            self.turns.round.borrow_mut().remove(queue_key);
+            round.remove(queue_key);
         }
     }
 }

@@ -92,9 +92,9 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                 Ok((stream, peer)) => {
                     let (slot, abort_registration) = connections.add(peer.address.ip());
                     let address = peer.address;
-                    let (application, turn) = (application.clone(), context.turns.enter_as(&slot.tier.queue_name(address.ip())));
+                    let turn = context.turns.enter_as(&slot.tier.queue_name(address.ip())).among_newcomers();
                     let unauthenticated_slot = needs_token(&context, &peer).then(|| unauthenticated_limiter.register(address.ip(), abort_registration.handle()));
-                    let connection_future = serve_requests(application, stream, peer, (slot, unauthenticated_slot), head_budget.clone(), turn);
+                    let connection_future = serve_requests(application.clone(), stream, peer, (slot, unauthenticated_slot), head_budget.clone(), turn);
                     tasks.spawn_local(async move {
                         if Abortable::new(connection_future, abort_registration).await.is_err() {
                             // `connections.rs` has already logged why the connection was aborted.

@@ -129,6 +129,39 @@ async fn a_fast_client_does_not_wait_for_all_new_clients_of_its_owner() {
     assert!(wait_behind_slow_clients("a", 0, AVERAGED_POLLS).await <= 3 * TIME_SLICE);
 }
 
+/// Regression test: a new connection waited for a minute behind the slow requests of its address's other connections.
+#[actix::test]
+async fn a_newcomer_does_not_wait_for_the_older_clients_of_its_owner() {
+    const POLL_TIME: Duration = TIME_SLICE;
+    let clock = Rc::new(ManualClock::default());
+    let turns = Turns::new(clock.clone());
+    for _ in 0..1_000 {
+        start_busy_client(turns.enter_as("a").among_newcomers(), &clock, POLL_TIME);
+        // The client starts to wait while it is still a newcomer.
+        turns.round.borrow_mut().time_used = TIME_SLICE;
+        tokio::task::yield_now().await;
+    }
+    let started_at = clock.now();
+    let work = async {
+        for _ in 0..4 {
+            tokio::task::yield_now().await;
+        }
+    };
+    turns.enter_as("a").among_newcomers().take(work).await;
+    let waited = clock.now().saturating_sub(started_at);
+    assert!(waited <= 20 * POLL_TIME, "{waited:?}");
+}
+
+#[test]
+fn an_owner_has_few_newcomers_and_none_after_its_clients_have_ended() {
+    let turns = Turns::new(Rc::new(ManualClock::default()));
+    let newcomer = |_| turns.enter_as("a").among_newcomers();
+    let clients: Vec<Turn> = (0..10).map(newcomer).collect();
+    assert_eq!(turns.round.borrow().newcomers["a"], [7, 8, 9, 10].into());
+    drop(clients);
+    assert!(turns.round.borrow().newcomers.is_empty());
+}
+
 /// Regression test: each poll of a write waited for a round of each of twenty crowded groups.
 #[actix::test]
 async fn a_client_with_a_short_queue_does_not_wait_for_every_crowd() {
