@@ -9,7 +9,7 @@ use std::any::TypeId;
 use std::collections::VecDeque;
 use std::fmt;
 
-use super::Job;
+use super::{Job, LONG_BYTES_MIN};
 
 /// All jobs of at least this many bytes count as equally long.
 pub(super) const LONGEST_BYTES_MIN: usize = 2 << 20;
@@ -30,6 +30,11 @@ impl JobKind {
             closure_type,
             size_class,
         }
+    }
+
+    /// The type of the closure, if the caller has reported less than 256 KiB. Slow jobs report at least [`LONG_BYTES_MIN`].
+    pub(super) fn call_site_if_small(self) -> Option<TypeId> {
+        (self.size_class <= LONG_BYTES_MIN.ilog(8)).then_some(self.closure_type)
     }
 }
 

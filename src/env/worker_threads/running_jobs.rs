@@ -11,8 +11,11 @@ use super::queue::JobKind;
 
 /// A job is long once it has run for this time.
 pub(super) const LONG_TIME_MIN: Duration = Duration::from_millis(50);
-/// The maximum number of extra threads of one pool. It is low because each running job may need much memory.
+/// The maximum number of extra threads of one pool, without the reserve. It is low because each running job may need much memory.
 const EXTRA_THREADS_MAX: usize = 4;
+/// How many threads beyond [`EXTRA_THREADS_MAX`] there may be for small jobs. Each call site gets one, if none of its small
+/// jobs has an extra thread yet.
+const RESERVE_THREADS_MAX: usize = 2;
 /// The maximum number of extra threads for the jobs of one owner.
 const EXTRA_THREADS_PER_OWNER_MAX: usize = 2;
 /// The maximum number of extra threads for the jobs of one [`JobKind`]. One client can have several owners (one for each
@@ -58,14 +61,19 @@ impl RunningJobs {
         let mut jobs = self.jobs();
         let extras = || jobs.iter().filter(|job| job.is_on_extra_thread);
         let extras_of_owner = extras().filter(|job| job.label.owner == label.owner);
-        let extras_of_kind = extras().filter(|job| job.label.work.0 == label.work.0);
+        let kind = label.work.0;
+        let extras_of_kind = extras().filter(|job| job.label.work.0 == kind);
+        let small_call_site = kind.call_site_if_small();
+        let may_use_reserve = small_call_site.is_some()
+            && extras().all(|job| job.label.work.0.call_site_if_small() != small_call_site);
+        let threads_max = EXTRA_THREADS_MAX + usize::from(may_use_reserve) * RESERVE_THREADS_MAX;
         // If the same owner already runs the same work, the job only waits for its own kind.
         let is_allowed = jobs.iter().any(|job| job.started_at + LONG_TIME_MIN <= now)
             && jobs.iter().all(|job| job.label != *label)
             && extras().all(|job| job.label.work != label.work)
             && extras_of_owner.count() < EXTRA_THREADS_PER_OWNER_MAX
             && extras_of_kind.count() < EXTRA_THREADS_PER_KIND_MAX
-            && extras().count() < EXTRA_THREADS_MAX;
+            && extras().count() < threads_max;
         is_allowed.then(|| {
             let job = RunningJob {
                 label: label.clone(),
@@ -153,6 +161,32 @@ mod tests {
             label.work.0 = JobKind::new(TypeId::of::<()>(), bytes);
             let extra = running.register_extra(&label, LONG_TIME_MIN);
             assert_eq!(extra.is_some(), is_allowed, "{owner} {bytes}");
+            registrations.extend(extra);
+        }
+    }
+
+    /// Regression test: slow writes of two sizes took all extra threads.
+    #[test]
+    fn small_jobs_of_other_call_sites_get_the_reserve() {
+        let running = RunningJobs::default();
+        let mut registrations = vec![running.register(label("a", 0), Duration::ZERO)];
+        let (write, yaml) = (TypeId::of::<u8>(), TypeId::of::<u16>());
+        let jobs = [
+            (write, 1, true),
+            (write, 1, true),
+            (write, 1, true),
+            (yaml, 1_000_000, true),
+            (write, 100, false),
+            (yaml, 1_000_000, false),
+            (yaml, 100_000, true),
+            (TypeId::of::<u32>(), 1, true),
+            (TypeId::of::<u64>(), 1, false),
+        ];
+        for ((call_site, bytes, is_allowed), number) in jobs.into_iter().zip(1..) {
+            let mut label = label(&number.to_string(), number);
+            label.work.0 = JobKind::new(call_site, bytes);
+            let extra = running.register_extra(&label, LONG_TIME_MIN);
+            assert_eq!(extra.is_some(), is_allowed, "job {number}");
             registrations.extend(extra);
         }
     }
