@@ -99,6 +99,12 @@ pub trait Network {
         self.connect(address).await
     }
 
+    /// Like [`Self::connect_without_tls`], for a server that a user has named, such as a webhook. Only a few DNS lookups
+    /// for such servers run at once.
+    async fn connect_to_backend(&self, address: &str) -> io::Result<BoxStream> {
+        self.connect_without_tls(address).await
+    }
+
     /// Wraps `listener` so that it performs the TLS handshake with API clients. It is used for the connections that
     /// this node serves itself and does not forward.
     fn with_client_handshake(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {

@@ -7,14 +7,17 @@
     reason = "this module wraps the real sockets for all other modules"
 )]
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use rustix::net::sockopt;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::network::{BoxStream, Listener, Network, Remote};
@@ -41,6 +44,13 @@ const KEEPALIVE_PROBES: u32 = 3;
 /// long-distance connections.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
+/// How many lookups of one queue in [`LOOKUP_QUEUES`] may run at once.
+const LOOKUPS_PER_QUEUE_MAX: usize = 4;
+/// Limits the DNS lookups for servers that users name, such as webhooks. Each lookup blocks one of tokio's 512 threads,
+/// which the lookups of peers and the pods' files also need. A name always has the same queue, so one name whose
+/// lookups hang delays few others. Many such names delay all.
+static LOOKUP_QUEUES: [Semaphore; 16] = [const { Semaphore::const_new(LOOKUPS_PER_QUEUE_MAX) }; 16];
+
 /// TCP with keep-alive, and without Nagle's algorithm.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tcp;
@@ -59,30 +69,73 @@ impl Network for Tcp {
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
-        let mut last_error = no_address_error(address);
-        let mut addresses = lookup_host(address).await?.peekable();
-        while let Some(address) = addresses.next() {
-            let attempt = async {
-                let stream = TcpStream::connect(address).await?;
-                configure(&stream)?;
-                Ok(stream)
-            };
-            let connected = if addresses.peek().is_none() {
-                attempt.await
-            } else {
-                let attempt_timeout = Duration::from_millis(ATTEMPT_TIMEOUT_MS);
-                let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
-                timeout(attempt_timeout, attempt)
-                    .await
-                    .unwrap_or_else(timed_out)
-            };
-            match connected {
-                Ok(stream) => return Ok(Box::new(stream)),
-                Err(error) => last_error = error,
-            }
-        }
-        Err(last_error)
+        connect_to_first(address, lookup_host(address).await?).await
     }
+
+    async fn connect_to_backend(&self, address: &str) -> io::Result<BoxStream> {
+        if let Ok(socket_address) = address.parse() {
+            return connect_to_first(address, std::iter::once(socket_address)).await;
+        }
+        let name = address.to_owned();
+        let addresses =
+            limit_lookups(lookup_queue(address), move || name.to_socket_addrs()).await?;
+        connect_to_first(address, addresses).await
+    }
+}
+
+/// The queue of the host in `host:port`.
+fn lookup_queue(address: &str) -> &'static Semaphore {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(host);
+    &LOOKUP_QUEUES[hash as usize % LOOKUP_QUEUES.len()]
+}
+
+/// Runs `lookup` on another thread as soon as `queue` has a permit.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the simulation has its own network, and never calls this"
+)]
+async fn limit_lookups<T: Send + 'static>(
+    queue: &'static Semaphore,
+    lookup: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let permit = queue.acquire().await.map_err(io::Error::other)?;
+    // The thread holds the permit, because a lookup continues after its caller has given up.
+    spawn_blocking(move || {
+        let _permit = permit;
+        lookup()
+    })
+    .await?
+}
+
+/// Connects to the first of a name's addresses that answers.
+async fn connect_to_first(
+    name: &str,
+    addresses: impl Iterator<Item = SocketAddr>,
+) -> io::Result<BoxStream> {
+    let mut last_error = no_address_error(name);
+    let mut addresses = addresses.peekable();
+    while let Some(address) = addresses.next() {
+        let attempt = async {
+            let stream = TcpStream::connect(address).await?;
+            configure(&stream)?;
+            Ok(stream)
+        };
+        let connected = if addresses.peek().is_none() {
+            attempt.await
+        } else {
+            let attempt_timeout = Duration::from_millis(ATTEMPT_TIMEOUT_MS);
+            let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
+            timeout(attempt_timeout, attempt)
+                .await
+                .unwrap_or_else(timed_out)
+        };
+        match connected {
+            Ok(stream) => return Ok(Box::new(stream)),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
 }
 
 /// Wraps a blocking connection that another thread has opened.

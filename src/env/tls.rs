@@ -239,6 +239,10 @@ impl Network for TlsNetwork {
         self.network.connect(address).await
     }
 
+    async fn connect_to_backend(&self, address: &str) -> io::Result<BoxStream> {
+        self.network.connect_to_backend(address).await
+    }
+
     fn secret(&self) -> Option<ClusterSecret> {
         self.keys.borrow().secret.clone()
     }

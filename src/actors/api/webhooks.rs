@@ -281,7 +281,7 @@ impl Webhooks {
 
     async fn connect_backend(&self, backend: Backend) -> io::Result<BoxStream> {
         let stream = match backend {
-            Backend::Address(address) => self.network.connect_without_tls(&address).await?,
+            Backend::Address(address) => self.network.connect_to_backend(&address).await?,
             Backend::Pod(open) => {
                 let opened = self.pod_connector.send(open).await;
                 let opened = opened.unwrap_or_else(|_| Err(stopping()));

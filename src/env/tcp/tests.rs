@@ -27,6 +27,40 @@ async fn connected_pair() -> (BoxStream, BoxStream) {
     (client_end, server_end)
 }
 
+/// Regression test: webhooks whose names did not resolve took hundreds of threads.
+#[tokio::test]
+async fn a_lookup_counts_towards_the_limit_until_it_ends_even_if_its_caller_has_gone() {
+    static QUEUE: Semaphore = Semaphore::const_new(1);
+    let (sender, receiver) = std::sync::mpsc::channel::<()>();
+    let lookup = limit_lookups(&QUEUE, move || Ok(receiver.recv()));
+    assert!(futures::poll!(Box::pin(lookup)).is_pending());
+    assert_eq!(QUEUE.available_permits(), 0);
+    drop(sender);
+    limit_lookups(&QUEUE, || Ok(())).await.unwrap();
+}
+
+#[tokio::test]
+async fn only_a_backend_with_a_name_waits_for_the_other_lookups_of_its_host() {
+    let (listener, address) = listen_on_free_port("127.0.0.1").await;
+    let name = format!("localhost:{}", listener.local_addr().unwrap().port());
+    let take_all = |host| lookup_queue(host).acquire_many(LOOKUPS_PER_QUEUE_MAX as u32);
+    let permits = take_all("127.0.0.1:1").await.unwrap();
+    Tcp.connect_to_backend(&address).await.unwrap();
+    drop(permits);
+    let permits = take_all("localhost:1").await.unwrap();
+    let mut connecting = Tcp.connect_to_backend(&name);
+    assert!(futures::poll!(&mut connecting).is_pending());
+    Tcp.connect(&name).await.unwrap();
+    drop(permits);
+    let free_permits = lookup_queue(&name).available_permits();
+    assert_eq!(
+        free_permits,
+        LOOKUPS_PER_QUEUE_MAX - 1,
+        "one should go to the waiting lookup"
+    );
+    connecting.await.unwrap();
+}
+
 #[tokio::test]
 async fn keep_alive_is_set_to_detect_a_dead_peer_after_30_seconds() {
     let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
