@@ -1,10 +1,13 @@
 """Attacks with requests that take long to compute, so that the node's thread or all its worker threads are busy."""
 
+import socket
 import time
 
 from admission import ADMISSION, bind, named, rule
 from cluster import MAPS, Client, expect
+from crowds import connections, expect_fast, send_on_all
 from custom_resources import DEFINITIONS, definition, thing, things
+from rights import RBAC, SECRETS, words
 
 
 def send_other_client_to_worker_threads(attacker):
@@ -22,7 +25,7 @@ def millions_of_missing_fields(attacker):
     expect(attacker.codes[422] > 0, "no validation ended with 422")
 
 
-def slow_rules_of_many_definitions(attacker):
+def write_with_slow_rules(attacker, objects):
     """Each write uses all its CEL steps. Each definition has its own operation, and each tier of connections its own owner."""
     numbers = {"type": "array", "items": {"type": "integer"}, "default": [1] * 1_000}
     comparison = "[self.l.map(x, self.l)].all(m, self.l.map(x, m) == self.l.map(x, m))"
@@ -30,9 +33,46 @@ def slow_rules_of_many_definitions(attacker):
     for number in range(100):
         attacker.must("POST", DEFINITIONS, definition(number, spec))
     content_types = ["application/json", "application/yaml"]
-    write = lambda number: attacker.ask("POST", f"{things(number % 100)}?dryRun=All", thing({}), content_types[number % 2])
+    write = lambda number: attacker.ask("POST", f"{things(number % 100)}?dryRun=All", objects[number % len(objects)], content_types[number % 2])
     attacker.repeat(write, 1_000, threads=40, seconds=4)
     expect(attacker.codes[422] > 0, "no validation ended with 422")
+
+
+def slow_rules_of_many_definitions(attacker):
+    write_with_slow_rules(attacker, [thing({})])
+
+
+def slow_rules_for_objects_of_several_sizes(attacker):
+    """Each size is another kind of job."""
+    padded = lambda size: {"metadata": {"name": "t", "annotations": {"a": "a" * size}}, "spec": {"unknown": "a" * size}}
+    write_with_slow_rules(attacker, [padded(size) for size in (1, 20_000, 200_000)])
+
+
+def slow_authorization_on_thousands_of_connections(attacker):
+    """Each request takes 40 ms to authorize. Then a new connection comes from the same address, as behind a load balancer."""
+    rules = [{"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"], "resourceNames": words(1_000)}] * 40
+    for number in range(28):
+        attacker.must("POST", f"{RBAC}/clusterroles", named(f"r{number}", rules=rules))
+    subjects = [{"kind": "Group", "name": group} for group in words(90)]
+    binding = lambda number: named(f"b{number}", roleRef={"kind": "ClusterRole", "name": f"r{number % 28}"}, subjects=subjects)
+    attacker.repeat(lambda number: attacker.ask("POST", f"{RBAC}/clusterrolebindings", binding(number)), 1_200, seconds=4)
+    clients = connections(attacker, 1_000, "Impersonate-User: u\r\n" + "".join(f"Impersonate-Group: {group}\r\n" for group in words(90)))
+    send_on_all(clients, 5, "GET", f"{SECRETS}/none")
+    for _ in range(5):
+        expect_fast("a new connection from the same address", lambda: attacker.connect().ask("GET", MAPS))
+
+
+def webhooks_whose_names_do_not_resolve(attacker):
+    """The attacker is also the DNS server, and never answers."""
+    server = socket.socket(type=socket.SOCK_DGRAM)
+    server.bind(("0.0.0.0", 53))
+    common = {"rules": [rule("secrets")], "failurePolicy": "Ignore", "timeoutSeconds": 3, "sideEffects": "None", "admissionReviewVersions": ["v1"]}
+    for number in range(9):
+        hosts = [f"h{number}-{index}.a.test" for index in range(500)]
+        hooks = [{"name": host, "clientConfig": {"url": f"https://{host}/"}} | common for host in hosts]
+        attacker.must("POST", f"{ADMISSION}/validatingwebhookconfigurations", named(f"w{number}", webhooks=hooks))
+    attacker.repeat(lambda _: attacker.ask("POST", f"{SECRETS}?dryRun=All", named("s")), 10_000, threads=60, seconds=6)
+    expect(attacker.codes[201] > 9, "no write passed the webhooks")
 
 
 def openapi_of_large_definitions(attacker):
