@@ -45,7 +45,7 @@ const KEEPALIVE_PROBES: u32 = 3;
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// How many lookups of one queue in [`LOOKUP_QUEUES`] may run at once.
-const LOOKUPS_PER_QUEUE_MAX: usize = 4;
+const LOOKUPS_PER_QUEUE_MAX: usize = 8;
 /// Limits the DNS lookups for servers that users name, such as webhooks. Each lookup blocks one of tokio's 512 threads,
 /// which the lookups of peers and the pods' files also need. A name always has the same queue, so one name whose
 /// lookups hang delays few others. Many such names delay all.

@@ -9,9 +9,11 @@
 //! the other threads (see `slow_jobs.rs`).
 //!
 //! Computations do not run in the order of their arrival. Different clients and kinds of work take turns (see
-//! `queue.rs`). If long computations occupy the pool, others get extra threads (see `running_jobs.rs`).
+//! `queue.rs`). If long computations occupy the pool, others get extra threads (see `running_jobs.rs`). Work that
+//! was quick the last time has its own turns and extra threads (see `quick_jobs.rs`).
 
 mod queue;
+mod quick_jobs;
 mod running_jobs;
 mod slow_jobs;
 
@@ -35,8 +37,9 @@ use tokio::time::timeout;
 use super::waits::Wait;
 use crate::resource::Status;
 use queue::{JobKind, JobQueue, LONGEST_BYTES_MIN};
+use quick_jobs::QuickJobs;
 use running_jobs::{JobLabel, LONG_TIME_MIN, RunningJobs};
-use slow_jobs::{SlowJobs, monotonic_time};
+use slow_jobs::{SlowJobs, monotonic_time, thread_processor_time};
 
 /// Computations on at least this many bytes run on another thread. A computation of this size takes about 1 ms, which
 /// is about 100 times the cost of passing it to another thread.
@@ -90,6 +93,7 @@ struct Pool {
     queue: Arc<Mutex<JobQueue>>,
     wakeups: Sender<()>,
     slow_jobs: SlowJobs,
+    quick_jobs: Arc<QuickJobs>,
     running: RunningJobs,
 }
 
@@ -97,7 +101,12 @@ impl Pool {
     fn add(&self, label: JobLabel, namespace: u64, job: Job) {
         let (kind, operation) = label.work;
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        queue.push(kind, label.owner, (operation, namespace), job);
+        queue.push(
+            (kind, label.was_quick),
+            label.owner,
+            (operation, namespace),
+            job,
+        );
         drop(queue);
         self.wakeups.send(()).expect("the threads never end");
     }
@@ -251,15 +260,22 @@ impl WorkerThreads {
                 return catch_panic(job);
             };
             if !pool.slow_jobs.may_be_slow(operation, bytes) {
-                return pool
-                    .slow_jobs
-                    .measure(operation, bytes, || catch_panic(job));
+                // The clock is cheaper to read than the processor time, and most jobs here take microseconds.
+                let key = self.quick_jobs_key::<F>();
+                let job = || {
+                    pool.quick_jobs
+                        .measure(key, monotonic_time, || catch_panic(job))
+                };
+                return pool.slow_jobs.measure(operation, bytes, job);
             }
         }
         let (result_sender, mut result) = oneshot::channel();
-        let job: Job = Box::new(move || drop(result_sender.send(catch_panic(job))));
+        let (quick_jobs, key) = (pool.quick_jobs.clone(), self.quick_jobs_key::<F>());
+        let mut label = self.label(JobKind::new(TypeId::of::<F>(), bytes));
+        label.was_quick = quick_jobs.contains(key);
+        let job = move || quick_jobs.measure(key, thread_processor_time, || catch_panic(job));
+        let job: Job = Box::new(move || drop(result_sender.send(job())));
         let slot = Arc::new(Mutex::new(Some(job)));
-        let label = self.label(JobKind::new(TypeId::of::<F>(), bytes));
         pool.add_slot(label.clone(), self.namespace, Arc::downgrade(&slot));
         let _wait = Wait::begin();
         let mut interval = LONG_TIME_MIN;
@@ -271,6 +287,7 @@ impl WorkerThreads {
             if let Ok(received) = timeout(interval, &mut result).await {
                 break received;
             }
+            label.was_quick = pool.quick_jobs.contains(key);
             pool.try_extra_thread(&label, Arc::downgrade(&slot));
             interval = EXTRA_THREAD_INTERVAL_MAX.min(2 * interval);
         };
@@ -291,11 +308,19 @@ impl WorkerThreads {
         }
     }
 
+    /// The key in [`QuickJobs`] for a job of the current owner, whose closure has the type `F`.
+    fn quick_jobs_key<F: 'static>(&self) -> u64 {
+        let work = (TypeId::of::<F>(), self.operation, self.namespace);
+        OWNER
+            .with_borrow(|owner| BuildHasherDefault::<DefaultHasher>::new().hash_one((owner, work)))
+    }
+
     /// The label for a job of the current owner.
     fn label(&self, kind: JobKind) -> JobLabel {
         JobLabel {
             owner: current_owner(),
             work: (kind, self.operation),
+            was_quick: false,
         }
     }
 }
@@ -322,6 +347,7 @@ fn start_threads() -> Pool {
         queue,
         wakeups,
         slow_jobs: SlowJobs::default(),
+        quick_jobs: Arc::default(),
         running: RunningJobs::default(),
     }
 }
@@ -359,7 +385,6 @@ fn run_jobs(wakeups: &Mutex<Receiver<()>>, queue: &Mutex<JobQueue>) {
 mod tests {
     use futures::FutureExt;
 
-    use super::slow_jobs::thread_processor_time;
     use super::*;
     use crate::env::waits::Waits;
 
@@ -437,6 +462,7 @@ mod tests {
             queue: queue.clone(),
             wakeups,
             slow_jobs: SlowJobs::default(),
+            quick_jobs: Arc::default(),
             running: RunningJobs::default(),
         };
         let workers = WorkerThreads {
@@ -487,6 +513,26 @@ mod tests {
         }
         let order: Vec<_> = order.try_iter().collect();
         assert_eq!(order, ["a1", "short", "b", "jobs", "y", "z", "a2"]);
+    }
+
+    /// Regression test: in a large Namespace all writes count as expensive, so quick ones waited behind the slow ones.
+    #[tokio::test]
+    async fn a_job_that_was_quick_does_not_wait_for_all_other_operations() {
+        let (workers, queue, _receiver) = without_threads();
+        let (done, order) = channel();
+        let start = |operation: u8| {
+            let (done, workers) = (done.clone(), workers.clone().with_operation(operation, ""));
+            let job = move || done.send(operation).unwrap();
+            let mut result = Box::pin(async move { workers.run(LONG_BYTES_MIN, job).await });
+            assert_eq!((&mut result).now_or_never(), None);
+            result
+        };
+        let run_all = || std::iter::from_fn(|| queue.lock().unwrap().pop()).for_each(|job| job());
+        let _earlier_result = start(9);
+        run_all();
+        let _results = [1, 2, 3, 9].map(start);
+        run_all();
+        assert_eq!(order.try_iter().collect::<Vec<_>>(), [9, 1, 9, 2, 3]);
     }
 
     #[test]

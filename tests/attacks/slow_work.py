@@ -1,13 +1,17 @@
 """Attacks with requests that take long to compute, so that the node's thread or all its worker threads are busy."""
 
 import socket
+import threading
 import time
 
 from admission import ADMISSION, bind, named, rule
+from attacker import MERGE_PATCH, PODS, pod_spec
 from cluster import MAPS, Client, expect
 from crowds import connections, expect_fast, send_on_all
 from custom_resources import DEFINITIONS, definition, thing, things
 from rights import RBAC, SECRETS, words
+
+NAMESPACE = "/api/v1/namespaces/default"
 
 
 def send_other_client_to_worker_threads(attacker):
@@ -46,6 +50,32 @@ def slow_rules_for_objects_of_several_sizes(attacker):
     """Each size is another kind of job."""
     padded = lambda size: {"metadata": {"name": "t", "annotations": {"a": "a" * size}}, "spec": {"unknown": "a" * size}}
     write_with_slow_rules(attacker, [padded(size) for size in (1, 20_000, 200_000)])
+
+
+def enlarge_namespace(attacker):
+    """After this, each write in the other client's namespace counts as expensive, and needs a worker thread."""
+    metadata = {"annotations": dict.fromkeys(words(24_000, "a"), ""), "labels": dict.fromkeys(words(1_000, "l" * 50), "v" * 60)}
+    attacker.must("PATCH", NAMESPACE, {"metadata": metadata}, MERGE_PATCH)
+
+
+def slow_rules_beside_a_large_namespace(attacker):
+    enlarge_namespace(attacker)
+    write_with_slow_rules(attacker, [thing({})])
+
+
+def writes_in_a_large_namespace(attacker):
+    """Each patch of the Namespace is slow, and each creation in it reads all of it."""
+    enlarge_namespace(attacker)
+    spec = {"matchConstraints": {"resourceRules": [rule("secrets")]}, "validations": [{"expression": "namespaceObject.metadata.name != ''"}]}
+    attacker.must("POST", f"{ADMISSION}/validatingadmissionpolicies", named("p", spec=spec))
+    bind(attacker, "p")
+    patch = lambda number: attacker.ask("PATCH", NAMESPACE, {"metadata": {"labels": {"x": str(number)}}}, MERGE_PATCH)
+    patching = threading.Thread(target=attacker.repeat, args=(patch, 10_000, 4, 7))
+    patching.start()
+    create = lambda number: attacker.ask("POST", f"{(SECRETS, PODS)[number % 2]}?dryRun=All", named("x", spec=pod_spec()))
+    attacker.repeat(create, 100_000, threads=500, seconds=7)
+    patching.join()
+    expect(attacker.codes[200] > 4 and attacker.codes[201] > 20, "too few patches or creations succeeded")
 
 
 def slow_authorization_on_thousands_of_connections(attacker):

@@ -44,19 +44,21 @@ type Rotation<K, V> = VecDeque<(K, V)>;
 /// The waiting jobs of one owner, by the hashes of their operation and namespace.
 type Operations = Rotation<Option<u64>, Rotation<u64, VecDeque<Job>>>;
 
-/// The waiting jobs, by kind, owner, operation and namespace. Invariant: no inner queue is empty.
+/// The waiting jobs, by kind, owner, operation and namespace. The jobs of a kind that were quick the last time have
+/// their own turn. Invariant: no inner queue is empty.
 #[derive(Default)]
-pub(super) struct JobQueue(Rotation<JobKind, Rotation<String, Operations>>);
+pub(super) struct JobQueue(Rotation<(JobKind, bool), Rotation<String, Operations>>);
 
 impl JobQueue {
     pub(super) fn push(
         &mut self,
-        kind: JobKind,
+        (kind, was_quick): (JobKind, bool),
         owner: String,
         (operation, namespace): (Option<u64>, u64),
         job: Job,
     ) {
-        let operations = get_or_insert(get_or_insert(&mut self.0, kind), owner);
+        let owners = get_or_insert(&mut self.0, (kind, was_quick));
+        let operations = get_or_insert(owners, owner);
         get_or_insert(get_or_insert(operations, operation), namespace).push_back(job);
     }
 

@@ -11,11 +11,14 @@ use super::queue::JobKind;
 
 /// A job is long once it has run for this time.
 pub(super) const LONG_TIME_MIN: Duration = Duration::from_millis(50);
-/// The maximum number of extra threads of one pool, without the reserve. It is low because each running job may need much memory.
+/// The maximum number of extra threads of one pool, without the reserve and the threads for quick jobs.
+/// It is low because each running job may need much memory.
 const EXTRA_THREADS_MAX: usize = 4;
 /// How many threads beyond [`EXTRA_THREADS_MAX`] there may be for small jobs. Each call site gets one, if none of its small
 /// jobs has an extra thread yet.
 const RESERVE_THREADS_MAX: usize = 2;
+/// How many further threads there may be for jobs that were quick the last time. Each owner gets one.
+const QUICK_THREADS_MAX: usize = 2;
 /// The maximum number of extra threads for the jobs of one owner.
 const EXTRA_THREADS_PER_OWNER_MAX: usize = 2;
 /// The maximum number of extra threads for the jobs of one [`JobKind`]. One client can have several owners (one for each
@@ -28,6 +31,8 @@ pub(super) struct JobLabel {
     pub(super) owner: String,
     /// The job's kind, and the hash of its operation.
     pub(super) work: (JobKind, Option<u64>),
+    /// Whether the owner's last such job was quick (see `quick_jobs.rs`).
+    pub(super) was_quick: bool,
 }
 
 #[derive(Debug)]
@@ -35,7 +40,17 @@ struct RunningJob {
     label: JobLabel,
     /// A reading of the monotonic clock.
     started_at: Duration,
-    is_on_extra_thread: bool,
+    thread: ThreadType,
+}
+
+/// The limit that a job's thread counts towards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ThreadType {
+    Permanent,
+    /// See [`EXTRA_THREADS_MAX`] and [`RESERVE_THREADS_MAX`].
+    Extra,
+    /// See [`QUICK_THREADS_MAX`].
+    Quick,
 }
 
 /// The jobs that a pool's threads are running now. Clones share the list.
@@ -51,7 +66,7 @@ impl RunningJobs {
         let job = RunningJob {
             label,
             started_at: now,
-            is_on_extra_thread: false,
+            thread: ThreadType::Permanent,
         };
         self.add(&mut self.jobs(), job)
     }
@@ -59,29 +74,25 @@ impl RunningJobs {
     /// Registers a job for an extra thread. Returns `None` if the job must stay in the queue.
     pub(super) fn register_extra(&self, label: &JobLabel, now: Duration) -> Option<Registration> {
         let mut jobs = self.jobs();
-        let extras = || jobs.iter().filter(|job| job.is_on_extra_thread);
-        let extras_of_owner = extras().filter(|job| job.label.owner == label.owner);
-        let kind = label.work.0;
-        let extras_of_kind = extras().filter(|job| job.label.work.0 == kind);
-        let small_call_site = kind.call_site_if_small();
-        let may_use_reserve = small_call_site.is_some()
-            && extras().all(|job| job.label.work.0.call_site_if_small() != small_call_site);
-        let threads_max = EXTRA_THREADS_MAX + usize::from(may_use_reserve) * RESERVE_THREADS_MAX;
+        let has_long_job = jobs.iter().any(|job| job.started_at + LONG_TIME_MIN <= now);
         // If the same owner already runs the same work, the job only waits for its own kind.
-        let is_allowed = jobs.iter().any(|job| job.started_at + LONG_TIME_MIN <= now)
-            && jobs.iter().all(|job| job.label != *label)
-            && extras().all(|job| job.label.work != label.work)
-            && extras_of_owner.count() < EXTRA_THREADS_PER_OWNER_MAX
-            && extras_of_kind.count() < EXTRA_THREADS_PER_KIND_MAX
-            && extras().count() < threads_max;
-        is_allowed.then(|| {
-            let job = RunningJob {
-                label: label.clone(),
-                started_at: now,
-                is_on_extra_thread: true,
-            };
-            self.add(&mut jobs, job)
-        })
+        let is_same = |other: &JobLabel| other.owner == label.owner && other.work == label.work;
+        if !has_long_job || jobs.iter().any(|job| is_same(&job.label)) {
+            return None;
+        }
+        let thread = if has_quick_thread(&jobs, label) {
+            ThreadType::Quick
+        } else if has_extra_thread(&jobs, label) {
+            ThreadType::Extra
+        } else {
+            return None;
+        };
+        let job = RunningJob {
+            label: label.clone(),
+            started_at: now,
+            thread,
+        };
+        Some(self.add(&mut jobs, job))
     }
 
     fn add(&self, jobs: &mut Vec<Arc<RunningJob>>, job: RunningJob) -> Registration {
@@ -93,6 +104,30 @@ impl RunningJobs {
     fn jobs(&self) -> MutexGuard<'_, Vec<Arc<RunningJob>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether the limits for [`ThreadType::Quick`] allow this job beside the running `jobs`.
+fn has_quick_thread(jobs: &[Arc<RunningJob>], label: &JobLabel) -> bool {
+    let quick = || jobs.iter().filter(|job| job.thread == ThreadType::Quick);
+    label.was_quick
+        && quick().all(|job| job.label.owner != label.owner)
+        && quick().count() < QUICK_THREADS_MAX
+}
+
+/// Whether the limits for [`ThreadType::Extra`] allow this job beside the running `jobs`.
+fn has_extra_thread(jobs: &[Arc<RunningJob>], label: &JobLabel) -> bool {
+    let extras = || jobs.iter().filter(|job| job.thread == ThreadType::Extra);
+    let kind = label.work.0;
+    let extras_of_owner = extras().filter(|job| job.label.owner == label.owner);
+    let extras_of_kind = extras().filter(|job| job.label.work.0 == kind);
+    let small_call_site = kind.call_site_if_small();
+    let may_use_reserve = small_call_site.is_some()
+        && extras().all(|job| job.label.work.0.call_site_if_small() != small_call_site);
+    let threads_max = EXTRA_THREADS_MAX + usize::from(may_use_reserve) * RESERVE_THREADS_MAX;
+    extras().all(|job| job.label.work != label.work)
+        && extras_of_owner.count() < EXTRA_THREADS_PER_OWNER_MAX
+        && extras_of_kind.count() < EXTRA_THREADS_PER_KIND_MAX
+        && extras().count() < threads_max
 }
 
 impl Drop for Registration {
@@ -112,6 +147,7 @@ mod tests {
         JobLabel {
             owner: owner.to_owned(),
             work: (JobKind::new(TypeId::of::<()>(), 0), Some(operation)),
+            was_quick: false,
         }
     }
 
@@ -187,6 +223,28 @@ mod tests {
             label.work.0 = JobKind::new(call_site, bytes);
             let extra = running.register_extra(&label, LONG_TIME_MIN);
             assert_eq!(extra.is_some(), is_allowed, "job {number}");
+            registrations.extend(extra);
+        }
+    }
+
+    #[test]
+    fn jobs_that_were_quick_get_threads_when_all_others_are_taken() {
+        let running = RunningJobs::default();
+        let mut registrations = vec![running.register(label("a", 0), Duration::ZERO)];
+        let jobs = [
+            ("a", false, true),
+            ("a", false, true),
+            ("b", false, true),
+            ("a", true, true),
+            ("a", true, false),
+            ("b", true, true),
+            ("c", true, false),
+        ];
+        for ((owner, was_quick, is_allowed), operation) in jobs.into_iter().zip(1..) {
+            let mut label = label(owner, operation);
+            label.was_quick = was_quick;
+            let extra = running.register_extra(&label, LONG_TIME_MIN);
+            assert_eq!(extra.is_some(), is_allowed, "job {operation}");
             registrations.extend(extra);
         }
     }
