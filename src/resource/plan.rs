@@ -44,6 +44,7 @@ mod escalation;
 mod eviction;
 pub mod kind_limits;
 mod managed_fields;
+mod namespace;
 mod patch;
 mod pod_range;
 mod policies;
@@ -175,7 +176,7 @@ fn plan_once(
         warnings: RefCell::default(),
         audit_notes: RefCell::default(),
         authorizer: OnceCell::new(),
-        namespace_object: OnceCell::new(),
+        namespace_cache: namespace::NamespaceCache::default(),
     };
     ctx.check_verb_and_scope()?;
     let planned = plan_verb(&ctx, inputs);
@@ -259,8 +260,7 @@ struct Context<'a> {
     audit_notes: RefCell<Notes>,
     /// See [`Context::authorizer`].
     authorizer: OnceCell<Authorizer<'a>>,
-    /// See [`Context::namespace_object`].
-    namespace_object: OnceCell<Result<Option<Value>, Status>>,
+    namespace_cache: namespace::NamespaceCache,
 }
 
 /// Adds changes of other objects to the plan's first transaction, so that all are written or none.
@@ -347,16 +347,6 @@ impl<'a> Context<'a> {
 
     fn namespace(&self) -> Option<&str> {
         self.request.namespace.as_deref()
-    }
-
-    /// The Namespace object of the request, if there is one. It is parsed at most once.
-    fn namespace_object(&self) -> Result<Option<&Value>, Status> {
-        let read = || {
-            let key = format!("namespaces//{}", self.namespace()?);
-            Some(parse(&self.view.get(&key)?.value))
-        };
-        let object = self.namespace_object.get_or_init(|| read().transpose());
-        object.as_ref().map(Option::as_ref).map_err(Clone::clone)
     }
 
     /// The object's name, from the request's URL path.
@@ -506,8 +496,11 @@ fn verb_name(verb: &Verb) -> &'static str {
 }
 
 fn parse(value: &[u8]) -> Result<Value, Status> {
-    serde_json::from_slice(value)
-        .map_err(|error| Status::internal(format!("a stored object cannot be read: {error}")))
+    serde_json::from_slice(value).map_err(|error| unreadable(&error))
+}
+
+fn unreadable(error: &serde_json::Error) -> Status {
+    Status::internal(format!("a stored object cannot be read: {error}"))
 }
 
 fn check_size(bytes: usize, object_bytes_max: usize) -> Result<(), Status> {

@@ -12,6 +12,7 @@ from custom_resources import DEFINITIONS, definition, thing, things
 from rights import RBAC, SECRETS, words
 
 NAMESPACE = "/api/v1/namespaces/default"
+HOOK = {"sideEffects": "None", "admissionReviewVersions": ["v1"]}
 
 
 def send_other_client_to_worker_threads(attacker):
@@ -78,6 +79,18 @@ def writes_in_a_large_namespace(attacker):
     expect(attacker.codes[200] > 4 and attacker.codes[201] > 20, "too few patches or creations succeeded")
 
 
+def webhooks_that_do_not_select_a_large_namespace(attacker):
+    """No webhook is ever called. But each write, also the other client's, is compared with the selectors of all 9,500."""
+    enlarge_namespace(attacker)
+    hook = HOOK | {"rules": [rule("*")], "clientConfig": {"url": "https://127.0.0.1:1"}, "namespaceSelector": {"matchLabels": {"no": "no"}}}
+    hooks = [{"name": f"w{index}.a.b"} | hook for index in range(950)]
+    for number in range(10):
+        kind = ("validating", "mutating")[number % 2]
+        attacker.must("POST", f"{ADMISSION}/{kind}webhookconfigurations", named(f"w{number}", webhooks=hooks))
+    attacker.repeat(lambda _: attacker.ask("POST", f"{SECRETS}?dryRun=All", named("s")), 100_000, threads=600, seconds=5)
+    expect(attacker.codes[201] > 20, "too few creations succeeded")
+
+
 def slow_authorization_on_thousands_of_connections(attacker):
     """Each request takes 40 ms to authorize. Then a new connection comes from the same address, as behind a load balancer."""
     rules = [{"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"], "resourceNames": words(1_000)}] * 40
@@ -96,7 +109,7 @@ def webhooks_whose_names_do_not_resolve(attacker):
     """The attacker is also the DNS server, and never answers."""
     server = socket.socket(type=socket.SOCK_DGRAM)
     server.bind(("0.0.0.0", 53))
-    common = {"rules": [rule("secrets")], "failurePolicy": "Ignore", "timeoutSeconds": 3, "sideEffects": "None", "admissionReviewVersions": ["v1"]}
+    common = HOOK | {"rules": [rule("secrets")], "failurePolicy": "Ignore", "timeoutSeconds": 3}
     for number in range(9):
         hosts = [f"h{number}-{index}.a.test" for index in range(500)]
         hooks = [{"name": host, "clientConfig": {"url": f"https://{host}/"}} | common for host in hosts]

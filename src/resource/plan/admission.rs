@@ -164,7 +164,7 @@ fn check_pod_security(
     {
         return Ok(None);
     }
-    let namespace = ctx.namespace_object()?.unwrap_or(&Value::Null);
+    let namespace = ctx.namespace_summary()?.unwrap_or(&Value::Null);
     let policy = Policy::of(namespace, default_level, &mut Causes::default());
     let pod_pointer = path.strip_suffix("/spec").unwrap_or_default();
     let annotations = object.pointer(&format!("{pod_pointer}/metadata/annotations"));

@@ -232,7 +232,7 @@ fn require_active_namespace(ctx: &Context<'_>, object: &Value) -> Result<Vec<Com
     };
     let kind = registry::find("", "v1", "namespaces").expect("namespaces are in the registry");
     let key = kind.key(None, namespace);
-    let (Some(record), Some(namespace_object)) = (ctx.view.get(&key), ctx.namespace_object()?)
+    let (Some(record), Some(namespace_object)) = (ctx.view.get(&key), ctx.namespace_summary()?)
     else {
         return Err(Status::not_found(kind, namespace));
     };

@@ -50,45 +50,36 @@ pub(super) fn validate(ctx: &Context<'_>, change: Change<'_>) -> Result<(), Stat
     if !has_matching_policy(ctx, VALIDATING, change) {
         return Ok(());
     }
-    let (request, namespace) = (
-        ctx.attributes(change, ctx.kind.version),
-        ctx.namespace_of(change)?.unwrap_or(&Value::Null),
-    );
-    let write = Write {
-        object: change.object,
-        before: change.before,
-        request: &request,
-        namespace,
-        authorizer: ctx.authorizer(),
-        steps: &ctx.cel_budget,
-    };
+    let request = ctx.attributes(change, ctx.kind.version);
     // Evaluate all policies, even after a denial, because each may add annotations to the audit log.
     let mut denial = None;
-    for_each_match(
-        ctx,
-        VALIDATING,
-        change,
-        write.namespace,
-        &mut |policy, binding, params| {
-            let evaluation = match params {
-                Ok(params) => policy.evaluate(write, params),
-                Err(violation) => Evaluation {
-                    policy_errors: vec![violation],
-                    ..Evaluation::default()
-                },
-            };
-            if let Some(violation) = apply_actions(ctx, policy, binding, evaluation)
-                && denial.is_none()
-            {
-                let (policy, name, why) = (&policy.name, &binding.name, &violation.message);
-                let why = format!(
-                    "ValidatingAdmissionPolicy '{policy}' with binding '{name}' denied request: {why}"
-                );
-                denial = Some(refusal(ctx, change, &violation.reason, &why));
-            }
-            Ok(())
-        },
-    )?;
+    for_each_match(ctx, VALIDATING, change, &mut |policy, binding, params| {
+        let write = Write {
+            object: change.object,
+            before: change.before,
+            request: &request,
+            namespace: ctx.whole_namespace(change)?,
+            authorizer: ctx.authorizer(),
+            steps: &ctx.cel_budget,
+        };
+        let evaluation = match params {
+            Ok(params) => policy.evaluate(write, params),
+            Err(violation) => Evaluation {
+                policy_errors: vec![violation],
+                ..Evaluation::default()
+            },
+        };
+        if let Some(violation) = apply_actions(ctx, policy, binding, evaluation)
+            && denial.is_none()
+        {
+            let (policy, name, why) = (&policy.name, &binding.name, &violation.message);
+            let why = format!(
+                "ValidatingAdmissionPolicy '{policy}' with binding '{name}' denied request: {why}"
+            );
+            denial = Some(refusal(ctx, change, &violation.reason, &why));
+        }
+        Ok(())
+    })?;
     denial.map_or(Ok(()), Err)
 }
 
@@ -144,57 +135,48 @@ pub(super) fn mutate(
     let mut current = object;
     let original = current.clone();
     let change = Change::of(&original, before);
-    let (request, namespace) = (
-        ctx.attributes(change, ctx.kind.version),
-        ctx.namespace_of(change)?.unwrap_or(&Value::Null),
-    );
-    for_each_match(
-        ctx,
-        MUTATING,
-        change,
-        namespace,
-        &mut |policy, binding, params| {
-            if is_reinvocation && !policy.is_reinvocable {
-                return Ok(());
-            }
-            let to_status = |violation: &Violation| {
-                let why = format!(
-                    "policy '{}' with binding '{}' denied request: {}",
-                    policy.name, binding.name, violation.message
-                );
-                refusal(ctx, change, &violation.reason, &why)
+    let request = ctx.attributes(change, ctx.kind.version);
+    for_each_match(ctx, MUTATING, change, &mut |policy, binding, params| {
+        if is_reinvocation && !policy.is_reinvocable {
+            return Ok(());
+        }
+        let to_status = |violation: &Violation| {
+            let why = format!(
+                "policy '{}' with binding '{}' denied request: {}",
+                policy.name, binding.name, violation.message
+            );
+            refusal(ctx, change, &violation.reason, &why)
+        };
+        let params = params.map_err(|violation| to_status(&violation))?;
+        for index in 0..policy.mutation_count() {
+            let write = Write {
+                object: &current,
+                before,
+                request: &request,
+                namespace: ctx.whole_namespace(change)?,
+                authorizer: ctx.authorizer(),
+                steps: &ctx.cel_budget,
             };
-            let params = params.map_err(|violation| to_status(&violation))?;
-            for index in 0..policy.mutation_count() {
-                let write = Write {
-                    object: &current,
-                    before,
-                    request: &request,
-                    namespace,
-                    authorizer: ctx.authorizer(),
-                    steps: &ctx.cel_budget,
-                };
-                let changes = policy.compute_mutation(index, write, params);
-                let patched = match changes.map_err(|violation| to_status(&violation))? {
-                    None => continue,
-                    Some(MutationResult::Merge(config)) => {
-                        let merged = merge(&current, &config, ValueType::of(ctx.kind));
-                        let checked = document::check(&merged);
-                        checked.map_err(|why| to_status(&Violation::invalid(why.to_string())))?;
-                        merged
-                    }
-                    Some(MutationResult::Patch(patch)) => {
-                        let patched = patch::apply(None, &current, PatchType::Json, &patch);
-                        patched.map_err(|why| to_status(&Violation::invalid(why.to_string())))?
-                    }
-                };
-                current = normalize(&patched)?;
-                ctx.cel_budget
-                    .subtract(MUTATION_STEPS + memory_bytes(&current) / BYTES_PER_STEP);
-            }
-            Ok(())
-        },
-    )?;
+            let changes = policy.compute_mutation(index, write, params);
+            let patched = match changes.map_err(|violation| to_status(&violation))? {
+                None => continue,
+                Some(MutationResult::Merge(config)) => {
+                    let merged = merge(&current, &config, ValueType::of(ctx.kind));
+                    let checked = document::check(&merged);
+                    checked.map_err(|why| to_status(&Violation::invalid(why.to_string())))?;
+                    merged
+                }
+                Some(MutationResult::Patch(patch)) => {
+                    let patched = patch::apply(None, &current, PatchType::Json, &patch);
+                    patched.map_err(|why| to_status(&Violation::invalid(why.to_string())))?
+                }
+            };
+            current = normalize(&patched)?;
+            ctx.cel_budget
+                .subtract(MUTATION_STEPS + memory_bytes(&current) / BYTES_PER_STEP);
+        }
+        Ok(())
+    })?;
     Ok(current)
 }
 
@@ -208,12 +190,11 @@ fn for_each_match(
     ctx: &Context<'_>,
     is_mutating: bool,
     change: Change<'_>,
-    namespace: &Value,
     callback: &mut MatchCallback<'_>,
 ) -> Result<(), Status> {
     let bindings = bindings(ctx.view, is_mutating);
     let target = ctx.target(change);
-    let namespace_labels = (!namespace.is_null()).then(|| &namespace["metadata"]["labels"]);
+    let namespace_labels = ctx.namespace_labels(change)?;
     let applies = |matching: &Matching| {
         matching.matched_version(&target).is_some()
             && matching.selects_namespace(namespace_labels)

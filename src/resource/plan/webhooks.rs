@@ -314,8 +314,7 @@ impl Context<'_> {
         let Some(version) = hook.matching.matched_version(&target) else {
             return Ok(CallState::NotMatched);
         };
-        let namespace = self.namespace_of(change)?;
-        let labels = namespace.map(|object| &object["metadata"]["labels"]);
+        let labels = self.namespace_labels(change)?;
         let is_selected = hook.matching.selects_namespace(labels)
             && hook.matching.selects_object([change.object, change.before]);
         if !is_selected {
@@ -420,19 +419,6 @@ impl Context<'_> {
             timeout_seconds: hook.timeout_seconds,
         });
         CallState::Pending
-    }
-
-    /// The Namespace of the changed object; `None` for a cluster-scoped object. If the changed object is a Namespace,
-    /// returns that object.
-    pub(super) fn namespace_of<'a>(
-        &'a self,
-        change: Change<'a>,
-    ) -> Result<Option<&'a Value>, Status> {
-        if self.kind.built_in_kind() == "Namespace" {
-            let mut new_and_old = [change.object, change.before].into_iter();
-            return Ok(new_and_old.find(|object| object["metadata"].is_object()));
-        }
-        self.namespace_object()
     }
 
     /// Converts a custom object to the given API version. Built-in kinds are not converted.

@@ -1,5 +1,8 @@
 //! Decides which writes a webhook or an admission policy applies to, from its rules and selectors.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use serde_json::Value;
 
 use super::parse_cache::ParseCache;
@@ -9,6 +12,16 @@ use crate::store::View;
 
 /// The result of [`rule_entries`] for each stored object.
 static ENTRIES_CACHE: ParseCache<usize> = ParseCache::new();
+
+/// The groups and versions of the built-in kinds, by their plural name. One write may look them up for 10,000 webhooks.
+static BUILT_IN_VERSIONS: LazyLock<BTreeMap<&str, Vec<(&str, &str)>>> = LazyLock::new(|| {
+    let mut by_plural = BTreeMap::<_, Vec<_>>::new();
+    for kind in kinds() {
+        let versions = by_plural.entry(kind.plural).or_default();
+        versions.push((kind.group, kind.version));
+    }
+    by_plural
+});
 
 /// Counts the operations, groups, versions, resources and names in all rules of a webhook configuration, a policy or a
 /// binding.
@@ -211,13 +224,9 @@ fn served_versions<'a>(kind: &'a KindInfo<'a>) -> Vec<&'a str> {
         let served = versions.filter(|version| version.served);
         return served.map(|version| version.name.as_str()).collect();
     }
-    let is_same_resource =
-        |other: &&KindInfo<'_>| (other.group, other.plural) == (kind.group, kind.plural);
-    kinds()
-        .iter()
-        .filter(is_same_resource)
-        .map(|info| info.version)
-        .collect()
+    let versions = BUILT_IN_VERSIONS.get(kind.plural).into_iter().flatten();
+    let in_group = versions.filter(|(group, _)| *group == kind.group);
+    in_group.map(|(_, version)| *version).collect()
 }
 
 #[cfg(test)]
