@@ -16,8 +16,8 @@
 //! A flood from thousands of addresses has thousands of short queues. Then some priority rounds begin with the oldest
 //! clients and some with the newest, so those that came before or after the flood do not wait for all of it.
 //!
-//! Nobody knows the speed of a client that has hardly run. So that it does not wait behind thousands of such clients,
-//! the newest ones of each owner can have a group of their own (see [`Turn::among_newcomers`]).
+//! A client's speed is unknown until it has made several polls, so a new client could wait behind thousands of slow
+//! ones. Therefore the newest clients of each owner can have a group of their own (see [`Turn::among_newcomers`]).
 //!
 //! A poll cannot be interrupted. So after a very long poll, there is a pause in which only clients of other groups
 //! run, and only those with priority (see `pause.rs`).

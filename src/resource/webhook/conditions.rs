@@ -182,7 +182,7 @@ mod tests {
     use crate::resource::rbac::User;
     use crate::store::View;
 
-    /// Regression test: a large object could skip a policy with `failurePolicy: Ignore`, and nobody was told.
+    /// Regression test: a large object could skip a policy with `failurePolicy: Ignore`, and the client got no warning.
     #[test]
     fn the_client_is_warned_if_one_computation_uses_all_its_steps() {
         let budget = StepBudget::for_objects(1);
