@@ -10,12 +10,14 @@
 //!
 //! Computations do not run in the order of their arrival. Different clients and kinds of work take turns (see
 //! `queue.rs`). If long computations occupy the pool, others get extra threads (see `running_jobs.rs`). Work that
-//! was quick the last time has its own turns and extra threads (see `quick_jobs.rs`).
+//! has recently been quick has its own turns and extra threads (see `quick_jobs.rs`).
 
 mod queue;
 mod quick_jobs;
 mod running_jobs;
 mod slow_jobs;
+#[cfg(test)]
+mod tests;
 
 use std::any::{Any, TypeId};
 use std::cell::{Cell, RefCell};
@@ -37,7 +39,7 @@ use tokio::time::timeout;
 use super::waits::Wait;
 use crate::resource::Status;
 use queue::{JobKind, JobQueue, LONGEST_BYTES_MIN};
-use quick_jobs::QuickJobs;
+use quick_jobs::{QuickJobs, Speed};
 use running_jobs::{JobLabel, LONG_TIME_MIN, RunningJobs};
 use slow_jobs::{SlowJobs, monotonic_time, thread_processor_time};
 
@@ -102,7 +104,7 @@ impl Pool {
         let (kind, operation) = label.work;
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         queue.push(
-            (kind, label.was_quick),
+            (kind, label.speed),
             label.owner,
             (operation, namespace),
             job,
@@ -111,12 +113,19 @@ impl Pool {
         self.wakeups.send(()).expect("the threads never end");
     }
 
-    /// Queues the job in a slot. If the slot is empty or dropped when its turn comes, nothing happens.
-    fn add_slot(&self, label: JobLabel, namespace: u64, slot: Weak<JobSlot>) {
-        let (running, own_label) = (self.running.clone(), label.clone());
+    /// Queues the job in a slot. If the slot is empty or dropped when its turn comes, nothing happens. `key` is the
+    /// job's key in [`QuickJobs`].
+    fn add_slot(self: &Arc<Self>, label: JobLabel, namespace: u64, key: u64, slot: Weak<JobSlot>) {
+        let (pool, mut own_label) = (Arc::downgrade(self), label.clone());
         let run_if_needed = move || {
-            if let Some(job) = take_job(&slot) {
-                let _registration = running.register(own_label, monotonic_time());
+            let Some(pool) = pool.upgrade() else { return };
+            let speed = pool.quick_jobs.speed(key);
+            if speed < own_label.speed {
+                // Otherwise one quick request could bring hundreds of slow ones into the queue of quick jobs.
+                own_label.speed = speed;
+                pool.add_slot(own_label, namespace, key, slot);
+            } else if let Some(job) = take_job(&slot) {
+                let _registration = pool.running.register(own_label, monotonic_time());
                 job();
             }
         };
@@ -272,11 +281,11 @@ impl WorkerThreads {
         let (result_sender, mut result) = oneshot::channel();
         let (quick_jobs, key) = (pool.quick_jobs.clone(), self.quick_jobs_key::<F>());
         let mut label = self.label(JobKind::new(TypeId::of::<F>(), bytes));
-        label.was_quick = quick_jobs.contains(key);
+        label.speed = quick_jobs.speed(key);
         let job = move || quick_jobs.measure(key, thread_processor_time, || catch_panic(job));
         let job: Job = Box::new(move || drop(result_sender.send(job())));
         let slot = Arc::new(Mutex::new(Some(job)));
-        pool.add_slot(label.clone(), self.namespace, Arc::downgrade(&slot));
+        pool.add_slot(label.clone(), self.namespace, key, Arc::downgrade(&slot));
         let _wait = Wait::begin();
         let mut interval = LONG_TIME_MIN;
         let received = loop {
@@ -287,7 +296,7 @@ impl WorkerThreads {
             if let Ok(received) = timeout(interval, &mut result).await {
                 break received;
             }
-            label.was_quick = pool.quick_jobs.contains(key);
+            label.speed = pool.quick_jobs.speed(key);
             pool.try_extra_thread(&label, Arc::downgrade(&slot));
             interval = EXTRA_THREAD_INTERVAL_MAX.min(2 * interval);
         };
@@ -320,7 +329,7 @@ impl WorkerThreads {
         JobLabel {
             owner: current_owner(),
             work: (kind, self.operation),
-            was_quick: false,
+            speed: Speed::default(),
         }
     }
 }
@@ -374,204 +383,11 @@ fn run_jobs(wakeups: &Mutex<Receiver<()>>, queue: &Mutex<JobQueue>) {
         if wakeup.is_err() {
             return;
         }
-        let job = queue.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let mut queue = queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let job = queue.pop(monotonic_time());
+        drop(queue);
         if let Some(job) = job {
             job();
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt;
-
-    use super::*;
-    use crate::env::waits::Waits;
-
-    #[tokio::test]
-    async fn long_work_runs_on_another_thread() {
-        let test_thread = thread::current().id();
-        let thread_id = || thread::current().id();
-        let workers = WorkerThreads::with_threads();
-        assert_eq!(
-            workers.run(LONG_BYTES_MIN - 1, thread_id).await,
-            Ok(test_thread)
-        );
-        assert_ne!(
-            workers.run(LONG_BYTES_MIN, thread_id).await,
-            Ok(test_thread)
-        );
-        let no_threads = WorkerThreads::none();
-        assert_eq!(
-            no_threads.run(LONG_BYTES_MIN, thread_id).await,
-            Ok(test_thread)
-        );
-    }
-
-    #[tokio::test]
-    async fn after_a_small_job_was_slow_similar_jobs_run_on_another_thread() {
-        let test_thread = thread::current().id();
-        let workers = WorkerThreads::with_threads();
-        let runs_here = async |(operation, namespace): (&str, &str), bytes, duration| {
-            let job = move || {
-                let end = thread_processor_time() + duration;
-                while thread_processor_time() < end {}
-                thread::current().id() == test_thread
-            };
-            let workers = workers.clone().with_operation(operation, namespace);
-            workers.run(bytes, job).await.unwrap()
-        };
-        let (fast, slow) = (Duration::ZERO, slow_jobs::EXCESS_MAX * 2);
-        assert!(runs_here(("pods", "a"), 8_000, fast).await);
-        assert!(runs_here(("pods", "a"), 8_000, slow).await);
-        assert!(!runs_here(("pods", "b"), 8_000, fast).await);
-        assert!(runs_here(("pods", "a"), 1_000, fast).await);
-        assert!(runs_here(("secrets", "a"), 8_000, fast).await);
-    }
-
-    #[tokio::test]
-    async fn a_job_runs_while_long_jobs_occupy_all_permanent_threads() {
-        let workers = WorkerThreads::with_threads();
-        let (started_sender, started) = channel();
-        // Each job ends when its sender is dropped.
-        let start_long_job = |_| {
-            let (sender, end) = channel::<()>();
-            let started_sender = started_sender.clone();
-            let job = move || (started_sender.send(()), end.recv());
-            let mut result = Box::pin(workers.run(LONG_BYTES_MIN, job));
-            assert_eq!((&mut result).now_or_never(), None);
-            (sender, result)
-        };
-        let long_jobs: Vec<_> = (0..thread_count()).map(start_long_job).collect();
-        for _ in &long_jobs {
-            started.recv().unwrap();
-        }
-        let thread_name = || thread::current().name().unwrap().to_owned();
-        let result = timeout(
-            Duration::from_secs(30),
-            workers.run(LONG_BYTES_MIN, thread_name),
-        );
-        assert_eq!(result.await.unwrap().unwrap(), "worker-extra");
-    }
-
-    /// A pool whose jobs stay in its queue, and the receiver that its threads would have.
-    fn without_threads() -> (WorkerThreads, Arc<Mutex<JobQueue>>, Receiver<()>) {
-        let (wakeups, receiver) = channel();
-        let queue = Arc::new(Mutex::new(JobQueue::default()));
-        let pool = Pool {
-            queue: queue.clone(),
-            wakeups,
-            slow_jobs: SlowJobs::default(),
-            quick_jobs: Arc::default(),
-            running: RunningJobs::default(),
-        };
-        let workers = WorkerThreads {
-            pool: Some(Arc::new(pool)),
-            ..WorkerThreads::default()
-        };
-        (workers, queue, receiver)
-    }
-
-    #[tokio::test]
-    async fn a_queued_job_counts_as_a_wait_and_is_freed_when_its_caller_gives_up() {
-        let (workers, _queue, _receiver) = without_threads();
-        let (input, waits) = (Arc::new(()), Waits::default());
-        let captured = input.clone();
-        let mut result = Box::pin(workers.run(LONG_BYTES_MIN, move || drop(captured)));
-        assert_eq!(waits.track(|| (&mut result).now_or_never()), None);
-        assert_eq!((waits.is_waiting(), Arc::strong_count(&input)), (true, 2));
-        drop(result);
-        assert_eq!((waits.is_waiting(), Arc::strong_count(&input)), (false, 1));
-    }
-
-    #[tokio::test]
-    async fn a_job_does_not_wait_for_all_jobs_of_another_owner_size_operation_or_namespace() {
-        let (workers, queue, _receiver) = without_threads();
-        let (done, order) = channel();
-        let start = |name: &'static str, owner: &str, (operation, namespace), bytes: usize| {
-            let done = done.clone();
-            let workers = workers.clone().with_operation(operation, namespace);
-            let job = move || done.send(name).unwrap();
-            let mut result = Box::pin(async move { workers.run(bytes, job).await });
-            let mut cx = Context::from_waker(std::task::Waker::noop());
-            let polled = with_owner(&Rc::from(owner), || result.as_mut().poll(&mut cx));
-            assert!(polled.is_pending());
-            result
-        };
-        let _results = [
-            start("a1", "a", ("pods", "x"), 1 << 20),
-            start("a2", "a", ("pods", "x"), 1 << 20),
-            start("y", "a", ("pods", "y"), 1 << 20),
-            start("z", "a", ("pods", "z"), 1 << 20),
-            start("jobs", "a", ("jobs", "x"), 1 << 20),
-            start("b", "b", ("pods", "x"), 1 << 20),
-            start("short", "a", ("pods", "x"), LONG_BYTES_MIN),
-        ];
-        let jobs = std::iter::from_fn(|| queue.lock().unwrap().pop());
-        for job in jobs {
-            job();
-        }
-        let order: Vec<_> = order.try_iter().collect();
-        assert_eq!(order, ["a1", "short", "b", "jobs", "y", "z", "a2"]);
-    }
-
-    /// Regression test: in a large Namespace all writes count as expensive, so quick ones waited behind the slow ones.
-    #[tokio::test]
-    async fn a_job_that_was_quick_does_not_wait_for_all_other_operations() {
-        let (workers, queue, _receiver) = without_threads();
-        let (done, order) = channel();
-        let start = |operation: u8| {
-            let (done, workers) = (done.clone(), workers.clone().with_operation(operation, ""));
-            let job = move || done.send(operation).unwrap();
-            let mut result = Box::pin(async move { workers.run(LONG_BYTES_MIN, job).await });
-            assert_eq!((&mut result).now_or_never(), None);
-            result
-        };
-        let run_all = || std::iter::from_fn(|| queue.lock().unwrap().pop()).for_each(|job| job());
-        let _earlier_result = start(9);
-        run_all();
-        let _results = [1, 2, 3, 9].map(start);
-        run_all();
-        assert_eq!(order.try_iter().collect::<Vec<_>>(), [9, 1, 9, 2, 3]);
-    }
-
-    #[test]
-    fn a_caught_panic_propagates_outside_of_a_real_node() {
-        let catch_test_panic = || catch_panic(|| -> () { panic!("broken") });
-        assert!(catch_unwind(catch_test_panic).is_err());
-        assert!(!IS_CATCHING.get());
-    }
-
-    /// Repeats itself in a child process, because the setting applies to all tests of a process.
-    #[test]
-    fn a_caught_panic_becomes_an_error_in_a_real_node() {
-        const IS_CHILD: &str = "KAGERO_TEST_IS_CHILD";
-        if std::env::var_os(IS_CHILD).is_none() {
-            let mut child = std::process::Command::new(std::env::current_exe().unwrap());
-            child.arg("a_caught_panic_becomes_an_error_in_a_real_node");
-            let output = child.env(IS_CHILD, "1").output().unwrap().stdout;
-            let output = String::from_utf8_lossy(&output);
-            assert!(output.contains("1 passed"), "{output}");
-            return;
-        }
-        SURVIVES_PANICS.store(true, Ordering::Relaxed);
-        let broken = || -> () { panic!("broken") };
-        assert_eq!(catch_panic(broken), Err(Panicked));
-        let catching = catch_panic_async(async { broken() });
-        assert_eq!(catching.now_or_never(), Some(Err(Panicked)));
-    }
-
-    #[tokio::test]
-    async fn a_panic_is_caught_in_any_poll_of_a_future() {
-        let panics_later = async {
-            tokio::task::yield_now().await;
-            assert!(IS_CATCHING.get());
-            panic!("broken")
-        };
-        let catching = catch_panic_async::<_>(panics_later);
-        let result: Result<Result<(), _>, _> = AssertUnwindSafe(catching).catch_unwind().await;
-        assert!(result.is_err());
-        assert!(!IS_CATCHING.get());
-        assert_eq!(catch_panic_async(async { 1 }).await, Ok(1));
     }
 }

@@ -4,11 +4,16 @@
 //! kinds take turns, within one kind the owners, within one owner the operations, and within one operation the
 //! namespaces. So a short job does not wait for many long ones, and a client's job does not wait for all jobs of another
 //! client. More operations give an owner no more turns, and more namespaces give an operation none.
+//!
+//! Jobs of one kind can differ a hundredfold in their time. So each [`Speed`] of a kind has its own turn, and that turn
+//! lasts for a time ([`QUICK_TIME_MAX`]), not for one job.
 
 use std::any::TypeId;
 use std::collections::VecDeque;
 use std::fmt;
+use std::time::Duration;
 
+use super::quick_jobs::{QUICK_TIME_MAX, Speed};
 use super::{Job, LONG_BYTES_MIN};
 
 /// All jobs of at least this many bytes count as equally long.
@@ -44,32 +49,47 @@ type Rotation<K, V> = VecDeque<(K, V)>;
 /// The waiting jobs of one owner, by the hashes of their operation and namespace.
 type Operations = Rotation<Option<u64>, Rotation<u64, VecDeque<Job>>>;
 
-/// The waiting jobs, by kind, owner, operation and namespace. The jobs of a kind that were quick the last time have
-/// their own turn. Invariant: no inner queue is empty.
+/// The waiting jobs. Invariant: no inner queue is empty.
 #[derive(Default)]
-pub(super) struct JobQueue(Rotation<(JobKind, bool), Rotation<String, Operations>>);
+pub(super) struct JobQueue {
+    /// The jobs by kind and expected speed, owner, operation and namespace.
+    kinds: Rotation<(JobKind, Speed), Rotation<String, Operations>>,
+    /// When the turn of the first entry of `kinds` began; `None` if no job was taken in it yet.
+    turn_began: Option<Duration>,
+}
 
 impl JobQueue {
     pub(super) fn push(
         &mut self,
-        (kind, was_quick): (JobKind, bool),
+        kind: (JobKind, Speed),
         owner: String,
         (operation, namespace): (Option<u64>, u64),
         job: Job,
     ) {
-        let owners = get_or_insert(&mut self.0, (kind, was_quick));
+        let owners = get_or_insert(&mut self.kinds, kind);
         let operations = get_or_insert(owners, owner);
         get_or_insert(get_or_insert(operations, operation), namespace).push_back(job);
     }
 
-    pub(super) fn pop(&mut self) -> Option<Job> {
-        take_turn(&mut self.0, |owners| {
-            take_turn(owners, |operations| {
-                take_turn(operations, |namespaces| {
-                    take_turn(namespaces, VecDeque::pop_front)
-                })
+    /// Takes the next job. `now` is a reading of the monotonic clock.
+    pub(super) fn pop(&mut self, now: Duration) -> Option<Job> {
+        let is_over = |began: &mut Duration| now >= *began + QUICK_TIME_MAX;
+        if self.turn_began.take_if(is_over).is_some() {
+            self.kinds.rotate_left(1);
+        }
+        let (_, owners) = self.kinds.front_mut()?;
+        let job = take_turn(owners, |operations| {
+            take_turn(operations, |namespaces| {
+                take_turn(namespaces, VecDeque::pop_front)
             })
-        })
+        });
+        if owners.is_empty() {
+            self.kinds.pop_front();
+            self.turn_began = None;
+        } else {
+            self.turn_began.get_or_insert(now);
+        }
+        job
     }
 }
 
@@ -100,4 +120,34 @@ fn get_or_insert<K: PartialEq, V: Default>(rotation: &mut Rotation<K, V>, key: K
         rotation.len() - 1
     });
     &mut rotation[index].1
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use super::*;
+
+    /// Regression test: with one job for each turn, a client's small writes waited for seconds behind slower ones.
+    #[test]
+    fn a_turn_ends_after_a_time() {
+        let (mut queue, (done, order)) = (JobQueue::default(), channel());
+        let kind = JobKind::new(TypeId::of::<()>(), 0);
+        for (name, millis, count) in [('s', 30, 3), ('m', 5, 5), ('q', 2, 7)] {
+            let time = Duration::from_millis(millis);
+            for _ in 0..count {
+                let done = done.clone();
+                let job = Box::new(move || done.send((name, time)).unwrap());
+                queue.push((kind, Speed::of(time)), String::new(), (None, 0), job);
+            }
+        }
+        let (mut now, mut names) = (Duration::ZERO, String::new());
+        while let Some(job) = queue.pop(now) {
+            job();
+            let (name, time) = order.recv().unwrap();
+            names.push(name);
+            now += time;
+        }
+        assert_eq!(names, "smmqqqqqsmmqqsm");
+    }
 }

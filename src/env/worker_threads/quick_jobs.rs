@@ -1,18 +1,38 @@
-//! [`QuickJobs`]: remembers which computations were quick the last time.
+//! [`QuickJobs`]: remembers how quick each kind of computation has recently been.
 //!
-//! Callers often know only that a computation may be slow. For example, each write in a very large Namespace counts as
-//! expensive, and so does each write of a custom resource. Most of them are quick, and should not wait for the slow ones.
-//! This is only a guess: a client can send a quick request and then a slow one.
+//! Callers often know only that a computation may be slow. For example, each write of a custom resource counts as
+//! expensive. Most of them are quick, and should not wait for the slow ones. This is only a guess: a client can send a
+//! quick request and then a slow one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// A computation is quick if it takes less time than this.
-const QUICK_TIME_MAX: Duration = Duration::from_millis(10);
+pub(super) const QUICK_TIME_MAX: Duration = Duration::from_millis(10);
+/// The number of different [`Speed`]s.
+const SPEEDS: u64 = 4;
 /// How many keys are remembered. A key replaces an older one that has the same slot.
 const SLOTS: usize = 1_024;
 
-/// The keys of quick computations. A key is a hash of the owner, the call site, the operation and the namespace's queue.
+/// How quick a computation is: 0 if it is slow or unknown, 1 if it takes less than [`QUICK_TIME_MAX`], 2 if it takes
+/// less than a quarter of that, and 3 if it takes less than a sixteenth.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Speed(u64);
+
+impl Speed {
+    pub(super) fn of(time: Duration) -> Self {
+        let factors = [1, 4, 16].iter();
+        let passed = factors.filter(|factor| time < QUICK_TIME_MAX / **factor);
+        Self(passed.count() as u64)
+    }
+
+    pub(super) fn is_quick(self) -> bool {
+        self.0 > 0
+    }
+}
+
+/// The speeds of computations, by key. A key is a hash of the owner, the call site, the operation and the namespace's
+/// queue. A slot holds a key whose lowest bits are replaced by its speed.
 #[derive(Debug)]
 pub(super) struct QuickJobs([AtomicU64; SLOTS]);
 
@@ -23,12 +43,12 @@ impl Default for QuickJobs {
 }
 
 impl QuickJobs {
-    /// Whether the last computation with this key was quick. `false` if none is known.
-    pub(super) fn contains(&self, key: u64) -> bool {
-        self.slot(key).load(Ordering::Relaxed) == key
+    /// The speed that the next computation with this key will probably have.
+    pub(super) fn speed(&self, key: u64) -> Speed {
+        self.known_speed(key).unwrap_or_default()
     }
 
-    /// Runs a computation, and records whether it was quick by this clock.
+    /// Runs a computation, and records its speed by this clock.
     pub(super) fn measure<T>(
         &self,
         key: u64,
@@ -37,12 +57,22 @@ impl QuickJobs {
     ) -> T {
         let before = clock();
         let result = job();
-        if clock().saturating_sub(before) < QUICK_TIME_MAX {
-            self.slot(key).store(key, Ordering::Relaxed);
-        } else if self.contains(key) {
-            self.slot(key).store(0, Ordering::Relaxed);
+        let measured = Speed::of(clock().saturating_sub(before));
+        let speed = match self.known_speed(key) {
+            // It rises slowly, so that a client gains little by alternating quick and slow requests.
+            Some(Speed(known)) => Some(measured.min(Speed(known + 1))),
+            None => measured.is_quick().then_some(measured),
+        };
+        if let Some(Speed(speed)) = speed {
+            let entry = key / SPEEDS * SPEEDS + speed;
+            self.slot(key).store(entry, Ordering::Relaxed);
         }
         result
+    }
+
+    fn known_speed(&self, key: u64) -> Option<Speed> {
+        let entry = self.slot(key).load(Ordering::Relaxed);
+        (entry / SPEEDS == key / SPEEDS).then_some(Speed(entry % SPEEDS))
     }
 
     fn slot(&self, key: u64) -> &AtomicU64 {
@@ -55,14 +85,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_quick_only_after_a_quick_computation() {
+    fn a_speed_falls_at_once_and_rises_step_by_step() {
         let (jobs, now) = (QuickJobs::default(), std::cell::Cell::new(Duration::ZERO));
-        let run = |key, time| jobs.measure(key, || now.get(), || now.update(|now| now + time));
-        assert!(!jobs.contains(1));
-        run(1, QUICK_TIME_MAX / 2);
-        run(1 + SLOTS as u64, QUICK_TIME_MAX);
-        assert!(jobs.contains(1), "another key's slow job should not count");
-        run(1, QUICK_TIME_MAX);
-        assert!(!jobs.contains(1));
+        let key = 1 << 40;
+        let speed_after = |job_key, micros| {
+            let time = Duration::from_micros(micros);
+            jobs.measure(job_key, || now.get(), || now.update(|now| now + time));
+            jobs.speed(key).0
+        };
+        let speeds = [10_000, 100, 2_000, 10_000, 100, 100, 100, 100, 5_000];
+        let speeds = speeds.map(|micros| speed_after(key, micros));
+        assert_eq!(speeds, [0, 3, 2, 0, 1, 2, 3, 3, 1]);
+        let same_slot = key + SLOTS as u64;
+        assert_eq!(speed_after(same_slot, 10_000), 1, "a slow key is not added");
+        assert_eq!(speed_after(same_slot, 100), 0, "a quick key is added");
     }
 }

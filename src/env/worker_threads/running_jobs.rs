@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::queue::JobKind;
+use super::quick_jobs::Speed;
 
 /// A job is long once it has run for this time.
 pub(super) const LONG_TIME_MIN: Duration = Duration::from_millis(50);
@@ -17,7 +18,7 @@ const EXTRA_THREADS_MAX: usize = 4;
 /// How many threads beyond [`EXTRA_THREADS_MAX`] there may be for small jobs. Each call site gets one, if none of its small
 /// jobs has an extra thread yet.
 const RESERVE_THREADS_MAX: usize = 2;
-/// How many further threads there may be for jobs that were quick the last time. Each owner gets one.
+/// How many further threads there may be for jobs that have recently been quick. Each owner gets one.
 const QUICK_THREADS_MAX: usize = 2;
 /// The maximum number of extra threads for the jobs of one owner.
 const EXTRA_THREADS_PER_OWNER_MAX: usize = 2;
@@ -31,8 +32,8 @@ pub(super) struct JobLabel {
     pub(super) owner: String,
     /// The job's kind, and the hash of its operation.
     pub(super) work: (JobKind, Option<u64>),
-    /// Whether the owner's last such job was quick (see `quick_jobs.rs`).
-    pub(super) was_quick: bool,
+    /// How quick the owner's last such jobs were.
+    pub(super) speed: Speed,
 }
 
 #[derive(Debug)]
@@ -109,7 +110,7 @@ impl RunningJobs {
 /// Whether the limits for [`ThreadType::Quick`] allow this job beside the running `jobs`.
 fn has_quick_thread(jobs: &[Arc<RunningJob>], label: &JobLabel) -> bool {
     let quick = || jobs.iter().filter(|job| job.thread == ThreadType::Quick);
-    label.was_quick
+    label.speed.is_quick()
         && quick().all(|job| job.label.owner != label.owner)
         && quick().count() < QUICK_THREADS_MAX
 }
@@ -147,7 +148,7 @@ mod tests {
         JobLabel {
             owner: owner.to_owned(),
             work: (JobKind::new(TypeId::of::<()>(), 0), Some(operation)),
-            was_quick: false,
+            speed: Speed::default(),
         }
     }
 
@@ -242,7 +243,9 @@ mod tests {
         ];
         for ((owner, was_quick, is_allowed), operation) in jobs.into_iter().zip(1..) {
             let mut label = label(owner, operation);
-            label.was_quick = was_quick;
+            if was_quick {
+                label.speed = Speed::of(Duration::ZERO);
+            }
             let extra = running.register_extra(&label, LONG_TIME_MIN);
             assert_eq!(extra.is_some(), is_allowed, "job {operation}");
             registrations.extend(extra);
