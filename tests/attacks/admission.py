@@ -17,6 +17,7 @@ from cluster import MAPS, expect
 ADMISSION = "/apis/admissionregistration.k8s.io/v1"
 DEFAULT = "/api/v1/namespaces/default"
 SECRETS = f"{DEFAULT}/secrets"
+HOOK = {"sideEffects": "None", "admissionReviewVersions": ["v1"]}
 # About 4,000 values, which take 2.5 MB when they are decoded.
 MANY_MAPS = {"metadata": {"name": "t"}, "template": {"spec": {"containers": [
     {"name": f"c{n}", "image": "i", "env": [{"name": "a"}] * 1_000} for n in range(4)]}}}
@@ -51,8 +52,8 @@ def bind(attacker, name, times=1, kind="validating", **spec):
 
 
 def webhooks(attacker, name, count, resource, url="https://127.0.0.1:1/", seconds=4, **config):
-    hooks = [{"name": f"h{n}.a.b", "clientConfig": {"url": url} | config, "rules": [rule(resource)], "sideEffects": "None",
-              "admissionReviewVersions": ["v1"], "failurePolicy": "Ignore", "timeoutSeconds": seconds} for n in range(count)]
+    hooks = [{"name": f"h{n}.a.b", "clientConfig": {"url": url} | config, "rules": [rule(resource)],
+              "failurePolicy": "Ignore", "timeoutSeconds": seconds} | HOOK for n in range(count)]
     return attacker.ask("POST", f"{ADMISSION}/validatingwebhookconfigurations", named(name, webhooks=hooks))[0]
 
 
@@ -175,8 +176,9 @@ def repeated_writes_beyond_the_memory_limit_for_webhooks(attacker):
 
 def many_webhooks_for_other_kinds(attacker):
     """Each write of a controller is compared with all webhooks."""
-    for n in range(14):
-        webhooks(attacker, f"w{n}", 1_000, "podtemplates")
+    common = {"clientConfig": {"url": "https://127.0.0.1:1/"}, "rules": [rule("podtemplates")] * 5}
+    hooks = [{"name": f"h{n}.a.b"} | HOOK | common for n in range(1_000)]
+    attacker.must("POST", f"{ADMISSION}/validatingwebhookconfigurations", named("w", webhooks=hooks))
     replica_set(attacker, 1_000)
     time.sleep(5)
 

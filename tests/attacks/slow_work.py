@@ -4,7 +4,7 @@ import socket
 import threading
 import time
 
-from admission import ADMISSION, bind, named, rule
+from admission import ADMISSION, HOOK, bind, named, rule
 from attacker import MERGE_PATCH, PODS, pod_spec
 from cluster import MAPS, Client, expect
 from crowds import connections, expect_fast, send_on_all
@@ -12,7 +12,6 @@ from custom_resources import DEFINITIONS, definition, thing, things
 from rights import RBAC, SECRETS, words
 
 NAMESPACE = "/api/v1/namespaces/default"
-HOOK = {"sideEffects": "None", "admissionReviewVersions": ["v1"]}
 
 
 def send_other_client_to_worker_threads(attacker):
@@ -54,17 +53,18 @@ def slow_rules_for_objects_of_several_sizes(attacker):
 
 
 def enlarge_namespace(attacker):
-    """After this, each write in the other client's namespace counts as expensive, and needs a worker thread."""
+    """After this, each creation in the other client's namespace counts as expensive, and needs a worker thread."""
     metadata = {"annotations": dict.fromkeys(words(24_000, "a"), ""), "labels": dict.fromkeys(words(1_000, "l" * 50), "v" * 60)}
     attacker.must("PATCH", NAMESPACE, {"metadata": metadata}, MERGE_PATCH)
 
 
 def slow_rules_beside_a_large_namespace(attacker):
+    send_other_client_to_worker_threads(attacker)
     enlarge_namespace(attacker)
     write_with_slow_rules(attacker, [thing({})])
 
 
-def writes_in_a_large_namespace(attacker):
+def flood_large_namespace(attacker):
     """Each patch of the Namespace is slow, and each creation in it reads all of it."""
     enlarge_namespace(attacker)
     spec = {"matchConstraints": {"resourceRules": [rule("secrets")]}, "validations": [{"expression": "namespaceObject.metadata.name != ''"}]}
@@ -79,14 +79,28 @@ def writes_in_a_large_namespace(attacker):
     expect(attacker.codes[200] > 4 and attacker.codes[201] > 20, "too few patches or creations succeeded")
 
 
+def writes_in_a_large_namespace(attacker):
+    flood_large_namespace(attacker)
+
+
+def quick_writes_on_worker_threads_beside_slower_ones(attacker):
+    """A policy's rule sends the other client's writes to the worker threads, although the policy has no binding."""
+    spec = {"matchConstraints": {"resourceRules": [rule("configmaps")]}, "validations": [{"expression": "true"}]}
+    attacker.must("POST", f"{ADMISSION}/validatingadmissionpolicies", named("unbound", spec=spec))
+    flood_large_namespace(attacker)
+
+
 def webhooks_that_do_not_select_a_large_namespace(attacker):
-    """No webhook is ever called. But each write, also the other client's, is compared with the selectors of all 9,500."""
+    """No webhook is ever called. But each write, also the other client's, is compared with the selectors of all 2,000."""
     enlarge_namespace(attacker)
-    hook = HOOK | {"rules": [rule("*")], "clientConfig": {"url": "https://127.0.0.1:1"}, "namespaceSelector": {"matchLabels": {"no": "no"}}}
-    hooks = [{"name": f"w{index}.a.b"} | hook for index in range(950)]
+    absent = [{"key": "l" * 50 + f"-{number}", "operator": "DoesNotExist"} for number in range(15)]
+    selector = {"matchExpressions": absent + [{"key": "no", "operator": "Exists"}]}
+    hook = HOOK | {"rules": [rule("*")], "clientConfig": {"url": "https://127.0.0.1:1"}, "namespaceSelector": selector}
+    hooks = [{"name": f"w{index}.a.b"} | hook for index in range(500)]
     for number in range(10):
         kind = ("validating", "mutating")[number % 2]
-        attacker.must("POST", f"{ADMISSION}/{kind}webhookconfigurations", named(f"w{number}", webhooks=hooks))
+        code, _ = attacker.ask("POST", f"{ADMISSION}/{kind}webhookconfigurations", named(f"w{number}", webhooks=hooks))
+        expect(code == (201 if number < 4 else 422), "the limit is not 1,000 webhooks of each kind")
     attacker.repeat(lambda _: attacker.ask("POST", f"{SECRETS}?dryRun=All", named("s")), 100_000, threads=600, seconds=5)
     expect(attacker.codes[201] > 20, "too few creations succeeded")
 
@@ -110,7 +124,7 @@ def webhooks_whose_names_do_not_resolve(attacker):
     server = socket.socket(type=socket.SOCK_DGRAM)
     server.bind(("0.0.0.0", 53))
     common = HOOK | {"rules": [rule("secrets")], "failurePolicy": "Ignore", "timeoutSeconds": 3}
-    for number in range(9):
+    for number in range(2):
         hosts = [f"h{number}-{index}.a.test" for index in range(500)]
         hooks = [{"name": host, "clientConfig": {"url": f"https://{host}/"}} | common for host in hosts]
         attacker.must("POST", f"{ADMISSION}/validatingwebhookconfigurations", named(f"w{number}", webhooks=hooks))

@@ -33,8 +33,8 @@ def url_in_the_scheme_of_a_probe(attacker):
 
 
 def hosts_of_webhooks(attacker):
-    """The node parses a webhook's URL for each call. 1,500 writes each call up to 1,800 webhooks."""
+    """The node parses a webhook's URL for each call. 1,500 writes each call up to 1,000 webhooks."""
     webhooks(attacker, "long", 600, "secrets", f"https://{LETTERS[:675]}")  # beyond the limit
     for name in "ab":
-        expect(webhooks(attacker, name, 900, "secrets", f"https://{LONGEST_HOST}") == 201, "the webhooks were refused")
+        expect(webhooks(attacker, name, 500, "secrets", f"https://{LONGEST_HOST}") == 201, "the webhooks were refused")
     attacker.repeat(lambda _: attacker.ask("POST", f"{SECRETS}?dryRun=All", named("s"), node=attacker.follower), 1_500, threads=500, seconds=5)

@@ -16,7 +16,7 @@ use crate::resource::kinds::registry::{self, KindInfo};
 use crate::resource::rbac;
 use crate::resource::request::{Request, Verb};
 use crate::resource::validate::Causes;
-use crate::resource::webhook::matching::{rule_entries, stored_rule_entries};
+use crate::resource::webhook::matching::MatchingSize;
 use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP as ADMISSION_GROUP, expressions};
 use crate::store::View;
 
@@ -37,9 +37,12 @@ const API_SERVICES_BYTES_MAX: usize = 1 << 20;
 /// The maximum total size of the webhook or policy objects of one kind, in bytes. A typical operator's objects take
 /// 10 KB. Reading all 4 MiB takes 0.2 s on a thread that other requests also need.
 const ADMISSION_BYTES_MAX: usize = 4 << 20;
-/// The maximum number of entries in the rules of all webhook or policy objects of one kind. Each write is matched against
-/// them on Raft's thread. A typical rule has five entries.
-const RULE_ENTRIES_MAX: usize = 20_000;
+/// The maximum number of entries in the rules and selectors of all webhook or policy objects of one kind. Each write is
+/// matched against the rules on Raft's thread. A typical rule has five entries.
+const MATCHING_ENTRIES_MAX: usize = 20_000;
+/// The maximum number of mutating webhooks, and also of validating ones. A write that matches one rule is compared with
+/// all of them, and most clusters have fewer than a hundred.
+const WEBHOOKS_MAX: usize = 1_000;
 /// The maximum number of ResourceQuotas in a namespace, and also of LimitRanges.
 const QUOTAS_MAX: usize = 100;
 /// The maximum total size of a namespace's ResourceQuotas, and also of its LimitRanges, in bytes. Writing an object
@@ -184,13 +187,32 @@ pub(super) fn check(
         check_versions(ctx, object, stored, causes);
     }
     if ctx.kind.group == ADMISSION_GROUP {
-        let added = rule_entries(object).saturating_sub(stored.map_or(0, rule_entries));
-        if added > 0 && added + stored_rule_entries(ctx.view, &prefix) > RULE_ENTRIES_MAX {
-            let why = format!(
-                "the rules of all {plural} together may list at most {RULE_ENTRIES_MAX} operations, groups, versions, resources and names"
-            );
-            causes.forbidden("metadata.name", &why);
-        }
+        check_matching_size(ctx, object, stored, causes);
+    }
+}
+
+/// Adds an error if the object adds webhooks, or entries of rules and selectors, and its kind would then have too many.
+fn check_matching_size(
+    ctx: &Context<'_>,
+    object: &Value,
+    stored: Option<&Value>,
+    causes: &mut Causes,
+) {
+    let (new, old) = (MatchingSize::of(object), stored.map(MatchingSize::of));
+    let (old, plural) = (old.unwrap_or_default(), ctx.kind.plural);
+    let added_webhooks = new.webhooks.saturating_sub(old.webhooks);
+    let added_entries = new.entries.saturating_sub(old.entries);
+    let total = || MatchingSize::of_stored(ctx.view, &ctx.kind.key_prefix(None));
+    if added_webhooks > 0 && total().webhooks + added_webhooks > WEBHOOKS_MAX {
+        let why = format!("all {plural} together may have at most {WEBHOOKS_MAX} webhooks");
+        causes.forbidden("webhooks", &why);
+    }
+    if added_entries > 0 && total().entries + added_entries > MATCHING_ENTRIES_MAX {
+        let why = format!(
+            "the rules and selectors of all {plural} together may list at most {MATCHING_ENTRIES_MAX} operations, groups, \
+             versions, resources, names, label keys and label values"
+        );
+        causes.forbidden("metadata.name", &why);
     }
 }
 

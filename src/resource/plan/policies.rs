@@ -1,6 +1,8 @@
 //! Applies admission policies to a write. Mutating policies run before the mutating webhooks, and validating policies
 //! before the validating webhooks.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use super::Context;
@@ -192,7 +194,12 @@ fn for_each_match(
     change: Change<'_>,
     callback: &mut MatchCallback<'_>,
 ) -> Result<(), Status> {
+    let mut bindings_by_policy = BTreeMap::<_, Vec<_>>::new();
     let bindings = bindings(ctx.view, is_mutating);
+    for binding in &bindings {
+        let of_policy = bindings_by_policy.entry(&binding.policy_name).or_default();
+        of_policy.push(binding);
+    }
     let target = ctx.target(change);
     let namespace_labels = ctx.namespace_labels(change)?;
     let applies = |matching: &Matching| {
@@ -204,9 +211,7 @@ fn for_each_match(
         if !applies(&policy.matching) {
             continue;
         }
-        let policy_bindings = bindings
-            .iter()
-            .filter(|binding| binding.policy_name == policy.name);
+        let policy_bindings = bindings_by_policy.get(&policy.name).into_iter().flatten();
         for binding in
             policy_bindings.filter(|binding| binding.matching.as_ref().is_none_or(applies))
         {

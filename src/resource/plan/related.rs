@@ -9,6 +9,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use super::EXPENSIVE_WORK_BYTES;
 use super::admission::container_count;
 use crate::resource::cache::{Cached, Partial};
+use crate::resource::kinds::registry;
 use crate::resource::request::{Request, Verb};
 use crate::resource::schema::json::non_empty_str;
 use crate::store::View;
@@ -18,9 +19,11 @@ use crate::store::View;
 const EXPENSIVE_READ_BYTES: usize = 64 << 10;
 
 /// The size of the request's related objects in bytes. If that size is at least [`EXPENSIVE_READ_BYTES`], the
-/// result is [`EXPENSIVE_WORK_BYTES`], which marks the request as expensive.
-pub(super) fn work_bytes(view: &View, request: &Request) -> usize {
-    let Some(namespace) = &request.namespace else {
+/// result is [`EXPENSIVE_WORK_BYTES`], which marks the request as expensive. `is_stored` says whether the request
+/// names an object that exists.
+pub(super) fn work_bytes(view: &View, request: &Request, is_stored: bool) -> usize {
+    let namespace = request.namespace.as_ref();
+    let Some(namespace) = namespace.filter(|_| reads_related_objects(request, is_stored)) else {
         return 0;
     };
     let object_bytes = |key: String| view.get(&key).map_or(0, |record| record.value.len());
@@ -30,10 +33,9 @@ pub(super) fn work_bytes(view: &View, request: &Request) -> usize {
         bytes_in_namespace(Partial::<LimitRange>::KIND_PREFIX),
         request.subresource.as_deref(),
     );
-    let mut bytes = limit_range_bytes + bytes_in_namespace(ResourceQuota::KIND_PREFIX);
-    if subresource != Some("status") {
-        bytes += object_bytes(format!("{}//{namespace}", Namespace::KIND_PREFIX));
-    }
+    let mut bytes = limit_range_bytes
+        + bytes_in_namespace(ResourceQuota::KIND_PREFIX)
+        + object_bytes(format!("{}//{namespace}", Namespace::KIND_PREFIX));
     bytes += match (&*request.resource.plural, &request.verb, subresource) {
         ("pods", Verb::Create(pod), None) => {
             let spec_field = |field: &str| non_empty_str(&pod["spec"][field]);
@@ -59,6 +61,20 @@ pub(super) fn work_bytes(view: &View, request: &Request) -> usize {
     } else {
         EXPENSIVE_WORK_BYTES
     }
+}
+
+/// Whether planning may read related objects. Every creation does. A change does so only if it comes from a client,
+/// and `admission.rs` checks its kind again.
+fn reads_related_objects(request: &Request, is_stored: bool) -> bool {
+    let is_deletion = matches!(request.verb, Verb::Delete(_));
+    if is_deletion || request.subresource.as_deref() == Some("status") {
+        return false;
+    }
+    let resource = &request.resource;
+    let kind = registry::find(&resource.group, &resource.version, &resource.plural);
+    let is_checked_again = kind.is_some_and(|kind| kind.rules.pod_spec_pointer.is_some())
+        || ["persistentvolumeclaims", "resourcequotas", "services"].contains(&&*resource.plural);
+    !is_stored || (is_checked_again && !request.is_internal())
 }
 
 /// The size of all objects whose keys begin with `prefix`. Counting stops at [`EXPENSIVE_READ_BYTES`].

@@ -62,7 +62,8 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     if is_expensive || reads_roles {
         return EXPENSIVE_WORK_BYTES;
     }
-    let bytes = body_bytes + stored_bytes.unwrap_or(0) + related::work_bytes(view, request);
+    let related_bytes = related::work_bytes(view, request, stored_bytes.is_some());
+    let bytes = body_bytes + stored_bytes.unwrap_or(0) + related_bytes;
     bytes + bytes * count_shifts(&request.verb) / SHIFTS_PER_PLAN
 }
 

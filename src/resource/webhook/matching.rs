@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::parse_cache::ParseCache;
 use crate::resource::kinds::registry::{KindInfo, kinds};
 use crate::resource::selector::Labels;
 use crate::store::View;
 
-/// The result of [`rule_entries`] for each stored object.
-static ENTRIES_CACHE: ParseCache<usize> = ParseCache::new();
+/// The [`MatchingSize`] of each stored object.
+static SIZE_CACHE: ParseCache<MatchingSize> = ParseCache::new();
 
-/// The groups and versions of the built-in kinds, by their plural name. One write may look them up for 10,000 webhooks.
+/// The groups and versions of the built-in kinds, by their plural name. One write may look them up for thousands of webhooks.
 static BUILT_IN_VERSIONS: LazyLock<BTreeMap<&str, Vec<(&str, &str)>>> = LazyLock::new(|| {
     let mut by_plural = BTreeMap::<_, Vec<_>>::new();
     for kind in kinds() {
@@ -23,26 +23,53 @@ static BUILT_IN_VERSIONS: LazyLock<BTreeMap<&str, Vec<(&str, &str)>>> = LazyLock
     by_plural
 });
 
-/// Counts the operations, groups, versions, resources and names in all rules of a webhook configuration, a policy or a
-/// binding.
-pub(crate) fn rule_entries(object: &Value) -> usize {
-    let webhooks = object["webhooks"].as_array().into_iter().flatten();
-    let in_spec = ["matchConstraints", "matchResources"].map(|field| &object["spec"][field]);
-    let lists = webhooks.chain(in_spec).flat_map(|matching| {
-        ["rules", "resourceRules", "excludeResourceRules"].map(|field| &matching[field])
-    });
-    let rules = lists.filter_map(Value::as_array).flatten();
-    let fields = rules.filter_map(Value::as_object).flatten();
-    fields
-        .filter_map(|(_, list)| list.as_array())
-        .map(Vec::len)
-        .sum()
+/// How much a write must be compared with, to find the webhooks or policies that apply to it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MatchingSize {
+    pub webhooks: usize,
+    /// The operations, groups, versions, resources and names in all rules, and the keys and values in all selectors.
+    pub entries: usize,
 }
 
-/// The sum of [`rule_entries`] of all stored objects whose keys begin with `prefix`.
-pub(crate) fn stored_rule_entries(view: &View, prefix: &str) -> usize {
-    let counts = ENTRIES_CACHE.all(view, prefix, rule_entries);
-    counts.iter().map(|count| **count).sum()
+impl MatchingSize {
+    /// The size of a webhook configuration, a policy or a binding.
+    pub(crate) fn of(object: &Value) -> Self {
+        let webhooks = items(&object["webhooks"]);
+        let in_spec = ["matchConstraints", "matchResources"].map(|field| &object["spec"][field]);
+        Self {
+            webhooks: webhooks.len(),
+            entries: webhooks.iter().chain(in_spec).map(count_entries).sum(),
+        }
+    }
+
+    /// The total size of all stored objects whose keys begin with `prefix`.
+    pub(crate) fn of_stored(view: &View, prefix: &str) -> Self {
+        let sizes = SIZE_CACHE.all(view, prefix, Self::of);
+        Self {
+            webhooks: sizes.iter().map(|size| size.webhooks).sum(),
+            entries: sizes.iter().map(|size| size.entries).sum(),
+        }
+    }
+}
+
+/// [`MatchingSize::entries`] of one webhook, policy or binding.
+fn count_entries(matching: &Value) -> usize {
+    let rules = ["rules", "resourceRules", "excludeResourceRules"];
+    let rules = rules.iter().flat_map(|field| items(&matching[field]));
+    let lists = rules.filter_map(Value::as_object).flatten();
+    let in_rules = lists.map(|(_, list)| items(list).len());
+    let in_selectors = ["namespaceSelector", "objectSelector"].map(|field| {
+        let labels = matching[field]["matchLabels"].as_object();
+        let expressions = items(&matching[field]["matchExpressions"]).iter();
+        let in_expressions = expressions.map(|expression| 1 + items(&expression["values"]).len());
+        2 * labels.map_or(0, Map::len) + in_expressions.sum::<usize>()
+    });
+    in_rules.chain(in_selectors).sum()
+}
+
+/// The items of a list; none if the value is not a list.
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// The operation and the resource of a request. Rules are matched against these values.
@@ -77,9 +104,8 @@ fn list_matches(list: &[String], text: &str) -> bool {
 impl Rule {
     fn read(rule: &Value) -> Self {
         let list = |field: &str| {
-            let items = rule[field].as_array().into_iter().flatten();
-            let texts = items.filter_map(Value::as_str).map(str::to_owned);
-            texts.collect::<Vec<_>>()
+            let texts = items(&rule[field]).iter().filter_map(Value::as_str);
+            texts.map(str::to_owned).collect::<Vec<_>>()
         };
         Self {
             operations: list("operations"),
@@ -139,10 +165,7 @@ pub(crate) struct Matching {
 impl Matching {
     /// Parses the rules and selectors. The rules are in `matching[rules_field]`.
     pub(crate) fn read(matching: &Value, rules_field: &str) -> Self {
-        let read_rules = |field: &str| {
-            let rules = matching[field].as_array().into_iter().flatten();
-            rules.map(Rule::read).collect()
-        };
+        let read_rules = |field: &str| items(&matching[field]).iter().map(Rule::read).collect();
         // Validation has already rejected selectors that cannot be parsed.
         let selector = |field: &str| match &matching[field] {
             Value::Null => Labels::default(),

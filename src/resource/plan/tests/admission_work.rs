@@ -7,6 +7,8 @@ use super::*;
 use crate::resource::external_calls::Answers;
 use crate::resource::plan::{EXPENSIVE_WORK_BYTES, questions, work_bytes};
 
+const CONFIGURATIONS: &str = "validatingwebhookconfigurations";
+
 /// Whether the server estimates that the request takes long to plan.
 fn is_expensive(cluster: &Cluster, request: &Request) -> bool {
     work_bytes(&cluster.store.view(), request) >= EXPENSIVE_WORK_BYTES
@@ -202,17 +204,71 @@ fn a_create_is_expensive_even_if_the_policy_matches_only_certain_names() {
     assert!(is_expensive(&cluster, &create_secret_request()));
 }
 
-/// Creates validating webhooks that match all writes of Secrets.
-fn create_webhooks(cluster: &mut Cluster, count: usize) {
+/// Regression test: these writes waited for worker threads, behind a flood of creations.
+#[test]
+fn only_writes_that_read_a_large_namespace_are_expensive() {
+    let mut cluster = Cluster::new();
+    let map = cluster.create("configmaps", json!({"metadata": {"name": "a"}}));
+    let workload = cluster.create("deployments", deployment("a"));
+    let namespace = namespace_for("pods").unwrap();
+    let enlarged = with_large_annotation(&namespace, json!({}));
+    let enlarge = merge("namespaces", &namespace, enlarged);
+    cluster.send(&enlarge).unwrap();
+    for (request, reads_namespace) in [
+        (put("configmaps", "a", map.clone()), false),
+        (put("configmaps", "missing", map.clone()), true),
+        (post("configmaps", map), true),
+        (put("deployments", "a", workload.clone()), true),
+        (put("deployments", "a/status", workload), false),
+        (delete("deployments", "a", json!({})), false),
+    ] {
+        let is_expensive = is_expensive(&cluster, &request);
+        assert_eq!(is_expensive, reads_namespace, "{request:?}");
+    }
+}
+
+/// A configuration of validating webhooks that match all writes of Secrets.
+fn webhook_configuration(name: &str, count: usize) -> Value {
     let webhook = |n: usize| {
         json!({"name": format!("h{n}.a.b"), "clientConfig": {"url": "https://a/"}, "rules": [secrets_rule()],
             "sideEffects": "None", "admissionReviewVersions": ["v1"]})
     };
     let webhooks: Vec<Value> = (0..count).map(webhook).collect();
-    cluster.create(
-        "validatingwebhookconfigurations",
-        json!({"metadata": {"name": "w"}, "webhooks": webhooks}),
-    );
+    json!({"metadata": {"name": name}, "webhooks": webhooks})
+}
+
+fn create_webhooks(cluster: &mut Cluster, count: usize) {
+    cluster.create(CONFIGURATIONS, webhook_configuration("w", count));
+}
+
+#[test]
+fn the_number_of_webhooks_is_limited() {
+    let mut cluster = Cluster::new();
+    create_webhooks(&mut cluster, 999);
+    let mut send = |request| cluster.send(&request).map(|_| ());
+    let refused = send(post(CONFIGURATIONS, webhook_configuration("x", 2))).unwrap_err();
+    assert!(refused.message.contains("at most 1000"), "{refused}");
+    send(merge(
+        CONFIGURATIONS,
+        "w",
+        webhook_configuration("w", 1_000),
+    ))
+    .unwrap();
+}
+
+#[test]
+fn the_selectors_of_webhooks_count_towards_the_limit_for_rules() {
+    let values: Vec<_> = (0..900).map(|n| format!("v{n}")).collect();
+    let expression = json!({"key": "a", "operator": "In", "values": values});
+    for selector in ["namespaceSelector", "objectSelector"] {
+        let mut configuration = webhook_configuration("w", 23);
+        for webhook in configuration["webhooks"].as_array_mut().unwrap() {
+            webhook[selector] = json!({"matchExpressions": [expression]});
+        }
+        let refused = Cluster::new().send(&post(CONFIGURATIONS, configuration));
+        let refused = refused.unwrap_err();
+        assert!(refused.message.contains("may list at most"), "{refused}");
+    }
 }
 
 #[test]
