@@ -21,7 +21,7 @@ use kagero::resource::limits::{
     PATCH_COPIED_BYTES_MAX, PATCH_OPERATIONS_MAX, PATCH_SAME_ELEMENT_MAX,
     PATCH_SHIFTED_ELEMENTS_MAX, PATCH_WRITTEN_VALUES_MAX, PATH_BYTES_MAX, QUERY_BYTES_MAX,
     QUERY_PARAMETERS_MAX, SELECTOR_REQUIREMENTS_MAX, SELECTOR_VALUES_MAX, VALUES_MAX,
-    YAML_ANCHORS_MAX,
+    YAML_ALIAS_EVENTS_MIN, YAML_ANCHORS_MAX,
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -249,6 +249,22 @@ fn the_number_of_yaml_anchors_is_bounded() {
         assert_accepted(&create(&api, YAML, build_input(YAML_ANCHORS_MAX)).await);
         let beyond = create(&api, YAML, build_input(YAML_ANCHORS_MAX + 1)).await;
         assert_refused(&beyond, &["anchors"]);
+    });
+}
+
+#[test]
+fn what_yaml_aliases_repeat_is_bounded() {
+    on_a_small_stack(async || {
+        let (_backend, api) = start().await;
+        // A list of 98 numbers is 100 events of the parser.
+        let build_input = |aliases| {
+            let (list, aliases) = ("1,".repeat(98), ",*a".repeat(aliases));
+            format!("metadata: {{name: x}}\nunknown: [&a [{list}]{aliases}]")
+        };
+        let aliases_max = YAML_ALIAS_EVENTS_MIN / 100;
+        assert_accepted(&create(&api, YAML, build_input(aliases_max)).await);
+        let beyond = create(&api, YAML, build_input(aliases_max + 1)).await;
+        assert_refused(&beyond, &["alias"]);
     });
 }
 

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::*;
 
 mod assignments;
+mod limits;
 mod machine_resources;
 mod summary;
 mod words;

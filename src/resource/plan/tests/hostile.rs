@@ -209,6 +209,23 @@ fn the_total_size_of_admission_policies_is_limited() {
 }
 
 #[test]
+fn the_terms_of_affinity_and_topology_spread_are_limited() {
+    use crate::resource::limits::INTER_POD_REQUIREMENTS_MAX;
+    let create = |namespace_count: usize| {
+        let namespaces: Vec<_> = (0..namespace_count).map(|n| format!("n{n}")).collect();
+        let term = json!({"topologyKey": "a", "namespaces": namespaces});
+        let mut pod = pod("p");
+        pod["spec"]["affinity"]["podAntiAffinity"] =
+            json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]});
+        Cluster::new().send(&post("pods", pod))
+    };
+    // The term itself counts too.
+    create(INTER_POD_REQUIREMENTS_MAX - 1).unwrap();
+    let refused = create(INTER_POD_REQUIREMENTS_MAX).unwrap_err();
+    assert!(refused.message.contains("affinity to pods"), "{refused}");
+}
+
+#[test]
 fn many_quotas_raise_the_work_estimate_of_a_write() {
     let mut cluster = Cluster::new();
     let create_config_map = post("configmaps", json!({"metadata": {"name": "a"}}));
