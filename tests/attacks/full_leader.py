@@ -28,3 +28,14 @@ def dense_statuses_and_then_conflicts(attacker):
     time.sleep(3)
     changed = thing.replace(":1", ":2")
     attacker.repeat(lambda _: attacker.ask("PATCH", f"{things()}/t?fieldManager=b", changed, APPLY), 1_000, threads=16, seconds=5)
+
+
+def dense_statuses_of_the_leaders_own_pods(attacker):
+    """Known to fail: the leader takes about 1,100 MB. With the same statuses on pods without a node, it stays below 1,000."""
+    spec = pod_spec(nodeName=f"n{attacker.leader}")
+    attacker.repeat(lambda n: attacker.must("POST", PODS, {"metadata": {"name": f"p{n}"}, "spec": spec}), 110)
+    time.sleep(2)
+    statuses = [{"name": f"c{number}", "volumeMounts": [{}] * 18} for number in range(1_000)]
+    status = json.dumps({"status": {"containerStatuses": statuses, "initContainerStatuses": statuses}}, separators=(",", ":"))
+    patch = lambda n: attacker.ask("PATCH", f"{PODS}/p{n % 110}/status", status, MERGE_PATCH, node=NODES[n % 3])
+    attacker.repeat(patch, 10_000, threads=6, seconds=18)

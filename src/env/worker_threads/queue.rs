@@ -3,7 +3,7 @@
 //! Each job has a kind ([`JobKind`]), an owner (the address or user of a client), an operation and a namespace. The
 //! kinds take turns, within one kind the owners, within one owner the operations, and within one operation the
 //! namespaces. So a short job does not wait for many long ones, and a client's job does not wait for all jobs of another
-//! client. More operations give an owner no more turns, and more namespaces give an operation none.
+//! client. Within one kind and speed, more operations or namespaces give an owner no more turns.
 //!
 //! Jobs of one kind can differ a hundredfold in their time. So each [`Speed`] of a kind has its own turn, and that turn
 //! lasts for a time ([`QUICK_TIME_MAX`]), not for one job.
