@@ -177,8 +177,9 @@ def repeated_writes_beyond_the_memory_limit_for_webhooks(attacker):
 def many_webhooks_for_other_kinds(attacker):
     """Each write of a controller is compared with all webhooks."""
     common = {"clientConfig": {"url": "https://127.0.0.1:1/"}, "rules": [rule("podtemplates")] * 5}
-    hooks = [{"name": f"h{n}.a.b"} | HOOK | common for n in range(1_000)]
-    attacker.must("POST", f"{ADMISSION}/validatingwebhookconfigurations", named("w", webhooks=hooks))
+    hooks = [{"name": f"h{n}.a.b"} | HOOK | common for n in range(500)]
+    for name in "ab":
+        attacker.must("POST", f"{ADMISSION}/validatingwebhookconfigurations", named(name, webhooks=hooks))
     replica_set(attacker, 1_000)
     time.sleep(5)
 
