@@ -10,6 +10,7 @@ use crate::env::exec::{Exec, ExecOutput};
 use crate::resource::Status;
 use crate::resource::cache::SERVICE_NAME_LABEL;
 use crate::resource::kinds::registry::{self, KindInfo};
+use crate::resource::schema::json::items;
 use crate::store::View;
 
 /// The size of the buffer between the pod's connection and the caller, in bytes.
@@ -102,11 +103,6 @@ pub fn read_object(
     serde_json::from_slice(&record.value).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// The items of a JSON array. Any other value has no items.
-pub(crate) fn array_items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
 pub(crate) fn port_number(port: &Value) -> Option<u16> {
     u16::try_from(port.as_u64()?).ok()
 }
@@ -144,7 +140,7 @@ pub fn service_endpoint(
         // An ExternalName Service need not list any ports.
         return Ok(Backend::Address(format!("{host}:{port}")));
     }
-    let ports = array_items(&service["spec"]["ports"]);
+    let ports = items(&service["spec"]["ports"]);
     let port_name = match (port.parse::<u64>(), ports) {
         (Ok(number), _) => {
             let service_port = ports.iter().find(|port| port["port"] == number);
@@ -157,14 +153,14 @@ pub fn service_endpoint(
     let port_name = port_name.unwrap_or_default();
     let mut ready_endpoints = Vec::new();
     for slice in slices_of_service(view, &slices_prefix(namespace), name) {
-        let mut ports = array_items(&slice["ports"]).iter();
+        let mut ports = items(&slice["ports"]).iter();
         let slice_port =
             ports.find(|slice_port| slice_port["name"].as_str().unwrap_or_default() == port_name);
         let Some(slice_port) = slice_port.and_then(|slice_port| port_number(&slice_port["port"]))
         else {
             continue;
         };
-        let endpoints = array_items(&slice["endpoints"]).iter();
+        let endpoints = items(&slice["endpoints"]).iter();
         let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] != false);
         ready_endpoints.extend(ready.map(|endpoint| (endpoint.clone(), slice_port)));
         if ready_endpoints.len() >= ENOUGH_ENDPOINTS {

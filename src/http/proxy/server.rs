@@ -4,11 +4,12 @@
 use serde_json::Value;
 
 use crate::actors::api::ports::{
-    Backend, array_items, open_stream_message, port_number, read_object, service_endpoint,
+    Backend, open_stream_message, port_number, read_object, service_endpoint,
 };
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};
 use crate::http::route::ResourcePath;
 use crate::resource::Status;
+use crate::resource::schema::json::items;
 use crate::store::View;
 
 /// The default port, for a pod that declares no ports.
@@ -82,8 +83,8 @@ fn port_of_pod(pod: &Value, requested: &str) -> Result<u16, Status> {
     if let Ok(port) = requested.parse() {
         return Ok(port);
     }
-    let containers = array_items(&pod["spec"]["containers"]).iter();
-    let mut ports = containers.flat_map(|container| array_items(&container["ports"]));
+    let containers = items(&pod["spec"]["containers"]).iter();
+    let mut ports = containers.flat_map(|container| items(&container["ports"]));
     let port = ports.find(|port| requested.is_empty() || port["name"] == requested);
     match port.and_then(|port| port_number(&port["containerPort"])) {
         Some(port) => Ok(port),

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::resource::kinds::table::{NONE, age, name, since, text_or};
+use crate::resource::schema::json::items;
 
 pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let summary = summarize(object);
@@ -62,15 +63,15 @@ impl Summary {
 fn summarize(object: &Value) -> Summary {
     let (spec, status) = (&object["spec"], &object["status"]);
     let is_sidecar = |container: &Value| {
-        let mut init_containers = array_or_empty(&spec["initContainers"]).iter();
+        let mut init_containers = items(&spec["initContainers"]).iter();
         init_containers.any(|c| c["name"] == container["name"] && c["restartPolicy"] == "Always")
     };
-    let sidecars = array_or_empty(&spec["initContainers"])
+    let sidecars = items(&spec["initContainers"])
         .iter()
         .filter(|c| c["restartPolicy"] == "Always");
     let mut summary = Summary {
         reason: str_or_empty(&status["phase"]).to_owned(),
-        total_containers: array_or_empty(&spec["containers"]).len() + sidecars.count(),
+        total_containers: items(&spec["containers"]).len() + sidecars.count(),
         ..Summary::default()
     };
     if !str_or_empty(&status["reason"]).is_empty() {
@@ -86,7 +87,7 @@ fn summarize(object: &Value) -> Summary {
         // After initialization, only the restarts of sidecars and of ordinary containers count.
         summary.restarts = 0;
         summary.last_restart_time = None;
-        for container in array_or_empty(&status["initContainerStatuses"])
+        for container in items(&status["initContainerStatuses"])
             .iter()
             .filter(|c| is_sidecar(c))
         {
@@ -112,8 +113,8 @@ fn summarize_init_containers(
     object: &Value,
     is_sidecar: &dyn Fn(&Value) -> bool,
 ) -> bool {
-    let init_count = array_or_empty(&object["spec"]["initContainers"]).len();
-    let statuses = array_or_empty(&object["status"]["initContainerStatuses"]);
+    let init_count = items(&object["spec"]["initContainers"]).len();
+    let statuses = items(&object["status"]["initContainerStatuses"]);
     for (index, container) in statuses.iter().enumerate() {
         summary.add_restarts_of(container);
         let state = &container["state"];
@@ -141,7 +142,7 @@ fn summarize_init_containers(
 fn summarize_containers(summary: &mut Summary, status: &Value) {
     let mut is_any_running = false;
     // If several containers are not running, STATUS shows the reason of the first one. So iterate in reverse.
-    for container in array_or_empty(&status["containerStatuses"]).iter().rev() {
+    for container in items(&status["containerStatuses"]).iter().rev() {
         summary.add_restarts_of(container);
         let state = &container["state"];
         let waiting_reason = str_or_empty(&state["waiting"]["reason"]);
@@ -171,7 +172,7 @@ fn exit_reason(terminated: &Value) -> String {
 }
 
 fn readiness_gates(object: &Value) -> String {
-    let gates = array_or_empty(&object["spec"]["readinessGates"]);
+    let gates = items(&object["spec"]["readinessGates"]);
     if gates.is_empty() {
         return NONE.to_owned();
     }
@@ -183,13 +184,9 @@ fn readiness_gates(object: &Value) -> String {
 }
 
 fn find_condition<'a>(status: &'a Value, condition_type: &str) -> Option<&'a Value> {
-    array_or_empty(&status["conditions"])
+    items(&status["conditions"])
         .iter()
         .find(|c| c["type"] == condition_type)
-}
-
-fn array_or_empty(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
 }
 
 fn str_or_empty(value: &Value) -> &str {

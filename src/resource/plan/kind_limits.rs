@@ -202,12 +202,15 @@ fn check_matching_size(
     let (old, plural) = (old.unwrap_or_default(), ctx.kind.plural);
     let added_webhooks = new.webhooks.saturating_sub(old.webhooks);
     let added_entries = new.entries.saturating_sub(old.entries);
-    let total = || MatchingSize::of_stored(ctx.view, &ctx.kind.key_prefix(None));
-    if added_webhooks > 0 && total().webhooks + added_webhooks > WEBHOOKS_MAX {
+    if added_webhooks == 0 && added_entries == 0 {
+        return;
+    }
+    let total = MatchingSize::of_stored(ctx.view, &ctx.kind.key_prefix(None));
+    if added_webhooks > 0 && total.webhooks + added_webhooks > WEBHOOKS_MAX {
         let why = format!("all {plural} together may have at most {WEBHOOKS_MAX} webhooks");
         causes.forbidden("webhooks", &why);
     }
-    if added_entries > 0 && total().entries + added_entries > MATCHING_ENTRIES_MAX {
+    if added_entries > 0 && total.entries + added_entries > MATCHING_ENTRIES_MAX {
         let why = format!(
             "the rules and selectors of all {plural} together may list at most {MATCHING_ENTRIES_MAX} operations, groups, \
              versions, resources, names, label keys and label values"

@@ -70,11 +70,14 @@ fn reads_related_objects(request: &Request, is_stored: bool) -> bool {
     if is_deletion || request.subresource.as_deref() == Some("status") {
         return false;
     }
+    if !is_stored {
+        return true;
+    }
     let resource = &request.resource;
     let kind = registry::find(&resource.group, &resource.version, &resource.plural);
     let is_checked_again = kind.is_some_and(|kind| kind.rules.pod_spec_pointer.is_some())
         || ["persistentvolumeclaims", "resourcequotas", "services"].contains(&&*resource.plural);
-    !is_stored || (is_checked_again && !request.is_internal())
+    is_checked_again && !request.is_internal()
 }
 
 /// The size of all objects whose keys begin with `prefix`. Counting stops at [`EXPENSIVE_READ_BYTES`].

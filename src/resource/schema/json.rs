@@ -48,6 +48,11 @@ pub(crate) fn copy_field(value: &mut Value, from: &Value, key: &str) {
     }
 }
 
+/// The items of a list; none if the value is not a list.
+pub fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
 /// Iterates mutably over the items of the list at `key`; empty if the list is missing.
 pub(crate) fn items_mut<'a>(value: &'a mut Value, key: &str) -> std::slice::IterMut<'a, Value> {
     match value.get_mut(key).and_then(Value::as_array_mut) {

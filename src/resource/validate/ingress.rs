@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{Causes, check_name};
 use crate::resource::request::names;
-use crate::resource::schema::json::non_empty_str;
+use crate::resource::schema::json::{items, non_empty_str};
 
 /// The annotations of ingress-nginx that Kagero supports, without the prefix [`NGINX_PREFIX`]. They are implemented in
 /// `actors/ingress/annotations.rs`.
@@ -138,10 +138,6 @@ pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
             detail,
         );
     }
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// The function that validates `host`. A host with a wildcard has a different syntax.

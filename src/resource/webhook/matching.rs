@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use super::parse_cache::ParseCache;
 use crate::resource::kinds::registry::{KindInfo, kinds};
+use crate::resource::schema::json::items;
 use crate::resource::selector::Labels;
 use crate::store::View;
 
@@ -65,11 +66,6 @@ fn count_entries(matching: &Value) -> usize {
         2 * labels.map_or(0, Map::len) + in_expressions.sum::<usize>()
     });
     in_rules.chain(in_selectors).sum()
-}
-
-/// The items of a list; none if the value is not a list.
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// The operation and the resource of a request. Rules are matched against these values.
