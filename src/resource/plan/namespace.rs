@@ -1,7 +1,7 @@
 //! Reads the Namespace of a request.
 //!
 //! Most writes need only a few of its fields. A Namespace may have tens of thousands of annotations, and decoding them
-//! would make each write in it slow. So only admission policies get the whole object.
+//! would make each write in it slow. So only admission policies that read `namespaceObject` get the whole object.
 
 use std::cell::OnceCell;
 

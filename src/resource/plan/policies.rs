@@ -47,6 +47,19 @@ fn has_matching_policy(ctx: &Context<'_>, is_mutating: bool, change: Change<'_>)
         && policy::any_policy_matches(ctx.view, is_mutating, &ctx.target(change))
 }
 
+/// The value of `namespaceObject` for a policy. A large Namespace takes 30 ms to decode, and most policies do not read it.
+fn namespace_for<'a>(
+    ctx: &'a Context<'_>,
+    policy: &Policy,
+    change: Change<'a>,
+) -> Result<&'a Value, Status> {
+    if policy.may_read_namespace {
+        ctx.whole_namespace(change)
+    } else {
+        Ok(&Value::Null)
+    }
+}
+
 /// Refuses a change that violates a validating policy.
 pub(super) fn validate(ctx: &Context<'_>, change: Change<'_>) -> Result<(), Status> {
     if !has_matching_policy(ctx, VALIDATING, change) {
@@ -60,7 +73,7 @@ pub(super) fn validate(ctx: &Context<'_>, change: Change<'_>) -> Result<(), Stat
             object: change.object,
             before: change.before,
             request: &request,
-            namespace: ctx.whole_namespace(change)?,
+            namespace: namespace_for(ctx, policy, change)?,
             authorizer: ctx.authorizer(),
             steps: &ctx.cel_budget,
         };
@@ -155,7 +168,7 @@ pub(super) fn mutate(
                 object: &current,
                 before,
                 request: &request,
-                namespace: ctx.whole_namespace(change)?,
+                namespace: namespace_for(ctx, policy, change)?,
                 authorizer: ctx.authorizer(),
                 steps: &ctx.cel_budget,
             };

@@ -27,6 +27,7 @@ const EXPRESSION_STEPS_MIN: usize = 16;
 /// Copying this many bytes of a message or an annotation costs one step.
 const COPIED_BYTES_PER_STEP: usize = 64;
 
+const NAMESPACE_VARIABLE: &str = "namespaceObject";
 const VALIDATING_PREFIX: &str = "validatingadmissionpolicies.admissionregistration.k8s.io/";
 const MUTATING_PREFIX: &str = "mutatingadmissionpolicies.admissionregistration.k8s.io/";
 
@@ -46,6 +47,8 @@ pub(crate) struct Policy {
     pub is_reinvocable: bool,
     /// The `apiVersion` and `kind` of the objects that hold the policy's parameters.
     pub param_kind: Option<(String, String)>,
+    /// Whether an expression may read `namespaceObject`. If not, the caller need not decode the Namespace.
+    pub may_read_namespace: bool,
     /// `variables`: each name with the expression that computes its value.
     variables: Vec<(String, LazyProgram)>,
     validations: Vec<Validation>,
@@ -125,7 +128,7 @@ pub(crate) struct Write<'a> {
     /// The object before the write (`oldObject` in an expression).
     pub before: &'a Value,
     pub request: &'a Value,
-    /// The Namespace that contains the object. Null if the object has no namespace.
+    /// The Namespace that contains the object. Null if the object has no namespace, or if the policy does not read it.
     pub namespace: &'a Value,
     pub authorizer: &'a Authorizer<'a>,
     /// The budget of CEL evaluation steps that all policies and webhooks of the request share.
@@ -194,6 +197,8 @@ impl Policy {
                 let api_version = string_or_empty(&param_kind["apiVersion"]);
                 (api_version, string_or_empty(&param_kind["kind"]))
             }),
+            // A search in the text, because the expressions are parsed only when they run.
+            may_read_namespace: spec.to_string().contains(NAMESPACE_VARIABLE),
             variables: list("variables").filter_map(read_variable).collect(),
             validations: list("validations").filter_map(Validation::read).collect(),
             audit_annotations: list("auditAnnotations")
@@ -308,7 +313,7 @@ impl Policy {
         }
         let mut scope = conditions::variables(object, before, request, authorizer);
         scope.insert("params", cel::from_json(params));
-        scope.insert("namespaceObject", cel::from_json(write.namespace));
+        scope.insert(NAMESPACE_VARIABLE, cel::from_json(write.namespace));
         if !conditions::all_hold(&self.conditions, &scope, write.steps)? {
             return Ok(None);
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::*;
 use crate::resource::external_calls::Answers;
 use crate::resource::plan::{EXPENSIVE_WORK_BYTES, questions, work_bytes};
+use crate::resource::webhook::policy::policies;
 
 const CONFIGURATIONS: &str = "validatingwebhookconfigurations";
 
@@ -131,6 +132,53 @@ fn create_bindings(cluster: &mut Cluster, count: usize, mut spec: Value) {
         let binding = json!({"metadata": {"name": format!("b{n}")}, "spec": spec});
         cluster.create("validatingadmissionpolicybindings", binding);
     }
+}
+
+/// Regression test: each policy decoded the whole Namespace, which made all writes in a large one slow.
+#[test]
+fn only_policies_that_read_the_namespace_get_it() {
+    let is_marked = "namespaceObject.metadata.annotations.a == 'b'";
+    let warn_if = |condition: &str| json!([{"expression": format!("!({condition})"), "message": "is marked"}]);
+    let named = json!([{"name": "marked", "expression": is_marked}]);
+    for (spec, reads_namespace) in [
+        (json!({"validations": warn_if("true")}), false),
+        (json!({"validations": warn_if(is_marked)}), true),
+        (
+            json!({"variables": named, "validations": warn_if("variables.marked")}),
+            true,
+        ),
+        (
+            json!({"matchConditions": named, "validations": warn_if("true")}),
+            true,
+        ),
+    ] {
+        let mut cluster = Cluster::new();
+        let mark = json!({"metadata": {"annotations": {"a": "b"}}});
+        cluster.send(&merge("namespaces", "default", mark)).unwrap();
+        cluster.create("validatingadmissionpolicies", policy("p", spec.clone()));
+        create_bindings(&mut cluster, 1, json!({"validationActions": ["Warn"]}));
+        let warnings = cluster.send(&create_secret_request()).unwrap().warnings;
+        assert!(
+            warnings.concat().ends_with("is marked"),
+            "{spec}: {warnings:?}"
+        );
+        let parsed = policies(&cluster.store.view(), false);
+        assert_eq!(parsed[0].may_read_namespace, reads_namespace, "{spec}");
+    }
+}
+
+#[test]
+fn a_mutating_policy_can_read_the_namespace() {
+    let mut cluster = Cluster::new();
+    let expression =
+        "Object{metadata: Object.metadata{labels: {'a': namespaceObject.metadata.name}}}";
+    let mutation = json!({"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": expression}});
+    let spec = json!({"mutations": [mutation], "reinvocationPolicy": "Never"});
+    cluster.create("mutatingadmissionpolicies", policy("p", spec));
+    let binding = json!({"metadata": {"name": "b"}, "spec": {"policyName": "p"}});
+    cluster.create("mutatingadmissionpolicybindings", binding);
+    let secret = body(&cluster.send(&create_secret_request()).unwrap());
+    assert_eq!(secret["metadata"]["labels"]["a"], "default");
 }
 
 #[test]
