@@ -87,6 +87,8 @@ pub struct WorkerThreads {
     operation: Option<u64>,
     /// A hash of that operation's namespace, below [`QUEUES_PER_OPERATION`].
     namespace: u64,
+    /// See [`Self::for_custom_resource`].
+    is_custom_resource: bool,
 }
 
 /// The threads end when this value is dropped. Invariant: `wakeups` gets one message for each job in `queue`.
@@ -105,7 +107,7 @@ impl Pool {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         queue.push(
             (kind, label.speed),
-            label.owner,
+            (label.owner, label.is_custom_resource),
             (operation, namespace),
             job,
         );
@@ -254,6 +256,15 @@ impl WorkerThreads {
         }
     }
 
+    /// Says that the operation is about a custom resource. All such operations of an owner share one turn.
+    #[must_use]
+    pub fn for_custom_resource(self) -> Self {
+        Self {
+            is_custom_resource: true,
+            ..self
+        }
+    }
+
     /// Runs a computation. `bytes` is roughly the size of its input. The computation runs on another thread if that
     /// is at least [`LONG_BYTES_MIN`], or if its [operation](Self::with_operation) has recently been slow for such an input.
     pub async fn run<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
@@ -329,6 +340,7 @@ impl WorkerThreads {
         JobLabel {
             owner: current_owner(),
             work: (kind, self.operation),
+            is_custom_resource: self.is_custom_resource,
             speed: Speed::default(),
         }
     }

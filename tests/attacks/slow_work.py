@@ -12,11 +12,12 @@ from custom_resources import DEFINITIONS, definition, thing, things
 from rights import RBAC, SECRETS, words
 
 NAMESPACE = "/api/v1/namespaces/default"
+READS_NAMESPACE = "namespaceObject.metadata.name != ''"
 
 
-def send_other_client_to_worker_threads(attacker):
+def send_other_client_to_worker_threads(attacker, expression="true"):
     """A write needs a worker thread if a policy applies to it, even one that allows everything."""
-    spec = {"matchConstraints": {"resourceRules": [rule("configmaps")]}, "validations": [{"expression": "true"}]}
+    spec = {"matchConstraints": {"resourceRules": [rule("configmaps")]}, "validations": [{"expression": expression}]}
     attacker.must("POST", f"{ADMISSION}/validatingadmissionpolicies", named("p", spec=spec))
     bind(attacker, "p")
 
@@ -64,10 +65,28 @@ def slow_rules_beside_a_large_namespace(attacker):
     write_with_slow_rules(attacker, [thing({})])
 
 
+def slow_rules_beside_a_policy_that_reads_a_large_namespace(attacker):
+    send_other_client_to_worker_threads(attacker, READS_NAMESPACE)
+    enlarge_namespace(attacker)
+    write_with_slow_rules(attacker, [thing({})])
+
+
+def rules_as_slow_as_the_other_clients_writes(attacker):
+    """The rules of 300 definitions take about as long as decoding the Namespace, so speed does not tell the writes apart."""
+    send_other_client_to_worker_threads(attacker, READS_NAMESPACE)
+    numbers = {"type": "array", "items": {"type": "integer"}, "default": [1] * 400}
+    spec = {"type": "object", "properties": {"l": numbers}, "x-kubernetes-validations": [{"rule": "self.l.all(x, self.l.all(y, x == y))"}]}
+    for number in range(300):
+        attacker.must("POST", DEFINITIONS, definition(number, spec))
+    enlarge_namespace(attacker)
+    attacker.repeat(lambda number: attacker.ask("POST", f"{things(number % 300)}?dryRun=All", thing({})), 100_000, threads=300, seconds=12)
+    expect(attacker.codes[201] > 600, "too few writes succeeded")
+
+
 def flood_large_namespace(attacker):
     """Each patch of the Namespace is slow, and each creation in it reads all of it."""
     enlarge_namespace(attacker)
-    spec = {"matchConstraints": {"resourceRules": [rule("secrets")]}, "validations": [{"expression": "namespaceObject.metadata.name != ''"}]}
+    spec = {"matchConstraints": {"resourceRules": [rule("secrets")]}, "validations": [{"expression": READS_NAMESPACE}]}
     attacker.must("POST", f"{ADMISSION}/validatingadmissionpolicies", named("p", spec=spec))
     bind(attacker, "p")
     patch = lambda number: attacker.ask("PATCH", NAMESPACE, {"metadata": {"labels": {"x": str(number)}}}, MERGE_PATCH)

@@ -41,6 +41,7 @@ use crate::env::worker_threads::WorkerThreads;
 use crate::raft::{ClusterId, PeerId, Role};
 use crate::resource::cache::usage::ClusterUsage;
 use crate::resource::external_calls::Question;
+use crate::resource::kinds::registry;
 use crate::resource::{PodSecurity, Reply, Request, Status};
 use crate::store::{Event, Revision, View};
 
@@ -280,10 +281,13 @@ impl StoreService {
         if request.is_internal() {
             client.workers = self.internal_workers.clone();
         }
-        let verb = std::mem::discriminant(&request.verb);
+        let (verb, resource) = (std::mem::discriminant(&request.verb), &request.resource);
         client.workers = client
             .workers
-            .with_operation((verb, &request.resource), &request.namespace);
+            .with_operation((verb, resource), &request.namespace);
+        if registry::find(&resource.group, &resource.version, &resource.plural).is_none() {
+            client.workers = client.workers.for_custom_resource();
+        }
         client
     }
 

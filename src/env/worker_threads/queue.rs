@@ -3,21 +3,27 @@
 //! Each job has a kind ([`JobKind`]), an owner (the address or user of a client), an operation and a namespace. The
 //! kinds take turns, within one kind the owners, within one owner the operations, and within one operation the
 //! namespaces. So a short job does not wait for many long ones, and a client's job does not wait for all jobs of another
-//! client. Within one kind and speed, more operations or namespaces give an owner no more turns.
+//! client.
+//!
+//! Within one kind and speed, an owner has at most two turns: one for all custom resources together, and one for all
+//! other work. They are separate because a client can define hundreds of custom resources, each with its own operations.
 //!
 //! Jobs of one kind can differ a hundredfold in their time. So each [`Speed`] of a kind has its own turn, and that turn
-//! lasts for a time ([`QUICK_TIME_MAX`]), not for one job.
+//! lasts for a time ([`TURN_TIME`]), not for one job.
 
 use std::any::TypeId;
 use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
-use super::quick_jobs::{QUICK_TIME_MAX, Speed};
+use super::quick_jobs::Speed;
 use super::{Job, LONG_BYTES_MIN};
 
 /// All jobs of at least this many bytes count as equally long.
 pub(super) const LONGEST_BYTES_MIN: usize = 2 << 20;
+/// After this time, the turn of a kind and speed ends. It is enough for a burst of small writes, and too short for a
+/// client to notice. A job that has begun is not interrupted.
+pub(super) const TURN_TIME: Duration = Duration::from_millis(10);
 
 /// Jobs that run the same code on inputs of a similar size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,14 +52,17 @@ impl JobKind {
 /// A round-robin queue of keys with their values. The key at the front has the next turn.
 type Rotation<K, V> = VecDeque<(K, V)>;
 
-/// The waiting jobs of one owner, by the hashes of their operation and namespace.
+/// The waiting jobs of one entry in [`Owners`], by the hashes of their operation and namespace.
 type Operations = Rotation<Option<u64>, Rotation<u64, VecDeque<Job>>>;
+
+/// The waiting jobs of one kind and speed, by owner and by whether they are about a custom resource.
+type Owners = Rotation<(String, bool), Operations>;
 
 /// The waiting jobs. Invariant: no inner queue is empty.
 #[derive(Default)]
 pub(super) struct JobQueue {
     /// The jobs by kind and expected speed, owner, operation and namespace.
-    kinds: Rotation<(JobKind, Speed), Rotation<String, Operations>>,
+    kinds: Rotation<(JobKind, Speed), Owners>,
     /// When the turn of the first entry of `kinds` began; `None` if no job was taken in it yet.
     turn_began: Option<Duration>,
 }
@@ -62,18 +71,18 @@ impl JobQueue {
     pub(super) fn push(
         &mut self,
         kind: (JobKind, Speed),
-        owner: String,
+        (owner, is_custom_resource): (String, bool),
         (operation, namespace): (Option<u64>, u64),
         job: Job,
     ) {
         let owners = get_or_insert(&mut self.kinds, kind);
-        let operations = get_or_insert(owners, owner);
+        let operations = get_or_insert(owners, (owner, is_custom_resource));
         get_or_insert(get_or_insert(operations, operation), namespace).push_back(job);
     }
 
     /// Takes the next job. `now` is a reading of the monotonic clock.
     pub(super) fn pop(&mut self, now: Duration) -> Option<Job> {
-        let is_over = |began: &mut Duration| now >= *began + QUICK_TIME_MAX;
+        let is_over = |began: &mut Duration| now >= *began + TURN_TIME;
         if self.turn_began.take_if(is_over).is_some() {
             self.kinds.rotate_left(1);
         }
@@ -138,7 +147,7 @@ mod tests {
             for _ in 0..count {
                 let done = done.clone();
                 let job = Box::new(move || done.send((name, time)).unwrap());
-                queue.push((kind, Speed::of(time)), String::new(), (None, 0), job);
+                queue.push((kind, Speed::of(time)), Default::default(), (None, 0), job);
             }
         }
         let (mut now, mut names) = (Duration::ZERO, String::new());

@@ -7,38 +7,47 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A computation is quick if it takes less time than this.
-pub(super) const QUICK_TIME_MAX: Duration = Duration::from_millis(10);
+/// A computation is quick if it takes less time than this. Decoding the largest Namespace takes about 30 ms.
+const QUICK_TIME_MAX: Duration = Duration::from_millis(40);
+/// The times that separate the [`Speed`]s. Each is a quarter of the one before. Slower jobs need no classes: a turn
+/// of even one of them makes the others wait long.
+const SPEED_LIMITS: [Duration; 5] = [
+    Duration::from_millis(160),
+    QUICK_TIME_MAX,
+    Duration::from_millis(10),
+    Duration::from_micros(2_500),
+    Duration::from_micros(625),
+];
 /// The number of different [`Speed`]s.
-const SPEEDS: u64 = 4;
-/// How many keys are remembered. A key replaces an older one that has the same slot.
-const SLOTS: usize = 1_024;
+const SPEEDS: u64 = SPEED_LIMITS.len() as u64 + 1;
+/// The bits of a slot that hold the speed.
+const SPEED_BITS: u64 = SPEEDS.next_power_of_two() - 1;
+/// How many keys are remembered. A key replaces an older one that has the same slot, so there are many more slots than
+/// a cluster has kinds.
+const SLOTS: usize = 4_096;
 
-/// How quick a computation is: 0 if it is slow or unknown, 1 if it takes less than [`QUICK_TIME_MAX`], 2 if it takes
-/// less than a quarter of that, and 3 if it takes less than a sixteenth.
+/// How quick a computation is: the number of [`SPEED_LIMITS`] that it stays below. 0 means slow or unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Speed(u64);
 
 impl Speed {
     pub(super) fn of(time: Duration) -> Self {
-        let factors = [1, 4, 16].iter();
-        let passed = factors.filter(|factor| time < QUICK_TIME_MAX / **factor);
-        Self(passed.count() as u64)
+        Self(SPEED_LIMITS.iter().filter(|limit| time < **limit).count() as u64)
     }
 
     pub(super) fn is_quick(self) -> bool {
-        self.0 > 0
+        self > Self::of(QUICK_TIME_MAX)
     }
 }
 
 /// The speeds of computations, by key. A key is a hash of the owner, the call site, the operation and the namespace's
 /// queue. A slot holds a key whose lowest bits are replaced by its speed.
 #[derive(Debug)]
-pub(super) struct QuickJobs([AtomicU64; SLOTS]);
+pub(super) struct QuickJobs(Box<[AtomicU64]>);
 
 impl Default for QuickJobs {
     fn default() -> Self {
-        Self([const { AtomicU64::new(0) }; SLOTS])
+        Self((0..SLOTS).map(|_| AtomicU64::new(0)).collect())
     }
 }
 
@@ -61,10 +70,10 @@ impl QuickJobs {
         let speed = match self.known_speed(key) {
             // It rises slowly, so that a client gains little by alternating quick and slow requests.
             Some(Speed(known)) => Some(measured.min(Speed(known + 1))),
-            None => measured.is_quick().then_some(measured),
+            None => (measured > Speed::default()).then_some(measured),
         };
         if let Some(Speed(speed)) = speed {
-            let entry = key / SPEEDS * SPEEDS + speed;
+            let entry = (key & !SPEED_BITS) | speed;
             self.slot(key).store(entry, Ordering::Relaxed);
         }
         result
@@ -72,7 +81,7 @@ impl QuickJobs {
 
     fn known_speed(&self, key: u64) -> Option<Speed> {
         let entry = self.slot(key).load(Ordering::Relaxed);
-        (entry / SPEEDS == key / SPEEDS).then_some(Speed(entry % SPEEDS))
+        (entry & !SPEED_BITS == key & !SPEED_BITS).then_some(Speed(entry & SPEED_BITS))
     }
 
     fn slot(&self, key: u64) -> &AtomicU64 {
@@ -93,11 +102,17 @@ mod tests {
             jobs.measure(job_key, || now.get(), || now.update(|now| now + time));
             jobs.speed(key).0
         };
-        let speeds = [10_000, 100, 2_000, 10_000, 100, 100, 100, 100, 5_000];
+        let speeds = [
+            160_000, 100, 2_000, 160_000, 100, 100, 100, 100, 100, 100, 30_000,
+        ];
         let speeds = speeds.map(|micros| speed_after(key, micros));
-        assert_eq!(speeds, [0, 3, 2, 0, 1, 2, 3, 3, 1]);
+        assert_eq!(speeds, [0, 5, 4, 0, 1, 2, 3, 4, 5, 5, 2]);
         let same_slot = key + SLOTS as u64;
-        assert_eq!(speed_after(same_slot, 10_000), 1, "a slow key is not added");
-        assert_eq!(speed_after(same_slot, 100), 0, "a quick key is added");
+        assert_eq!(
+            speed_after(same_slot, 160_000),
+            2,
+            "a slow key is not added"
+        );
+        assert_eq!(speed_after(same_slot, 100), 0, "a faster key is added");
     }
 }

@@ -32,6 +32,8 @@ pub(super) struct JobLabel {
     pub(super) owner: String,
     /// The job's kind, and the hash of its operation.
     pub(super) work: (JobKind, Option<u64>),
+    /// Whether the operation is about a custom resource.
+    pub(super) is_custom_resource: bool,
     /// How quick the owner's last such jobs were.
     pub(super) speed: Speed,
 }
@@ -148,6 +150,7 @@ mod tests {
         JobLabel {
             owner: owner.to_owned(),
             work: (JobKind::new(TypeId::of::<()>(), 0), Some(operation)),
+            is_custom_resource: false,
             speed: Speed::default(),
         }
     }

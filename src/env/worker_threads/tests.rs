@@ -2,7 +2,7 @@
 
 use futures::FutureExt;
 
-use super::quick_jobs::QUICK_TIME_MAX;
+use super::queue::TURN_TIME;
 use super::*;
 use crate::env::waits::Waits;
 
@@ -136,47 +136,62 @@ async fn a_job_does_not_wait_for_all_jobs_of_another_owner_size_operation_or_nam
         start("b", "b", ("pods", "x"), 1 << 20),
         start("short", "a", ("pods", "x"), LONG_BYTES_MIN),
     ];
-    run_all(&queue, QUICK_TIME_MAX);
+    run_all(&queue, TURN_TIME);
     let order: Vec<_> = order.try_iter().collect();
     assert_eq!(order, ["a1", "short", "b", "jobs", "y", "z", "a2"]);
 }
 
-/// Regression test: quick writes that counted as expensive waited behind the slow ones.
+/// Queues a job of this operation. The job computes for `duration`, and then sends the operation to `done`. It stays in
+/// the queue while the result is kept.
+fn queue_job(
+    workers: &WorkerThreads,
+    done: &Sender<u8>,
+    operation: u8,
+    duration: Duration,
+) -> impl Future + use<> {
+    let (done, workers) = (done.clone(), workers.clone().with_operation(operation, ""));
+    let job = move || {
+        compute_for(duration);
+        done.send(operation).unwrap();
+    };
+    let mut result = Box::pin(async move { workers.run(LONG_BYTES_MIN, job).await });
+    assert_eq!((&mut result).now_or_never(), None);
+    result
+}
+
+/// Regression test: writes that counted as expensive, and took up to 30 ms, waited behind writes of a second.
 #[tokio::test]
 async fn a_job_that_was_quick_does_not_wait_for_all_other_operations() {
     let (workers, queue, _receiver) = without_threads();
     let (done, order) = channel();
-    let start = |operation: u8| {
-        let (done, workers) = (done.clone(), workers.clone().with_operation(operation, ""));
-        let job = move || done.send(operation).unwrap();
-        let mut result = Box::pin(async move { workers.run(LONG_BYTES_MIN, job).await });
-        assert_eq!((&mut result).now_or_never(), None);
-        result
-    };
-    let _earlier_result = start(9);
-    run_all(&queue, QUICK_TIME_MAX);
+    let start = |operation| queue_job(&workers, &done, operation, Duration::ZERO);
+    let _earlier_result = queue_job(&workers, &done, 9, Duration::from_millis(30));
+    run_all(&queue, TURN_TIME);
     let _results = [1, 2, 3, 9].map(start);
-    run_all(&queue, QUICK_TIME_MAX);
+    run_all(&queue, TURN_TIME);
     assert_eq!(order.try_iter().collect::<Vec<_>>(), [9, 1, 9, 2, 3]);
+}
+
+/// Regression test: a write of a ConfigMap waited for a slow write of each of 100 custom resources.
+#[tokio::test]
+async fn all_custom_resources_of_an_owner_share_one_turn() {
+    let (workers, queue, _receiver) = without_threads();
+    let (done, order) = channel();
+    let custom = workers.clone().for_custom_resource();
+    let _results = [1, 2, 3].map(|operation| queue_job(&custom, &done, operation, Duration::ZERO));
+    let _other_result = queue_job(&workers, &done, 9, Duration::ZERO);
+    run_all(&queue, TURN_TIME);
+    assert_eq!(order.try_iter().collect::<Vec<_>>(), [1, 9, 2, 3]);
 }
 
 #[tokio::test]
 async fn jobs_lose_their_turn_if_a_similar_one_turns_out_to_be_slow() {
     let (workers, queue, _receiver) = without_threads();
     let (done, order) = channel();
-    let start = |operation: u8, duration| {
-        let (done, workers) = (done.clone(), workers.clone().with_operation(operation, ""));
-        let job = move || {
-            compute_for(duration);
-            done.send(operation).unwrap();
-        };
-        let mut result = Box::pin(async move { workers.run(LONG_BYTES_MIN, job).await });
-        assert_eq!((&mut result).now_or_never(), None);
-        result
-    };
+    let start = |operation, duration| queue_job(&workers, &done, operation, duration);
     let _earlier_result = start(9, Duration::ZERO);
     run_all(&queue, Duration::ZERO);
-    let _slow_results = [9, 9].map(|operation| start(operation, QUICK_TIME_MAX));
+    let _slow_results = [9, 9].map(|operation| start(operation, TURN_TIME));
     let _other_result = start(1, Duration::ZERO);
     run_all(&queue, Duration::ZERO);
     assert_eq!(order.try_iter().collect::<Vec<_>>(), [9, 9, 1, 9]);
