@@ -74,7 +74,7 @@ def slow_rules_beside_a_policy_that_reads_a_large_namespace(attacker):
 def rules_as_slow_as_the_other_clients_writes(attacker):
     """The rules of 300 definitions take about as long as decoding the Namespace, so speed does not tell the writes apart."""
     send_other_client_to_worker_threads(attacker, READS_NAMESPACE)
-    numbers = {"type": "array", "items": {"type": "integer"}, "default": [1] * 400}
+    numbers = {"type": "array", "items": {"type": "integer"}, "default": [1] * 150}
     spec = {"type": "object", "properties": {"l": numbers}, "x-kubernetes-validations": [{"rule": "self.l.all(x, self.l.all(y, x == y))"}]}
     for number in range(300):
         attacker.must("POST", DEFINITIONS, definition(number, spec))
