@@ -545,6 +545,7 @@ impl NodeActors {
             clock: env.clock.clone(),
             entropy: env.entropy.clone(),
             metrics: IngressMetrics::new(metrics_registry)?,
+            workers: env.workers.clone(),
         };
         ingress::start(
             ingress,

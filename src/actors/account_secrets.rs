@@ -24,8 +24,9 @@ use super::raft::cluster_view::ClusterView;
 use super::replica::{Replica, StateUpdate};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
+use crate::env::pace::Pace;
 use crate::env::signer::Signer;
-use crate::env::worker_threads::LONG_BYTES_MIN;
+use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
 use crate::resource::account_token::{
     ACCOUNT_NAME_ANNOTATION, Claims, LIFETIME_SECONDS_MAX, TOKEN_SECRET_TYPE, TokenParams,
 };
@@ -55,16 +56,28 @@ struct TokenSecret {
 type TokenSecrets = BTreeMap<String, TokenSecret>;
 
 /// Counts the work, in bytes read, that this task has done since it last yielded to other tasks.
-#[derive(Default)]
-struct WorkCounter(usize);
+struct WorkCounter {
+    bytes: usize,
+    pace: Pace,
+}
 
 impl WorkCounter {
-    /// Counts one record whose value has this many bytes. Yields to other tasks after about a millisecond of work.
+    fn start() -> Self {
+        Self {
+            bytes: 0,
+            pace: Pace::start(),
+        }
+    }
+
+    /// Counts one record whose value has this many bytes. Yields to other tasks after about a millisecond of work,
+    /// and pauses if a large Secret took much longer.
     async fn add(&mut self, bytes: usize) {
-        self.0 += RECORD_BYTES as usize + bytes;
-        if self.0 >= LONG_BYTES_MIN {
-            self.0 = 0;
+        self.bytes += RECORD_BYTES as usize + bytes;
+        if self.bytes >= LONG_BYTES_MIN {
+            self.bytes = 0;
+            self.pace.pause_if_due().await;
             tokio::task::yield_now().await;
+            self.pace.restart();
         }
     }
 }
@@ -86,7 +99,7 @@ pub struct AccountSecrets {
 impl AccountSecrets {
     /// Runs until the node stops.
     pub async fn run(self) {
-        let mut replica = Replica::new(self.cluster_view.clone());
+        let mut replica = Replica::new(self.cluster_view.clone(), WorkerThreads::none());
         // This map usually stays empty, because most clusters have no token Secrets.
         let mut token_secrets = TokenSecrets::new();
         let mut next_check = Instant::now();
@@ -134,7 +147,7 @@ impl AccountSecrets {
         token_secrets: &TokenSecrets,
     ) -> (Vec<String>, Vec<Request>) {
         let (mut keys, mut writes) = (Vec::new(), Vec::new());
-        let (fingerprint, mut work) = (self.signer.fingerprint(), WorkCounter::default());
+        let (fingerprint, mut work) = (self.signer.fingerprint(), WorkCounter::start());
         for (key, secret) in token_secrets {
             // The Secret's value is not read here, so only the fixed cost of a record is counted.
             work.add(0).await;
@@ -242,7 +255,7 @@ async fn update_token_secrets(
         let secrets = state_update.view.range(SECRETS_PREFIX);
         secrets.map(|(key, record)| (key, Some(record))).collect()
     };
-    let (mut has_changed, mut work) = (false, WorkCounter::default());
+    let (mut has_changed, mut work) = (false, WorkCounter::start());
     for (key, record) in changed {
         if let Some(secret) = record.and_then(|record| parse_token_secret(key, record)) {
             token_secrets.insert(key.to_owned(), secret);
@@ -323,6 +336,16 @@ mod tests {
         );
     }
 
+    /// Regression test: the task only yielded, so each request waited for dozens of large Secrets.
+    #[tokio::test(start_paused = true)]
+    async fn the_task_pauses_after_a_slow_secret() {
+        let (mut work, decode_time) = (WorkCounter::start(), Duration::from_millis(30));
+        tokio::time::advance(decode_time).await;
+        let before = Instant::now();
+        work.add(LONG_BYTES_MIN).await;
+        assert!(before.elapsed() >= decode_time);
+    }
+
     #[actix::test]
     async fn other_tasks_run_while_large_secrets_are_parsed() {
         let mut state = Store::new();
@@ -332,7 +355,10 @@ mod tests {
         store::write(&mut state, "secrets/default/ci", Some(&secret.to_string()));
         let (_publisher, cluster_view) =
             watch::channel(Some(store::published(&state, PeerId(1), Role::Leader)));
-        let state_update = Replica::new(cluster_view).next().await.unwrap();
+        let state_update = Replica::new(cluster_view, WorkerThreads::none())
+            .next()
+            .await
+            .unwrap();
         let mut token_secrets = TokenSecrets::new();
         let update = update_token_secrets(&state_update, &mut token_secrets);
         assert_eq!(futures::FutureExt::now_or_never(update), None);

@@ -22,6 +22,7 @@ use super::replica::{Objects, Replica};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
+use crate::env::worker_threads::WorkerThreads;
 use crate::resource::rbac::{ADMINS, MASTERS};
 use crate::resource::request::{INTERNAL_USER_PREFIX, time};
 use crate::resource::{CLIENT_SIGNER, ObjectKey, PatchType, ResourceName, Verb, Writer};
@@ -56,12 +57,14 @@ pub struct CertificateSigner {
     pub clock: Rc<dyn Clock>,
     /// Generates serial numbers.
     pub entropy: Entropy,
+    /// Decodes large requests.
+    pub workers: WorkerThreads,
 }
 
 impl CertificateSigner {
     /// Runs until the node stops.
     pub async fn run(self) {
-        let mut replica = Replica::new(self.cluster_view.clone());
+        let mut replica = Replica::new(self.cluster_view.clone(), self.workers.clone());
         let prefix = "certificatesigningrequests.certificates.k8s.io";
         let mut requests =
             Objects::<CertificateSigningRequest>::new(prefix).trimmed_by(trim_request);
@@ -70,7 +73,7 @@ impl CertificateSigner {
             match tokio::time::timeout(CHECK_INTERVAL, replica.next()).await {
                 Ok(None) => return,
                 Ok(Some(state_update)) => {
-                    unsigned_keys.extend(requests.update_yielding(&state_update).await);
+                    unsigned_keys.extend(requests.update(&state_update).await);
                 }
                 // The timeout means that the periodic check is due.
                 Err(_) => {}
@@ -266,6 +269,7 @@ mod tests {
             submit: WriteRecorder(sender).start().recipient(),
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),
+            workers: WorkerThreads::none(),
         };
         tokio::task::spawn_local(signer.run());
         tokio::time::pause();

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use rand::Rng;
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::membership::joiner::Joiner;
 use super::membership::joiner::apis::FindReplicas;
@@ -29,6 +30,8 @@ use super::replica::Replica;
 use crate::env::entropy::Entropy;
 use crate::env::frames::{Inbox, Outbox};
 use crate::env::network::Network;
+use crate::env::pace::Pace;
+use crate::env::worker_threads::WorkerThreads;
 use crate::raft::ClusterId;
 use crate::store::{Operation, Store, View};
 
@@ -49,9 +52,11 @@ const PODS_PREFIX: &str = "pods/";
 const SEND_INTERVAL: Duration = Duration::from_millis(50);
 /// A message is sent in parts. A part is full at this size, in bytes, which is far below the size limit of a frame.
 const PART_BYTES_MAX: usize = 1 << 20;
-/// The number of objects at which a part is full. Running [`trim_pod`] on this many pods takes a few milliseconds on
+/// The number of objects at which a part is full. Running [`trim_pod`] on this many typical pods takes a few milliseconds on
 /// the thread that Raft uses.
 const PART_OBJECTS_MAX: usize = 256;
+/// A part is also full when building it has taken this long. One large pod takes 30 ms to trim, and adds only a few bytes.
+const PART_TIME_MAX: Duration = Duration::from_millis(10);
 /// How often a member checks that it still has a leader. Without a leader, its state may be out of date.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause before a follower connects to another member.
@@ -78,7 +83,7 @@ pub(super) async fn serve_follower(
         }
     };
     tokio::select! {
-        () = send_changes(Replica::new(cluster_view.clone()), outbox, &queue) => {}
+        () = send_changes(Replica::new(cluster_view.clone(), WorkerThreads::none()), outbox, &queue) => {}
         () = leader_lost => {}
         // A follower sends nothing after its first frame, so any input means that the connection has ended.
         _ = inbox.next() => {}
@@ -127,7 +132,9 @@ async fn send_parts(
     parts: impl Iterator<Item = StateUpdatePart>,
     queue: Option<&CallQueue>,
 ) -> bool {
+    let mut pace = Pace::pausing_after(PART_TIME_MAX);
     for part in parts {
+        pace.pause_if_due().await;
         let sent = outbox
             .send_when_ready(&FromListener::StateUpdate(part))
             .await;
@@ -139,6 +146,7 @@ async fn send_parts(
             Some(queue) => queue.wait().await,
             None => tokio::task::yield_now().await,
         }
+        pace.restart();
     }
     true
 }
@@ -195,8 +203,9 @@ fn split_into_parts(
         if is_complete {
             return None;
         }
-        let (mut part, mut bytes) = (Vec::new(), 0);
+        let (mut part, mut bytes, began) = (Vec::new(), 0, Instant::now());
         while bytes < PART_BYTES_MAX
+            && (part.is_empty() || began.elapsed() < PART_TIME_MAX)
             && part.len() < PART_OBJECTS_MAX
             && let Some((key, value)) = changes.next()
         {
@@ -338,8 +347,19 @@ mod tests {
         view.range("").map(|(key, _)| key.to_owned()).collect()
     }
 
+    /// Regression test: 256 large pods were trimmed without a pause, which took seconds.
     #[test]
-    fn a_full_state_replaces_the_mirror_and_unchanged_objects_keep_their_revision() {
+    fn a_part_ends_when_building_it_has_taken_long() {
+        let slow_change = |_| {
+            let began = Instant::now();
+            while began.elapsed() < PART_TIME_MAX {}
+            change("pods/a/b", None)
+        };
+        assert_eq!(split_into_parts(false, (0..3).map(slow_change)).count(), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_state_replaces_the_mirror_and_unchanged_objects_keep_their_revision() {
         let mut mirror = Mirror::default();
         let objects = [change("nodes//a", Some("1")), change("nodes//b", Some("1"))];
         for part in split_into_parts(true, objects.into_iter()) {

@@ -5,12 +5,15 @@
 //! actor reads a *partial state*, which `follow.rs` receives from a member. The partial state has only the kinds of
 //! objects that are needed for networking.
 //!
+//! Several actors read the same kinds, and each decodes every change. So large objects are decoded on worker threads:
+//! even with pauses, two actors together would keep the node's thread busy all the time.
+//!
 //! Changes that arrive while the actor is busy are merged into one update, so there is no queue that could overflow.
 //!
 //! ```ignore
 //! let mut services = Objects::<Service>::new("services");
 //! while let Some(state_update) = replica.next().await {
-//!     for key in services.update(&state_update) {
+//!     for key in services.update(&state_update).await {
 //!         // `services.get(&key)` is new, has changed, or is gone
 //!     }
 //! }
@@ -26,6 +29,7 @@ use tokio::sync::watch;
 use super::protocol::registration;
 use super::raft::cluster_view::ClusterView;
 use crate::env::pace::Pace;
+use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
 use crate::raft::PeerId;
 use crate::resource::ObjectKey;
 use crate::resource::cache::hide_managed_fields;
@@ -50,6 +54,7 @@ impl StateUpdate {
         Self {
             view: self.view.clone(),
             changes: None,
+            workers: self.workers.clone(),
         }
     }
 }
@@ -71,6 +76,7 @@ pub struct Replica {
     registration: Option<(String, PeerId)>,
     /// Whether the registration has appeared in a state from the current source (`cluster_view` or `partial_state`).
     is_registered: bool,
+    workers: WorkerThreads,
 }
 
 /// An update for a reader: the newest state, and its changes since the previous update.
@@ -79,12 +85,15 @@ pub struct StateUpdate {
     pub view: View,
     /// The changed keys with their records; `None` if all of the state is new to the reader.
     changes: Option<BTreeMap<String, Option<Record>>>,
+    /// Where [`Objects`] decodes the large objects.
+    workers: WorkerThreads,
 }
 
 impl Replica {
-    /// Creates a reader of the state that the node's Raft peer publishes.
-    pub fn new(cluster_view: watch::Receiver<Option<ClusterView>>) -> Self {
+    /// Creates a reader of the state that the node's Raft peer publishes. [`Objects`] decodes large objects on `workers`.
+    pub fn new(cluster_view: watch::Receiver<Option<ClusterView>>, workers: WorkerThreads) -> Self {
         Self {
+            workers,
             cluster_view,
             partial_state: None,
             was_partial: false,
@@ -172,7 +181,11 @@ impl Replica {
                             .map(|(key, record)| (key.to_owned(), record.cloned()))
                             .collect()
                     });
-                    return Some(StateUpdate { view, changes });
+                    return Some(StateUpdate {
+                        view,
+                        changes,
+                        workers: self.workers.clone(),
+                    });
                 }
                 Some(_) => {}
                 // Drop the last state, so that a whole outdated state does not stay in memory.
@@ -197,7 +210,7 @@ pub struct Objects<T> {
     trim: fn(&mut T),
 }
 
-impl<T: DeserializeOwned> Objects<T> {
+impl<T: DeserializeOwned + Send + 'static> Objects<T> {
     /// Creates an empty set. `prefix` is the kind's key prefix, `<plural>[.<group>]`, e.g. `ingresses.networking.k8s.io`.
     pub fn new(prefix: &'static str) -> Self {
         Self {
@@ -214,23 +227,18 @@ impl<T: DeserializeOwned> Objects<T> {
         Self { trim, ..self }
     }
 
-    /// Applies an update. Returns the keys of the objects that were added, changed or deleted.
-    pub fn update(&mut self, state_update: &StateUpdate) -> BTreeSet<ObjectKey> {
-        let prefix = format!("{}/", self.prefix);
-        let records = self.changed_records(state_update, &prefix).into_iter();
-        records
-            .filter_map(|(key, record)| self.set(key, record))
-            .collect()
-    }
-
-    /// Like [`Self::update`], but pauses for other tasks regularly. Use it for kinds that users can write, which may have
-    /// thousands of objects, or large ones.
-    pub async fn update_yielding(&mut self, state_update: &StateUpdate) -> BTreeSet<ObjectKey> {
+    /// Applies an update, and pauses for other tasks regularly. Returns the keys of the objects that were added, changed
+    /// or deleted.
+    pub async fn update(&mut self, state_update: &StateUpdate) -> BTreeSet<ObjectKey> {
         let mut changed = BTreeSet::new();
         let prefix = format!("{}/", self.prefix);
         let mut pace = Pace::pausing_after(DECODE_TIME_MAX);
         for (key, record) in self.changed_records(state_update, &prefix) {
-            changed.extend(self.set(key, record));
+            changed.extend(self.set(key, record, &state_update.workers).await);
+            if record.is_some_and(|record| record.value.len() >= LONG_BYTES_MIN) {
+                // The node's thread was free while a worker thread decoded the object.
+                pace.restart();
+            }
             pace.pause_if_due().await;
         }
         changed
@@ -259,7 +267,12 @@ impl<T: DeserializeOwned> Objects<T> {
     }
 
     /// Sets or removes one object. Returns its key if it has changed.
-    fn set(&mut self, key: ObjectKey, record: Option<&Record>) -> Option<ObjectKey> {
+    async fn set(
+        &mut self,
+        key: ObjectKey,
+        record: Option<&Record>,
+        workers: &WorkerThreads,
+    ) -> Option<ObjectKey> {
         let Some(record) = record else {
             return self.by_key.remove(&key).map(|_| key);
         };
@@ -267,9 +280,16 @@ impl<T: DeserializeOwned> Objects<T> {
         if self.by_key.get(&key).map(|(revision, _)| *revision) == Some(record.mod_revision) {
             return None;
         }
-        match serde_json::from_slice::<T>(&hide_managed_fields(&record.value)) {
-            Ok(mut object) => {
-                (self.trim)(&mut object);
+        let (json, trim) = (record.value.clone(), self.trim);
+        let decode = move || {
+            let decoded = serde_json::from_slice::<T>(&hide_managed_fields(&json));
+            let mut object = decoded.map_err(|error| error.to_string())?;
+            trim(&mut object);
+            Ok(object)
+        };
+        let decoded = workers.run(record.value.len(), decode).await;
+        match decoded.unwrap_or_else(|panicked| Err(panicked.to_string())) {
+            Ok(object) => {
                 let object = (record.mod_revision, Arc::new(object));
                 self.by_key.insert(key.clone(), object);
                 Some(key)
@@ -322,7 +342,7 @@ mod tests {
             Self {
                 store: Store::new(),
                 cluster_view,
-                replica: Replica::new(reader),
+                replica: Replica::new(reader, WorkerThreads::none()),
                 things: Objects::new("things.example"),
             }
         }
@@ -339,7 +359,7 @@ mod tests {
         /// Waits for the next update. Returns the keys that changed, and the colours of all objects.
         async fn read(&mut self) -> (Vec<String>, Vec<String>) {
             let state_update = self.replica.next().await.unwrap();
-            let changed = self.things.update(&state_update);
+            let changed = self.things.update(&state_update).await;
             let colours = self.things.iter().map(|(_, thing)| thing.colour.clone());
             (
                 changed.iter().map(ToString::to_string).collect(),
@@ -389,10 +409,27 @@ mod tests {
         node.write("configmaps/a/one", Some(&stored.to_string()));
         node.publish();
         let mut maps = Objects::<ConfigMap>::new("configmaps").trimmed_by(|map| map.data = None);
-        maps.update(&node.replica.next().await.unwrap());
+        maps.update(&node.replica.next().await.unwrap()).await;
         let map = maps.get(&ObjectKey::new("a", "one")).unwrap();
         assert!(map.metadata.managed_fields.is_none() && map.data.is_none());
         assert_eq!(map.metadata.labels.as_ref().unwrap()["managedFields"], "a");
+    }
+
+    /// Regression test: two readers of 50 large Nodes kept a follower's thread busy, and its clients waited for 4 s.
+    #[tokio::test]
+    async fn large_objects_are_decoded_on_a_worker_thread() {
+        let mut node = Node::new();
+        node.replica.workers = WorkerThreads::with_threads();
+        node.things = node.things.trimmed_by(|thing| {
+            let thread = std::thread::current();
+            thing.colour = thread.name().unwrap().starts_with("worker-").to_string();
+        });
+        let large = serde_json::json!({"colour": "a".repeat(LONG_BYTES_MIN)});
+        node.write("things.example/a/large", Some(&large.to_string()));
+        node.write("things.example/a/small", Some(r#"{"colour": "red"}"#));
+        node.publish();
+        let (_, ran_on_worker) = node.read().await;
+        assert_eq!(ran_on_worker, ["true", "false"]);
     }
 
     #[tokio::test(start_paused = true)]

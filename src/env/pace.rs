@@ -12,8 +12,8 @@ const WORK_TIME_MAX: Duration = Duration::from_millis(10);
 /// The longest pause. Work may seem to have taken much longer, for example if the process was stopped.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Measures how long a task has computed since its last pause. All time counts as computing, so the task should await
-/// nothing else while it uses a `Pace`.
+/// Measures how long a task has computed since its last pause. All time counts as computing, so the task should call
+/// [`Self::restart`] after it has awaited something else.
 pub struct Pace {
     work_time_max: Duration,
     working_since: Instant,
@@ -38,8 +38,13 @@ impl Pace {
         let worked = self.working_since.elapsed();
         if worked >= self.work_time_max {
             sleep(worked.min(PAUSE_MAX)).await;
-            self.working_since = Instant::now();
+            self.restart();
         }
+    }
+
+    /// Forgets the time since the last pause.
+    pub fn restart(&mut self) {
+        self.working_since = Instant::now();
     }
 }
 

@@ -197,6 +197,7 @@ pub(super) fn start_signers(
         submit: store_service.clone().recipient(),
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
+        workers: env.workers.clone(),
     };
     tokio::task::spawn_local(signer.run());
 }
@@ -263,9 +264,10 @@ pub(super) fn start_follower(
 
 /// Starts the tasks that set up the network of this node's pods: Services, NetworkPolicies, and routes to other nodes.
 pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, node: &str, id: PeerId) {
+    let threads = env.workers.separate_pool();
     let new_replica = || {
-        let replica =
-            Replica::new(actors.cluster_view.clone()).with_fallback(actors.partial_view.clone());
+        let replica = Replica::new(actors.cluster_view.clone(), threads.clone())
+            .with_fallback(actors.partial_view.clone());
         replica.after_registration(node, id)
     };
     let services = ServiceProxy::new(services::Dependencies {
@@ -281,12 +283,11 @@ pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, node: &str, id: 
     tokio::task::spawn_local(services.run());
     let routes = keep_routes_updated(new_replica(), node.to_owned(), env.data_plane.clone());
     tokio::task::spawn_local(routes);
-    let threads = env.workers.separate_pool();
     let policies = PolicyEnforcer::new(
         node.to_owned(),
         new_replica(),
         env.data_plane.clone(),
-        threads,
+        threads.clone(),
     );
     tokio::task::spawn_local(policies.run());
 }

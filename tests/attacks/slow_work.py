@@ -124,6 +124,37 @@ def webhooks_that_do_not_select_a_large_namespace(attacker):
     expect(attacker.codes[201] > 20, "too few creations succeeded")
 
 
+def change_annotated_objects_at_once(attacker, path, **fields):
+    """One deletion changes all objects, because they have finalizers. Each node has several tasks that read every change."""
+    metadata = {"labels": {"large": "yes"}, "finalizers": ["a.test/keep"], "annotations": {f"{number:x}": "" for number in range(48_000)}}
+    for number in range(50):
+        attacker.must("POST", path, {"metadata": metadata | {"name": f"o{number}"}} | fields)
+    attacker.ask("DELETE", f"{path}?labelSelector=large")  # it may time out after some of its writes
+    expect("deletionTimestamp" in attacker.must("GET", f"{path}/o0")["metadata"], "the deletion changed nothing")
+    time.sleep(3)
+
+
+def nodes_with_thousands_of_annotations(attacker):
+    change_annotated_objects_at_once(attacker, "/api/v1/nodes")
+
+
+def services_with_thousands_of_annotations(attacker):
+    change_annotated_objects_at_once(attacker, f"{NAMESPACE}/services", spec={"ports": [{"port": 80}]})
+
+
+def ingresses_with_thousands_of_annotations(attacker):
+    backend = {"service": {"name": "s", "port": {"number": 80}}}
+    change_annotated_objects_at_once(attacker, "/apis/networking.k8s.io/v1/namespaces/default/ingresses", spec={"defaultBackend": backend})
+
+
+def token_secrets_with_thousands_of_annotations(attacker):
+    change_annotated_objects_at_once(attacker, SECRETS, type="a.test/kubernetes.io/service-account-token")
+
+
+def pods_with_thousands_of_annotations(attacker):
+    change_annotated_objects_at_once(attacker, PODS, spec=pod_spec(nodeName=f"n{attacker.follower}"))
+
+
 def slow_authorization_on_thousands_of_connections(attacker):
     """Each request takes 40 ms to authorize. Then a new connection comes from the same address, as behind a load balancer."""
     rules = [{"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"], "resourceNames": words(1_000)}] * 40

@@ -172,15 +172,15 @@ impl AcmeClient {
 
     /// Runs until the node stops.
     pub(super) async fn run(mut self) {
-        let mut replica = Replica::new(self.deps.cluster_view.clone());
+        let mut replica = Replica::new(self.deps.cluster_view.clone(), self.deps.workers.clone());
         let mut newest_view = None;
         loop {
             // Even without changes, a certificate may need a renewal.
             match timeout(CHECK_INTERVAL, replica.next()).await {
                 Ok(None) => return,
                 Ok(Some(state_update)) => {
-                    self.ingresses.update_yielding(&state_update).await;
-                    self.classes.update(&state_update);
+                    self.ingresses.update(&state_update).await;
+                    self.classes.update(&state_update).await;
                     newest_view = Some(state_update.view);
                 }
                 // The timeout means that the periodic check is due.

@@ -43,7 +43,7 @@ use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::machine::{Machine, ThisMachine};
 use crate::env::timers;
-use crate::env::worker_threads::catch_panic_async;
+use crate::env::worker_threads::{WorkerThreads, catch_panic_async};
 use crate::raft::PeerId;
 use crate::resource::cache::ingresses::{SERVES_INGRESS, serves_ingresses};
 use crate::resource::cache::nodes::INCARNATION;
@@ -106,6 +106,8 @@ pub struct Dependencies {
     pub entropy: Entropy,
     /// Counts requests.
     pub metrics: IngressMetrics,
+    /// Decodes large objects.
+    pub workers: WorkerThreads,
 }
 
 /// Starts to serve Ingresses, and to order certificates if that is configured. `open_files_max` and `memory_bytes` are
@@ -191,7 +193,7 @@ impl IngressServer {
 
     /// Serves until the node stops.
     async fn run(mut self) {
-        let mut replica = Replica::new(self.deps.cluster_view.clone());
+        let mut replica = Replica::new(self.deps.cluster_view.clone(), self.deps.workers.clone());
         let mut retry = interval_at(timers::deadline(RETRY_INTERVAL), RETRY_INTERVAL);
         retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut newest_view: Option<View> = None;

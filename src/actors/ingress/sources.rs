@@ -126,14 +126,10 @@ impl Sources {
 
     /// Applies changes of the cluster's state. Returns whether the proxy's state must be built again.
     pub(super) async fn apply_changes(&mut self, state_update: &StateUpdate) -> bool {
-        let mut affects_proxy = !self
-            .ingresses
-            .update_yielding(state_update)
-            .await
-            .is_empty();
-        affects_proxy |= !self.classes.update(state_update).is_empty();
-        let mut changed_services = self.services.update_yielding(state_update).await;
-        for key in self.slices.update_yielding(state_update).await {
+        let mut affects_proxy = !self.ingresses.update(state_update).await.is_empty();
+        affects_proxy |= !self.classes.update(state_update).await.is_empty();
+        let mut changed_services = self.services.update(state_update).await;
+        for key in self.slices.update(state_update).await {
             let slice = self.slices.get(&key);
             let service = slice.and_then(|slice| slice.service.as_deref());
             changed_services.extend(self.slice_index.assign(&key, service));

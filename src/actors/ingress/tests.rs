@@ -56,6 +56,7 @@ impl TestNode {
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),
             metrics: IngressMetrics::new(&prometheus::Registry::new()).unwrap(),
+            workers: WorkerThreads::none(),
         };
         let options = IngressOptions {
             http: vec![http],

@@ -66,12 +66,8 @@ impl PolicyPeers {
 
     /// Applies the changes of the state. Returns true if the rules may change.
     async fn update(&mut self, state_update: &StateUpdate) -> bool {
-        let mut has_changed = !self
-            .namespaces
-            .update_yielding(state_update)
-            .await
-            .is_empty();
-        for key in self.pods.update_yielding(state_update).await {
+        let mut has_changed = !self.namespaces.update(state_update).await.is_empty();
+        for key in self.pods.update(state_update).await {
             let current = self.pods.get(&key).cloned();
             let previous = match &current {
                 Some(current) => self.evaluated_pods.insert(key, current.clone()),
@@ -111,7 +107,7 @@ impl PolicyEnforcer {
                 let first = changes.range(POLICIES_PREFIX.to_owned()..).next();
                 first.is_some_and(|(key, _)| key.starts_with(POLICIES_PREFIX))
             });
-            if !self.nodes.update_yielding(&state_update).await.is_empty() {
+            if !self.nodes.update(&state_update).await.is_empty() {
                 let local_nodes = nodes_on_same_machine(&self.nodes, &self.node);
                 has_changed |= local_nodes != self.local_nodes;
                 self.local_nodes = local_nodes;
@@ -133,7 +129,9 @@ impl PolicyEnforcer {
     }
 
     async fn update_data_plane(&mut self, view: &View) {
-        fn snapshot<T: DeserializeOwned>(objects: &Objects<T>) -> pod_policies::ObjectList<T> {
+        fn snapshot<T: DeserializeOwned + Send + 'static>(
+            objects: &Objects<T>,
+        ) -> pod_policies::ObjectList<T> {
             let entries = objects.iter();
             entries
                 .map(|(key, object)| (key.clone(), object.clone()))

@@ -129,9 +129,9 @@ impl ServiceProxy {
 
     /// Computes the routes of all Services that the changes affect.
     async fn update(&mut self, state_update: &StateUpdate) -> Changes {
-        let mut affected = self.services.update_yielding(state_update).await;
-        let changed_slices = self.slices.update_yielding(state_update).await;
-        let nodes = self.nodes.update_yielding(state_update).await;
+        let mut affected = self.services.update(state_update).await;
+        let changed_slices = self.slices.update(state_update).await;
+        let nodes = self.nodes.update(state_update).await;
         let mut pace = Pace::start();
         for slice in changed_slices {
             let found = self.slices.get(&slice);

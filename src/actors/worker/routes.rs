@@ -131,7 +131,7 @@ pub async fn keep_routes_updated(
     let mode = data_plane.info().mode;
     let (mut applied_routes, mut has_warned) = (None, false);
     while let Some(state_update) = replica.next().await {
-        if nodes.update_yielding(&state_update).await.is_empty() {
+        if nodes.update(&state_update).await.is_empty() {
             continue;
         }
         let routed_nodes: BTreeMap<_, _> = nodes
