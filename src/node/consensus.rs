@@ -281,11 +281,11 @@ fn new_informer(
     )
     .with_metrics(usage, outside_metrics)
     .with_admission(admission, cluster_view.clone());
-    // Use separate threads, so that the controllers and the scheduler do not wait behind clients' requests.
+    // Use separate threads, so that the informer, the controllers and the scheduler do not wait behind clients' requests.
     let dedicated_workers = workers.separate_pool();
     let controllers = controllers.with_workers(dedicated_workers.clone()).start();
     let scheduler = Scheduler::new(submit, clock, entropy);
-    let scheduler = scheduler.with_workers(dedicated_workers).start();
+    let scheduler = scheduler.with_workers(dedicated_workers.clone()).start();
     // The dispatcher is first in this list, so that it learns of each pod before a controller can try to delete that
     // pod.
     let readers = vec![
@@ -295,5 +295,5 @@ fn new_informer(
         CacheReader::of(&machines),
         CacheReader::of(&metrics_reader),
     ];
-    Informer::new(readers, workers)
+    Informer::new(readers, dedicated_workers)
 }

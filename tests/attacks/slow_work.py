@@ -12,6 +12,7 @@ from custom_resources import DEFINITIONS, definition, thing, things
 from rights import RBAC, SECRETS, words
 
 NAMESPACE = "/api/v1/namespaces/default"
+MANY_ANNOTATIONS = {f"{number:x}": "" for number in range(48_000)}
 READS_NAMESPACE = "namespaceObject.metadata.name != ''"
 
 
@@ -126,7 +127,7 @@ def webhooks_that_do_not_select_a_large_namespace(attacker):
 
 def change_annotated_objects_at_once(attacker, path, **fields):
     """One deletion changes all objects, because they have finalizers. Each node has several tasks that read every change."""
-    metadata = {"labels": {"large": "yes"}, "finalizers": ["a.test/keep"], "annotations": {f"{number:x}": "" for number in range(48_000)}}
+    metadata = {"labels": {"large": "yes"}, "finalizers": ["a.test/keep"], "annotations": MANY_ANNOTATIONS}
     for number in range(50):
         attacker.must("POST", path, {"metadata": metadata | {"name": f"o{number}"}} | fields)
     attacker.ask("DELETE", f"{path}?labelSelector=large")  # it may time out after some of its writes
@@ -153,6 +154,15 @@ def token_secrets_with_thousands_of_annotations(attacker):
 
 def pods_with_thousands_of_annotations(attacker):
     change_annotated_objects_at_once(attacker, PODS, spec=pod_spec(nodeName=f"n{attacker.follower}"))
+
+
+def replica_sets_of_pods_with_thousands_of_annotations(attacker):
+    """The scheduler and the nodes update many such pods at once, and the leader decodes each version."""
+    template = {"metadata": {"labels": {"a": "b"}, "annotations": MANY_ANNOTATIONS}, "spec": pod_spec()}
+    spec = {"replicas": 200, "selector": {"matchLabels": {"a": "b"}}, "template": template}
+    for number in range(8):
+        attacker.must("POST", "/apis/apps/v1/namespaces/default/replicasets", named(f"r{number}", spec=spec))
+    time.sleep(20)
 
 
 def slow_authorization_on_thousands_of_connections(attacker):

@@ -6,6 +6,8 @@
 //! When this node becomes the leader, the cache is filled in batches. Between batches the node's only thread does its
 //! other work, so writes are served and followers still receive heartbeats. On a node that does not lead, the cache is
 //! empty. A periodic *sweep* drops the decoded form of unused pods and keeps only their JSON ([`PodRelease`]).
+//!
+//! Changes of large objects are applied on a worker thread, to a clone of the cache. One of them can take 60 ms.
 
 mod backlog;
 
@@ -13,14 +15,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use tokio::time::{Instant, sleep};
 
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
 use crate::env::memory_shortage::MemoryShortage;
-use crate::env::worker_threads::WorkerThreads;
+use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
 use crate::raft::Term;
 use crate::resource::Cache;
 use crate::resource::cache::{AppliedChanges, Change, Filling, PodRelease};
-use crate::store::{Event, View};
+use crate::store::{Event, Revision, View};
 use backlog::Backlog;
 
 /// The delay between two batches of a sweep, so that other work can run.
@@ -133,7 +136,7 @@ enum State {
 }
 
 /// The actor that owns the cache. Invariant: a task that reads the next batch is scheduled if and only if the state is
-/// `Filling` or the backlog must yield.
+/// `Filling`, the backlog must yield, or `revision_on_worker` is set.
 pub struct Informer {
     readers: Vec<CacheReader>,
     workers: WorkerThreads,
@@ -142,6 +145,8 @@ pub struct Informer {
     next_batch: Option<SpawnHandle>,
     /// The changes that are not in the complete cache yet.
     backlog: Backlog,
+    /// The last revision of the batch that a worker thread applies now. The cache must not change meanwhile.
+    revision_on_worker: Option<Revision>,
     /// Drops the decoded form of unused pods.
     pod_release: PodRelease,
     /// The informer reserves memory here for decoding the released pods again.
@@ -157,6 +162,7 @@ impl Informer {
             state: State::Idle,
             next_batch: None,
             backlog: Backlog::default(),
+            revision_on_worker: None,
             pod_release: PodRelease::default(),
             shortage: MemoryShortage::default(),
         }
@@ -209,21 +215,76 @@ impl Informer {
         let State::Complete(cache) = &mut self.state else {
             return;
         };
-        let events = self.backlog.take_batch();
-        if events.is_empty() {
+        if self.revision_on_worker.is_some() {
             return;
         }
-        let (changes, unreadable) = cache.apply(&events);
-        log_unreadable(unreadable);
+        let events = self.backlog.take_batch();
+        let Some(last) = events.last() else { return };
+        if !events.iter().any(is_large) {
+            let began = Instant::now();
+            let (changes, unreadable) = cache.apply(&events);
+            self.backlog.on_applied(&events, began.elapsed());
+            log_unreadable(unreadable);
+            self.finish_batch(changes, events, ctx);
+            return;
+        }
+        let revision = last.revision;
+        self.revision_on_worker = Some(revision);
+        let (mut cache, workers) = (cache.clone(), self.workers.clone());
+        let apply = move || {
+            let (changes, unreadable) = cache.apply(&events);
+            log_unreadable(unreadable);
+            (cache, changes, events)
+        };
+        let applying = async move { workers.run(LONG_BYTES_MIN, apply).await };
+        self.next_batch = Some(ctx.spawn(applying.into_actor(self).map(
+            move |applied, informer, ctx| {
+                // actix may still complete a future that was cancelled because this node has lost its leadership.
+                if informer.revision_on_worker != Some(revision) {
+                    return;
+                }
+                let (cache, changes, events) =
+                    applied.expect("the cache accepts every committed change");
+                (informer.state, informer.revision_on_worker) = (State::Complete(cache), None);
+                informer.backlog.on_applied(&events, Duration::ZERO);
+                informer.finish_batch(changes, events, ctx);
+            },
+        )));
+    }
+
+    /// Sends the readers a batch that the cache now contains, and schedules the next one.
+    fn finish_batch(&mut self, changes: Vec<Change>, events: Vec<Event>, ctx: &mut Context<Self>) {
+        let State::Complete(cache) = &mut self.state else {
+            return;
+        };
         self.pod_release.on_changes(cache, &changes);
-        self.shortage.set_reserved_bytes(cache.released_pod_bytes());
         announce_changes(&self.readers, cache, changes, &Arc::new(events));
+        self.reserve_memory();
         if self.backlog.must_yield() {
-            let yield_once = tokio::task::yield_now().into_actor(self);
-            self.next_batch = Some(ctx.spawn(yield_once.map(|(), informer, ctx| {
-                informer.backlog.on_yielded();
-                informer.apply_backlog(ctx);
-            })));
+            let pause = self.backlog.pause();
+            let others_turn = async move {
+                match pause {
+                    Some(pause) => sleep(pause).await,
+                    None => tokio::task::yield_now().await,
+                }
+            };
+            self.next_batch = Some(ctx.spawn(others_turn.into_actor(self).map(
+                |(), informer, ctx| {
+                    informer.backlog.on_yielded();
+                    informer.apply_backlog(ctx);
+                },
+            )));
+        } else {
+            // Changes may have arrived while a worker thread applied the batch.
+            self.apply_backlog(ctx);
+        }
+    }
+
+    /// Tells the memory guard how much the released pods and the backlog may take when they are decoded.
+    fn reserve_memory(&self) {
+        if let State::Complete(cache) = &self.state {
+            let bytes = cache.released_pod_bytes() + self.backlog.added_memory_bytes();
+            self.shortage.set_reserved_bytes(bytes);
         }
     }
 
@@ -243,14 +304,16 @@ impl Informer {
     /// Drops the decoded form of a batch of unused pods. Yields to other work before the next batch.
     fn sweep(&mut self, ctx: &mut Context<Self>) {
         let mut is_finished = true;
-        if let State::Complete(cache) = &mut self.state {
+        if self.revision_on_worker.is_some() {
+            is_finished = false;
+        } else if let State::Complete(cache) = &mut self.state {
             let swept = self.pod_release.sweep(cache);
             if swept.released_count > 0 {
-                self.shortage.set_reserved_bytes(cache.released_pod_bytes());
                 // Send the readers a new clone, because their old clones keep the decoded pods in memory.
                 announce_changes(&self.readers, cache, Vec::new(), &Arc::default());
             }
             is_finished = swept.is_finished;
+            self.reserve_memory();
         }
         let delay = if is_finished {
             PodRelease::SWEEP_INTERVAL
@@ -261,11 +324,17 @@ impl Informer {
     }
 
     fn cancel_batches(&mut self, ctx: &mut Context<Self>) {
-        self.backlog = Backlog::default();
+        (self.backlog, self.revision_on_worker) = (Backlog::default(), None);
         if let Some(next_batch) = self.next_batch.take() {
             ctx.cancel_future(next_batch);
         }
     }
+}
+
+/// Whether decoding the old or the new version of an object may take long.
+fn is_large(event: &Event) -> bool {
+    let mut records = event.previous.iter().chain(&event.current);
+    records.any(|record| record.value.len() >= LONG_BYTES_MIN)
 }
 
 /// Sends all readers these changes, together with the cache that contains them.
@@ -333,12 +402,14 @@ impl Handler<Applied> for Informer {
             }
             State::Complete(cache) => {
                 self.backlog.add(&events);
-                let revision = self.backlog.last_revision().unwrap_or(cache.revision());
+                let revision = self.backlog.last_revision().or(self.revision_on_worker);
+                let revision = revision.unwrap_or(cache.revision());
                 assert_eq!(revision, view.revision(), "the cache has missed an event");
             }
         }
         self.state = state;
         self.apply_backlog(ctx);
+        self.reserve_memory();
     }
 }
 

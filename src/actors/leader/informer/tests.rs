@@ -251,6 +251,38 @@ async fn deletions_of_large_objects_reach_the_readers_in_batches() {
     assert_eq!(sizes, [4, 2, 0]);
 }
 
+/// Regression test: the leader decoded dozens of updated pods of 500 KB without a break, and lost its leadership.
+#[actix::test]
+async fn updates_of_large_objects_reach_the_readers_in_batches() {
+    let update = |key, value| Operation::Put { key, value };
+    let sizes = cache_sizes_after_batches(&"x".repeat(300_000), update).await;
+    assert_eq!(sizes, [6, 6, 6]);
+}
+
+#[actix::test]
+async fn a_change_that_arrives_while_a_worker_thread_applies_a_large_one_comes_after_it() {
+    let mut store = Store::new();
+    let (reader, mut received) = ForwardingReader::start();
+    let informer = Informer::new(vec![reader], WorkerThreads::with_threads()).start();
+    let view = store.view();
+    informer.do_send(BecameLeader { term: 1, view });
+    while !matches!(received.recv().await.unwrap(), ReaderMessage::Completed(_)) {}
+    let text = "x".repeat(LONG_BYTES_MIN);
+    let value = format!(r#"{{"metadata":{{}},"data":{{"a":"{text}"}}}}"#).into();
+    let key = "configmaps/default/large".to_owned();
+    informer.do_send(apply(&mut store, Operation::Put { key, value }));
+    for key in ["configmaps/default/a", "configmaps/default/b"] {
+        informer.do_send(put(&mut store, key, r#"{"metadata":{}}"#));
+    }
+    // Without a worker thread, there would be three batches with one change each.
+    for (size, change_count) in [(1, 1), (3, 2)] {
+        let Some(ReaderMessage::Changed(cache, count)) = received.recv().await else {
+            panic!("the reader should get a batch");
+        };
+        assert_eq!((cache.len(), count), (size, change_count));
+    }
+}
+
 /// Regression test: one request changed many dense ReplicaSets, and the leader's memory grew by over 200 MB.
 #[actix::test]
 async fn updates_of_dense_objects_reach_the_readers_in_batches() {
