@@ -336,7 +336,6 @@ mod tests {
         );
     }
 
-    /// Regression test: the task only yielded, so each request waited for dozens of large Secrets.
     #[tokio::test(start_paused = true)]
     async fn the_task_pauses_after_a_slow_secret() {
         let (mut work, decode_time) = (WorkCounter::start(), Duration::from_millis(30));

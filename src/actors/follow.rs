@@ -56,6 +56,7 @@ const PART_BYTES_MAX: usize = 1 << 20;
 /// the thread that Raft uses.
 const PART_OBJECTS_MAX: usize = 256;
 /// A part is also full when building it has taken this long. One large pod takes 30 ms to trim, and adds only a few bytes.
+/// A part can take longer by two or three such pods, because the next change is read ahead.
 const PART_TIME_MAX: Duration = Duration::from_millis(10);
 /// How often a member checks that it still has a leader. Without a leader, its state may be out of date.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -347,7 +348,6 @@ mod tests {
         view.range("").map(|(key, _)| key.to_owned()).collect()
     }
 
-    /// Regression test: 256 large pods were trimmed without a pause, which took seconds.
     #[test]
     fn a_part_ends_when_building_it_has_taken_long() {
         let slow_change = |_| {
