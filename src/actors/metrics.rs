@@ -161,12 +161,13 @@ impl RaftMetrics {
         self.quota_metrics.quota.set(quota as i64);
     }
 
-    /// Counts a write that was refused for lack of space or memory.
+    /// Counts a write that this node refused as leader.
     pub(super) fn count_refusal(&self, refused: &Refused) {
         match refused {
             Refused::NoSpace { .. } => self.quota_metrics.no_space.inc(),
             Refused::NoMemory { .. } => self.quota_metrics.no_memory.inc(),
             Refused::TooManyEvents => self.quota_metrics.too_many_events.inc(),
+            Refused::CacheBehind => self.quota_metrics.cache_behind.inc(),
         }
     }
 
@@ -240,6 +241,7 @@ pub struct QuotaMetrics {
     pub(super) no_space: IntCounter,
     no_memory: IntCounter,
     too_many_events: IntCounter,
+    cache_behind: IntCounter,
 }
 
 /// Writes that a node refused for lack of space or memory.
@@ -263,7 +265,7 @@ impl QuotaMetrics {
         let gauge = |name: &str, help: &str| register_metric(registry, IntGauge::new(name, help));
         let refused = Opts::new(
             "kagero_state_refused_writes_total",
-            "Writes that this node refused as leader: the state is full, or has too many Events",
+            "Writes that this node refused as leader: it has no space or memory, has too many Events, or its cache is behind",
         );
         let refused = register_metric(registry, IntCounterVec::new(refused, &["reason"]))?;
         Ok(Self {
@@ -278,6 +280,7 @@ impl QuotaMetrics {
             no_memory: refused.with_label_values(&["no_memory"]),
             no_space: refused.with_label_values(&["no_space"]),
             too_many_events: refused.with_label_values(&["too_many_events"]),
+            cache_behind: refused.with_label_values(&["cache_behind"]),
         })
     }
 }

@@ -7,6 +7,7 @@
 pub mod account_secrets;
 pub mod api;
 pub mod archive;
+pub mod cache_lag;
 mod cancellation;
 pub mod certificates;
 pub mod epoch;

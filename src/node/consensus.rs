@@ -101,6 +101,7 @@ impl Consensus {
             let sources = (&outbound, &cluster_view);
             let informer = new_informer(env, options, addrs, sources, metrics.cluster, machines);
             let shortage = options.memory_shortage(env);
+            let cache_lag = informer.lag();
             let informer = informer.with_shortage(shortage.clone()).start();
             let mut leader_listeners = vec![
                 LeaderListener::of(&membership),
@@ -123,7 +124,7 @@ impl Consensus {
             let config = options.consensus.clone();
             RaftPeer::new(id, config, clock, entropy, listeners, metrics.raft.clone())
                 .with_history(options.history)
-                .with_shortage(shortage)
+                .with_load(shortage, cache_lag)
         });
         let (store_service, membership, archive_owner, save_now, outbound) =
             actors.expect("`create` has already run the closure that sets `actors`");

@@ -6,7 +6,7 @@ import time
 
 from admission import ADMISSION, HOOK, bind, named, rule
 from attacker import MERGE_PATCH, PODS, pod_spec
-from cluster import MAPS, Client, expect
+from cluster import MAPS, NODES, Client, expect, until
 from crowds import connections, expect_fast, send_on_all
 from custom_resources import DEFINITIONS, definition, thing, things
 from rights import RBAC, SECRETS, words
@@ -163,6 +163,37 @@ def replica_sets_of_pods_with_thousands_of_annotations(attacker):
     for number in range(8):
         attacker.must("POST", "/apis/apps/v1/namespaces/default/replicasets", named(f"r{number}", spec=spec))
     time.sleep(20)
+
+
+def update_before_the_other_clients_pod(attacker, annotations):
+    """The scheduler sees a new pod only after the leader's cache has applied all earlier changes."""
+    path = "/apis/apps/v1/namespaces/default/replicasets"
+    template = {"metadata": {"labels": {"a": "b"}, "annotations": annotations}, "spec": pod_spec()}
+    spec = {"replicas": 0, "selector": {"matchLabels": {"a": "b"}}, "template": template}
+    for number in range(12):
+        attacker.must("POST", path, named(f"r{number}", spec=spec))
+
+    def update(number):
+        change = {"metadata": {"labels": {"n": str(number)}}}
+        attacker.ask("PATCH", f"{path}/r{number % 12}", change, MERGE_PATCH, node=NODES[number % 3])
+
+    attacker.repeat(update, 100_000, threads=12, seconds=40)
+    expect(attacker.codes[200] > 50, "too few updates succeeded")
+    began = time.monotonic()
+    attacker.must("POST", PODS, named("other", spec=pod_spec()))
+    until("the pod has a node", lambda: attacker.must("GET", f"{PODS}/other")["spec"].get("nodeName"))
+    seconds = time.monotonic() - began
+    print(f"  the pod had a node after {seconds:.1f} s")
+    expect(seconds < 2, f"the pod waited {seconds:.1f} s for a node")
+
+
+def large_updates_before_the_other_clients_pod(attacker):
+    update_before_the_other_clients_pod(attacker, MANY_ANNOTATIONS)
+
+
+def updates_of_30_kb_before_the_other_clients_pod(attacker):
+    """The leader does not refuse objects of this size when its cache is behind."""
+    update_before_the_other_clients_pod(attacker, {f"{number:x}": "" for number in range(3_300)})
 
 
 def slow_authorization_on_thousands_of_connections(attacker):

@@ -17,6 +17,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::time::{Instant, sleep};
 
+use crate::actors::cache_lag::CacheLag;
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
 use crate::env::memory_shortage::MemoryShortage;
 use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
@@ -149,8 +150,9 @@ pub struct Informer {
     revision_on_worker: Option<Revision>,
     /// Drops the decoded form of unused pods.
     pod_release: PodRelease,
-    /// The informer reserves memory here for decoding the released pods again.
+    /// The informer reserves memory here for decoding the backlog, and the released pods again.
     shortage: MemoryShortage,
+    lag: CacheLag,
 }
 
 impl Informer {
@@ -165,7 +167,13 @@ impl Informer {
             revision_on_worker: None,
             pod_release: PodRelease::default(),
             shortage: MemoryShortage::default(),
+            lag: CacheLag::default(),
         }
+    }
+
+    /// How far this informer's cache is behind the store. Give it to the Raft peer.
+    pub fn lag(&self) -> CacheLag {
+        self.lag.clone()
     }
 
     /// Sets the source of this process's memory limit. The informer reserves the memory of released pods there, so give
@@ -223,7 +231,7 @@ impl Informer {
         if !events.iter().any(is_large) {
             let began = Instant::now();
             let (changes, unreadable) = cache.apply(&events);
-            self.backlog.on_applied(&events, began.elapsed());
+            self.backlog.on_applied(began.elapsed());
             log_unreadable(unreadable);
             self.finish_batch(changes, events, ctx);
             return;
@@ -246,7 +254,7 @@ impl Informer {
                 let (cache, changes, events) =
                     applied.expect("the cache accepts every committed change");
                 (informer.state, informer.revision_on_worker) = (State::Complete(cache), None);
-                informer.backlog.on_applied(&events, Duration::ZERO);
+                informer.backlog.on_applied(Duration::ZERO);
                 informer.finish_batch(changes, events, ctx);
             },
         )));
@@ -259,7 +267,7 @@ impl Informer {
         };
         self.pod_release.on_changes(cache, &changes);
         announce_changes(&self.readers, cache, changes, &Arc::new(events));
-        self.reserve_memory();
+        self.report_load();
         if self.backlog.must_yield() {
             let pause = self.backlog.pause();
             let others_turn = async move {
@@ -280,8 +288,10 @@ impl Informer {
         }
     }
 
-    /// Tells the memory guard how much the released pods and the backlog may take when they are decoded.
-    fn reserve_memory(&self) {
+    /// Tells the leader's check of writes how far the cache is behind, and how much memory the released pods and the
+    /// backlog may take when they are decoded.
+    fn report_load(&self) {
+        self.lag.set_waiting_since(self.backlog.waiting_since());
         if let State::Complete(cache) = &self.state {
             let bytes = cache.released_pod_bytes() + self.backlog.added_memory_bytes();
             self.shortage.set_reserved_bytes(bytes);
@@ -313,7 +323,7 @@ impl Informer {
                 announce_changes(&self.readers, cache, Vec::new(), &Arc::default());
             }
             is_finished = swept.is_finished;
-            self.reserve_memory();
+            self.report_load();
         }
         let delay = if is_finished {
             PodRelease::SWEEP_INTERVAL
@@ -325,6 +335,7 @@ impl Informer {
 
     fn cancel_batches(&mut self, ctx: &mut Context<Self>) {
         (self.backlog, self.revision_on_worker) = (Backlog::default(), None);
+        self.lag.set_waiting_since(None);
         if let Some(next_batch) = self.next_batch.take() {
             ctx.cancel_future(next_batch);
         }
@@ -409,7 +420,7 @@ impl Handler<Applied> for Informer {
         }
         self.state = state;
         self.apply_backlog(ctx);
-        self.reserve_memory();
+        self.report_load();
     }
 }
 

@@ -13,6 +13,8 @@ use crate::store::{ProposalId, Revision, Transaction};
 pub(crate) const EVENTS_MAX: usize = 20_000;
 /// Seconds after which a client may try a refused Event again.
 const EVENTS_RETRY_AFTER_SECONDS: u32 = 5;
+/// The same for a large write that was refused because the leader's cache is behind.
+const CACHE_RETRY_AFTER_SECONDS: u32 = 1;
 
 /// Transactions that a node has planned (computed from API requests and its copy of the state). The leader commits
 /// them.
@@ -45,7 +47,7 @@ pub enum ProposeError {
     /// An earlier leader may have executed the proposal, but the store no longer remembers the outcome.
     #[error("the proposal's outcome is not remembered any more")]
     Forgotten,
-    /// The proposal exceeds a quota or a memory limit, so it was not executed.
+    /// The proposal exceeds one of the leader's limits, so it was not executed.
     #[error(transparent)]
     Refused(#[from] Refused),
     /// This node has no replica of the state, because it is not a member of a cluster.
@@ -87,6 +89,9 @@ pub enum Refused {
     /// There are too many Events.
     #[error("there are {EVENTS_MAX} Events already, and older ones are being removed")]
     TooManyEvents,
+    /// The leader has not decoded earlier writes for its scheduler and controllers yet.
+    #[error("the leader is still busy with earlier writes of large objects; try again in a second")]
+    CacheBehind,
 }
 
 impl Refused {
@@ -99,6 +104,9 @@ impl Refused {
             }
             Self::TooManyEvents => {
                 Status::too_many_requests(self.to_string(), EVENTS_RETRY_AFTER_SECONDS)
+            }
+            Self::CacheBehind => {
+                Status::too_many_requests(self.to_string(), CACHE_RETRY_AFTER_SECONDS)
             }
         }
     }

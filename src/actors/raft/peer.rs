@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 
 use super::member::{Member, PendingRequest};
 use super::state_quota::{StateQuota, oversized_snapshot_error};
+use crate::actors::cache_lag::CacheLag;
 use crate::actors::metrics::RaftMetrics;
 use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::dial::PeerIntroduction;
@@ -245,10 +246,10 @@ impl RaftPeer {
         self
     }
 
-    /// Sets the source of this process's memory usage and memory limit.
+    /// Sets where a leader reads its memory usage and the lag of its cache. It refuses some writes while either is high.
     #[must_use]
-    pub fn with_shortage(mut self, shortage: MemoryShortage) -> Self {
-        self.quota = self.quota.with_shortage(shortage);
+    pub fn with_load(mut self, shortage: MemoryShortage, lag: CacheLag) -> Self {
+        self.quota = self.quota.with_shortage(shortage).with_cache_lag(lag);
         self
     }
 

@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
+use crate::actors::cache_lag::CacheLag;
 use crate::actors::protocol::commit::{EVENTS_MAX, Refused};
 use crate::actors::protocol::wire::Contact;
 use crate::env::memory_shortage::MemoryShortage;
@@ -144,6 +145,7 @@ pub(super) struct StateQuota {
     smallest: Option<SmallestQuota>,
     event_count: usize,
     memory: MemoryMonitor,
+    cache_lag: CacheLag,
 }
 
 impl StateQuota {
@@ -151,6 +153,11 @@ impl StateQuota {
     pub(super) fn with_shortage(self, shortage: MemoryShortage) -> Self {
         let memory = MemoryMonitor::new(shortage);
         Self { memory, ..self }
+    }
+
+    /// Sets where to read how far the leader's cache is behind.
+    pub(super) fn with_cache_lag(self, cache_lag: CacheLag) -> Self {
+        Self { cache_lag, ..self }
     }
 
     /// Updates the smallest quota from the members' contacts. Does nothing if they have not changed.
@@ -183,7 +190,8 @@ impl StateQuota {
     }
 
     /// Checks whether a transaction fits into the state. Deletions always fit. Transactions that shrink the state fit
-    /// too, unless a client makes them while the leader's memory is almost full.
+    /// too, unless a client makes them while the leader's memory is almost full. A client's large objects are refused
+    /// while the leader's cache is behind.
     pub(super) fn admit(
         &mut self,
         view: &View,
@@ -193,6 +201,12 @@ impl StateQuota {
         let operations = &transaction.operations;
         if self.event_count >= EVENTS_MAX && operations.iter().any(|op| adds_event(view, op)) {
             return Err(Refused::TooManyEvents);
+        }
+        if origin == WriteOrigin::Client
+            && self.cache_lag.is_behind()
+            && operations.iter().any(|op| writes_large_object(view, op))
+        {
+            return Err(Refused::CacheBehind);
         }
         let Some(SmallestQuota { node, quota }) = &self.smallest else {
             return Ok(());
@@ -320,6 +334,12 @@ fn deletes_or_revokes(view: &View, operation: &Operation) -> bool {
     };
     let starts_deletion = |old_value: &Bytes| is_terminating(value) && !is_terminating(old_value);
     key == REVOKED_KEY || view.get(key).is_some_and(|old| starts_deletion(&old.value))
+}
+
+/// Whether an operation writes an object that may take long to decode, other than to mark it for deletion.
+fn writes_large_object(view: &View, operation: &Operation) -> bool {
+    matches!(operation, Operation::Put { value, .. } if value.len() >= LONG_BYTES_MIN)
+        && !deletes_or_revokes(view, operation)
 }
 
 /// The maximum number of bytes that an operation can add.

@@ -103,8 +103,8 @@ impl LeaderClient {
                 transactions,
                 ..commit.clone()
             };
-            // Even the leader's own writes are split into calls. The leader's cache decodes all objects of a call
-            // without yielding, so a large call would block the thread.
+            // Even the leader's own writes are split into calls. The leader's informer measures all objects of a
+            // call without yielding, so a large call would block the thread.
             outcomes.extend(match committer {
                 Committer::ThisNode(term) => {
                     let proposal = Propose::of(Commit { term, ..commit }, WriteOrigin::Leader);

@@ -4,42 +4,47 @@
 //! its readers work in proportion to the size of each deleted object. So the informer applies such changes in batches,
 //! and yields to other work in between.
 //!
-//! The same goes for many updates at once. Each may decode both versions of its object. The readers keep the old version
-//! until they have had a turn, and a few kilobytes of JSON may take megabytes when they are decoded.
+//! The same goes for many creations or updates at once. An update may decode both versions of its object. The readers keep
+//! the old version until they have had a turn, and a few kilobytes of JSON may take megabytes when they are decoded.
 //!
-//! Added bytes do not count for a batch, because Raft already limits them. But the leader's memory guard must know of new
-//! objects at once. So the backlog estimates the memory that they will take.
+//! The leader's memory guard must know of new objects at once. So the backlog estimates the memory that they will take.
 //!
 //! A request needs about thirty turns, so to yield is not enough after a slow batch. Then the informer also pauses.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::resource::limits::VALUES_MAX;
-use crate::store::{Event, Record, Revision};
+use crate::store::{Event, Revision};
 
 /// The informer yields after changes with this [`cost_bytes`]. Replacing so many bytes takes about 60 ms for the slowest
 /// pods.
 const BATCH_BYTES_MIN: usize = 512 << 10;
-/// A batch has at least this fraction of the backlog, so that the cache never falls far behind.
+/// A batch has at least this fraction of the backlog, so that a long backlog needs few turns.
 const BATCH_DIVISOR: usize = 32;
-/// The cost of each JSON object in an old version, such as a volume. Decoded, one takes up to about 1 KB. So the old
-/// versions of the smallest batch take at most about 32 MB.
-const OLD_OBJECT_COST_BYTES: usize = 16;
+/// The cost of each JSON object in a version, such as a volume. Decoded, one takes about 1 KB. So the old
+/// versions of the smallest batch take about 32 MB.
+const OBJECT_COST_BYTES: usize = 16;
 /// The informer pauses after a batch that took at least this long. Batches of ordinary objects take less.
 const SLOW_BATCH_MIN: Duration = Duration::from_millis(20);
 /// The longest pause. A batch may seem to have taken much longer, for example if the process was stopped.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-/// About how much memory a JSON object takes at most when it is decoded.
+/// About how much memory a JSON object takes when it is decoded. Most take less; a volume takes 2 KB.
 const DECODED_OBJECT_BYTES: usize = 1 << 10;
 /// The same for one byte of other JSON, such as annotations.
 const DECODED_BYTES_PER_BYTE: usize = 8;
+/// Up to this number, all braces of a version count as JSON objects. That is much faster than skipping the texts.
+const FEW_BRACES_MAX: usize = 128;
 
-/// The changes that wait. Invariant: `cost_bytes` is the sum of [`cost_bytes`] over `events`, and `added_memory_bytes` is the
-/// sum of [`added_memory_bytes`] over `events` and the batch that has not been applied yet.
+/// The changes that wait. Invariant: `cost_bytes` is the sum over `waiting`, and `added_memory_bytes` is the sum over
+/// `waiting` and `taken`.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    events: VecDeque<Event>,
+    waiting: VecDeque<WaitingChange>,
+    /// The batch that the informer has taken, but not applied yet.
+    taken: Option<TakenBatch>,
     cost_bytes: usize,
     added_memory_bytes: usize,
     /// The cost of the changes since the last yield.
@@ -50,25 +55,61 @@ pub(super) struct Backlog {
     must_yield: bool,
 }
 
+#[derive(Debug)]
+struct WaitingChange {
+    event: Event,
+    added_at: Instant,
+    /// How much of a batch the change takes.
+    cost_bytes: usize,
+    /// About how much more memory the new version takes than the old one, when both are decoded.
+    added_memory_bytes: usize,
+}
+
+#[derive(Debug)]
+struct TakenBatch {
+    /// When its first change was added.
+    added_at: Instant,
+    added_memory_bytes: usize,
+}
+
 impl Backlog {
     pub(super) fn add(&mut self, events: &[Event]) {
-        self.cost_bytes += events.iter().map(cost_bytes).sum::<usize>();
-        self.added_memory_bytes += events.iter().map(added_memory_bytes).sum::<usize>();
-        self.events.extend(events.iter().cloned());
+        let added_at = Instant::now();
+        for event in events {
+            let [old, new] = [&event.previous, &event.current]
+                .map(|record| record.as_ref().map_or(&[][..], |record| &record.value[..]));
+            let change = WaitingChange {
+                event: event.clone(),
+                added_at,
+                cost_bytes: cost_bytes(old).max(cost_bytes(new)),
+                added_memory_bytes: added_memory_bytes(old, new),
+            };
+            self.cost_bytes += change.cost_bytes;
+            self.added_memory_bytes += change.added_memory_bytes;
+            self.waiting.push_back(change);
+        }
     }
 
     /// The revision of the newest change; `None` if no change waits.
     pub(super) fn last_revision(&self) -> Option<Revision> {
-        self.events.back().map(|event| event.revision)
+        self.waiting.back().map(|change| change.event.revision)
+    }
+
+    /// When the oldest change that is not in the cache yet was added; `None` if there is none.
+    pub(super) fn waiting_since(&self) -> Option<Instant> {
+        let taken = self.taken.as_ref().map(|batch| batch.added_at);
+        taken.or(self.waiting.front().map(|change| change.added_at))
     }
 
     pub(super) fn must_yield(&self) -> bool {
         self.must_yield
     }
 
-    /// Records that the cache contains a result of [`Self::take_batch`]. `time` is what that took on the node's thread.
-    pub(super) fn on_applied(&mut self, batch: &[Event], time: Duration) {
-        self.added_memory_bytes -= batch.iter().map(added_memory_bytes).sum::<usize>();
+    /// Records that the cache contains the result of [`Self::take_batch`]. `time` is what that took on the node's thread.
+    pub(super) fn on_applied(&mut self, time: Duration) {
+        if let Some(batch) = self.taken.take() {
+            self.added_memory_bytes -= batch.added_memory_bytes;
+        }
         self.batch_time += time;
     }
 
@@ -91,59 +132,97 @@ impl Backlog {
     pub(super) fn take_batch(&mut self) -> Vec<Event> {
         let bytes_max = BATCH_BYTES_MIN.max(self.cost_bytes / BATCH_DIVISOR);
         let mut batch: Vec<Event> = Vec::new();
-        while let Some(event) = self.events.pop_front() {
+        while let Some(change) = self.waiting.pop_front() {
             let is_same_revision = batch
                 .last()
-                .is_some_and(|last| last.revision == event.revision);
+                .is_some_and(|last| last.revision == change.event.revision);
             if self.must_yield && !is_same_revision {
-                self.events.push_front(event);
+                self.waiting.push_front(change);
                 break;
             }
-            let bytes = cost_bytes(&event);
-            self.cost_bytes -= bytes;
-            self.batch_bytes += bytes;
+            self.cost_bytes -= change.cost_bytes;
+            self.batch_bytes += change.cost_bytes;
             self.must_yield = self.batch_bytes >= bytes_max;
-            batch.push(event);
+            let taken = self.taken.get_or_insert(TakenBatch {
+                added_at: change.added_at,
+                added_memory_bytes: 0,
+            });
+            taken.added_memory_bytes += change.added_memory_bytes;
+            batch.push(change.event);
         }
         batch
     }
 }
 
-/// How much of a batch a change takes. It depends only on the old version that the change removes or replaces.
-fn cost_bytes(event: &Event) -> usize {
-    let cost = |old: &Record| old.value.len() + object_count(old) * OLD_OBJECT_COST_BYTES;
-    event.previous.as_ref().map_or(0, cost)
+/// How much of a batch it takes to add or remove this version of an object.
+fn cost_bytes(json: &[u8]) -> usize {
+    json.len() + brace_count(json) * OBJECT_COST_BYTES
 }
 
-/// About how much more memory the new version takes than the old one, when both are decoded.
-fn added_memory_bytes(event: &Event) -> usize {
-    let memory_bytes = |record: &Record| {
-        object_count(record) * DECODED_OBJECT_BYTES + record.value.len() * DECODED_BYTES_PER_BYTE
-    };
-    let [before, after] =
-        [&event.previous, &event.current].map(|record| record.as_ref().map_or(0, memory_bytes));
-    after.saturating_sub(before)
+/// About how much more memory the new version takes than the old one, when both are decoded. Bytes and objects are
+/// compared separately, because a long text takes much less than its estimate.
+fn added_memory_bytes(old: &[u8], new: &[u8]) -> usize {
+    // Raft limits only the new versions that arrive at once, so the work must not depend on the old version's size.
+    let old_start = &old[..old.len().min(2 * new.len())];
+    object_count(new).saturating_sub(object_count(old_start)) * DECODED_OBJECT_BYTES
+        + new.len().saturating_sub(old.len()) * DECODED_BYTES_PER_BYTE
 }
 
-/// The number of JSON objects in a record. Braces in texts are counted too, so the result may be too high.
-fn object_count(record: &Record) -> usize {
-    memchr::memchr_iter(b'{', &record.value)
-        .count()
-        .min(VALUES_MAX)
+/// The number of opening braces, also those in texts, up to the number of values that an object may have.
+fn brace_count(json: &[u8]) -> usize {
+    memchr::memchr_iter(b'{', json).count().min(VALUES_MAX)
+}
+
+/// The number of objects in `json`. The result is too high by at most [`FEW_BRACES_MAX`].
+fn object_count(json: &[u8]) -> usize {
+    let brace_count = brace_count(json);
+    if brace_count <= FEW_BRACES_MAX {
+        return brace_count;
+    }
+    let (mut count, mut is_in_text, mut bytes) = (0, false, json.iter());
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_text = !is_in_text,
+            b'\\' => _ = bytes.next(),
+            b'{' if !is_in_text => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
     use crate::actors::testing::store;
     use crate::store::Store;
 
+    fn change(revision: Revision, old: Option<&Value>, new: &Value) -> Event {
+        let record = |object: &Value| {
+            let mut state = Store::new();
+            store::write(&mut state, "pods/a/b", Some(&object.to_string()));
+            state.view().get("pods/a/b").cloned()
+        };
+        Event {
+            key: "pods/a/b".into(),
+            revision,
+            previous: old.and_then(record),
+            current: record(new),
+        }
+    }
+
+    fn dense() -> Value {
+        json!(vec![json!({}); 10_000])
+    }
+
     #[test]
     fn a_slow_batch_causes_one_pause() {
         let mut backlog = Backlog::default();
-        backlog.on_applied(&[], SLOW_BATCH_MIN / 2);
+        backlog.on_applied(SLOW_BATCH_MIN / 2);
         assert_eq!(backlog.pause(), None);
-        backlog.on_applied(&[], SLOW_BATCH_MIN / 2);
+        backlog.on_applied(SLOW_BATCH_MIN / 2);
         assert_eq!(backlog.pause(), Some(SLOW_BATCH_MIN));
         backlog.on_yielded();
         assert_eq!(backlog.pause(), None);
@@ -151,17 +230,29 @@ mod tests {
 
     #[test]
     fn a_new_object_counts_as_memory_until_the_cache_contains_it() {
-        let (mut backlog, mut state) = (Backlog::default(), Store::new());
-        store::write(&mut state, "pods/a/b", Some(&"{}".repeat(10_000)));
-        backlog.add(&[Event {
-            key: "pods/a/b".into(),
-            revision: 1,
-            previous: None,
-            current: state.view().get("pods/a/b").cloned(),
-        }]);
-        let batch = backlog.take_batch();
+        let mut backlog = Backlog::default();
+        backlog.add(&[change(1, None, &dense())]);
+        backlog.take_batch();
         assert!(backlog.added_memory_bytes() > 10_000_000);
-        backlog.on_applied(&batch, Duration::ZERO);
+        backlog.on_applied(Duration::ZERO);
         assert_eq!(backlog.added_memory_bytes(), 0);
+    }
+
+    #[test]
+    fn braces_in_a_text_take_no_memory_and_do_not_hide_a_dense_update() {
+        let (mut backlog, braces) = (Backlog::default(), json!(["\"", "{".repeat(50_000)]));
+        backlog.add(&[change(1, None, &braces)]);
+        assert!(backlog.added_memory_bytes() < 500_000);
+        backlog.add(&[change(2, Some(&braces), &dense())]);
+        assert!(backlog.added_memory_bytes() > 10_000_000);
+    }
+
+    #[test]
+    fn many_creations_are_split_into_batches() {
+        let (mut backlog, text) = (Backlog::default(), json!("x".repeat(BATCH_BYTES_MIN / 32)));
+        let changes: Vec<_> = (1..100).map(|at| change(at, None, &text)).collect();
+        backlog.add(&changes);
+        assert_eq!(backlog.take_batch().len(), 32);
+        assert!(backlog.must_yield());
     }
 }

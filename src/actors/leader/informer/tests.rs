@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
+use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::*;
@@ -210,15 +211,15 @@ async fn a_large_state_is_read_in_batches_while_it_changes() {
     assert_eq!(cache.revision(), store.revision());
 }
 
-/// Stores six ConfigMaps with this text, and changes them all at once. Asserts that the changes reach the reader two at
+/// Stores six ConfigMaps with this JSON in a field, and changes them all at once. Asserts that the changes reach the reader two at
 /// a time, and returns the size of the cache after each batch.
 async fn cache_sizes_after_batches(
-    text: &str,
+    field: serde_json::Value,
     change: fn(String, Bytes) -> Operation,
 ) -> Vec<usize> {
     let mut store = Store::new();
     let keys = (0..6).map(|index| format!("configmaps/default/m{index}"));
-    let value = Bytes::from(format!(r#"{{"metadata":{{}},"data":{{"a":"{text}"}}}}"#));
+    let value = Bytes::from(format!(r#"{{"metadata":{{}},"a":{field}}}"#));
     for key in keys.clone() {
         let value = value.clone();
         apply(&mut store, Operation::Put { key, value });
@@ -247,7 +248,7 @@ async fn cache_sizes_after_batches(
 #[actix::test]
 async fn deletions_of_large_objects_reach_the_readers_in_batches() {
     let delete = |key, _| Operation::Delete { key };
-    let sizes = cache_sizes_after_batches(&"x".repeat(300_000), delete).await;
+    let sizes = cache_sizes_after_batches(json!("x".repeat(300_000)), delete).await;
     assert_eq!(sizes, [4, 2, 0]);
 }
 
@@ -255,26 +256,36 @@ async fn deletions_of_large_objects_reach_the_readers_in_batches() {
 #[actix::test]
 async fn updates_of_large_objects_reach_the_readers_in_batches() {
     let update = |key, value| Operation::Put { key, value };
-    let sizes = cache_sizes_after_batches(&"x".repeat(300_000), update).await;
+    let sizes = cache_sizes_after_batches(json!("x".repeat(300_000)), update).await;
     assert_eq!(sizes, [6, 6, 6]);
+}
+
+/// Starts a leader's informer whose only job is one large ConfigMap. The job cannot end before the caller awaits.
+async fn informer_with_a_large_change(
+    store: &mut Store,
+) -> (
+    Addr<Informer>,
+    CacheLag,
+    mpsc::UnboundedReceiver<ReaderMessage>,
+) {
+    let (reader, mut received) = ForwardingReader::start();
+    let informer = Informer::new(vec![reader], WorkerThreads::with_threads());
+    let (lag, informer, view) = (informer.lag(), informer.start(), store.view());
+    informer.do_send(BecameLeader { term: 1, view });
+    while !matches!(received.recv().await.unwrap(), ReaderMessage::Completed(_)) {}
+    let object = json!({"metadata": {}, "data": {"a": "x".repeat(LONG_BYTES_MIN)}});
+    let (key, value) = ("configmaps/default/large".into(), object.to_string().into());
+    informer.do_send(apply(store, Operation::Put { key, value }));
+    (informer, lag, received)
 }
 
 #[actix::test]
 async fn a_change_that_arrives_while_a_worker_thread_applies_a_large_one_comes_after_it() {
     let mut store = Store::new();
-    let (reader, mut received) = ForwardingReader::start();
-    let informer = Informer::new(vec![reader], WorkerThreads::with_threads()).start();
-    let view = store.view();
-    informer.do_send(BecameLeader { term: 1, view });
-    while !matches!(received.recv().await.unwrap(), ReaderMessage::Completed(_)) {}
-    let text = "x".repeat(LONG_BYTES_MIN);
-    let value = format!(r#"{{"metadata":{{}},"data":{{"a":"{text}"}}}}"#).into();
-    let key = "configmaps/default/large".to_owned();
-    informer.do_send(apply(&mut store, Operation::Put { key, value }));
+    let (informer, _, mut received) = informer_with_a_large_change(&mut store).await;
     for key in ["configmaps/default/a", "configmaps/default/b"] {
         informer.do_send(put(&mut store, key, r#"{"metadata":{}}"#));
     }
-    // Without a worker thread, there would be three batches with one change each.
     for (size, change_count) in [(1, 1), (3, 2)] {
         let Some(ReaderMessage::Changed(cache, count)) = received.recv().await else {
             panic!("the reader should get a batch");
@@ -283,11 +294,39 @@ async fn a_change_that_arrives_while_a_worker_thread_applies_a_large_one_comes_a
     }
 }
 
+/// Asks the informer, in the order of its mailbox, whether it reports a change that waits.
+#[derive(Message)]
+#[rtype(result = "bool")]
+struct IsWaiting;
+
+impl Handler<IsWaiting> for Informer {
+    type Result = bool;
+    fn handle(&mut self, _: IsWaiting, _: &mut Self::Context) -> bool {
+        self.lag.waiting_since().is_some()
+    }
+}
+
+#[actix::test]
+async fn the_informer_reports_a_change_until_the_cache_contains_it() {
+    let (informer, lag, mut received) = informer_with_a_large_change(&mut Store::new()).await;
+    assert!(informer.send(IsWaiting).await.unwrap());
+    received.recv().await.unwrap();
+    assert_eq!(lag.waiting_since(), None);
+}
+
+#[actix::test]
+async fn a_large_change_is_forgotten_when_leadership_is_lost() {
+    let (informer, lag, mut received) = informer_with_a_large_change(&mut Store::new()).await;
+    informer.do_send(LostLeadership);
+    assert!(matches!(received.recv().await, Some(ReaderMessage::Ended)));
+    assert_eq!(lag.waiting_since(), None);
+}
+
 /// Regression test: one request changed many dense ReplicaSets, and the leader's memory grew by over 200 MB.
 #[actix::test]
 async fn updates_of_dense_objects_reach_the_readers_in_batches() {
     let update = |key, value| Operation::Put { key, value };
-    let sizes = cache_sizes_after_batches(&"{}".repeat(20_000), update).await;
+    let sizes = cache_sizes_after_batches(json!(vec![json!({}); 20_000]), update).await;
     assert_eq!(sizes, [6, 6, 6]);
 }
 

@@ -195,6 +195,29 @@ fn the_reserve_is_limited_and_keeps_space_for_nodes_and_deletions() {
     cluster.write(Operation::Delete { key }).unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_clients_large_writes_are_refused_while_the_leaders_cache_is_behind() {
+    let (mut cluster, lag) = (cluster(), CacheLag::default());
+    cluster.quota = cluster.quota.with_cache_lag(lag.clone());
+    let large = || put("pods/a/b", object(LONG_BYTES_MIN));
+    lag.set_waiting_since(Some(tokio::time::Instant::now()));
+    cluster.write(large()).unwrap();
+    tokio::time::advance(std::time::Duration::from_secs(1)).await;
+    let view = cluster.store.view();
+    let mut admit = |op, origin| cluster.quota.admit(&view, &transaction_of(op), origin);
+    let refused = admit(large(), WriteOrigin::Client).unwrap_err();
+    assert_eq!(
+        (refused.status().code, refused),
+        (429, Refused::CacheBehind)
+    );
+    admit(large(), WriteOrigin::Leader).unwrap();
+    admit(put("pods/a/c", object(100)), WriteOrigin::Client).unwrap();
+    let deletion = put("pods/a/b", terminating_object(LONG_BYTES_MIN));
+    admit(deletion, WriteOrigin::Client).unwrap();
+    lag.set_waiting_since(None);
+    admit(large(), WriteOrigin::Client).unwrap();
+}
+
 #[test]
 fn the_number_of_events_has_a_separate_limit() {
     let mut cluster = cluster();
