@@ -298,7 +298,7 @@ async fn start_parts(env: Env, options: Options) -> Result<Node, StartError> {
     background::start_folders(&env, &options.name, &actors.store_service);
     let has_unsaved_volumes =
         background::unsaved_volumes_check(&env, &options.name, actors.cluster_view.clone());
-    background::start_pod_network(&actors, &env, &options.name, id);
+    background::start_pod_network(&actors, &env, &options, id);
     let http_state = actors.http_state(&env, &options, metrics_registry.clone(), api_address);
     actors.serve_ingresses(&env, options, id, &metrics_registry)?;
     let proxy = ApiProxy::new(

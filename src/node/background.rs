@@ -263,8 +263,8 @@ pub(super) fn start_follower(
 }
 
 /// Starts the tasks that set up the network of this node's pods: Services, NetworkPolicies, and routes to other nodes.
-pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, node: &str, id: PeerId) {
-    let threads = env.workers.separate_pool();
+pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, options: &Options, id: PeerId) {
+    let (node, threads) = (options.name.as_str(), env.workers.separate_pool());
     let new_replica = || {
         let replica = Replica::new(actors.cluster_view.clone(), threads.clone())
             .with_fallback(actors.partial_view.clone());
@@ -279,6 +279,7 @@ pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, node: &str, id: 
         submit: actors.store_service.clone().recipient(),
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
+        process_memory_bytes: options.process_memory_bytes,
     });
     tokio::task::spawn_local(services.run());
     let routes = keep_routes_updated(new_replica(), node.to_owned(), env.data_plane.clone());
@@ -288,6 +289,7 @@ pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, node: &str, id: 
         new_replica(),
         env.data_plane.clone(),
         threads.clone(),
+        options.process_memory_bytes,
     );
     tokio::task::spawn_local(policies.run());
 }

@@ -38,7 +38,7 @@ use crate::links::{LOOPBACK_INDEX, Links, Route, Veth};
 use crate::namespace::Namespace;
 use crate::netlink::expression::Verdict;
 use crate::netlink::nftables::{Element, Nftables, Transaction, Value};
-use crate::slots::{Endpoint, fill_evenly, fill_sticky};
+use crate::slots::{Endpoint, fill_evenly, fill_sticky, slot_count_for};
 use crate::wiring::{check_no_overlap, device_index};
 
 /// The nftables table of Services. Several nodes can run on one machine. They then share this table, and only one of
@@ -53,6 +53,9 @@ const NODE_ENDPOINTS: &str = "node_endpoints";
 /// device, because the rules translate or refuse each packet earlier.
 pub const DEVICE: &str = "kgs0";
 const DEVICE_PEER: &str = "kgs1";
+/// A transaction is full with this many map elements. Each takes about 200 bytes until the transaction is committed.
+/// 10,000 Services with five endpoints fit into one transaction.
+const TRANSACTION_ELEMENTS_MAX: usize = 65_536;
 
 /// The endpoints that answer at a Service's address and port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,6 +65,13 @@ pub struct Backends {
     pub endpoints: BTreeSet<Endpoint>,
     /// True for `sessionAffinity: ClientIP`. A client keeps its endpoint as long as the endpoint exists, without a timeout.
     pub sticky: bool,
+}
+
+impl Backends {
+    /// The number of elements that these endpoints take in the kernel's map, if all have the same IP family. At most 1,024.
+    pub fn slot_count(&self) -> usize {
+        slot_count_for(self.endpoints.len(), self.sticky)
+    }
 }
 
 /// The kernel's state for one Service port.
@@ -88,6 +98,8 @@ pub struct Services {
     /// The nftables generation (the kernel's counter of rule changes) when the table was last checked. `None` until the
     /// first [`replace`](Self::replace).
     generation: Option<u32>,
+    /// Whether the last attempt to write the whole table failed, so that some Services may be missing.
+    is_incomplete: bool,
 }
 
 impl Services {
@@ -117,10 +129,12 @@ impl Services {
             range,
             port_states: BTreeMap::new(),
             generation: None,
+            is_incomplete: false,
         })
     }
 
-    /// Atomically replaces all Services.
+    /// Replaces all Services. This is atomic up to about 65,000 map elements. A larger table is written in parts, and
+    /// refuses connections to a Service until its part is written.
     pub fn replace(&mut self, wanted: &BTreeMap<Binding, Backends>) -> Result<(), KernelError> {
         let removed = self
             .port_states
@@ -148,6 +162,7 @@ impl Services {
     }
 
     /// Changes the given Services, and removes the ones that have no endpoints. Only differences are written.
+    /// The change of each binding is atomic.
     ///
     /// The first call after [`open`](Self::open) must be [`replace`](Self::replace).
     pub fn update(&mut self, changes: &BTreeMap<Binding, Backends>) -> Result<(), KernelError> {
@@ -156,8 +171,13 @@ impl Services {
             "`replace` must be called before `update`"
         );
         let mut changed_ports = BTreeMap::new();
-        let mut difference = Difference::default();
+        let (mut difference, mut committed) = (Difference::default(), Ok(()));
+        let family = self.range.family();
         for (binding, backends) in changes {
+            if difference.is_full() {
+                let part = std::mem::take(&mut difference).into_transaction(family);
+                committed = committed.and_then(|()| self.nftables.commit(part));
+            }
             let previous = self.port_states.get(binding);
             let state = self.desired_state(*binding, backends);
             if previous != state.as_ref() {
@@ -169,9 +189,8 @@ impl Services {
         if changed_ports.is_empty() {
             return Ok(());
         }
-        let committed = self
-            .nftables
-            .commit(difference.into_transaction(self.range.family()));
+        let committed =
+            committed.and_then(|()| self.nftables.commit(difference.into_transaction(family)));
         let has_udp_change = changed_ports
             .keys()
             .any(|binding| binding.protocol == Protocol::Udp);
@@ -201,6 +220,9 @@ impl Services {
         self.links
             .add_route(&self.route)
             .step("add the route to Services")?;
+        if self.is_incomplete {
+            return self.load().map(|()| false);
+        }
         let generation = self.nftables.generation().step("read nftables")?;
         if self.generation.is_none_or(|seen| seen == generation) {
             return Ok(false);
@@ -256,13 +278,27 @@ impl Services {
 
     /// Replaces the whole table.
     fn load(&mut self) -> Result<(), KernelError> {
-        let mut difference = Difference::default();
-        for (binding, state) in &self.port_states {
-            difference.record_change((*binding, self.address_kind(*binding)), None, Some(state));
+        self.is_incomplete = true;
+        let mut transaction = base_table(self.range);
+        let mut ports = self.port_states.iter().peekable();
+        loop {
+            let mut difference = Difference::default();
+            while let Some((binding, state)) = ports.next_if(|_| !difference.is_full()) {
+                difference.record_change(
+                    (*binding, self.address_kind(*binding)),
+                    None,
+                    Some(state),
+                );
+            }
+            self.nftables
+                .commit(difference.append_additions_to(transaction))
+                .step("write Services to nftables")?;
+            if ports.peek().is_none() {
+                break;
+            }
+            transaction = Transaction::new(self.range.family(), TABLE);
         }
-        self.nftables
-            .commit(difference.append_additions_to(base_table(self.range)))
-            .step("write Services to nftables")?;
+        self.is_incomplete = false;
         self.generation = Some(self.nftables.generation().step("read nftables")?);
         Ok(())
     }
@@ -363,6 +399,11 @@ struct Difference {
 }
 
 impl Difference {
+    fn is_full(&self) -> bool {
+        let lists = self.deleted.values().chain(self.added.values());
+        lists.map(Vec::len).sum::<usize>() >= TRANSACTION_ELEMENTS_MAX
+    }
+
     fn record_change(
         &mut self,
         binding: (Binding, AddressKind),

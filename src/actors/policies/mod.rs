@@ -35,6 +35,7 @@ pub struct PolicyEnforcer {
     replica: Replica,
     data_plane: Rc<dyn DataPlane>,
     worker_threads: WorkerThreads,
+    process_memory_bytes: u64,
     nodes: Objects<Node>,
     /// The nodes on this machine, including this one.
     local_nodes: BTreeSet<String>,
@@ -80,12 +81,13 @@ impl PolicyPeers {
 }
 
 impl PolicyEnforcer {
-    /// Creates the enforcer for the node with the name `node`.
+    /// Creates the enforcer for the node with the name `node`, whose process may use `process_memory_bytes`.
     pub fn new(
         node: String,
         replica: Replica,
         data_plane: Rc<dyn DataPlane>,
         worker_threads: WorkerThreads,
+        process_memory_bytes: u64,
     ) -> Self {
         Self {
             local_nodes: [node.clone()].into(),
@@ -93,6 +95,7 @@ impl PolicyEnforcer {
             replica,
             data_plane,
             worker_threads,
+            process_memory_bytes,
             nodes: Objects::new("nodes").trimmed_by(trim_node),
             peers: None,
             sent_rules: Arc::default(),
@@ -145,6 +148,7 @@ impl PolicyEnforcer {
             pods: snapshot(&peers.pods),
             namespaces: snapshot(&peers.namespaces),
             nodes: self.local_nodes.clone(),
+            process_memory_bytes: self.process_memory_bytes,
         });
         // A single policy may have thousands of selectors, so the node's main thread must not compute, compare or copy
         // the rules. `run` moves a job to another thread if the job's size is at least `LONG_BYTES_MIN`.

@@ -116,12 +116,17 @@ pub(super) struct Cluster {
     pub(super) namespaces: ObjectList<Namespace>,
     /// The names of the nodes on this machine.
     pub(super) nodes: BTreeSet<String>,
+    /// The bytes of memory that the node's process may use.
+    pub(super) process_memory_bytes: u64,
 }
 
 /// The maximum number of addresses that all selectors together may match. This many addresses take about 100 MB. An
 /// address counts once for each set that contains it. Selectors beyond this limit match no pod, because blocking a
 /// pod's connections is better than using up the node's memory.
 const ADDRESSES_MAX: usize = 4_000_000;
+/// A smaller node allows one address for each this many bytes of its memory. While the sets are replaced, an address takes
+/// about 200 bytes in the process and the kernel together.
+const MEMORY_BYTES_PER_ADDRESS: u64 = 2_048;
 
 /// Sets of addresses. Equal sets are stored once, because a thousand policies may have the same selector.
 struct AddressSets {
@@ -130,10 +135,11 @@ struct AddressSets {
 }
 
 impl AddressSets {
-    fn new(namespaces: &BTreeSet<&str>) -> Self {
+    fn new(namespaces: &BTreeSet<&str>, process_memory_bytes: u64) -> Self {
+        let addresses_max = (process_memory_bytes / MEMORY_BYTES_PER_ADDRESS) as usize;
         Self {
             interned: BTreeSet::new(),
-            limit: SharedLimit::new(ADDRESSES_MAX, namespaces),
+            limit: SharedLimit::new(addresses_max.min(ADDRESSES_MAX), namespaces),
         }
     }
 
@@ -180,7 +186,7 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
         .map(|(.., address)| (*address, PodPolicy::default()))
         .collect();
     let namespaces = namespaces_of(&local_pods);
-    let mut sets = AddressSets::new(&namespaces);
+    let mut sets = AddressSets::new(&namespaces, cluster.process_memory_bytes);
     let (mut budget, mut over_budget) = (SelectorBudget::default(), BTreeSet::new());
     let mut rule_counts = RuleCounts::new(&namespaces);
     for (key, spec) in cluster.policies_for(&local_pods) {

@@ -65,6 +65,8 @@ pub struct Dependencies {
     pub clock: Rc<dyn Clock>,
     /// Random names for Events.
     pub entropy: Entropy,
+    /// The bytes of memory that the node's process may use.
+    pub process_memory_bytes: u64,
 }
 
 /// The task that keeps the routes of Services up to date. Invariant: the data plane has the routes in `table`, and the
@@ -89,6 +91,7 @@ impl ServiceProxy {
     pub fn new(deps: Dependencies) -> Self {
         Self {
             health_checks: HealthChecks::new(deps.network.clone()),
+            table: ServiceTable::new(deps.process_memory_bytes),
             deps,
             services: Objects::new("services"),
             slices: Objects::new("endpointslices.discovery.k8s.io"),
@@ -96,7 +99,6 @@ impl ServiceProxy {
             reserved: BTreeMap::new(),
             slice_index: SliceIndex::default(),
             location: NodeLocation::default(),
-            table: ServiceTable::default(),
             service_links: ServiceLinks::default(),
         }
     }
@@ -146,26 +148,16 @@ impl ServiceProxy {
         let mut warnings = Vec::new();
         let mut have_links_changed = false;
         for key in affected {
-            let service = self.services.get(&key);
-            let service_link = service.and_then(|service| service_link(service));
+            let service_link = self
+                .services
+                .get(&key)
+                .and_then(|service| service_link(service));
             have_links_changed |= self.service_links.set(&key, service_link);
-            let slices = self.slice_index.slices_for(&key);
-            let slices: Vec<_> = slices
-                .filter_map(|slice| self.slices.get(slice).map(|slice| &**slice))
-                .collect();
-            let health_check =
-                service.and_then(|service| health_check_port(service, &slices, &self.location));
-            self.health_checks.set(&key, health_check);
-            let free_backends = self.table.free_backends(&key);
-            let routes =
-                service.map(|service| routes(service, &slices, &self.location, free_backends));
-            let mut routes = routes.unwrap_or_default();
-            self.table.limit_bindings(&key, &mut routes);
-            if routes.dropped_endpoints > 0 && self.table.dropped_endpoints(&key) == 0 {
-                let dropped_endpoints = routes.dropped_endpoints;
-                warnings.push(format!("Service {key} has too many endpoints or addresses: {dropped_endpoints} get no connections from this node"));
-            }
-            self.table.set(&key, routes, &mut changes);
+            warnings.extend(self.update_routes(&key, &mut changes));
+            pace.pause_if_due().await;
+        }
+        for key in self.table.services_to_retry() {
+            warnings.extend(self.update_routes(&key, &mut changes));
             pace.pause_if_due().await;
         }
         warnings.truncate(WARNINGS_MAX);
@@ -178,6 +170,30 @@ impl ServiceProxy {
             self.deps.agent.do_send(links);
         }
         changes
+    }
+
+    /// Computes the routes of one Service, and adds the differences to `changes`. Returns a warning if the Service now
+    /// exceeds a limit.
+    fn update_routes(&mut self, key: &ObjectKey, changes: &mut Changes) -> Option<String> {
+        let service = self.services.get(key);
+        let slices = self.slice_index.slices_for(key);
+        let slices: Vec<_> = slices
+            .filter_map(|slice| self.slices.get(slice).map(|slice| &**slice))
+            .collect();
+        let health_check =
+            service.and_then(|service| health_check_port(service, &slices, &self.location));
+        self.health_checks.set(key, health_check);
+        let free_backends = self.table.free_backends(key);
+        let routes = service.map(|service| routes(service, &slices, &self.location, free_backends));
+        let mut routes = routes.unwrap_or_default();
+        self.table.limit_bindings(key, &mut routes);
+        self.table.limit_memory(key, &mut routes);
+        let dropped = routes.dropped_endpoints;
+        let is_new_problem = dropped > 0 && self.table.dropped_endpoints(key) == 0;
+        self.table.set(key, routes, changes);
+        is_new_problem.then(|| {
+            format!("Service {key} has too many endpoints or addresses, alone or together with the other Services: {dropped} get no connections from this node")
+        })
     }
 
     /// Updates the addresses that Services may not use, and this node's location (its zone and the nodes on its

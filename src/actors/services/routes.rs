@@ -21,7 +21,7 @@ use super::slices::{Endpoint, Slice};
 const BACKENDS_MAX: usize = 200_000;
 /// A Service is guaranteed this many backends for each endpoint in its slices, even if the other Services have used up
 /// the node's limit (`ALL_BACKENDS_MAX`). That is enough for five ports with three addresses each, and memory use stays
-/// proportional to the size of the slices.
+/// proportional to the size of the slices. The limit on memory (`ServiceTable::limit_memory`) may still remove them.
 const GUARANTEED_BACKENDS_PER_ENDPOINT: usize = 16;
 /// The maximum number of endpoints in the DNS record of a headless Service. After each change, every node builds the
 /// record again on its main thread, which takes a few microseconds for each endpoint.

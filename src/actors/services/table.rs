@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kagero_pod_network::{Backends, Binding, ServiceName};
+use kagero_pod_network::{Backends, Binding, DnsService, ServiceName};
 
 use super::routes::Routes;
 use crate::env::data_plane::{NameChanges, ServiceChanges};
@@ -16,14 +16,31 @@ pub(super) const ALL_BACKENDS_MAX: usize = 2_000_000;
 /// The maximum number of bindings of all Services together. A binding takes about 1.5 KB even with one backend, and a
 /// Service object of 2 KB can have a thousand bindings.
 const ALL_BINDINGS_MAX: usize = 100_000;
-/// A Service may have this many bindings even if [`ALL_BINDINGS_MAX`] is reached: five ports with three addresses each.
+/// A Service may have this many bindings even if [`ALL_BINDINGS_MAX`] is reached, if they fit into memory: five ports
+/// with three addresses each.
 const GUARANTEED_BINDINGS: usize = 16;
+/// The bindings and DNS endpoints of all Services may take this fraction of the process's memory limit. Unlike the limits
+/// above, this one guarantees nothing to a Service, because a client can create tens of thousands of them.
+const MEMORY_DIVISOR: u64 = 8;
+/// The second half of that memory is a reserve, so that large Services cannot shut out all others. It is only for
+/// [`GUARANTEED_BINDINGS`] bindings of each Service, and for this many endpoints of each binding or DNS record.
+const RESERVE_ENDPOINTS_MAX: usize = 8;
+/// Services that did not fit are computed again when this fraction of that memory has become free.
+const RETRY_DIVISOR: usize = 8;
+/// About how much memory a binding takes without its endpoints.
+const BINDING_BYTES: usize = 1_500;
+/// The same for one endpoint of a binding. The table and the data plane each have a copy.
+const BACKEND_BYTES: usize = 100;
+/// The same for one slot of a binding, mostly in the kernel. An endpoint has up to 64 slots.
+const SLOT_BYTES: usize = 120;
+/// The same for one endpoint of a headless Service.
+const DNS_ENDPOINT_BYTES: usize = 600;
 
 /// The routes of all Services.
 ///
 /// A binding is an address, a protocol and a port. Invariant: `services_by_binding` has exactly the bindings that occur
 /// in `routes`.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ServiceTable {
     routes: BTreeMap<ObjectKey, Routes>,
     /// The Services that want each binding. The first Service in the set owns the binding.
@@ -35,6 +52,13 @@ pub(super) struct ServiceTable {
     backend_count: usize,
     /// The number of bindings in `routes`.
     binding_count: usize,
+    /// The sum of [`memory_bytes`] over `routes`.
+    memory_bytes: usize,
+    memory_bytes_max: usize,
+    /// The highest `memory_bytes` since the last retry.
+    memory_bytes_peak: usize,
+    /// The Services that got less than they wanted because of `memory_bytes_max`.
+    short_of_memory: BTreeSet<ObjectKey>,
 }
 
 /// Changes for the data plane.
@@ -45,11 +69,27 @@ pub(super) struct Changes {
 }
 
 impl ServiceTable {
+    /// Creates an empty table for a process that may use this many bytes of memory.
+    pub(super) fn new(process_memory_bytes: u64) -> Self {
+        Self {
+            routes: BTreeMap::new(),
+            services_by_binding: BTreeMap::new(),
+            backend_count: 0,
+            binding_count: 0,
+            memory_bytes: 0,
+            memory_bytes_max: (process_memory_bytes / MEMORY_DIVISOR) as usize,
+            memory_bytes_peak: 0,
+            short_of_memory: BTreeSet::new(),
+        }
+    }
+
     /// Sets the routes of a Service (empty for a deleted one), and adds the differences to `changes`.
     pub(super) fn set(&mut self, key: &ObjectKey, routes: Routes, changes: &mut Changes) {
         let previous = self.routes.remove(key).unwrap_or_default();
         self.backend_count = self.backend_count - previous.backend_count() + routes.backend_count();
         self.binding_count = self.binding_count - previous.bindings.len() + routes.bindings.len();
+        self.memory_bytes = self.memory_bytes - memory_bytes(&previous) + memory_bytes(&routes);
+        self.memory_bytes_peak = self.memory_bytes_peak.max(self.memory_bytes);
         if previous.dns_record != routes.dns_record {
             let name = ServiceName::new(&key.namespace, &key.name);
             changes.names.insert(name, routes.dns_record.clone());
@@ -88,12 +128,67 @@ impl ServiceTable {
     pub(super) fn limit_bindings(&self, key: &ObjectKey, routes: &mut Routes) {
         let own = self.routes.get(key).map_or(0, |old| old.bindings.len());
         let free = ALL_BINDINGS_MAX.saturating_sub(self.binding_count - own);
-        let mut bindings: Vec<Binding> = routes.bindings.keys().copied().collect();
-        bindings.sort_by_key(|binding| routes.is_external(*binding));
-        for binding in bindings.iter().skip(free.max(GUARANTEED_BINDINGS)) {
+        for binding in cluster_ips_first(routes)
+            .iter()
+            .skip(free.max(GUARANTEED_BINDINGS))
+        {
             let removed = routes.bindings.remove(binding).unwrap_or_default();
             routes.dropped_endpoints = routes.dropped_endpoints.max(removed.endpoints.len());
         }
+    }
+
+    /// Removes from the new routes of the Service `key` the endpoints that do not fit into the memory for all Services.
+    /// A Service may always take as much as it had before.
+    pub(super) fn limit_memory(&mut self, key: &ObjectKey, routes: &mut Routes) {
+        let mut used = self.memory_bytes - self.routes.get(key).map_or(0, memory_bytes);
+        let limit = (self.memory_bytes_max / 2).max(self.memory_bytes);
+        // Pods reach the API through this Service, so it gets its routes even if the reserve is used up.
+        let is_api = key.namespace == "default" && key.name == "kubernetes";
+        let reserve_limit = if is_api {
+            usize::MAX
+        } else {
+            self.memory_bytes_max
+        };
+        let mut dropped = 0;
+        for (index, binding) in cluster_ips_first(routes).into_iter().enumerate() {
+            let fits = |backends: &Backends| {
+                let total = used + binding_bytes(backends);
+                let may_use_reserve = index < GUARANTEED_BINDINGS
+                    && backends.endpoints.len() <= RESERVE_ENDPOINTS_MAX;
+                total <= limit || (may_use_reserve && total <= reserve_limit)
+            };
+            let mut backends = routes.bindings.remove(&binding).unwrap_or_default();
+            let wanted = backends.endpoints.len();
+            while !fits(&backends) && backends.endpoints.pop_last().is_some() {}
+            dropped = dropped.max(wanted - backends.endpoints.len());
+            if !backends.endpoints.is_empty() {
+                used += binding_bytes(&backends);
+                routes.bindings.insert(binding, backends);
+            }
+        }
+        if let Some(DnsService::Headless(endpoints)) = &mut routes.dns_record {
+            let fitting = |limit: usize| limit.saturating_sub(used) / DNS_ENDPOINT_BYTES;
+            let count_max = fitting(limit).max(fitting(reserve_limit).min(RESERVE_ENDPOINTS_MAX));
+            dropped = endpoints.len().saturating_sub(count_max);
+            endpoints.truncate(count_max);
+            endpoints.shrink_to_fit();
+        }
+        routes.dropped_endpoints += dropped;
+        if dropped > 0 {
+            self.short_of_memory.insert(key.clone());
+        } else {
+            self.short_of_memory.remove(key);
+        }
+    }
+
+    /// The Services that were short of memory, if enough of it has become free since the last such result. Their routes
+    /// should be computed again.
+    pub(super) fn services_to_retry(&mut self) -> Vec<ObjectKey> {
+        if self.memory_bytes_peak - self.memory_bytes < self.memory_bytes_max / RETRY_DIVISOR {
+            return Vec::new();
+        }
+        self.memory_bytes_peak = self.memory_bytes;
+        self.short_of_memory.iter().cloned().collect()
     }
 
     /// How many endpoints of a Service get no connections.
@@ -122,4 +217,24 @@ impl ServiceTable {
         };
         routes.bindings.get(&binding)
     }
+}
+
+/// The bindings of a Service, in the order in which they get a limited resource.
+fn cluster_ips_first(routes: &Routes) -> Vec<Binding> {
+    let mut bindings: Vec<Binding> = routes.bindings.keys().copied().collect();
+    bindings.sort_by_key(|binding| routes.is_external(*binding));
+    bindings
+}
+
+/// About how much memory the bindings and the DNS endpoints of a Service take, in this process and in the kernel.
+fn memory_bytes(routes: &Routes) -> usize {
+    let dns_endpoints = match &routes.dns_record {
+        Some(DnsService::Headless(endpoints)) => endpoints.len(),
+        _ => 0,
+    };
+    dns_endpoints * DNS_ENDPOINT_BYTES + routes.bindings.values().map(binding_bytes).sum::<usize>()
+}
+
+fn binding_bytes(backends: &Backends) -> usize {
+    BINDING_BYTES + backends.endpoints.len() * BACKEND_BYTES + backends.slot_count() * SLOT_BYTES
 }

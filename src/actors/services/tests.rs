@@ -310,7 +310,7 @@ fn each_type_of_service_gets_its_dns_record() {
 
 #[test]
 fn only_differences_are_sent_and_an_address_has_one_owner() {
-    let mut table = ServiceTable::default();
+    let mut table = ServiceTable::new(u64::MAX);
     // Gives a Service one pod on `node`, or deletes the Service if `node` is `None`. Returns the changed routes.
     let mut set = |name: &str, node: Option<u8>| {
         let mut changes = Changes::default();
@@ -350,7 +350,7 @@ fn only_differences_are_sent_and_an_address_has_one_owner() {
 /// A user who may write a Service could try to steal the address of another Service or of a node, as in CVE-2020-8554.
 #[test]
 fn a_service_cannot_take_the_address_of_another_service_or_of_a_node() {
-    let mut table = ServiceTable::default();
+    let mut table = ServiceTable::new(u64::MAX);
     let mut changes = Changes::default();
     let mut set = |namespace: &str, spec: Value, node: u8| {
         let routes = routes(
@@ -448,7 +448,7 @@ fn at_the_backend_limit_only_services_with_many_addresses_lose_endpoints() {
     // A Service may always have 16 backends for each of its 100 endpoints.
     assert!((101..=1_600).contains(&without_free_backends(&large).backend_count()));
 
-    let (mut table, mut changes) = (ServiceTable::default(), Changes::default());
+    let (mut table, mut changes) = (ServiceTable::new(u64::MAX), Changes::default());
     let [key, other] = ["a", "b"].map(|name| ObjectKey::new("default", name));
     table.set(&key, routes(&large, &[&slice], &location()), &mut changes);
     assert_eq!(table.free_backends(&key), ALL_BACKENDS_MAX);
@@ -465,7 +465,7 @@ fn at_the_binding_limit_a_service_keeps_its_cluster_ip() {
         .collect();
     let large = service(json!({ "externalIPs": external }));
     let wanted = routes(&large, &[&slice(&[(1, 2, "ready")])], &location());
-    let mut table = ServiceTable::default();
+    let mut table = ServiceTable::new(u64::MAX);
     let mut set = |number: usize| {
         let (key, mut limited) = (
             ObjectKey::new("default", number.to_string()),
@@ -481,6 +481,46 @@ fn at_the_binding_limit_a_service_keeps_its_cluster_ip() {
     let limited = set(100);
     assert_eq!((limited.bindings.len(), limited.dropped_endpoints), (16, 1));
     assert!(lines(&limited).contains(&"10.43.0.20:80 10.42.1.2:8080".to_owned()));
+}
+
+/// Regression test: 1,000 Services with 100 ports and 20 endpoints took 2 GB on a node that may use 1.5 GB.
+#[test]
+fn all_services_together_take_a_limited_share_of_the_memory() {
+    let endpoints: Vec<_> = (1..=20).map(|last| (2, last, "ready")).collect();
+    let external: Vec<_> = (1..100).map(|last| format!("192.0.2.{last}")).collect();
+    let routes_of = |spec| routes(&service(spec), &[&slice(&endpoints)], &location());
+    let large = routes_of(json!({ "externalIPs": external }));
+    let (small, headless) = (
+        routes_of(json!({})),
+        routes_of(json!({"clusterIP": "None"})),
+    );
+    // Services may take 1 MiB, and a binding with 20 endpoints takes 19 KB.
+    let mut table = ServiceTable::new(8 << 20);
+    let key = |number: usize| ObjectKey::new("default", number.to_string());
+    let set = |table: &mut ServiceTable, number, wanted: &Routes| {
+        let mut limited = wanted.clone();
+        table.limit_memory(&key(number), &mut limited);
+        table.set(&key(number), limited.clone(), &mut Changes::default());
+        (limited.bindings.len(), limited.dropped_endpoints)
+    };
+    assert_eq!(set(&mut table, 0, &small), (1, 0));
+    assert_eq!(set(&mut table, 1, &large), (28, 20));
+    // Only the reserve is left.
+    assert_eq!(set(&mut table, 2, &headless), (0, 12));
+    assert_eq!(set(&mut table, 3, &small), (1, 12));
+    for number in 4..16 {
+        set(&mut table, number, &large);
+    }
+    assert_eq!(set(&mut table, 16, &small), (0, 20));
+    assert_eq!(set(&mut table, 0, &small), (1, 0), "it keeps its share");
+    let mut api = small.clone();
+    table.limit_memory(&ObjectKey::new("default", "kubernetes"), &mut api);
+    assert_eq!(api.backend_count(), 8);
+    assert_eq!(table.services_to_retry(), []);
+    for number in 0..16 {
+        set(&mut table, number, &Routes::default());
+    }
+    assert!(table.services_to_retry().contains(&key(16)));
 }
 
 #[test]

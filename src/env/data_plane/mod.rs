@@ -43,7 +43,7 @@ pub type Problems = BTreeMap<&'static str, String>;
 /// reported by [`Self::problems`] and are retried automatically.
 #[async_trait(?Send)]
 pub trait DataPlane {
-    /// Updates the endpoints of Services. All changes are applied atomically.
+    /// Updates the endpoints of Services. The change of each binding is atomic.
     async fn update_services(&self, changes: ServiceChanges);
 
     /// Updates the DNS records that pods can look up.

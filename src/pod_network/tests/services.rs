@@ -352,3 +352,24 @@ fn a_table_of_more_than_sixteen_megabytes_is_written() {
     node.services.replace(&all).unwrap();
     assert!(node.pods[0].ask(WEB).unwrap().starts_with('3'));
 }
+
+/// Regression test: one transaction for millions of slots took more than 1 GB.
+#[test]
+fn more_services_than_fit_into_one_transaction_are_loaded_and_changed() {
+    let mut node = Node::new();
+    // Each port has 64 slots, so the table needs two transactions.
+    let ports_leading_to = |pod: u8| {
+        let binding = |port| binding_at(&format!("10.43.0.20:{port}"), Protocol::Tcp);
+        let entry = |port: u16| (binding(port), backends(&[pod], STICKY));
+        (1..=1_100).map(entry).collect::<BTreeMap<_, _>>()
+    };
+    let answering_pods = |node: &Node| {
+        ["10.43.0.20:1", "10.43.0.20:1100"]
+            .map(|address| node.pods[0].ask(address).unwrap()[..1].to_owned())
+    };
+    node.services = open_services(&node.machine, &node.network);
+    node.services.replace(&ports_leading_to(3)).unwrap();
+    assert_eq!(answering_pods(&node), ["3", "3"]);
+    node.services.update(&ports_leading_to(4)).unwrap();
+    assert_eq!(answering_pods(&node), ["4", "4"]);
+}

@@ -24,6 +24,7 @@ fn evaluate_policy(spec: Value) -> PodPolicies {
         (ObjectKey::new("", name), Arc::new(namespace))
     };
     pod_policies(&Cluster {
+        process_memory_bytes: 8 << 30,
         policies: vec![(ObjectKey::new("a", "p"), policy.into())],
         pods: vec![
             pod("a", "db", 2, 5432),
@@ -39,6 +40,7 @@ fn evaluate_policy(spec: Value) -> PodPolicies {
 fn only_the_policies_in_the_namespaces_of_local_pods_are_decoded() {
     let policy = |namespace: &str| (ObjectKey::new(namespace, "p"), r#"{"spec":{}}"#.into());
     let cluster = Cluster {
+        process_memory_bytes: 8 << 30,
         policies: vec![policy("a"), policy("b")],
         pods: vec![pod("b", "web", 2, 80)],
         namespaces: Vec::new(),
@@ -133,6 +135,7 @@ fn reachable_pods(namespaces: &[(u8, u16)]) -> Vec<usize> {
         first_octet += pod_count;
     }
     let result = pod_policies(&Cluster {
+        process_memory_bytes: 8 << 30,
         policies,
         pods,
         namespaces: Vec::new(),
@@ -143,6 +146,16 @@ fn reachable_pods(namespaces: &[(u8, u16)]) -> Vec<usize> {
         .into_iter()
         .map(|own_octets| own_octets.filter(is_reachable).count())
         .collect()
+}
+
+#[test]
+fn the_limit_on_selected_addresses_depends_on_the_nodes_memory() {
+    let kept_addresses = |process_memory_bytes| {
+        let mut sets = AddressSets::new(&["a"].into(), process_memory_bytes);
+        sets.intern("a", (0..10).map(address).collect()).len()
+    };
+    assert_eq!(kept_addresses(10 * MEMORY_BYTES_PER_ADDRESS), 10);
+    assert_eq!(kept_addresses(9 * MEMORY_BYTES_PER_ADDRESS), 0);
 }
 
 #[test]
