@@ -68,9 +68,16 @@ pub struct Backends {
 }
 
 impl Backends {
-    /// The number of elements that these endpoints take in the kernel's map, if all have the same IP family. At most 1,024.
+    /// The number of elements that these endpoints take in the kernel's maps: at most 1,024 for each IP family.
     pub fn slot_count(&self) -> usize {
-        slot_count_for(self.endpoints.len(), self.sticky)
+        // IPv6 addresses sort last, so endpoints of only one family need not be counted one by one.
+        let is_ipv6 = |(address, _): &&Endpoint| address.is_ipv6();
+        let ipv6_count = match self.endpoints.first().filter(is_ipv6) {
+            Some(_) => self.endpoints.len(),
+            None => self.endpoints.iter().rev().take_while(is_ipv6).count(),
+        };
+        let ipv4_count = self.endpoints.len() - ipv6_count;
+        slot_count_for(ipv4_count, self.sticky) + slot_count_for(ipv6_count, self.sticky)
     }
 }
 

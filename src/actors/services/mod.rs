@@ -20,13 +20,14 @@ use std::rc::Rc;
 
 use actix::Recipient;
 use k8s_openapi::api::core::v1::{Node, NodeStatus, ServicePort};
+use tokio::time::{Instant, sleep_until};
 
 use self::health::HealthChecks;
 use self::routes::{
     HEADLESS, NodeLocation, Service, external_addresses, health_check_port, routes,
 };
 use self::slices::{Slice, SliceIndex};
-use self::table::{Changes, ServiceTable};
+use self::table::{Changes, ServiceTable, TICK_INTERVAL};
 use super::protocol::messages::Submit;
 use super::protocol::registration::read_registration;
 use super::replica::{Objects, Replica, StateUpdate};
@@ -108,24 +109,32 @@ impl ServiceProxy {
         let data_plane = self.deps.data_plane.clone();
         let mut problems = data_plane.problems();
         let mut is_first_update = true;
+        let mut next_tick = Instant::now();
         loop {
-            tokio::select! {
+            let changes = tokio::select! {
                 state_update = self.deps.replica.next() => {
                     let Some(state_update) = state_update else { return };
-                    let changes = self.update(&state_update).await;
-                    if is_first_update || !changes.services.is_empty() {
-                        data_plane.update_services(changes.services).await;
-                    }
-                    if is_first_update || !changes.names.is_empty() {
-                        data_plane.update_names(changes.names).await;
-                    }
-                    is_first_update = false;
+                    self.update(&state_update).await
+                }
+                () = sleep_until(next_tick), if self.table.needs_tick() => {
+                    let retries = self.table.tick();
+                    let changes = self.update_services(retries).await;
+                    next_tick = Instant::now() + TICK_INTERVAL;
+                    changes
                 }
                 Ok(()) = problems.changed() => {
                     let current_problems = problems.borrow_and_update().clone();
                     self.report_problems(&current_problems);
+                    continue;
                 }
+            };
+            if is_first_update || !changes.services.is_empty() {
+                data_plane.update_services(changes.services).await;
             }
+            if is_first_update || !changes.names.is_empty() {
+                data_plane.update_names(changes.names).await;
+            }
+            is_first_update = false;
         }
     }
 
@@ -144,19 +153,21 @@ impl ServiceProxy {
         if !nodes.is_empty() {
             affected.extend(self.update_location(nodes));
         }
+        self.update_services(affected).await
+    }
+
+    /// Computes the routes and the environment variables of these Services, and reports those that exceed a limit.
+    async fn update_services(&mut self, keys: impl IntoIterator<Item = ObjectKey>) -> Changes {
+        let mut pace = Pace::start();
         let mut changes = Changes::default();
         let mut warnings = Vec::new();
         let mut have_links_changed = false;
-        for key in affected {
+        for key in keys {
             let service_link = self
                 .services
                 .get(&key)
                 .and_then(|service| service_link(service));
             have_links_changed |= self.service_links.set(&key, service_link);
-            warnings.extend(self.update_routes(&key, &mut changes));
-            pace.pause_if_due().await;
-        }
-        for key in self.table.services_to_retry() {
             warnings.extend(self.update_routes(&key, &mut changes));
             pace.pause_if_due().await;
         }

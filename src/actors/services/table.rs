@@ -2,6 +2,8 @@
 //! does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
+use std::time::Duration;
 
 use kagero_pod_network::{Backends, Binding, DnsService, ServiceName};
 
@@ -25,8 +27,14 @@ const MEMORY_DIVISOR: u64 = 8;
 /// The second half of that memory is a reserve, so that large Services cannot shut out all others. It is only for
 /// [`GUARANTEED_BINDINGS`] bindings of each Service, and for this many endpoints of each binding or DNS record.
 const RESERVE_ENDPOINTS_MAX: usize = 8;
-/// Services that did not fit are computed again when this fraction of that memory has become free.
-const RETRY_DIVISOR: usize = 8;
+/// The time between two calls of [`ServiceTable::tick`].
+pub(super) const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// One tick retries Services until their wanted routes add up to this many bytes: about 1,000 small Services, or a large
+/// one. Changes of other Services wait meanwhile.
+const RETRY_BYTES_PER_TICK: usize = 2 << 20;
+/// While memory is short, a Service that loses endpoints keeps their memory for this many ticks. Otherwise it would lose
+/// its routes to other Services whenever its pods restart.
+pub(super) const UNUSED_MEMORY_TICKS: u32 = 300;
 /// About how much memory a binding takes without its endpoints.
 const BINDING_BYTES: usize = 1_500;
 /// The same for one endpoint of a binding. The table and the data plane each have a copy.
@@ -52,13 +60,23 @@ pub(super) struct ServiceTable {
     backend_count: usize,
     /// The number of bindings in `routes`.
     binding_count: usize,
-    /// The sum of [`memory_bytes`] over `routes`.
+    /// The sum of [`memory_bytes`] over `routes`, plus all of `unused_memory`.
     memory_bytes: usize,
     memory_bytes_max: usize,
-    /// The highest `memory_bytes` since the last retry.
-    memory_bytes_peak: usize,
-    /// The Services that got less than they wanted because of `memory_bytes_max`.
-    short_of_memory: BTreeSet<ObjectKey>,
+    unused_memory: BTreeMap<ObjectKey, UnusedMemory>,
+    /// The Services that got less than they wanted because of `memory_bytes_max`, with the bytes that they wanted.
+    short_of_memory: BTreeMap<ObjectKey, usize>,
+    /// The part of `short_of_memory` that the next ticks compute again.
+    retry_queue: BTreeMap<ObjectKey, usize>,
+    /// Whether memory has become free since `retry_queue` was last filled.
+    has_freed_memory: bool,
+}
+
+/// Memory that a Service no longer uses, but that other Services may not take yet.
+#[derive(Debug)]
+struct UnusedMemory {
+    bytes: usize,
+    ticks_left: u32,
 }
 
 /// Changes for the data plane.
@@ -78,18 +96,19 @@ impl ServiceTable {
             binding_count: 0,
             memory_bytes: 0,
             memory_bytes_max: (process_memory_bytes / MEMORY_DIVISOR) as usize,
-            memory_bytes_peak: 0,
-            short_of_memory: BTreeSet::new(),
+            unused_memory: BTreeMap::new(),
+            short_of_memory: BTreeMap::new(),
+            retry_queue: BTreeMap::new(),
+            has_freed_memory: false,
         }
     }
 
     /// Sets the routes of a Service (empty for a deleted one), and adds the differences to `changes`.
     pub(super) fn set(&mut self, key: &ObjectKey, routes: Routes, changes: &mut Changes) {
+        self.count_memory(key, &routes);
         let previous = self.routes.remove(key).unwrap_or_default();
         self.backend_count = self.backend_count - previous.backend_count() + routes.backend_count();
         self.binding_count = self.binding_count - previous.bindings.len() + routes.bindings.len();
-        self.memory_bytes = self.memory_bytes - memory_bytes(&previous) + memory_bytes(&routes);
-        self.memory_bytes_peak = self.memory_bytes_peak.max(self.memory_bytes);
         if previous.dns_record != routes.dns_record {
             let name = ServiceName::new(&key.namespace, &key.name);
             changes.names.insert(name, routes.dns_record.clone());
@@ -113,6 +132,32 @@ impl ServiceTable {
         }
         if routes != Routes::default() {
             self.routes.insert(key.clone(), routes);
+        }
+    }
+
+    /// The part of `memory_bytes` that belongs to one Service.
+    fn memory_bytes_of(&self, key: &ObjectKey) -> usize {
+        let unused = self.unused_memory.get(key).map_or(0, |unused| unused.bytes);
+        self.routes.get(key).map_or(0, memory_bytes) + unused
+    }
+
+    /// Counts the memory of a Service's new routes, before they replace the old ones.
+    fn count_memory(&mut self, key: &ObjectKey, routes: &Routes) {
+        let (old_bytes, new_bytes) = (self.memory_bytes_of(key), memory_bytes(routes));
+        let old_unused = self.unused_memory.remove(key);
+        let is_short =
+            !self.short_of_memory.is_empty() || self.memory_bytes > self.memory_bytes_max / 2;
+        let is_deleted = *routes == Routes::default();
+        if is_short && !is_deleted && new_bytes < old_bytes {
+            let unused = UnusedMemory {
+                bytes: old_bytes - new_bytes,
+                // The time does not start again, or one pod that restarts often would keep all of the memory.
+                ticks_left: old_unused.map_or(UNUSED_MEMORY_TICKS, |old| old.ticks_left),
+            };
+            self.unused_memory.insert(key.clone(), unused);
+        } else {
+            self.memory_bytes = self.memory_bytes - old_bytes + new_bytes;
+            self.has_freed_memory |= is_short && new_bytes < old_bytes;
         }
     }
 
@@ -140,26 +185,42 @@ impl ServiceTable {
     /// Removes from the new routes of the Service `key` the endpoints that do not fit into the memory for all Services.
     /// A Service may always take as much as it had before.
     pub(super) fn limit_memory(&mut self, key: &ObjectKey, routes: &mut Routes) {
-        let mut used = self.memory_bytes - self.routes.get(key).map_or(0, memory_bytes);
+        let mut used = self.memory_bytes - self.memory_bytes_of(key);
         let limit = (self.memory_bytes_max / 2).max(self.memory_bytes);
+        self.short_of_memory.remove(key);
+        self.retry_queue.remove(key);
+        let wanted_bytes = memory_bytes(routes);
+        if used + wanted_bytes <= limit {
+            return;
+        }
         // Pods reach the API through this Service, so it gets its routes even if the reserve is used up.
         let is_api = key.namespace == "default" && key.name == "kubernetes";
         let reserve_limit = if is_api {
             usize::MAX
         } else {
-            self.memory_bytes_max
+            self.memory_bytes_max.max(limit)
         };
+        // First each guaranteed binding gets a few endpoints, so that one port cannot take the memory of the next.
+        let bindings = cluster_ips_first(routes);
+        let mut guaranteed_bytes = [0; GUARANTEED_BINDINGS];
+        for (binding, guaranteed) in bindings.iter().zip(&mut guaranteed_bytes) {
+            let mut backends = routes.bindings[binding].clone();
+            remove_endpoints_until(&mut backends, |count, bytes| {
+                count <= RESERVE_ENDPOINTS_MAX && used + bytes <= reserve_limit
+            });
+            if !backends.endpoints.is_empty() {
+                *guaranteed = binding_bytes(&backends);
+                used += *guaranteed;
+            }
+        }
         let mut dropped = 0;
-        for (index, binding) in cluster_ips_first(routes).into_iter().enumerate() {
-            let fits = |backends: &Backends| {
-                let total = used + binding_bytes(backends);
-                let may_use_reserve = index < GUARANTEED_BINDINGS
-                    && backends.endpoints.len() <= RESERVE_ENDPOINTS_MAX;
-                total <= limit || (may_use_reserve && total <= reserve_limit)
-            };
+        for (index, binding) in bindings.into_iter().enumerate() {
+            let guaranteed = guaranteed_bytes.get(index).copied().unwrap_or(0);
+            used -= guaranteed;
+            let fits = |_, bytes| bytes <= guaranteed || used + bytes <= limit;
             let mut backends = routes.bindings.remove(&binding).unwrap_or_default();
             let wanted = backends.endpoints.len();
-            while !fits(&backends) && backends.endpoints.pop_last().is_some() {}
+            remove_endpoints_until(&mut backends, fits);
             dropped = dropped.max(wanted - backends.endpoints.len());
             if !backends.endpoints.is_empty() {
                 used += binding_bytes(&backends);
@@ -175,20 +236,37 @@ impl ServiceTable {
         }
         routes.dropped_endpoints += dropped;
         if dropped > 0 {
-            self.short_of_memory.insert(key.clone());
-        } else {
-            self.short_of_memory.remove(key);
+            self.short_of_memory.insert(key.clone(), wanted_bytes);
         }
     }
 
-    /// The Services that were short of memory, if enough of it has become free since the last such result. Their routes
-    /// should be computed again.
-    pub(super) fn services_to_retry(&mut self) -> Vec<ObjectKey> {
-        if self.memory_bytes_peak - self.memory_bytes < self.memory_bytes_max / RETRY_DIVISOR {
-            return Vec::new();
+    /// Whether [`Self::tick`] has anything to do.
+    pub(super) fn needs_tick(&self) -> bool {
+        self.has_freed_memory || !self.retry_queue.is_empty() || !self.unused_memory.is_empty()
+    }
+
+    /// Frees the memory that has been unused for long. Returns the next Services that were short of memory and may fit
+    /// now. Their routes should be computed again.
+    pub(super) fn tick(&mut self) -> Vec<ObjectKey> {
+        self.unused_memory.retain(|_, unused| {
+            unused.ticks_left -= 1;
+            if unused.ticks_left == 0 {
+                self.memory_bytes -= unused.bytes;
+                self.has_freed_memory = true;
+            }
+            unused.ticks_left > 0
+        });
+        if self.retry_queue.is_empty() && std::mem::take(&mut self.has_freed_memory) {
+            self.retry_queue.clone_from(&self.short_of_memory);
         }
-        self.memory_bytes_peak = self.memory_bytes;
-        self.short_of_memory.iter().cloned().collect()
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        while bytes < RETRY_BYTES_PER_TICK
+            && let Some((key, wanted_bytes)) = self.retry_queue.pop_first()
+        {
+            keys.push(key);
+            bytes += wanted_bytes;
+        }
+        keys
     }
 
     /// How many endpoints of a Service get no connections.
@@ -226,6 +304,31 @@ fn cluster_ips_first(routes: &Routes) -> Vec<Binding> {
     bindings
 }
 
+/// Removes endpoints of a binding until `fits` accepts their number and the binding's bytes. A node port may have
+/// endpoints of both IP families. The family with more endpoints loses one first, so that both keep working.
+fn remove_endpoints_until(backends: &mut Backends, fits: impl Fn(usize, usize) -> bool) {
+    // IPv6 addresses sort last.
+    let mut ipv6 = Backends {
+        endpoints: backends
+            .endpoints
+            .split_off(&(Ipv6Addr::UNSPECIFIED.into(), 0)),
+        sticky: backends.sticky,
+    };
+    loop {
+        let (ipv4_count, ipv6_count) = (backends.endpoints.len(), ipv6.endpoints.len());
+        let bytes = binding_bytes(backends) + endpoint_bytes(&ipv6);
+        let larger = if ipv4_count > ipv6_count {
+            &mut *backends
+        } else {
+            &mut ipv6
+        };
+        if fits(ipv4_count + ipv6_count, bytes) || larger.endpoints.pop_last().is_none() {
+            break;
+        }
+    }
+    backends.endpoints.append(&mut ipv6.endpoints);
+}
+
 /// About how much memory the bindings and the DNS endpoints of a Service take, in this process and in the kernel.
 fn memory_bytes(routes: &Routes) -> usize {
     let dns_endpoints = match &routes.dns_record {
@@ -236,5 +339,9 @@ fn memory_bytes(routes: &Routes) -> usize {
 }
 
 fn binding_bytes(backends: &Backends) -> usize {
-    BINDING_BYTES + backends.endpoints.len() * BACKEND_BYTES + backends.slot_count() * SLOT_BYTES
+    BINDING_BYTES + endpoint_bytes(backends)
+}
+
+fn endpoint_bytes(backends: &Backends) -> usize {
+    backends.endpoints.len() * BACKEND_BYTES + backends.slot_count() * SLOT_BYTES
 }

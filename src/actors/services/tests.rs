@@ -1,5 +1,7 @@
 //! Tests which routes the data plane receives for given Services and EndpointSlices.
 
+mod memory;
+
 use kagero_pod_network::{Backends, Binding, DnsEndpoint, DnsPort, DnsService, Protocol};
 use serde_json::{Value, json};
 
@@ -481,46 +483,6 @@ fn at_the_binding_limit_a_service_keeps_its_cluster_ip() {
     let limited = set(100);
     assert_eq!((limited.bindings.len(), limited.dropped_endpoints), (16, 1));
     assert!(lines(&limited).contains(&"10.43.0.20:80 10.42.1.2:8080".to_owned()));
-}
-
-/// Regression test: 1,000 Services with 100 ports and 20 endpoints took 2 GB on a node that may use 1.5 GB.
-#[test]
-fn all_services_together_take_a_limited_share_of_the_memory() {
-    let endpoints: Vec<_> = (1..=20).map(|last| (2, last, "ready")).collect();
-    let external: Vec<_> = (1..100).map(|last| format!("192.0.2.{last}")).collect();
-    let routes_of = |spec| routes(&service(spec), &[&slice(&endpoints)], &location());
-    let large = routes_of(json!({ "externalIPs": external }));
-    let (small, headless) = (
-        routes_of(json!({})),
-        routes_of(json!({"clusterIP": "None"})),
-    );
-    // Services may take 1 MiB, and a binding with 20 endpoints takes 19 KB.
-    let mut table = ServiceTable::new(8 << 20);
-    let key = |number: usize| ObjectKey::new("default", number.to_string());
-    let set = |table: &mut ServiceTable, number, wanted: &Routes| {
-        let mut limited = wanted.clone();
-        table.limit_memory(&key(number), &mut limited);
-        table.set(&key(number), limited.clone(), &mut Changes::default());
-        (limited.bindings.len(), limited.dropped_endpoints)
-    };
-    assert_eq!(set(&mut table, 0, &small), (1, 0));
-    assert_eq!(set(&mut table, 1, &large), (28, 20));
-    // Only the reserve is left.
-    assert_eq!(set(&mut table, 2, &headless), (0, 12));
-    assert_eq!(set(&mut table, 3, &small), (1, 12));
-    for number in 4..16 {
-        set(&mut table, number, &large);
-    }
-    assert_eq!(set(&mut table, 16, &small), (0, 20));
-    assert_eq!(set(&mut table, 0, &small), (1, 0), "it keeps its share");
-    let mut api = small.clone();
-    table.limit_memory(&ObjectKey::new("default", "kubernetes"), &mut api);
-    assert_eq!(api.backend_count(), 8);
-    assert_eq!(table.services_to_retry(), []);
-    for number in 0..16 {
-        set(&mut table, number, &Routes::default());
-    }
-    assert!(table.services_to_retry().contains(&key(16)));
 }
 
 #[test]
