@@ -313,7 +313,7 @@ fn quota_line(quota_status: &StateQuotaStatus) -> String {
         quota_bytes,
         limiting_node,
     } = quota_status;
-    let (used_mib, quota_mib) = (used_bytes >> 20, quota_bytes >> 20);
+    let (used_mib, quota_mib) = (used_bytes.div_ceil(1 << 20), quota_bytes >> 20);
     let full_warning = if quota_status.is_full() {
         "; FULL: writes that make it larger are refused, delete objects that are not needed"
     } else {

@@ -71,7 +71,7 @@ impl StateAlarm {
         let is_above = |percent: u64| quota > 0 && used * 100 >= quota * percent;
         let usage_text = format!(
             "the cluster's state takes {} of {} MiB",
-            used >> 20,
+            used.div_ceil(1 << 20),
             quota >> 20
         );
         let is_full = self.refusals != old_refusals || is_above(STATE_FULL_PERCENT);

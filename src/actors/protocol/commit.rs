@@ -60,9 +60,9 @@ pub enum ProposeError {
 pub enum Refused {
     /// The state would be larger than the quota.
     #[error(
-        "the cluster's state is full: it takes {} MiB of memory, this write adds {} KiB, and node {node} has room for \
-         {} MiB. Delete objects that nobody needs, or give the nodes more memory or a larger --state-quota",
-        used >> 20, growth.div_ceil(1 << 10), quota >> 20
+        "the cluster's state is full: it takes {} MiB of memory, this write adds {} KiB, and the quota of node {node} is \
+         {} MiB. Delete objects that nobody needs, or raise --state-quota (by default a share of the node's memory)",
+        used.div_ceil(1 << 20), growth.div_ceil(1 << 10), quota >> 20
     )]
     NoSpace {
         /// Bytes that the state takes.

@@ -8,4 +8,5 @@ mod pod_certificates;
 mod pools;
 mod recovery;
 mod restore;
+mod state_quota;
 mod workers;
