@@ -521,6 +521,7 @@ fn run_script(name: &str) {
 #[test]
 fn a_pod_starts_runs_and_ends() {
     run_script("lifecycle");
+    run_script("volumes");
 }
 
 /// Conformance: `restart-policy-status`, `failing-pod-reason`, `failing-pod-deletable`, `liveness-restart-count`.

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 
 use super::lab::{Machine, ask_udp};
-use crate::{Backends, Binding, PodNetwork, Protocol, Services};
+use crate::netlink::nftables::{Nftables, Transaction};
+use crate::{Backends, Binding, IpFamily, PodNetwork, Protocol, Services};
 
 /// The ClusterIP and port of the Service under test.
 const WEB: &str = "10.43.0.20:80";
@@ -335,22 +336,16 @@ mod debian_kernel {
     }
 }
 
-/// Regression test. With 60 sticky Services of 100 ports each, the nftables table was too large for the netlink socket.
-/// The node then served no Service at all.
+/// Regression test: a transaction was too large for the netlink socket, and the node then served no Service at all.
 #[test]
-fn a_table_of_more_than_sixteen_megabytes_is_written() {
-    let mut node = Node::new();
-    let sticky_service_port = |port: u16| {
-        let binding = Binding {
-            address: Some([10, 43, 0, 20].into()),
-            protocol: Protocol::Tcp,
-            port,
-        };
-        (binding, backends(&[3], STICKY))
-    };
-    let all: BTreeMap<Binding, Backends> = (1..=6_000).map(sticky_service_port).collect();
-    node.services.replace(&all).unwrap();
-    assert!(node.pods[0].ask(WEB).unwrap().starts_with('3'));
+fn a_transaction_that_is_larger_than_the_send_buffer_is_written() {
+    // The names alone take 20 MB. At first the buffer has 16 MiB: Linux doubles `SEND_BUFFER_BYTES`.
+    let chain = "c".repeat(200);
+    let table = Transaction::new(IpFamily::V4, "large").recreate_table();
+    let transaction = (0..100_000).fold(table, |table, _| table.add_chain(&chain, None));
+    let mut nftables = Machine::new().run(Nftables::open).unwrap();
+    nftables.commit(transaction).unwrap();
+    assert!(nftables.has_chain(IpFamily::V4, "large", &chain).unwrap());
 }
 
 /// Regression test: one transaction for millions of slots took more than 1 GB.
