@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use kagero::cli::client::{Client, ClientError, Patch, WatchStream};
+use kagero::resource::limits::{DEPTH_MAX, SELECTOR_REQUIREMENTS_MAX};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::steps::{DEPLOYMENTS, all_running, deploy, leader, wait_for_cluster};
+use super::steps::{DEPLOYMENTS, PODS, all_running, deploy, leader, wait_for_cluster};
 use super::wait_until;
 use crate::clients::CONFIG_MAPS;
 use crate::world::World;
@@ -27,23 +28,23 @@ const SERVED_PER_THOUSAND_MIN: u64 = 999;
 const UNREAD_WATCHES: usize = 20;
 /// Size of a large object, just below the limit (1 MiB of data).
 const LARGE_BYTES: usize = 1_000_000;
-/// Two depths of nesting. Parsers accept the first depth; the second is far beyond their limit.
-const NESTING_LEVELS: [usize; 2] = [60, 60_000];
+/// The deepest value that a JSON patch may add. The patch itself is a list of objects, which takes two levels.
+const NESTING_LEVELS: usize = DEPTH_MAX - 2;
 
-/// Coverage counters that must not be zero after a batch of runs.
+/// Coverage counters that must not be zero after a batch of runs. An allowed input counts only if it was accepted.
 pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "greedy: large object",
     "greedy: deep patch",
     "greedy: long patch",
     "greedy: selector",
-    "greedy: doubled variables",
-    "greedy: whole collection", // A request deleted a collection of ConfigMaps.
-    "greedy: selected by all",  // A Service selected a pod by all of the pod's 100 labels.
+    "greedy: doubled variables", // A node rendered the pod, and reported that a variable is too long.
+    "greedy: whole collection",  // A request deleted a collection of ConfigMaps.
+    "greedy: selected by all",   // A Service selected a pod by all of the pod's 100 labels.
     "greedy: unread watch",
     "greedy: definition",
     "greedy: slow policy",
-    "greedy: refused",
-    "greedy: done",
+    "greedy: too deep", // This and the next count only if the request was refused as invalid.
+    "greedy: too many requirements",
 ];
 
 pub(super) async fn play(world: World) -> turmoil::Result {
@@ -88,7 +89,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 /// An ordinary request: a small write, or a read.
 async fn send_ordinary_request(client: &Client, number: u64) -> Result<Value, ClientError> {
     if number.is_multiple_of(2) {
-        return client.get("/api/v1/namespaces/default/pods").await;
+        return client.get(PODS).await;
     }
     let change = json!({ "metadata": { "annotations": { "seen": number.to_string() } } });
     let path = format!("{DEPLOYMENTS}/web");
@@ -100,70 +101,133 @@ async fn send_greedy_requests(world: World, number: usize, ends_at: Instant) {
     let client = world.client(&machines[number % machines.len()]);
     let name = format!("greedy-{number}");
     let path = format!("{CONFIG_MAPS}/{name}");
-    let config_map = |data: Value| {
-        json!({
-            "apiVersion": "v1", "kind": "ConfigMap",
-            "metadata": { "name": name, "labels": { "greedy": name } }, "data": data,
-        })
-    };
     let unread_watches = open_unread_watches(&client).await;
     world.count("greedy: unread watch", unread_watches.len() as u64);
     while Instant::now() < ends_at {
-        let (counter, answer) = match world.random_range(0..=8) {
-            0 => {
-                let large_object = config_map(json!({ "a": "x".repeat(LARGE_BYTES) }));
-                (
-                    "greedy: large object",
-                    client.post(CONFIG_MAPS, &large_object).await,
-                )
-            }
-            1 => {
-                let change =
-                    nesting_patch(NESTING_LEVELS[usize::from(world.random_range(0..=1) == 1)]);
-                let answer = client.patch(&path, Patch::Json, &change).await;
-                ("greedy: deep patch", answer)
-            }
-            2 => {
-                let map_entry = |n: u32| (format!("k{n}"), n.to_string().into());
-                let data: serde_json::Map<_, _> = (0..20_000).map(map_entry).collect();
-                let change = json!({ "data": data });
-                let answer = client.patch(&path, Patch::Strategic, &change).await;
-                ("greedy: long patch", answer)
-            }
-            3 => {
-                let terms = vec!["a!=b"; 1_000].join(",");
-                let path = format!("{CONFIG_MAPS}?labelSelector={}", terms.replace('=', "%3D"));
-                ("greedy: selector", client.get(&path).await)
-            }
-            4 => {
-                let pods = "/api/v1/namespaces/default/pods";
-                let answer = client.post(pods, &pod_with_doubling_variables(&name)).await;
-                // Delete the pod, whether it was created or not, so that the next request can use its name.
-                drop(
-                    client
-                        .delete(&format!("{pods}/{name}?gracePeriodSeconds=0"))
-                        .await,
-                );
-                ("greedy: doubled variables", answer)
-            }
-            5 => {
-                let path = format!("{CONFIG_MAPS}?labelSelector=greedy%3D{name}");
-                ("greedy: whole collection", client.delete(&path).await)
-            }
-            variant => create_and_delete_expensive_objects(&client, &name, variant).await,
-        };
-        world.count(counter, 1);
-        let outcome = match answer {
-            Ok(_) => "greedy: done",
-            Err(_) => "greedy: refused",
-        };
-        world.count(outcome, 1);
+        let (counter, answer) = send_random_request(&world, &client, &name).await;
+        world.count(
+            if answer.is_ok() {
+                counter
+            } else {
+                "greedy: refused"
+            },
+            1,
+        );
         if answer.is_err_and(|error| error.code().is_some_and(|code| code == 500)) {
             world.report_violation(format!("{counter}: an internal error"));
         }
     }
-    // Delete the ConfigMap that this task may have created.
-    drop(client.delete(&path).await);
+    // Delete the objects that this task may have created.
+    for path in [path, format!("{PODS}/{name}?gracePeriodSeconds=0")] {
+        drop(client.delete(&path).await);
+    }
+}
+
+/// Sends one greedy request about the objects called `name`. Returns its coverage counter and the answer.
+async fn send_random_request(
+    world: &World,
+    client: &Client,
+    name: &str,
+) -> (&'static str, Result<Value, ClientError>) {
+    let path = format!("{CONFIG_MAPS}/{name}");
+    match world.random_range(0..=10) {
+        0 => (
+            "greedy: large object",
+            write_large_object(client, name).await,
+        ),
+        1 => {
+            let change = nesting_patch(NESTING_LEVELS);
+            let answer = client.patch(&path, Patch::Json, &change).await;
+            ("greedy: deep patch", answer)
+        }
+        2 => {
+            let map_entry = |n: u32| (format!("k{n}"), n.to_string().into());
+            let data: serde_json::Map<_, _> = (0..20_000).map(map_entry).collect();
+            let mut change = json!({ "data": data });
+            // Together with the large value, the object would exceed its limit.
+            change["data"]["a"] = Value::Null;
+            let answer = client.patch(&path, Patch::Strategic, &change).await;
+            ("greedy: long patch", answer)
+        }
+        3 => {
+            let path = list_with_selector(SELECTOR_REQUIREMENTS_MAX);
+            ("greedy: selector", client.get(&path).await)
+        }
+        4 => (
+            "greedy: pod",
+            replace_rendered_pod(world, client, name).await,
+        ),
+        5 => {
+            let path = format!("{CONFIG_MAPS}?labelSelector=greedy%3D{name}");
+            ("greedy: whole collection", client.delete(&path).await)
+        }
+        9 => {
+            let answer = client
+                .patch(&path, Patch::Json, &nesting_patch(60_000))
+                .await;
+            ("greedy: too deep", expect_refusal(world, answer))
+        }
+        10 => {
+            let answer = client.get(&list_with_selector(1_000)).await;
+            (
+                "greedy: too many requirements",
+                expect_refusal(world, answer),
+            )
+        }
+        variant => create_and_delete_expensive_objects(client, name, variant).await,
+    }
+}
+
+/// Replaces or creates a ConfigMap of [`LARGE_BYTES`].
+async fn write_large_object(client: &Client, name: &str) -> Result<Value, ClientError> {
+    let object = json!({
+        "apiVersion": "v1", "kind": "ConfigMap",
+        "metadata": { "name": name, "labels": { "greedy": name } }, "data": { "a": "x".repeat(LARGE_BYTES) },
+    });
+    match client.put(&format!("{CONFIG_MAPS}/{name}"), &object).await {
+        Err(error) if error.code() == Some(404) => client.post(CONFIG_MAPS, &object).await,
+        answer => answer,
+    }
+}
+
+/// The path of a list of ConfigMaps whose selector has this many requirements.
+fn list_with_selector(requirement_count: usize) -> String {
+    let terms: Vec<_> = (0..requirement_count)
+        .map(|n| format!("a{n}!%3Db"))
+        .collect();
+    format!("{CONFIG_MAPS}?labelSelector={}", terms.join(","))
+}
+
+/// Checks the answer to a request beyond a limit. Returns `Ok` if the request was refused as invalid.
+fn expect_refusal(world: &World, answer: Result<Value, ClientError>) -> Result<Value, ClientError> {
+    if answer.is_ok() {
+        world.report_violation("a request beyond a limit was accepted".to_owned());
+    }
+    match answer {
+        Err(error) if matches!(error.code(), Some(400 | 413 | 422)) => Ok(Value::Null),
+        answer => answer,
+    }
+}
+
+/// Creates a pod with doubling variables. The previous one is deleted first, but only once its node has rendered it.
+async fn replace_rendered_pod(
+    world: &World,
+    client: &Client,
+    name: &str,
+) -> Result<Value, ClientError> {
+    let path = format!("{PODS}/{name}");
+    if let Ok(pod) = client.get(&path).await {
+        let state = &pod["status"]["containerStatuses"][0]["state"];
+        let message = state["waiting"]["message"].as_str().unwrap_or_default();
+        if !message.contains("environment variable") {
+            return Ok(pod);
+        }
+        world.count("greedy: doubled variables", 1);
+        client
+            .delete(&format!("{path}?gracePeriodSeconds=0"))
+            .await?;
+    }
+    client.post(PODS, &pod_with_doubling_variables(name)).await
 }
 
 /// Opens watches that are never read.
@@ -265,7 +329,7 @@ async fn create_and_delete(
 /// the depth, until the object has at least `levels` levels.
 fn nesting_patch(levels: usize) -> Value {
     let (mut value, mut depth) = (json!({}), 1);
-    while depth < levels.min(50) {
+    while depth < NESTING_LEVELS {
         value = json!({ "a": value });
         depth += 1;
     }
