@@ -32,6 +32,22 @@ def all_endpoints_of_many_ports_change_at_once(attacker):
     time.sleep(6)
 
 
+def retries_of_large_services_that_do_not_fit(attacker):
+    """Each deletion frees a little memory, so the nodes keep computing the routes of the Services that wait for it."""
+    start_network(attacker)
+
+    def create(name, port_count, endpoint_count):
+        attacker.must("POST", SLICES, endpoint_slice(name, name, port_count, range(endpoint_count)))
+        attacker.must("POST", SERVICES, {"metadata": {"name": name}, "spec": {"ports": ports(port_count), "sessionAffinity": "ClientIP"}})
+
+    attacker.repeat(lambda number: create(f"small{number}", 1, 1), 100)
+    attacker.repeat(lambda number: create(f"large{number}", 100, 600), 100)
+    until("the routes' memory is short", lambda: "TooManyEndpoints" in str(attacker.must("GET", "/api/v1/events")))
+    for number in range(100):
+        attacker.must("DELETE", f"{SERVICES}/small{number}")
+        time.sleep(0.4)
+
+
 def policies_that_each_select_thousands_of_pods(attacker):
     """Each of 900 selectors leaves out another pod, so each has its own set of 4,000 addresses."""
     start_network(attacker)
