@@ -204,6 +204,6 @@ def main():
 
 
 if __name__ == "__main__":
-    if Path("/proc/1/cmdline").read_bytes().count(b"tests/attacks/judge.py") == 0:
-        sys.exit("start this with tests/attacks/run: it ends all other processes of its PID namespace")
+    if Path("/proc/1/cmdline").read_bytes().count(b"tests/manual/attacks/judge.py") == 0:
+        sys.exit("start this with tests/manual/attacks/run: it ends all other processes of its PID namespace")
     main()

@@ -1,5 +1,5 @@
 # What many run on one small server, as they run it on Kubernetes: WordPress, its database, a worker and a nightly job.
-# `tests/wordpress/run` tells the story. All programs are Debian's.
+# `tests/manual/wordpress/run` tells the story. All programs are Debian's.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: mysql}
