@@ -16,14 +16,13 @@ use kagero::env::network::{BoxStream, Listener, Network};
 use kagero::env::signer::Signer;
 use kagero::http::State;
 use kagero::resource::kinds::registry;
+use kagero_test_support::client::{Answer, Api, WatchStream, get, patch, post, send, start};
+use kagero_test_support::{Backend, state};
 use kagero_trust::{
     Authorities, ClusterSecret, JoinRequest, JoinTokenIssuer, Realm, TokenScope, WorkerKey,
 };
 use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use serde_json::{Value, json};
-
-use crate::support::client::{Answer, Api, WatchStream, get, patch, post, send, start};
-use crate::support::{Backend, state};
 
 const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
 const TOKEN_REVIEWS: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
@@ -90,7 +89,7 @@ async fn apis_with_ci_token() -> (Addr<Backend>, impl Api, impl Api, String) {
 }
 
 /// A worker is a node that only runs pods. An attacker who compromises a worker gets its certificate and key, so these
-/// must not give access to the API. `actors/tests/workers.rs` tests what a worker may ask of other nodes.
+/// must not give access to the API. `src/node/tests/workers.rs` tests what a worker may ask of other nodes.
 #[actix_web::test]
 async fn a_workers_certificate_grants_access_to_no_resource() {
     let (_backend, _admin, secured_api, _) = apis_with_ci_token().await;

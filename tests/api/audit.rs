@@ -7,10 +7,9 @@ use std::time::Duration;
 use actix_web::test::{TestRequest, init_service};
 use futures::FutureExt;
 use kagero::env::audit::{AuditLevel, AuditLog};
+use kagero_test_support::client::{CONFIG_MAPS, get, post, send};
+use kagero_test_support::{Backend, state};
 use serde_json::{Value, json};
-
-use crate::support::client::{CONFIG_MAPS, get, post, send};
-use crate::support::{Backend, state};
 
 /// Receives the output of the audit log, and sends each line to the test as JSON.
 struct LineSender(Sender<Value>);

@@ -5,13 +5,10 @@
 //! names the field, parameter or header. All tests run on a 2 MiB stack, because the server's threads may have stacks
 //! of only that size.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 #![allow(
     clippy::disallowed_methods,
     reason = "the tests measure real time, and need a thread to set the stack size"
 )]
-
-mod support;
 
 use std::time::{Duration, Instant};
 
@@ -23,9 +20,9 @@ use kagero::resource::limits::{
     QUERY_PARAMETERS_MAX, SELECTOR_REQUIREMENTS_MAX, SELECTOR_VALUES_MAX, VALUES_MAX,
     YAML_ALIAS_EVENTS_MIN, YAML_ANCHORS_MAX,
 };
+use kagero_test_support::client::{Answer, Api, CONFIG_MAPS, config_map, post, send, start};
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use support::client::{Answer, Api, CONFIG_MAPS, config_map, post, send, start};
 
 const JSON: &str = "application/json";
 const YAML: &str = "application/yaml";

@@ -1,12 +1,12 @@
 //! Tests custom resources: their definitions and their objects.
 
 use actix_web::test::TestRequest;
-use serde_json::{Value, json};
-
-use crate::support::client::{
+use kagero_test_support::client::{
     Answer, Api, TABLE, WatchStream, event, get, get_with_accept, names, patch, post, send, start,
 };
-use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
+use serde_json::{Value, json};
+
+use crate::fixtures::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 
 const MERGE: &str = "application/merge-patch+json";
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";

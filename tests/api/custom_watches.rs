@@ -1,10 +1,10 @@
 //! Tests that a watch of a custom resource ends when its CustomResourceDefinition is changed or removed.
 
 use actix_web::test::TestRequest;
+use kagero_test_support::client::{WatchStream, event, patch, post, send, start};
 use serde_json::json;
 
-use crate::support::client::{WatchStream, event, patch, post, send, start};
-use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
+use crate::fixtures::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 
 const MERGE_PATCH: &str = "application/merge-patch+json";
 

@@ -24,6 +24,8 @@ use kagero::control::{Controller, Extensions, RootCa};
 use kagero::env::network::{Certificate, Network};
 use kagero::env::tcp::Tcp;
 use kagero::resource::{Cache, ObjectKey};
+use kagero_test_support::Backend;
+use kagero_test_support::client::{Answer, Api, WatchStream, get, names, patch, post, send, start};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rustls::RootCertStore;
@@ -36,9 +38,7 @@ use tokio::sync::broadcast;
 use tokio_rustls::TlsAcceptor;
 
 use crate::accounts::secured_state;
-use crate::hooks::server_tls_config;
-use crate::support::Backend;
-use crate::support::client::{Answer, Api, WatchStream, get, names, patch, post, send, start};
+use crate::fixtures::hooks::server_tls_config;
 
 const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 const FROG_API: &str = "/apis/frogs.example.com/v1";

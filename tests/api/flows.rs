@@ -11,14 +11,14 @@ use futures::{StreamExt, poll, stream};
 use kagero::actors::protocol::messages::{Consistency, GetView};
 use kagero::resource::Status;
 use kagero::store::View;
+use kagero_test_support::client::{Api, CONFIG_MAPS, get, patch, post, send, start};
+use kagero_test_support::{Backend, state};
 use serde_json::{Value, json};
 
-use crate::hooks::{
+use crate::fixtures::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
+use crate::fixtures::hooks::{
     VALIDATING, allowed_config_map, config_map_hook, register_hooks, start_webhook_server,
 };
-use crate::support::client::{Api, CONFIG_MAPS, get, patch, post, send, start};
-use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
-use crate::support::{Backend, state};
 
 const FLOW_SCHEMAS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas";
 const PRIORITY_LEVELS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations";

@@ -2,9 +2,8 @@
 //! `src/resource/plan` and `src/control`.
 
 use actix_web::test::TestRequest;
+use kagero_test_support::client::{Answer, Api, get, names, patch, post, send, start};
 use serde_json::{Value, json};
-
-use crate::support::client::{Answer, Api, get, names, patch, post, send, start};
 
 const MERGE_PATCH: &str = "application/merge-patch+json";
 const DEFAULT_NAMESPACE: &str = "/api/v1/namespaces/default";

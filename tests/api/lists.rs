@@ -1,9 +1,5 @@
 //! Tests lists and watches: pages, selectors, revisions, bookmarks, and output formats.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod support;
-
 use std::future::poll_fn;
 use std::pin::Pin;
 
@@ -11,12 +7,12 @@ use actix_web::body::MessageBody;
 use actix_web::dev::Service;
 use actix_web::test::TestRequest;
 use kagero::actors::protocol::messages::WATCH_BATCHES_MAX;
-use serde_json::{Value, json};
-use support::client::{
+use kagero_test_support::client::{
     Api, CONFIG_MAPS, TABLE, WatchStream, config_map, create_config_maps, event, get,
     get_with_accept, names, patch, post, send, start,
 };
-use support::{EndWatches, ForgetHistory};
+use kagero_test_support::{EndWatches, ForgetHistory};
+use serde_json::{Value, json};
 
 /// All pages of a list come from the same revision, even if objects are created between the pages.
 ///

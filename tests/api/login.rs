@@ -12,12 +12,12 @@ use futures::FutureExt;
 use kagero::env::clock::SystemClock;
 use kagero::env::issuer::Issuer;
 use kagero::http::{Login, LoginRules, State};
+use kagero_test_support::client::{post, send, start};
 use kagero_trust::{ClusterSecret, TokenKeys};
 use serde_json::{Value, json};
 
 use crate::accounts::secured_state;
-use crate::hooks::WebhookServer;
-use crate::support::client::{post, send, start};
+use crate::fixtures::hooks::WebhookServer;
 
 /// Starts a provider on this machine; returns the provider, its URL and its CA certificate.
 async fn start_provider(keys: &TokenKeys) -> (WebhookServer, String, Vec<u8>) {

@@ -1,39 +1,4 @@
-//! Tests the API as clients see it: the actix-web application with the real store and the real write path, without
-//! consensus and controllers.
-//!
-//! `http_lists.rs` tests lists and watches, `http_server.rs` tests connections, and `kubectl_api.rs` uses kubectl.
-
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[path = "http_api/accounts.rs"]
-mod accounts;
-#[path = "http_api/audit.rs"]
-mod audit;
-#[path = "http_api/custom.rs"]
-mod custom;
-#[path = "http_api/custom_watches.rs"]
-mod custom_watches;
-#[path = "http_api/extensions.rs"]
-mod extensions;
-#[path = "http_api/flows.rs"]
-mod flows;
-#[path = "support/hooks.rs"]
-mod hooks;
-#[path = "http_api/limits.rs"]
-mod limits;
-#[path = "http_api/login.rs"]
-mod login;
-#[path = "http_api/old_kinds.rs"]
-mod old_kinds;
-#[path = "http_api/owners.rs"]
-mod owners;
-#[path = "http_api/rights.rs"]
-mod rights;
-mod support;
-#[path = "http_api/transitions.rs"]
-mod transitions;
-#[path = "http_api/webhooks.rs"]
-mod webhooks;
+//! Tests basic requests: discovery, reading and writing objects, errors, logs and health.
 
 use std::collections::VecDeque;
 
@@ -46,11 +11,11 @@ use kagero::actors::protocol::messages::Submit;
 use kagero::actors::protocol::registration::register;
 use kagero::actors::protocol::wire::Contact;
 use kagero::raft::PeerId;
-use serde_json::{Value, json};
-use support::client::{
+use kagero_test_support::client::{
     Api, CONFIG_MAPS, TABLE, config_map, get, get_with_accept, patch, post, send, start,
 };
-use support::{Backend, KeepLogsOpen, SetLog};
+use kagero_test_support::{Backend, KeepLogsOpen, SetLog, state};
+use serde_json::{Value, json};
 
 #[actix_web::test]
 async fn an_object_is_created_read_changed_and_deleted() {
@@ -275,7 +240,7 @@ async fn the_accept_header_can_ask_for_a_table_or_for_metadata_only() {
     assert!(partial.get("data").is_none());
 }
 
-const PODS: &str = "/api/v1/namespaces/default/pods";
+pub const PODS: &str = "/api/v1/namespaces/default/pods";
 
 /// Binds the pod `p` to the node `n1`, reports its container `a` as running, and sets the container's log.
 async fn run_pod(backend: &Addr<Backend>, api: &impl Api, log: &[&'static str]) {
@@ -391,7 +356,7 @@ async fn version_health_status_and_metrics_are_served() {
 #[actix_web::test]
 async fn a_node_that_is_not_ready_reports_the_reason() {
     let backend = Backend::start_new();
-    let mut state = support::state(&backend);
+    let mut state = state(&backend);
     state.readiness = std::rc::Rc::new(|| Err("no leader".to_owned()));
     let api = init_service(kagero::http::app(state)).await;
     let ready = get(&api, "/readyz").await;

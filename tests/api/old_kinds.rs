@@ -1,9 +1,9 @@
 //! Tests the legacy resources `bindings` and `componentstatuses`.
 
+use kagero_test_support::client::{TABLE, get, get_with_accept, names, post, start};
 use serde_json::json;
 
-use crate::PODS;
-use crate::support::client::{TABLE, get, get_with_accept, names, post, start};
+use crate::objects::PODS;
 
 #[actix::test]
 async fn a_binding_assigns_the_pod_with_the_same_name_to_a_node() {

@@ -1,9 +1,9 @@
 //! Tests field ownership (`managedFields`) of custom resources in rare cases.
 
+use kagero_test_support::client::{Answer, Api, patch, post, start};
 use serde_json::{Value, json};
 
-use crate::support::client::{Answer, Api, patch, post, start};
-use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
+use crate::fixtures::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 
 const MERGE_PATCH: &str = "application/merge-patch+json";
 

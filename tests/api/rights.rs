@@ -7,11 +7,11 @@ use actix_web::dev::Service;
 use actix_web::test::{TestRequest, init_service};
 use kagero::env::network::Certificate;
 use kagero::resource::kinds::registry;
+use kagero_test_support::client::{Answer, Api, CONFIG_MAPS, config_map, get, post, send, start};
+use kagero_test_support::{Backend, state};
 use serde_json::{Value, json};
 
 use crate::accounts::secured_state;
-use crate::support::client::{Answer, Api, CONFIG_MAPS, config_map, get, post, send, start};
-use crate::support::{Backend, state};
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 

@@ -1,13 +1,10 @@
 //! Tests Services and their endpoints as clients see them. No controllers run here; they are tested in `src/control`.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod support;
-
 use actix_web::test::TestRequest;
+use kagero_test_support::client::{Api, WatchStream, event, get, names, patch, post, send, start};
 use serde_json::{Value, json};
-use support::client::{Api, WatchStream, event, get, names, patch, post, send, start};
-use support::kubectl::{Kubectl, kubectl_programs};
+
+use crate::fixtures::kubectl::{Kubectl, kubectl_programs};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const MERGE_PATCH: &str = "application/merge-patch+json";

@@ -1,10 +1,10 @@
 //! Tests transition rules on writes to subresources. A transition rule is a validation rule of a custom resource that
 //! compares the new value with the stored value (`oldSelf`).
 
+use kagero_test_support::client::{patch, post, start};
 use serde_json::json;
 
-use crate::support::client::{patch, post, start};
-use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
+use crate::fixtures::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 
 const MERGE_PATCH: &str = "application/merge-patch+json";
 

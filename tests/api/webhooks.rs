@@ -1,14 +1,14 @@
 //! Tests that a webhook cannot harm unrelated requests, and that no write bypasses it. The conformance tests of
-//! webhooks are in `conformance_api`.
+//! webhooks are in `conformance`.
 
 use actix_web::test::TestRequest;
+use kagero_test_support::client::{Answer, Api, get, patch, post, send, start};
 use serde_json::{Value, json};
 
-use crate::hooks::{
+use crate::fixtures::hooks::{
     MUTATING, SLOW_DELAY, VALIDATING, allowed_config_map, config_map_hook, config_map_with_data,
     open_websocket, register_hooks, start_webhook_server,
 };
-use crate::support::client::{Answer, Api, get, patch, post, send, start};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";

@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kagero::env::network::Network;
 use kagero::env::tcp::Tcp;
+use kagero::env::test_ports::reserve_addresses;
 use kagero::env::tls::TlsClient;
 use kagero_trust::SERVER_NAME;
 use tempfile::TempDir;
@@ -20,7 +21,6 @@ use tokio::time::{Instant, sleep};
 use super::api::Api;
 use super::etcd::Etcd;
 use super::frames::MemberClient;
-use super::ports::reserve_addresses;
 
 /// A new cluster must have a leader within this time.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -123,7 +123,7 @@ impl Cluster {
         let mut command = kagero();
         command.args(["kubeconfig", "--server", &cluster.client_addresses[0]]);
         let config = checked_stdout(command.arg("--secret").arg(secret.path()))?;
-        let config: serde_json::Value = serde_yaml_ng::from_slice(&config)?;
+        let config: serde_json::Value = serde_saphyr::from_slice(&config)?;
         let pem = |path: &str| -> Result<Vec<u8>> {
             let text = config.pointer(path).and_then(|text| text.as_str());
             Ok(STANDARD.decode(text.with_context(|| format!("the kubeconfig lacks {path}"))?)?)

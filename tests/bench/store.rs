@@ -12,8 +12,6 @@ mod etcd;
 mod frames;
 mod load;
 mod member;
-#[path = "../dev/ports.rs"]
-mod ports;
 mod watched;
 
 use std::cell::Cell;

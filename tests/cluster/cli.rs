@@ -1,8 +1,6 @@
 //! Tests the command line: exit codes, standard output and standard error, and the precedence of flags, environment
 //! and configuration file.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
 

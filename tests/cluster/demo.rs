@@ -1,10 +1,5 @@
 //! Tests `kagero demo` as a user sees it: its output and its exit code. The demo must always clean up, even on failure.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "dev/mod.rs"]
-mod dev;
-
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::os::unix::process::CommandExt;
@@ -15,7 +10,9 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use dev::{FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, process_exists, signal, until};
+use crate::fixtures::dev::{
+    FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, process_exists, signal, until,
+};
 
 /// Time limit for the whole demo. The demo forms a cluster, deploys pods, kills a node, needs 15 s to detect the loss,
 /// and waits for the node to return.
@@ -111,8 +108,17 @@ impl Fixture {
     fn assert_no_leftovers(self) {
         let leftovers: Vec<_> = fs::read_dir(self.runtime_dir.path()).unwrap().collect();
         assert!(leftovers.is_empty(), "{leftovers:?}");
-        assert_eq!(self.container_count(), 0);
+        // The tests of the other runtimes also run without an engine, and then no container can be in Docker.
+        if engine_answers() {
+            assert_eq!(self.container_count(), 0);
+        }
     }
+}
+
+/// Whether this machine has a running Docker engine.
+fn engine_answers() -> bool {
+    let version = Command::new("docker").arg("version").output();
+    version.is_ok_and(|output| output.status.success())
 }
 
 /// The label `kagero.dev/scope` of each Docker container, one per line. The label contains the directory of the
@@ -210,7 +216,7 @@ fn demo_runs_on_docker() {
 }
 
 #[test]
-fn dev_without_root_serves_http_and_dns_and_cleans_up() {
+fn dev_without_root_on_docker_serves_http_and_dns_and_cleans_up() {
     for (stop_signal, code) in [(Signal::INT, Some(0)), (Signal::KILL, None)] {
         let fixture = Fixture::without_root();
         let home = fixture.home.as_ref().unwrap().path();
@@ -291,7 +297,7 @@ fn a_signal_ends_the_demo_and_leaves_nothing() {
 
 /// The image's registry is port 1 of loopback. No process listens there, so the pull fails quickly.
 #[test]
-fn an_unavailable_image_ends_the_demo_early() {
+fn an_unavailable_image_ends_the_demo_on_docker_early() {
     const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(100);
     let fixture = Fixture::new();
     let started_at = Instant::now();
@@ -347,7 +353,7 @@ fn stopping_the_demo_at_any_point_leaves_nothing_in_docker() {
 }
 
 #[test]
-fn the_next_start_removes_the_leftovers_of_a_killed_demo() {
+fn the_next_start_removes_the_leftovers_of_a_killed_demo_from_docker() {
     let fixture = Fixture::new();
     let mut killed_demo = fixture.demo_with_containers("6", 4);
     killed_demo.kill().unwrap();

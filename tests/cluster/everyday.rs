@@ -1,10 +1,5 @@
 //! Tests a `kagero dev` cluster with everyday kubectl commands, and checks that it survives killed node processes.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "dev/mod.rs"]
-mod dev;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::process::Stdio;
@@ -16,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use dev::{
+use crate::fixtures::dev::{
     Dev, NodeProcess, STEP_TIMEOUT, block_on, client, import_busybox_image, is_running, items,
     signal, status_of, until, web_manifest,
 };

@@ -2,23 +2,18 @@
 //! will soon be shut down; `kagero evict` sends one by hand. The leader must transfer its leadership before it exits.
 //! After a notice, its pods must move too.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "dev/mod.rs"]
-mod dev;
-#[path = "machines/mod.rs"]
-mod machines;
-
 use std::time::Duration;
 
 use jiff::Timestamp;
 use kagero::env::clock::{Clock, SystemClock};
+use kagero::env::test_ports::reserve_addresses;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use dev::ports::reserve_addresses;
-use dev::{FORMATION_TIMEOUT, STEP_TIMEOUT, block_on, client, is_running, status_of, until};
-use machines::Machines;
+use crate::fixtures::dev::{
+    FORMATION_TIMEOUT, STEP_TIMEOUT, block_on, client, is_running, status_of, until,
+};
+use crate::fixtures::machines::Machines;
 
 /// The time between the notice and the termination. No cloud gives less time than this.
 const NOTICE_PERIOD: Duration = Duration::from_secs(30);

@@ -1,21 +1,16 @@
 //! Checks the Grafana dashboard: it is valid, follows Grafana's conventions, and every panel shows data of a live
 //! cluster.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "dev/mod.rs"]
-mod dev;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use kagero::cli::access::{Access, Credentials};
+use kagero::env::test_ports::reserve_address;
 use serde_json::Value;
 
-use dev::ports::reserve_address;
-use dev::{Dev, block_on, client, until, web_manifest};
+use crate::fixtures::dev::{Dev, block_on, client, until, web_manifest};
 
 /// The metrics that nodes publish; the dashboard may use no others.
 const METRICS: [&str; 27] = [
@@ -214,7 +209,7 @@ fn prometheus_can_parse_every_expression() {
 #[test]
 fn provisioning_files_agree_with_the_dashboard() {
     let yaml = |path: &str| -> Value {
-        serde_yaml_ng::from_str(&fs::read_to_string(path).unwrap()).unwrap()
+        serde_saphyr::from_str(&fs::read_to_string(path).unwrap()).unwrap()
     };
     let source = yaml("grafana/provisioning/datasources/prometheus.yaml");
     let prometheus = yaml("grafana/prometheus.yaml");

@@ -2,25 +2,17 @@
 //!
 //! The unit tests of the Ingress proxy are in `src/ingress` and `src/actors/ingress`.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "dev/mod.rs"]
-mod dev;
-#[path = "machines/mod.rs"]
-mod machines;
-#[path = "pebble/mod.rs"]
-mod pebble;
-
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use dev::ports::reserve_addresses;
-use dev::until;
-use machines::Machines;
-use pebble::{Pebble, REFUSED_HOST};
+use kagero::env::test_ports::reserve_addresses;
 use serde_json::json;
 use tempfile::NamedTempFile;
+
+use crate::fixtures::dev::until;
+use crate::fixtures::machines::Machines;
+use crate::fixtures::pebble::{Pebble, REFUSED_HOST};
 
 /// Time limit for forming a cluster and then completing an ACME order with two challenges. Pebble, the ACME test
 /// server, also rejects a few requests on purpose, to test that clients retry.

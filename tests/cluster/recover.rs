@@ -3,24 +3,17 @@
 //!
 //! Each recovery starts a new epoch, which is a numbered generation of the cluster.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "dev/mod.rs"]
-mod dev;
-#[path = "machines/mod.rs"]
-mod machines;
-
 use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use kagero::env::test_ports::reserve_addresses;
 use serde_json::{Value, json};
 
-use dev::ports::reserve_addresses;
-use dev::{
+use crate::fixtures::dev::{
     FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, block_on, client, is_running, status_of, until,
 };
-use machines::{Machines, Proxy, pids_by_pod, pids_of};
+use crate::fixtures::machines::{Machines, Proxy, pids_by_pod, pids_of};
 
 /// The pods of a lost node must run elsewhere within this time. It takes 15 s to detect the loss; then new pods start.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,17 +1,13 @@
-//! Tests `docker push` to one node, and pulls on other nodes (`--registry-port`). Needs root and a Docker engine.
-
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "dev/mod.rs"]
-mod dev;
+//! Tests pushes to one node, and pulls on other nodes (`--registry-port`). Needs root.
 
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Command};
 
-use dev::ports::{reserve_address, reserve_addresses};
-use dev::{FORMATION_TIMEOUT, KAGERO, import_busybox_image, until};
+use kagero::env::test_ports::{reserve_address, reserve_addresses};
 use kagero_images::{Blobs, Digest};
+
+use crate::fixtures::dev::{FORMATION_TIMEOUT, KAGERO, import_busybox_image, until};
 
 /// A node's process. Dropping this value kills the process.
 struct Node {
@@ -103,7 +99,7 @@ fn assert_contains(printed: &str, expected: &str) {
 }
 
 #[test]
-fn other_nodes_serve_a_pushed_image_even_after_the_receiving_node_dies() {
+fn other_nodes_serve_an_image_from_docker_push_even_after_the_receiving_node_dies() {
     import_busybox_image();
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();

@@ -3,28 +3,21 @@
 //!
 //! The last test checks that credentials still work after all machines are replaced.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "dev/mod.rs"]
-mod dev;
-#[path = "machines/mod.rs"]
-mod machines;
-#[path = "vms/mod.rs"]
-mod vms;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use kagero::actors::archive::{Header, decode};
+use kagero::env::test_ports::reserve_addresses;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use dev::ports::reserve_addresses;
-use dev::{FORMATION_TIMEOUT, KAGERO, block_on, client, is_running, status_of, until};
-use machines::{Machines, pids_by_pod};
-use vms::Vms;
+use crate::fixtures::dev::{
+    FORMATION_TIMEOUT, KAGERO, block_on, client, is_running, status_of, until,
+};
+use crate::fixtures::machines::{Machines, pids_by_pod};
+use crate::fixtures::vms::{self, Vms};
 
 /// The pods of a lost node must run elsewhere within this time. It takes 15 s to detect the loss; then new pods start.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);

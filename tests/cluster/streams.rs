@@ -2,11 +2,6 @@
 //! through a node that does not run the pod. An open stream and a Kubernetes operator keep working when the leader is
 //! lost.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "dev/mod.rs"]
-mod dev;
-
 use std::fs;
 use std::io::Write;
 use std::path::Path;
@@ -17,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
-use dev::{Dev, KAGERO, STEP_TIMEOUT, is_running, signal, status_of, until};
+use crate::fixtures::dev::{Dev, KAGERO, STEP_TIMEOUT, is_running, signal, status_of, until};
 
 /// A pod with two log lines and a web server. The server listens only on loopback, and `kubectl port-forward` must
 /// still reach it.

@@ -2,9 +2,6 @@
 //! pods. Also measures how much memory a leader needs for a state of a given size. The default of `--state-quota`
 //! assumes at most eight times the size of the state. One test measures the memory of server-side apply.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-#![cfg(target_os = "linux")]
-
 use bytes::Bytes;
 use kagero::resource::Cache;
 use kagero::resource::apply::{ValueType, merge};

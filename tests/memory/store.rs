@@ -1,21 +1,18 @@
 //! Deletions must free memory: after a million cycles of put and delete, the process uses as much memory as before.
 //!
 //! This test uses the system's allocator, because the measurements then vary by only 1 %. The allocator of the released
-//! program, mimalloc, keeps or returns about 8 MB, depending on timing. `store_burst.rs` tests that memory returns to
-//! the operating system.
-#![cfg(target_os = "linux")]
+//! program, mimalloc, keeps or returns about 8 MB, depending on timing. `tests/node/store_burst.rs` tests that memory
+//! returns to the operating system.
 
-mod churn;
-
-use churn::{Churn, PERMANENT_OBJECTS, resident_bytes};
 use kagero::store::{HISTORY_BYTES_MAX, HISTORY_EVENTS_MAX, OUTCOMES_REMEMBERED_MAX};
+use kagero_test_support::churn::{Churn, PERMANENT_OBJECTS, resident_bytes};
 
 /// Number of put-and-delete cycles between the measurements.
 const CYCLES: u64 = 1_000_000;
 
 #[test]
 fn memory_does_not_grow_during_a_million_cycles() {
-    let mut churn = Churn::new();
+    let mut churn = Churn::warmed_up();
     let value_bytes = churn.store.view().value_bytes();
     let before = resident_bytes();
     churn.run_cycles(CYCLES);

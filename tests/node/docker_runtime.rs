@@ -1,13 +1,8 @@
-//! Tests behaviour that only the Docker runtime has. The tests need a real Docker engine, which `tests/run` starts. The
-//! suite `runtimes` tests the behaviour that all runtimes share.
+//! Tests behaviour that only the Docker runtime has. The tests need a real Docker engine. The
+//! module `runtimes` tests the behaviour that all runtimes share.
 //!
 //! The tests import Debian's busybox-static as their image. Each test marks its containers with its own value of the
 //! label `kagero.dev/scope`, and removes them at its end.
-
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "common/pods.rs"]
-mod pods;
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +11,7 @@ use kagero::agent::{Volume, VolumeContent};
 use kagero::env::docker::{DockerOptions, DockerRuntime, Program};
 use kagero::env::runtime::{ContainerRuntime, LogQuery};
 
-use pods::{
+use crate::fixtures::pods::{
     BUSYBOX, TIMEOUT, container, docker, import_image, log, mount, pod, sandbox, wait_for_exit,
 };
 

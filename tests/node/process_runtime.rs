@@ -1,12 +1,5 @@
-//! Tests behaviour that only the process runtime has. This runtime runs each container as a plain process. The suite
+//! Tests behaviour that only the process runtime has. This runtime runs each container as a plain process. The module
 //! `runtimes` tests the behaviour that all runtimes share.
-
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-mod common;
-
-#[path = "common/pods.rs"]
-mod pods;
 
 use std::path::Path;
 use std::rc::Rc;
@@ -19,8 +12,10 @@ use kagero::env::process::ProcessRuntime;
 use kagero::env::runtime::{ContainerRuntime, LogQuery, StartError};
 use rustix::process::{Pid, Signal, kill_process};
 
-use common::RuntimeDir;
-use pods::{TIMEOUT, container, log, mount, pod, sandbox, wait_for_exit, wait_for_log_text};
+use crate::fixtures::pods::{
+    TIMEOUT, container, log, mount, pod, sandbox, wait_for_exit, wait_for_log_text,
+};
+use crate::fixtures::runtime_dir::RuntimeDir;
 
 fn runtime(dir: &Path) -> ProcessRuntime {
     ProcessRuntime::with_program(

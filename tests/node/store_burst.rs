@@ -2,19 +2,14 @@
 //!
 //! These tests use mimalloc, the allocator of the released program. The system's allocator would return nothing here,
 //! because long-lived objects are at the end of its heap. The first test's limit is generous, because mimalloc returns
-//! free memory only after a delay.
+//! free memory only after a delay. A program has only one allocator, so these tests cannot be in `tests/memory`.
 #![cfg(target_os = "linux")]
-
-mod churn;
 
 use std::thread::sleep;
 use std::time::Duration;
 
-use churn::{Churn, WARM_UP_CYCLES, resident_bytes};
 use kagero::env::allocator::release_memory;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use kagero_test_support::churn::{Churn, WARM_UP_CYCLES, resident_bytes};
 
 /// Number of objects in the burst. This is ten times the number of objects that the store holds before the burst.
 const BURST_OBJECTS: u64 = 50_000;
@@ -24,7 +19,7 @@ const OBJECT_BYTES: usize = 2_000;
 
 #[test]
 fn a_busy_store_returns_the_memory_of_a_burst() {
-    let mut churn = Churn::new();
+    let mut churn = Churn::warmed_up();
     let key = |n| format!("pods/default/burst-{n}");
     let before = resident_bytes();
     for n in 0..BURST_OBJECTS {
@@ -55,7 +50,7 @@ fn a_busy_store_returns_the_memory_of_a_burst() {
     reason = "the allocator has a clock of its own"
 )]
 fn an_idle_node_returns_the_memory_of_a_burst() {
-    let mut churn = Churn::new();
+    let mut churn = Churn::warmed_up();
     release_memory();
     let before = resident_bytes();
     let key = |n| format!("pods/default/burst-{n}");

@@ -1,4 +1,4 @@
-//! Counts how many Kubernetes conformance tests are covered by our tests. `conformance.tsv` has one row for each
+//! Counts the Kubernetes conformance tests that have a test here on their topic. `conformance.tsv` has one row for each
 //! Kubernetes test. Also checks that this list and the READMEs agree with the count.
 //!
 //! A test covers the rows of `conformance.tsv` that its doc comment names, in one or more lines of the form
@@ -8,11 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-use super::source::{Source, after_closing_brace};
-use super::{Violations, sources};
+use crate::tidy::source::{Source, after_closing_brace};
+use crate::tidy::{Violations, sources};
 
-const LIST_PATH: &str = "tests/conformance.tsv";
-const UPDATE_HINT: &str = "run tests/count-conformance";
+const LIST_PATH: &str = "tests/repo/conformance.tsv";
+const UPDATE_HINT: &str = "run tests/tools/count-conformance";
+/// Each test in these folders must cover a row.
+const CONFORMANCE_FOLDERS: [&str; 2] = ["tests/api/conformance/", "tests/node/conformance/"];
 /// The start of a doc comment line that names the rows that a test covers.
 const ANNOTATION_PREFIX: &str = "/// Conformance:";
 /// The name of the pseudo-area that sums up all areas.
@@ -137,7 +139,7 @@ fn annotated_rows<'a>(
 }
 
 /// Returns the names of the rows that have a test, and the errors. An error is a wrong `Conformance:` line, or a test
-/// in `tests/conformance_*` that covers no row.
+/// in one of the [`CONFORMANCE_FOLDERS`] that covers no row.
 fn find_coverage<'a>(
     sources: &[Source],
     row_names: &BTreeSet<&'a str>,
@@ -147,6 +149,9 @@ fn find_coverage<'a>(
     let all_table_tests: BTreeSet<_> = sources.iter().flat_map(table_tests).collect();
     for source in sources {
         let path = &source.path;
+        let is_in_conformance_folder = CONFORMANCE_FOLDERS
+            .iter()
+            .any(|folder| path.starts_with(folder));
         let tests = [test_functions(source), table_tests(source)].concat();
         let annotations = annotations(source);
         for annotation in &annotations {
@@ -168,7 +173,7 @@ fn find_coverage<'a>(
             let is_annotated = annotations.iter().any(|annotation| annotation.item == test);
             if let Some(row) = row_names.get(test.replace('_', "-").as_str()) {
                 covered_rows.insert(*row);
-            } else if !is_annotated && path.starts_with("tests/conformance_") {
+            } else if !is_annotated && is_in_conformance_folder {
                 errors.push(format!("{path}: {test} has no row in {LIST_PATH}"));
             }
         }
@@ -176,7 +181,7 @@ fn find_coverage<'a>(
     (covered_rows, errors)
 }
 
-/// The errors in the text of `conformance.tsv`, except those that the script `tests/count-conformance` fixes.
+/// The errors in the text of `conformance.tsv`, except those that the script `tests/tools/count-conformance` fixes.
 fn list_errors(list: &str, covered_rows: &BTreeSet<&str>) -> Violations {
     // Comments of the form `# reason: explanation` define the allowed reasons.
     let comments = list.lines().filter_map(|line| line.strip_prefix("# "));
@@ -252,6 +257,15 @@ fn with_updated_counts(readme: &str, counts: &BTreeMap<&str, (usize, usize)>) ->
     resolve_equal_conflicts(&readme.lines().map(update_line).collect::<String>())
 }
 
+/// What `README.md` may claim, given the number of rows that have a test and the number of all rows.
+fn readme_sentence((covered, all): (usize, usize)) -> String {
+    if covered == all {
+        format!("Each of its {all} conformance tests has a test here on its topic")
+    } else {
+        format!("{covered} of its {all} conformance tests have a test here on their topic")
+    }
+}
+
 /// Resolves each Git merge conflict whose two sides have become equal.
 fn resolve_equal_conflicts(text: &str) -> String {
     let mut resolved = String::new();
@@ -314,13 +328,21 @@ fn the_conformance_list_and_counts_are_up_to_date() {
             ));
         }
     }
-    let total = format!("{} of {}", counts[ALL_AREAS].0, counts[ALL_AREAS].1);
+    let sentence = readme_sentence(counts[ALL_AREAS]);
     let (_, _, updated_readme) = &files[1];
+    let words: Vec<_> = updated_readme.split_whitespace().collect();
     assert!(
-        updated_readme.contains(&total),
-        "README.md has no `{total}`"
+        words.join(" ").contains(&sentence),
+        "README.md must say: {sentence}\n{}",
+        errors.join("\n")
     );
     assert!(errors.is_empty(), "\n{}\n", errors.join("\n"));
+}
+
+#[test]
+fn the_readme_may_claim_each_row_only_if_all_have_a_test() {
+    assert!(readme_sentence((4, 4)).starts_with("Each of its 4 "));
+    assert!(readme_sentence((3, 4)).starts_with("3 of its 4 "));
 }
 
 #[test]
@@ -328,13 +350,13 @@ fn a_test_covers_the_conformance_row_with_its_name() {
     let text = "#[test]\nfn a_b() { x! { y: 1 } }\n\
         macro_rules! rows { () => { #[test] fn $a() {} } }\nrows! {\n    e f: \"g: 1\", {h: 1};\n    e_and_f:\n;\n}\n\
         struct A { j: u8 }\nfn k() {}\n";
-    let source = Source::new("tests/conformance_a.rs", text, true);
+    let source = Source::new("tests/api/conformance/a.rs", text, true);
     assert_eq!(test_functions(&source), ["a_b"]);
     assert_eq!(table_tests(&source), ["e", "f", "e_and_f"]);
     let row_names = BTreeSet::from(["a-b", "e", "f"]);
     let (covered_rows, errors) = find_coverage(&[source], &row_names);
     assert_eq!(covered_rows, row_names);
-    let expected = format!("tests/conformance_a.rs: e_and_f has no row in {LIST_PATH}");
+    let expected = format!("tests/api/conformance/a.rs: e_and_f has no row in {LIST_PATH}");
     assert_eq!(errors, [expected]);
 }
 

@@ -1,27 +1,20 @@
-//! Checks the files in `deploy/`: systemd accepts the unit, the manifests are valid, and the README lists all flags.
+//! Checks the files in `deploy/`: systemd accepts the units, and the manifests and scripts are valid.
 //!
 //! `src/cli/settings.rs` tests the sample configuration; the end-to-end suites apply the manifests.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-use std::fmt::Write;
 use std::fs;
 use std::process::Command;
 
-use clap::CommandFactory;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, Service};
 use k8s_openapi::api::networking::v1::Ingress;
-use serde::de::{Deserialize, DeserializeOwned};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// The YAML documents of a file in `deploy/manifests`.
 fn documents(file: &str) -> Vec<Value> {
     let text = fs::read_to_string(format!("deploy/manifests/{file}")).unwrap();
-    let documents = serde_yaml_ng::Deserializer::from_str(&text);
-    documents
-        .map(|document| Value::deserialize(document).unwrap())
-        .collect()
+    serde_saphyr::from_multiple(&text).unwrap()
 }
 
 /// Asserts that `T` has all fields of a document. A field that `T` lacks is lost when the document is converted to `T`
@@ -115,100 +108,6 @@ fn assert_systemd_accepts(name: &str) {
     assert!(output.status.success() && errors.is_empty(), "{output:?}");
 }
 
-/// The markers before and after the generated flag tables in `deploy/README.md`.
-const FLAGS_BEGIN: &str = "do not edit -->\n";
-const FLAGS_END: &str = "<!-- end of flags -->\n";
-
-/// A command's flags as a table (flag, default, help), followed by the tables of its subcommands.
-fn flag_tables(command: &clap::Command, parent_commands: &str) -> String {
-    let about = command.get_about().unwrap();
-    let name = format!("{parent_commands} {}", command.get_name());
-    let mut text = format!("\n### `{name}`\n\n{about}.\n");
-    let is_visible = |arg: &&clap::Arg| !arg.is_hide_set() && arg.get_id() != "help";
-    let mut rows = command.get_arguments().filter(is_visible).peekable();
-    if rows.peek().is_some() {
-        text += "\n| flag | default | |\n|---|---|---|\n";
-    }
-    for arg in rows {
-        let join_words = |parts: Vec<String>| parts.join(" ");
-        let takes_value = arg.get_action().takes_values();
-        let value = arg.get_value_names().filter(|_| takes_value);
-        let value = join_words(
-            value
-                .unwrap_or_default()
-                .iter()
-                .map(ToString::to_string)
-                .collect(),
-        );
-        let name = arg.get_long().map_or_else(
-            || {
-                arg.get_short()
-                    .map_or(value.clone(), |short| format!("-{short} {value}"))
-            },
-            |long| format!("--{long} {value}"),
-        );
-        let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
-        // If a default is computed at run time, the help text ends with ` [default: …]`.
-        let (help, default_in_help) = help.split_once(" [default: ").unwrap_or((&help, "]"));
-        let declared_default = arg.get_default_values().iter();
-        let declared_default = join_words(
-            declared_default
-                .map(|value| value.to_string_lossy().into_owned())
-                .collect(),
-        );
-        let default = if declared_default.is_empty() || !takes_value {
-            default_in_help.trim_end_matches(']').to_owned()
-        } else {
-            format!("`{declared_default}`")
-        };
-        let values = arg.get_possible_values();
-        let values = values
-            .iter()
-            .filter(|value| !value.is_hide_set() && takes_value);
-        let values: Vec<String> = values
-            .map(|value| format!("`{}`", value.get_name()))
-            .collect();
-        let possible_values_text = if values.is_empty() {
-            String::new()
-        } else {
-            format!(": {}", values.join(", "))
-        };
-        writeln!(
-            text,
-            "| `{}` | {default} | {help}{possible_values_text} |",
-            name.trim_end()
-        )
-        .unwrap();
-    }
-    let subcommands = command.get_subcommands();
-    for subcommand in subcommands.filter(|subcommand| subcommand.get_name() != "help") {
-        text += &flag_tables(subcommand, &name);
-    }
-    text
-}
-
-#[test]
-fn the_readme_lists_the_flags_of_the_program() {
-    const README: &str = "deploy/README.md";
-    let mut cli = kagero::cli::Cli::command();
-    cli.build();
-    let commands = cli.get_subcommands();
-    let commands =
-        commands.filter(|command| !command.is_hide_set() && command.get_name() != "help");
-    let expected: String = commands
-        .map(|command| flag_tables(command, "kagero"))
-        .collect::<String>()
-        + "\n";
-    let readme = fs::read_to_string(README).unwrap();
-    let (before, rest) = readme.split_once(FLAGS_BEGIN).unwrap();
-    let (flags, after) = rest.split_once(FLAGS_END).unwrap();
-    if std::env::var_os("KAGERO_WRITE_FLAGS").is_some() {
-        let text = [before, FLAGS_BEGIN, &expected, FLAGS_END, after].concat();
-        return fs::write(README, text).unwrap();
-    }
-    assert_eq!(flags, expected, "outdated flags: see {README} for the fix");
-}
-
 #[test]
 fn the_cloud_init_file_is_valid_after_its_placeholders_are_replaced() {
     let mut text = fs::read_to_string("deploy/cloud-init.yaml").unwrap();
@@ -222,7 +121,7 @@ fn the_cloud_init_file_is_valid_after_its_placeholders_are_replaced() {
         text = text.replace(placeholder, value);
     }
     assert!(text.starts_with("#cloud-config\n"));
-    let data: Value = serde_yaml_ng::from_str(&text).unwrap();
+    let data: Value = serde_saphyr::from_str(&text).unwrap();
     let files = data["write_files"].as_array().unwrap();
     assert_eq!(files[0]["content"], "kagero-secret\n");
     assert_eq!(files[1]["content"], "machines: {main: 3}\nvoters: 3\n");

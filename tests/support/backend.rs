@@ -2,12 +2,6 @@
 //! the real code for writes. A test can clear the backend's watch history, and set the container logs that the backend
 //! serves.
 
-#![allow(dead_code, reason = "each test suite uses only some helpers")]
-
-pub mod client;
-pub mod custom;
-pub mod kubectl;
-
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -16,28 +10,28 @@ use std::sync::Arc;
 use actix::prelude::*;
 use async_trait::async_trait;
 use bytes::Bytes;
-use kagero::actors::api::admission::Admission;
-use kagero::actors::api::webhooks::Webhooks;
-use kagero::actors::protocol::messages::{
+use kagero_actors::api::admission::Admission;
+use kagero_actors::api::webhooks::Webhooks;
+use kagero_actors::protocol::messages::{
     ClusterStatus, DescribeCluster, GetView, GetWebhookCalls, LogStream, MeasureCluster,
     MemberStatus, OpenLog, Recover, Recovery, SUBMIT_REQUESTS_MAX, Submit, Subscription,
     WATCH_BATCHES_MAX, Watch,
 };
-use kagero::actors::protocol::streams::{OpenStream, StreamTarget};
-use kagero::env::clock::{Clock, SystemClock};
-use kagero::env::entropy::Entropy;
-use kagero::env::exec::{Exec, ExecOutput};
-use kagero::env::memory_shortage::MemoryShortage;
-use kagero::env::network::{BoxStream, Listener, Network, Remote};
-use kagero::env::signer::Signer;
-use kagero::env::tcp::Tcp;
-use kagero::env::worker_threads::WorkerThreads;
-use kagero::http::State;
-use kagero::resource::cache::usage::{ClusterUsage, NodeUsage, ResourceUsage};
-use kagero::resource::external_calls::Question;
-use kagero::resource::plan::{plan, questions};
-use kagero::resource::{Plan, PlanInputs, PodSecurity, Reply, Request, Status};
-use kagero::store::{Command, Event, Outcome, ProposalId, Revision, Store, View};
+use kagero_actors::protocol::streams::{OpenStream, StreamTarget};
+use kagero_env::clock::{Clock, SystemClock};
+use kagero_env::entropy::Entropy;
+use kagero_env::exec::{Exec, ExecOutput};
+use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::network::{BoxStream, Listener, Network, Remote};
+use kagero_env::signer::Signer;
+use kagero_env::tcp::Tcp;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_http::State;
+use kagero_resource::cache::usage::{ClusterUsage, NodeUsage, ResourceUsage};
+use kagero_resource::external_calls::Question;
+use kagero_resource::plan::{plan, questions};
+use kagero_resource::{Plan, PlanInputs, PodSecurity, Reply, Request, Status};
+use kagero_store::{Command, Event, Outcome, ProposalId, Revision, Store, View};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 
@@ -249,7 +243,7 @@ impl Handler<KeepLogsOpen> for Backend {
     }
 }
 
-/// This backend has no containers (the suite `e2e_streams` uses real containers). Instead, each port of a pod is an
+/// This backend has no containers (`tests/cluster/streams.rs` uses real ones). Instead, each port of a pod is an
 /// HTTP server that echoes the request. The exceptions are [`CLOSED_PORT`], and the ports that are forwarded to this
 /// machine ([`HOST_PORTS_MIN`] and higher).
 impl Handler<OpenStream> for Backend {
@@ -538,6 +532,6 @@ impl Listener for LoopbackListener {
 pub async fn serve(backend: &Addr<Backend>) -> SocketAddr {
     let listener = LoopbackListener::bind().await;
     let address = listener.local_addr().unwrap();
-    actix_rt::spawn(kagero::http::serve(Box::new(listener), state(backend)));
+    actix_rt::spawn(kagero_http::serve(Box::new(listener), state(backend)));
     address
 }

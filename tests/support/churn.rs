@@ -7,7 +7,7 @@
 use std::fs;
 
 use bytes::Bytes;
-use kagero::store::{Command, Operation, ProposalId, Snapshot, Store, Transaction, View};
+use kagero_store::{Command, Operation, ProposalId, Snapshot, Store, Transaction, View};
 
 /// Number of objects that exist all the time.
 pub const PERMANENT_OBJECTS: u64 = 5_000;
@@ -25,6 +25,7 @@ const HELD_CYCLES: u64 = 10_000;
 
 /// A store, and the state of the workload that changes it.
 pub struct Churn {
+    /// The store whose memory is measured.
     pub store: Store,
     proposal_count: u64,
     /// A view and a snapshot that keep old data alive: see [`HELD_CYCLES`].
@@ -33,7 +34,7 @@ pub struct Churn {
 
 impl Churn {
     /// Creates a store with the permanent objects, and runs the warm-up cycles.
-    pub fn new() -> Self {
+    pub fn warmed_up() -> Self {
         let mut churn = Self {
             store: Store::new(),
             proposal_count: 0,
@@ -66,11 +67,13 @@ impl Churn {
         self.held_state = None;
     }
 
+    /// Writes an object of this size.
     pub fn put(&mut self, key: String, bytes: usize) {
         let value = Bytes::from(vec![b'x'; bytes]);
         self.apply(Operation::Put { key, value });
     }
 
+    /// Deletes an object.
     pub fn delete(&mut self, key: String) {
         self.apply(Operation::Delete { key });
     }

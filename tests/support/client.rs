@@ -11,30 +11,36 @@ use actix_web::dev::ServiceResponse;
 use actix_web::http::header::HeaderMap;
 use actix_web::test::{TestRequest, init_service};
 use bytes::Bytes;
-use kagero::actors::protocol::messages::Submit;
-use kagero::resource::{Options, Request, ResourceName, Verb};
+use kagero_actors::protocol::messages::Submit;
+use kagero_resource::{Options, Request, ResourceName, Verb};
 use serde_json::{Value, json};
 
 use super::{Backend, state};
 
 /// The `Accept` header that asks for a table, as kubectl does.
 pub const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
+/// The path of the ConfigMaps in the namespace `default`.
 pub const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 /// An HTTP response with its complete body.
 #[derive(Debug)]
 pub struct Answer {
+    /// The status code.
     pub code: u16,
+    /// The response headers.
     pub headers: HeaderMap,
+    /// The complete body.
     pub body: Bytes,
 }
 
 impl Answer {
+    /// The body, which must be JSON.
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body)
             .unwrap_or_else(|error| panic!("{error}: {:?}", self.body))
     }
 
+    /// The body, which must be UTF-8.
     pub fn text(&self) -> &str {
         std::str::from_utf8(&self.body).unwrap()
     }
@@ -60,6 +66,7 @@ pub trait Api: Service<HttpRequest, Response = ServiceResponse<BoxBody>, Error =
 
 impl<T> Api for T where T: Service<HttpRequest, Response = ServiceResponse<BoxBody>, Error = Error> {}
 
+/// Sends a request, and reads the whole answer.
 pub async fn send(api: &impl Api, request: TestRequest) -> Answer {
     let response = api.call(request.to_request()).await.unwrap();
     let (code, headers) = (response.status().as_u16(), response.headers().clone());
@@ -73,10 +80,12 @@ pub async fn send(api: &impl Api, request: TestRequest) -> Answer {
     }
 }
 
+/// Sends a GET request.
 pub async fn get(api: &impl Api, uri: &str) -> Answer {
     send(api, TestRequest::get().uri(uri)).await
 }
 
+/// Sends a GET request with this `Accept` header.
 pub async fn get_with_accept(api: &impl Api, uri: &str, accept: &'static str) -> Answer {
     send(
         api,
@@ -87,15 +96,18 @@ pub async fn get_with_accept(api: &impl Api, uri: &str, accept: &'static str) ->
     .await
 }
 
+/// Sends a POST request with a JSON body.
 pub async fn post(api: &impl Api, uri: &str, body: &Value) -> Answer {
     send(api, TestRequest::post().uri(uri).set_json(body)).await
 }
 
+/// Sends a PATCH request. `content_type` selects the type of the patch.
 pub async fn patch(api: &impl Api, uri: &str, content_type: &'static str, body: &Value) -> Answer {
     let request = TestRequest::patch().uri(uri).set_payload(body.to_string());
     send(api, request.insert_header(("content-type", content_type))).await
 }
 
+/// A ConfigMap with one entry.
 pub fn config_map(name: &str, labels: &Value) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, "labels": labels}, "data": {"k": "v"}})
 }
@@ -103,7 +115,7 @@ pub fn config_map(name: &str, labels: &Value) -> Value {
 /// Starts the API and a [`Backend`], the test actor that holds the objects. Also creates the namespace `default`.
 pub async fn start() -> (Addr<Backend>, impl Api) {
     let backend = Backend::start_new();
-    let api = init_service(kagero::http::app(state(&backend))).await;
+    let api = init_service(kagero_http::app(state(&backend))).await;
     let namespace =
         json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"}});
     let created = post(&api, "/api/v1/namespaces", &namespace).await;
@@ -144,6 +156,7 @@ pub fn names(list: &Value) -> Vec<String> {
 
 /// An open watch, read line by line.
 pub struct WatchStream {
+    /// The part of the response that was not read yet.
     pub body: BoxBody,
     /// Bytes that have arrived, but were not yet returned as a line.
     pub buffer: Vec<u8>,

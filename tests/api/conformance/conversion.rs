@@ -1,11 +1,11 @@
 //! Tests custom resources with several versions and a conversion webhook.
 
+use kagero_test_support::client::{Api, WatchStream, event, get, names, patch, post, start};
 use serde_json::{Value, json};
 
 use super::{MERGE_PATCH, assert_created};
-use crate::hooks::WebhookServer;
-use crate::support::client::{Api, WatchStream, event, get, names, patch, post, start};
-use crate::support::custom::DEFINITIONS;
+use crate::fixtures::custom::DEFINITIONS;
+use crate::fixtures::hooks::WebhookServer;
 
 const GROUP_URI: &str = "/apis/stable.example.com";
 

@@ -1,10 +1,10 @@
 //! Tests the API for kinds that Kagero stores but rarely acts on. Each kind must support every verb and patch type.
 
 use actix_web::test::TestRequest;
+use kagero_test_support::client::{Api, WatchStream, event, get, names, patch, post, send, start};
 use serde_json::{Value, json};
 
 use super::{MERGE_PATCH, assert_created};
-use crate::support::client::{Api, WatchStream, event, get, names, patch, post, send, start};
 
 const RESOURCE_API: &str = "/apis/resource.k8s.io/v1";
 const FLOW_CONTROL_API: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
@@ -150,7 +150,7 @@ write_tests! {
     storageversionmigration_crud: "/apis/storagemigration.k8s.io/v1/storageversionmigrations",
         {"spec": {"resource": {"group": "example.com", "resource": "frogs"}}}, {"conditions": [condition("Succeeded")]};
     trustbundle_crud: "/apis/certificates.k8s.io/v1/clustertrustbundles",
-        {"spec": {"trustBundle": include_str!("../../src/resource/validate/testdata/authority.pem")}}, null;
+        {"spec": {"trustBundle": include_str!("../../../src/resource/validate/testdata/authority.pem")}}, null;
     podcertificaterequest_api: "/apis/certificates.k8s.io/v1/namespaces/default/podcertificaterequests",
         {"spec": {"signerName": "example.com/a", "podName": "p", "podUID": "1", "serviceAccountName": "s",
             "serviceAccountUID": "2", "nodeName": "n", "nodeUID": "3", "stubPKCS10Request": "MAA="}},
@@ -355,7 +355,8 @@ async fn a_pod_is_refused_if_its_runtime_class_does_not_exist() {
 #[actix::test]
 async fn a_signing_request_is_approved_and_signed_through_its_subresources() {
     let uri = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
-    let pem = k8s_openapi::ByteString(include_bytes!("../../src/trust/testdata/p256.csr").to_vec());
+    let pem =
+        k8s_openapi::ByteString(include_bytes!("../../../src/trust/testdata/p256.csr").to_vec());
     let spec = json!({"request": pem, "signerName": "example.com/e2e", "expirationSeconds": 3600,
         "usages": ["digital signature", "key encipherment", "server auth"]});
     let (_backend, api) = start().await;

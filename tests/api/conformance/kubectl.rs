@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::support::kubectl::{Kubectl, kubectl_programs};
+use crate::fixtures::kubectl::{Kubectl, kubectl_programs};
 
 /// Starts an API server with a ReplicationController and its two pods. Returns a `Kubectl` that runs `program` against
 /// that server. This function creates the pods itself, because no controller runs.

@@ -1,29 +1,17 @@
 //! Our versions of Kubernetes' conformance tests that need only the API. A test has the name of the original, or names
-//! the original in a `Conformance:` line. The suite `conformance_pods` has the tests that run a pod. The suite
-//! `http_lists` tests watches and long lists.
+//! the original in a `Conformance:` line. `tests/node/conformance` has the tests that run a pod. The module
+//! `lists` tests watches and long lists.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "conformance_api/conversion.rs"]
 mod conversion;
-#[path = "support/hooks.rs"]
-mod hooks;
-#[path = "conformance_api/kinds.rs"]
 mod kinds;
-#[path = "conformance_api/kubectl.rs"]
 mod kubectl;
-#[path = "conformance_api/pods.rs"]
 mod pods;
-#[path = "conformance_api/policies.rs"]
 mod policies;
-mod support;
-#[path = "conformance_api/webhooks.rs"]
 mod webhooks;
 
 use actix_web::test::TestRequest;
+use kagero_test_support::client::{Answer, WatchStream, get, names, patch, post, send, start};
 use serde_json::{Value, json};
-
-use support::client::{Answer, WatchStream, get, names, patch, post, send, start};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";

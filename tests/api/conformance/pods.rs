@@ -1,10 +1,10 @@
 //! Tests the lifecycle of Pod objects in the API. The tests write the statuses that a node would report.
 
 use actix_web::test::TestRequest;
+use kagero_test_support::client::{Api, WatchStream, get, names, patch, post, send, start};
 use serde_json::{Value, json};
 
-use crate::support::client::{Api, WatchStream, get, names, patch, post, send, start};
-use crate::{MERGE_PATCH, PODS, assert_created};
+use super::{MERGE_PATCH, PODS, assert_created};
 
 const POD_URI: &str = "/api/v1/namespaces/default/pods/p";
 

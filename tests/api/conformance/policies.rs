@@ -1,10 +1,10 @@
 //! Tests admission policies: rules in CEL that the API server evaluates itself. In the `Conformance:` lines, `vap`
 //! means ValidatingAdmissionPolicy and `map` means MutatingAdmissionPolicy.
 
+use kagero_test_support::client::{Api, get, patch, post, start};
 use serde_json::{Value, json};
 
 use super::{MERGE_PATCH, assert_created, assert_lifecycle};
-use crate::support::client::{Api, get, patch, post, start};
 
 const ADMISSION_API: &str = "/apis/admissionregistration.k8s.io/v1";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";

@@ -5,15 +5,15 @@
 //! ConfigMap.
 
 use actix_web::test::TestRequest;
+use kagero_test_support::client::{Answer, Api, get, names, patch, post, send, start};
 use serde_json::{Value, json};
 
 use super::{CONFIG_MAPS, MERGE_PATCH, PODS, assert_created};
-use crate::hooks::{
+use crate::fixtures::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
+use crate::fixtures::hooks::{
     MUTATING, VALIDATING, allowed_config_map, config_map_hook, denied_config_map, hook,
     open_websocket, register_hooks, start_webhook_server,
 };
-use crate::support::client::{Answer, Api, get, names, patch, post, send, start};
-use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 
 const ADMISSION_API: &str = "/apis/admissionregistration.k8s.io/v1";
 

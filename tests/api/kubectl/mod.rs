@@ -3,16 +3,13 @@
 //! No controllers run here, so the tests write statuses and ReplicaSets themselves. `PATH` must contain a `kubectl`. If
 //! its directory also has `kubectl.1.28` and `kubectl.1.33`, each test runs with these two versions instead.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[path = "kubectl_api/custom.rs"]
 mod custom;
-mod support;
 
 use bytes::Bytes;
+use kagero_test_support::SetLog;
 use serde_json::{Value, json};
-use support::SetLog;
-use support::kubectl::{Kubectl, kubectl_programs, write_script};
+
+use crate::fixtures::kubectl::{Kubectl, kubectl_programs, write_script};
 
 fn deployment(image: &str) -> Value {
     json!({

@@ -1,12 +1,12 @@
 //! Tests that a client can read a container's log over a WebSocket.
 
 use bytes::Bytes;
+use kagero_test_support::SetLog;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
-use crate::in_memory::Server;
-use crate::support::SetLog;
-use crate::{request, send};
+use super::{request, send};
+use crate::fixtures::in_memory::Server;
 
 /// The opcodes of WebSocket frames.
 const TEXT: u8 = 1;

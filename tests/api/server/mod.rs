@@ -1,12 +1,6 @@
 //! Tests the API's server over in-memory streams: how it reads requests, and when it closes connections.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[path = "support/in_memory.rs"]
-mod in_memory;
-#[path = "http_server/logs.rs"]
 mod logs;
-mod support;
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -19,12 +13,13 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use hyper::{Request, Response};
-use in_memory::{PIPE_BYTES, Server};
 use kagero::env::clock::{Clock, SystemClock};
 use kagero::resource::limits::{HEAD_BYTES_MAX, PATH_BYTES_MAX, QUERY_BYTES_MAX};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+
+use crate::fixtures::in_memory::{PIPE_BYTES, Server};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -1,42 +1,65 @@
 //! Tests clusters with only IPv4, only IPv6, and both address families. Each check sends requests in all families of
-//! its cluster. A `Lab` has three machines, connected by a router. The pods of the third machine run in Docker.
+//! its cluster. A `Lab` has three machines, connected by a router.
 
 use serde_json::{Value, json};
 
-use crate::dev::{STEP_TIMEOUT, until};
-use crate::network_lab::Family::{V4, V6};
-use crate::network_lab::{IMAGE, Lab, ROUTER, Setup, udp_request_command};
-use crate::pods::a_pod_has_its_service_account_files;
-use crate::{
+use super::pods::a_pod_has_its_service_account_files;
+use super::{
     NODES, a_pod_with_hostname_and_subdomain_has_a_dns_name, addresses, all_pod_names,
     await_all_pods_answer, await_event, cluster, cluster_on, dns_records, ingress, ips, node_port,
     pods_reach_each_other, service, traffic, with_port_80,
 };
+use crate::fixtures::dev::{STEP_TIMEOUT, until};
+use crate::fixtures::network_lab::Family::{V4, V6};
+use crate::fixtures::network_lab::{IMAGE, Lab, ROUTER, Setup, udp_request_command};
+
+const IPV6: Setup = Setup {
+    machine_families: &[V6],
+    pod_families: &[V6],
+    docker_machine: None,
+};
+const BOTH_FAMILIES: Setup = Setup {
+    machine_families: &[V4, V6],
+    pod_families: &[V4, V6],
+    docker_machine: None,
+};
+
+/// The same setup, but the pods of the third machine run in Docker.
+fn with_docker(setup: Setup) -> Setup {
+    Setup {
+        docker_machine: Some(3),
+        ..setup
+    }
+}
 
 #[test]
 fn a_cluster_works_with_ipv4_alone() {
-    run_all_checks(Setup {
-        docker_machine: Some(3),
-        ..Setup::IPV4
-    });
+    run_all_checks(Setup::IPV4);
 }
 
 #[test]
 fn a_cluster_works_with_ipv6_alone() {
-    run_all_checks(Setup {
-        machine_families: &[V6],
-        pod_families: &[V6],
-        docker_machine: Some(3),
-    });
+    run_all_checks(IPV6);
 }
 
 #[test]
 fn a_cluster_works_with_both_families() {
-    run_all_checks(Setup {
-        machine_families: &[V4, V6],
-        pod_families: &[V4, V6],
-        docker_machine: Some(3),
-    });
+    run_all_checks(BOTH_FAMILIES);
+}
+
+#[test]
+fn a_cluster_with_a_docker_node_works_with_ipv4_alone() {
+    run_all_checks(with_docker(Setup::IPV4));
+}
+
+#[test]
+fn a_cluster_with_a_docker_node_works_with_ipv6_alone() {
+    run_all_checks(with_docker(IPV6));
+}
+
+#[test]
+fn a_cluster_with_a_docker_node_works_with_both_families() {
+    run_all_checks(with_docker(BOTH_FAMILIES));
 }
 
 /// Pods connect to the API over IPv6, while the machines have only IPv4.

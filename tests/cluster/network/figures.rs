@@ -21,9 +21,9 @@ use kagero::cli::client::{Client, Patch};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::json;
 
-use crate::dev::{FORMATION_TIMEOUT, block_on, until};
-use crate::network_lab::{IMAGE, Lab, ROUTER, Setup};
-use crate::{NODES, PODS, await_all_pods_answer, cluster_on, service, with_port_80};
+use super::{NODES, PODS, await_all_pods_answer, cluster_on, service, with_port_80};
+use crate::fixtures::dev::{FORMATION_TIMEOUT, block_on, until};
+use crate::fixtures::network_lab::{IMAGE, Lab, ROUTER, Setup};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 /// How often each measurement changes the Service's selector.

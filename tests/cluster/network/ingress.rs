@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 
 use serde_json::json;
 
-use crate::dev::{FORMATION_TIMEOUT, STEP_TIMEOUT, until};
-use crate::network_lab::{Lab, ROUTER};
-use crate::pebble::Pebble;
-use crate::{NODES, await_all_pods_answer};
+use super::{NODES, await_all_pods_answer};
+use crate::fixtures::dev::{FORMATION_TIMEOUT, STEP_TIMEOUT, until};
+use crate::fixtures::network_lab::{Lab, ROUTER};
+use crate::fixtures::pebble::Pebble;
 
 const HOST: &str = "shop.example.com";
 /// A script that opens a WebSocket, sends a word and prints the reply. Its argument is the address.

@@ -4,12 +4,12 @@
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::dev::{STEP_TIMEOUT, signal, until};
-use crate::network_lab::{Lab, Setup};
-use crate::{
+use super::{
     addresses, await_all_pods_answer, await_event, await_only_responders, check_event,
     cluster_with_services, service, with_port_80,
 };
+use crate::fixtures::dev::{STEP_TIMEOUT, signal, until};
+use crate::fixtures::network_lab::{Lab, Setup};
 
 #[test]
 fn a_node_refuses_cidrs_that_overlap_a_route_of_its_machine() {

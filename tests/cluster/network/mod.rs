@@ -6,35 +6,21 @@
 //! Many checks share a cluster, because starting a cluster takes most of the time. Faster tests check how the kernel
 //! applies the packet rules (`src/pod_network/tests`), and which rules are generated (`src/actors/services`).
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "dev/mod.rs"]
-mod dev;
-#[path = "e2e_network/families.rs"]
 mod families;
-#[path = "e2e_network/figures.rs"]
 mod figures;
-#[path = "e2e_network/ingress.rs"]
 mod ingress;
-#[path = "e2e_network/machine_problems.rs"]
 mod machine_problems;
-#[path = "network_lab/mod.rs"]
-mod network_lab;
-#[path = "pebble/mod.rs"]
-mod pebble;
-#[path = "e2e_network/pods.rs"]
 mod pods;
-#[path = "e2e_network/traffic.rs"]
 mod traffic;
-#[path = "e2e_network/workloads.rs"]
 mod workloads;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use dev::{FORMATION_TIMEOUT, STEP_TIMEOUT, until};
-use network_lab::{IMAGE, Lab, ROUTER, Setup, udp_request_command};
 use serde_json::{Value, json};
+
+use crate::fixtures::dev::{FORMATION_TIMEOUT, STEP_TIMEOUT, until};
+use crate::fixtures::network_lab::{IMAGE, Lab, ROUTER, Setup, udp_request_command};
 
 const NODES: usize = 3;
 const PODS: [&str; NODES] = ["pod-1", "pod-2", "pod-3"];

@@ -4,12 +4,12 @@
 
 use serde_json::{Value, json};
 
-use crate::dev::{STEP_TIMEOUT, until};
-use crate::in_one_cluster;
-use crate::network_lab::{IMAGE, Lab, Setup};
-use crate::workloads::{
+use super::workloads::{
     a_replication_controller_serves_before_and_after_scaling, kubectl_guestbook, replicaset_serves,
 };
+use crate::fixtures::dev::{STEP_TIMEOUT, until};
+use crate::fixtures::network_lab::{IMAGE, Lab, Setup};
+use crate::in_one_cluster;
 
 /// The standard directory of a pod's ServiceAccount files.
 const ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -288,7 +288,7 @@ fn pod_level_resources_can_be_set_and_resized(lab: &Lab) {
 
 /// A cluster whose pods have the role `cluster-admin`.
 fn cluster_with_admin_pods() -> Lab {
-    let lab = crate::cluster(Setup::IPV4);
+    let lab = super::cluster(Setup::IPV4);
     let account = "--clusterrole=cluster-admin --serviceaccount=default:default";
     lab.kubectl(1, &format!("create clusterrolebinding pods {account}"))
         .unwrap();

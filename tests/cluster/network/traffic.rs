@@ -8,12 +8,12 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use crate::dev::{STEP_TIMEOUT, until};
-use crate::network_lab::{Family, IMAGE, Lab, ROUTER};
-use crate::{
+use super::{
     PODS, addresses, await_all_pods_answer, await_only_responders, ips, responding_pods, service,
     with_port_80,
 };
+use crate::fixtures::dev::{STEP_TIMEOUT, until};
+use crate::fixtures::network_lab::{Family, IMAGE, Lab, ROUTER};
 
 /// In `family.link_address(machine, end)`, these values select one end of the link between the router and a machine.
 const ROUTER_END: u8 = 1;

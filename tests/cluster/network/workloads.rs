@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::dev::{STEP_TIMEOUT, items, until};
-use crate::network_lab::{IMAGE, Lab};
+use crate::fixtures::dev::{STEP_TIMEOUT, items, until};
+use crate::fixtures::network_lab::{IMAGE, Lab};
 
 /// A Perl program that runs one of the guest book's three components. Its argument names the component. `primary`
 /// stores entries, `replica` copies them, and `front` writes to `primary` and reads from `replica`.

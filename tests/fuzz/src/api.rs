@@ -11,10 +11,9 @@ use actix_web::body::{BoxBody, MessageBody};
 use actix_web::http::header::HeaderValue;
 use actix_web::http::{Method, Uri};
 use actix_web::test::TestRequest;
+use kagero_test_support::client::{self, TABLE};
+use kagero_test_support::{Backend, RestoreState, SaveState};
 use serde_json::{Value, json};
-
-use crate::support::client::{self, TABLE};
-use crate::support::{Backend, RestoreState, SaveState};
 
 /// The content type of JSON bodies.
 pub const JSON: &str = "application/json";

@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use kagero::resource::kinds::registry::{self, Kind};
+use kagero_resource::kinds::registry::{self, Kind};
 
 use crate::api::{JSON, with_api};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use kagero::resource::cel::{Patterns, Program, from_json};
+use kagero_resource::cel::{Patterns, Program, from_json};
 use serde_json::json;
 
 /// The maximum number of evaluation steps for an expression. It is lower than the limit for real rules, which lets the

@@ -13,14 +13,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use kagero::control::{Bootstrap, Controller, controllers, pod_events};
-use kagero::resource::kinds::registry::{Kind, kinds};
-use kagero::resource::schema::document;
-use kagero::resource::{
+use kagero_control::{Bootstrap, Controller, controllers, pod_events};
+use kagero_resource::kinds::registry::{Kind, kinds};
+use kagero_resource::schema::document;
+use kagero_resource::{
     Cache, Deletion, ObjectKey, Options, PatchType, PlanInputs, PodSecurity, Request, Verb, plan,
 };
-use kagero::schedule;
-use kagero::store::{Command, ProposalId, Store};
+use kagero_schedule as schedule;
+use kagero_store::{Command, ProposalId, Store};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::json;

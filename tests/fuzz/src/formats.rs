@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use futures::FutureExt;
-use kagero::http::{spdy, websocket};
+use kagero_http::{spdy, websocket};
 use kagero_images::{Reference, list_layer, referenced_digests};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -32,7 +32,7 @@ pub fn run(data: &[u8]) {
 
 /// The API must not warn of a name that a node can pull. The node's full form of the name must mean the same image.
 fn check_image_name(text: &str) {
-    let in_api = kagero::resource::image::parse(text);
+    let in_api = kagero_resource::image::parse(text);
     if let Ok(reference) = text.parse::<Reference>() {
         assert!(in_api.is_ok(), "{text:?}: {in_api:?}");
         assert_eq!(reference.to_string().parse(), Ok(reference));

@@ -18,8 +18,6 @@ mod peer;
 mod pod;
 mod proof;
 mod query;
-#[path = "../../support/mod.rs"]
-mod support;
 
 /// A fuzz target: a function that runs one input.
 pub type Target = fn(&[u8]);

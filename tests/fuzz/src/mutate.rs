@@ -3,7 +3,7 @@
 //! libFuzzer itself changes single bytes. That mostly causes syntax errors, so the input never gets past the parser. If
 //! the JSON names its `apiVersion` and `kind`, new values have the type that the schema gives their field.
 
-use kagero::resource::schema::{self, Leaf, Shape};
+use kagero_resource::schema::{self, Leaf, Shape};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};

@@ -3,7 +3,7 @@
 //! {…}`, `strategic {…}`, `apply {…}` or `force {…}`. The last two formats are server-side apply, without and with
 //! `force=true`. The patches are applied one after the other.
 
-use kagero::resource::kinds::registry;
+use kagero_resource::kinds::registry;
 
 use crate::api::with_api;
 use crate::body::collection_path;

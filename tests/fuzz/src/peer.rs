@@ -11,12 +11,12 @@ use std::rc::Rc;
 use actix_rt::SystemRunner;
 use async_trait::async_trait;
 use bytes::Bytes;
-use kagero::actors::archive::{self, Archive};
-use kagero::actors::protocol::dial::receive_hello;
-use kagero::actors::protocol::wire::{FromDialler, FromListener};
-use kagero::env::frames::{self, Inbox, Outbox};
-use kagero::env::objects::{Objects, ObjectsError};
-use kagero::store::{Command, Operation, ProposalId, Store, Transaction, checksum};
+use kagero_actors::archive::{self, Archive};
+use kagero_actors::protocol::dial::receive_hello;
+use kagero_actors::protocol::wire::{FromDialler, FromListener};
+use kagero_env::frames::{self, Inbox, Outbox};
+use kagero_env::objects::{Objects, ObjectsError};
+use kagero_store::{Command, Operation, ProposalId, Store, Transaction, checksum};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
@@ -225,7 +225,7 @@ fn fuzz_archive_object(data: &[u8]) {
 mod tests {
     use std::path::Path;
 
-    use kagero::actors::archive::{Claim, Header, NodeList};
+    use kagero_actors::archive::{Claim, Header, NodeList};
     use serde_json::{Value, json};
 
     use super::*;

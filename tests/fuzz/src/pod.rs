@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
-use kagero::agent::render::{
+use kagero_agent::render::{
     Context, container, init_containers, main_containers, sandbox, volumes,
 };
-use kagero::agent::{Assignment, NodeInfo, PodRef, VolumeContent};
+use kagero_agent::{Assignment, NodeInfo, PodRef, VolumeContent};
 use serde_json::json;
 
 /// Renders the pod.
@@ -35,7 +35,7 @@ pub fn run(data: &[u8]) {
         memory_bytes: 1 << 30,
         pods_max: 110,
         runtime: "fuzz",
-        services: kagero::agent::ServiceLinks::default(),
+        services: kagero_agent::ServiceLinks::default(),
     };
     let context = Context {
         assignment: &assignment,

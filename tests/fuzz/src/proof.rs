@@ -5,9 +5,9 @@
 use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
-use kagero::resource::account_token::Claims;
-use kagero::resource::bound_objects::BoundMetadataCache;
-use kagero::store::Store;
+use kagero_resource::account_token::Claims;
+use kagero_resource::bound_objects::BoundMetadataCache;
+use kagero_store::Store;
 use kagero_trust::{Authorities, ClusterSecret, Realm, TokenKeys};
 
 /// Checks that the input does not authenticate anyone.

@@ -3,8 +3,8 @@
 //!
 //! The whole text is also parsed as a quantity and as a label selector.
 
-use kagero::resource::schema::quantity::Quantity;
-use kagero::resource::selector::Labels;
+use kagero_resource::schema::quantity::Quantity;
+use kagero_resource::selector::Labels;
 use serde_json::Value;
 
 use crate::api::{Answer, Api, with_api};

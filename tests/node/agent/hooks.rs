@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::common::RuntimeDir;
-use crate::servers::Server;
-use crate::{LEADER_TERM, marked_deleted, pod, start_node};
+use super::servers::Server;
+use super::{LEADER_TERM, marked_deleted, pod, start_node};
+use crate::fixtures::runtime_dir::RuntimeDir;
 
 /// Runs a pod with a hook, and then deletes the pod. `hook` is `postStart` or `preStop`. Asserts that the hook calls
 /// the server once: before the pod runs, or during the deletion. The pod's container stops at once on SIGTERM.

@@ -1,14 +1,8 @@
 //! Tests the node agent with the process runtime: it starts assigned pods, reports their status, serves logs, runs
 //! probes and hooks, deletes pods and adopts the running pods of an earlier agent.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-mod common;
-#[path = "node_agent/hooks.rs"]
 mod hooks;
-#[path = "node_agent/probes.rs"]
 mod probes;
-#[path = "node_agent/servers.rs"]
 mod servers;
 
 use std::path::Path;
@@ -28,10 +22,10 @@ use kagero::env::entropy::Entropy;
 use kagero::env::probe::NetworkProber;
 use kagero::env::process::ProcessRuntime;
 use kagero::env::tcp::Tcp;
-
-use common::RuntimeDir;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
+
+use crate::fixtures::runtime_dir::RuntimeDir;
 
 /// How long a test waits for a report.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -4,9 +4,9 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::common::RuntimeDir;
-use crate::servers::Server;
-use crate::{LEADER_TERM, Node, marked_deleted, pod, start_node};
+use super::servers::Server;
+use super::{LEADER_TERM, Node, marked_deleted, pod, start_node};
+use crate::fixtures::runtime_dir::RuntimeDir;
 
 /// A pod whose container has this probe. The probe runs every second, and its failure threshold is 1.
 fn pod_with_probe(uid: &str, probe_field: &str, probe: Value) -> Value {

@@ -9,7 +9,7 @@ use kagero::env::network::{Listener, Network};
 use kagero::env::tcp::Tcp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::TIMEOUT;
+use super::TIMEOUT;
 
 /// A server on a port of its own.
 #[derive(Clone, Default)]

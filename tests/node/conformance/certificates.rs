@@ -1,6 +1,6 @@
 //! Tests pod certificates (`podCertificate`). A [`Renewal`] is the part of a node that creates a pod's key and
 //! certificate request. The test forwards that request to the API, and acts as the signer.
-//! `src/actors/tests/pod_certificates.rs` tests pod certificates with complete nodes.
+//! `src/node/tests/pod_certificates.rs` tests pod certificates with complete nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use kagero::agent::render::ConfigError;
 use kagero::env::entropy::Entropy;
 use kagero::env::runtime::LogQuery;
 use kagero::resource::pod_certificate::{Verdict, carrier};
+use kagero_test_support::client::{Api, get, patch, post, start};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, PublicKeyData,
     SanType, SignatureAlgorithm,
@@ -28,9 +29,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::cluster::{Cluster, PODS, assert_created, merge};
-use crate::pods::{log, wait_for_exit};
-use crate::support::client::{Api, get, patch, post, start};
+use crate::fixtures::cluster::{Cluster, PODS, assert_created, merge};
+use crate::fixtures::pods::{log, wait_for_exit};
 use crate::with_cluster;
 
 const CERTIFICATE_REQUESTS: &str =

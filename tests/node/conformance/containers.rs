@@ -3,17 +3,17 @@
 use actix_web::test::TestRequest;
 use kagero::agent::render::ConfigError;
 use kagero::env::runtime::LogQuery;
+use kagero_test_support::client::{patch, send};
 use serde_json::{Value, json};
 
-use crate::cluster::PODS;
-use crate::pods::{BUSYBOX, log, wait_for_exit, wait_for_log_text};
-use crate::support::client::{patch, send};
+use crate::fixtures::cluster::PODS;
+use crate::fixtures::pods::{BUSYBOX, log, wait_for_exit, wait_for_log_text};
 use crate::with_cluster;
 
 /// A container that runs a script, with the additional fields in `overrides`.
 fn script_container(script: &str, overrides: &Value) -> Value {
     let mut container = json!({"command": [BUSYBOX, "sh", "-c", script]});
-    crate::cluster::merge(&mut container, overrides);
+    crate::fixtures::cluster::merge(&mut container, overrides);
     container
 }
 

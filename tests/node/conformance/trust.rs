@@ -3,11 +3,11 @@
 use k8s_openapi::ByteString;
 use kagero::agent::render::ConfigError;
 use kagero::env::runtime::LogQuery;
+use kagero_test_support::client::{Api, post};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, assert_created};
-use crate::pods::{BUSYBOX, log, wait_for_exit};
-use crate::support::client::{Api, post};
+use crate::fixtures::cluster::{Cluster, assert_created};
+use crate::fixtures::pods::{BUSYBOX, log, wait_for_exit};
 use crate::with_cluster;
 
 const BUNDLES: &str = "/apis/certificates.k8s.io/v1/clustertrustbundles";

@@ -6,11 +6,11 @@ use std::time::Duration;
 use actix_web::test::TestRequest;
 use k8s_openapi::api::core::v1::Pod;
 use kagero::env::runtime::LogQuery;
+use kagero_test_support::client::{patch, post, send};
 use serde_json::{Value, json};
 
-use crate::cluster::{CONFIG_MAPS, PODS, SECRETS, assert_created};
-use crate::pods::{IMAGE, log, wait_for_exit, wait_for_log_text};
-use crate::support::client::{patch, post, send};
+use crate::fixtures::cluster::{CONFIG_MAPS, PODS, SECRETS, assert_created};
+use crate::fixtures::pods::{IMAGE, log, wait_for_exit, wait_for_log_text};
 use crate::with_cluster;
 
 /// A script that prints the mode and the content of a file in `/v`.

@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::node::{RuntimeKind, on_new_node};
-use crate::{container_in_pod, start};
+use super::{container_in_pod, start};
+use crate::fixtures::node::{RuntimeKind, on_new_node};
 
 /// A command prefix that runs the program as a non-root user. That user can still use root's files and Docker's socket.
 const NOT_ROOT: &str = "unshare --map-user 1000 --map-group 1000";

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use kagero::env::exec::{EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, ExecSpec, TerminalSize};
 use kagero::env::runtime::ContainerRuntime;
 
-use crate::node::{Node, RuntimeKind};
-use crate::pods::{BUSYBOX, TIMEOUT, wait_for_exit};
-use crate::{container_in_pod, next_attempt, start};
+use super::{container_in_pod, next_attempt, start};
+use crate::fixtures::node::{Node, RuntimeKind};
+use crate::fixtures::pods::{BUSYBOX, TIMEOUT, wait_for_exit};
 
 with_each_runtime! {
     a_command_runs_in_a_container

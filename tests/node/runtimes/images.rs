@@ -4,12 +4,13 @@ use std::process::Command;
 
 use kagero::agent::MountSource;
 use kagero::env::runtime::{ContainerRuntime, PullError, StartError};
+use kagero_images::Digest;
+use kagero_images::docker_registry::DockerRegistry;
 use serde_json::json;
 
-use crate::node::{Node, RuntimeKind};
-use crate::pods::{BUSYBOX, IMAGE, docker, import_image, mount};
-use crate::registry::DockerRegistry;
-use crate::{container_in_pod, run, start_error};
+use super::{container_in_pod, run, start_error};
+use crate::fixtures::node::{Node, RuntimeKind};
+use crate::fixtures::pods::{BUSYBOX, IMAGE, docker, image_files, mount};
 
 with_each_runtime! {
     an_image_that_does_not_exist_is_reported
@@ -77,7 +78,7 @@ async fn the_command_of_the_image_is_the_default(runtime: &dyn ContainerRuntime,
 }
 
 async fn a_private_image_needs_credentials(runtime: &dyn ContainerRuntime, node: &Node) {
-    // The user `ann` with the password `pull_secret`.
+    // The user `ann` with the password `secret`.
     const HTPASSWD: &str = "ann:$2b$05$kagerokagerokagerokagel/yCWJY3H9E3phd8udqMAMHBeMBvlju\n";
     let htpasswd_file = node.path("users");
     std::fs::write(&htpasswd_file, HTPASSWD).unwrap();
@@ -87,20 +88,11 @@ async fn a_private_image_needs_credentials(runtime: &dyn ContainerRuntime, node:
     ));
     let pull_secret =
         |login: &str| json!({"auths": {&registry.address: {"auth": login}}}).to_string();
-    // The logins are `ann:pull_secret` and `ann:wrong`, in Base64.
+    // The logins are `ann:secret` and `ann:wrong`, in Base64.
     let (right_secret, wrong_secret) =
         (pull_secret("YW5uOnNlY3JldA=="), pull_secret("YW5uOndyb25n"));
     let image = format!("{}/private:1", registry.address);
-    std::fs::write(node.path("config.json"), &right_secret).unwrap();
-    import_image();
-    docker(&["tag", IMAGE, &image]);
-    let mut push = Command::new("docker");
-    push.arg("--config")
-        .arg(node.path(""))
-        .args(["push", "--quiet", &image]);
-    let pushed = push.output().unwrap();
-    docker(&["rmi", &image]);
-    assert!(pushed.status.success(), "{pushed:?}");
+    push_private_image(&registry, node);
 
     for secrets in [Vec::new(), vec![wrong_secret.clone().into_bytes()]] {
         let pulled = runtime.pull_image(&image, &secrets).await;
@@ -122,7 +114,53 @@ async fn a_private_image_needs_credentials(runtime: &dyn ContainerRuntime, node:
         .await
         .unwrap();
     assert_eq!(runtime.find_image(&image).await, Ok(Some(pulled)));
-    docker(&["rmi", &image]);
+    if node.kind.is_docker() {
+        docker(&["rmi", &image]);
+    }
+}
+
+/// Pushes the files of the test image as `private:1`, with the login of `ann`. This needs no Docker engine.
+fn push_private_image(registry: &DockerRegistry, node: &Node) {
+    const BYTES: &str = "application/octet-stream";
+    const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+    let send = |method: &str, url: &str, content_type: &str, body: &[u8]| {
+        let body_file = node.path("body");
+        std::fs::write(&body_file, body).unwrap();
+        let pushed = Command::new("curl")
+            .args(["-sSfi", "-u", "ann:secret", "-X", method, url])
+            .args(["-H", &format!("Content-Type: {content_type}")])
+            .args(["--data-binary", &format!("@{}", body_file.display())])
+            .output()
+            .unwrap();
+        assert!(pushed.status.success(), "{pushed:?}");
+        String::from_utf8(pushed.stdout).unwrap()
+    };
+    let repository = format!("http://{}/v2/private", registry.address);
+    let push_blob = |media_type: &str, blob: &[u8]| {
+        let head = send("POST", &format!("{repository}/blobs/uploads/"), BYTES, b"");
+        let location = head
+            .lines()
+            .find_map(|line| line.strip_prefix("Location: "));
+        let (location, digest) = (location.unwrap(), Digest::of(blob));
+        send("PUT", &format!("{location}&digest={digest}"), BYTES, blob);
+        json!({"mediaType": media_type, "digest": digest.as_str(), "size": blob.len()})
+    };
+    let layer = push_blob("application/vnd.oci.image.layer.v1.tar", &image_files());
+    let architecture = if cfg!(target_arch = "aarch64") {
+        "arm64"
+    } else {
+        "amd64"
+    };
+    let root = json!({"type": "layers", "diff_ids": [layer["digest"]]});
+    let config = json!({"architecture": architecture, "os": "linux", "config": {}, "rootfs": root});
+    let config = push_blob(
+        "application/vnd.oci.image.config.v1+json",
+        config.to_string().as_bytes(),
+    );
+    let manifest =
+        json!({"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer]});
+    let url = format!("{repository}/manifests/1");
+    send("PUT", &url, MANIFEST, manifest.to_string().as_bytes());
 }
 
 async fn the_files_of_an_image_can_be_mounted(runtime: &dyn ContainerRuntime, node: &Node) {

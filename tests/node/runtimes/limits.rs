@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::node::{RuntimeKind, on_new_node};
+use crate::fixtures::node::{RuntimeKind, on_new_node};
 
 /// The number in the first of these files that exists.
 fn read_number(files: &[&str]) -> u64 {

@@ -6,15 +6,6 @@
 //! real containers the same paths start at `/`. Features of a single runtime are tested in `process_runtime` and
 //! `docker_runtime`.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "common/node.rs"]
-mod node;
-#[path = "common/pods.rs"]
-mod pods;
-#[path = "../src/images/testing/docker_registry.rs"]
-mod registry;
-
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -25,14 +16,16 @@ use kagero::agent::{
 use kagero::env::runtime::{ContainerRuntime, LogError, LogQuery, SandboxError, StartError};
 use tokio::time::Instant;
 
-use node::{Node, RuntimeKind};
-use pods::{TIMEOUT, find_container, log, log_bytes, mount, pod, wait_for_exit, wait_for_log_text};
+use crate::fixtures::node::{self, Node, RuntimeKind};
+use crate::fixtures::pods::{
+    self, TIMEOUT, find_container, log, log_bytes, mount, pod, wait_for_exit, wait_for_log_text,
+};
 
 /// Generates a test for each check and each runtime, e.g. `a_container_ends_with_its_exit_code::docker`.
 macro_rules! with_each_runtime {
     ($($check:ident)*) => {$(
         mod $check {
-            use crate::node::{RuntimeKind, on_new_node};
+            use crate::fixtures::node::{RuntimeKind, on_new_node};
 
             #[actix::test]
             async fn process() {
@@ -57,15 +50,10 @@ macro_rules! with_each_runtime {
     )*};
 }
 
-#[path = "runtimes/choice.rs"]
 mod choice;
-#[path = "runtimes/exec.rs"]
 mod exec;
-#[path = "runtimes/images.rs"]
 mod images;
-#[path = "runtimes/limits.rs"]
 mod limits;
-#[path = "runtimes/users.rs"]
 mod users;
 
 with_each_runtime! {

@@ -3,8 +3,9 @@
 use kagero::agent::{SandboxSpec, UserNamespaceMode};
 use kagero::env::runtime::ContainerRuntime;
 
-use crate::node::{Node, RuntimeKind, on_new_node};
-use crate::{pods, run};
+use super::run;
+use crate::fixtures::node::{Node, RuntimeKind, on_new_node};
+use crate::fixtures::pods;
 
 with_each_runtime! {
     a_pod_that_needs_a_user_namespace_never_runs_without_one

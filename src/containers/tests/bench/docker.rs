@@ -10,7 +10,8 @@
     reason = "a benchmark, with real processes that take real time"
 )]
 
-#[path = "../common/mod.rs"]
+#[expect(dead_code, reason = "the tests use the rest")]
+#[path = "../containers/common.rs"]
 mod common;
 
 use std::fs;

@@ -3,7 +3,6 @@
 //!
 //! These tests need root: without it they fail.
 
-#![allow(dead_code, reason = "each test file uses only a part of this module")]
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,

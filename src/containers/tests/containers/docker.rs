@@ -3,13 +3,9 @@
 //! Kagero is deliberately stricter in two ways, which this test does not compare. A container cannot open a device node
 //! that it has created, not even a copy of `/dev/null`. And `/sys/fs/cgroup` is read-only.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-mod common;
-
 use std::process::Command;
 
-use common::{Node, shell};
+use crate::common::{Node, shell};
 
 const IMAGE: &str = "kagero-test-containers";
 

@@ -1,19 +1,17 @@
 //! Tests of `exec`, and of a container's own input and terminal.
 
 #![allow(
-    clippy::unwrap_used,
     clippy::disallowed_methods,
     reason = "tests, with real processes that take real time"
 )]
-
-mod common;
 
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 
-use common::{Node, TIMEOUT, shell};
 use kagero_containers::{ContainerDescription, ExecDescription, StartError, resize};
+
+use crate::common::{Node, TIMEOUT, shell};
 
 /// Reads a file to its end. Ignores errors, because a terminal reports its end as an error.
 fn read_all(file: Option<OwnedFd>) -> String {

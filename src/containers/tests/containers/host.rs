@@ -1,21 +1,18 @@
 //! Tests the limits of the host's overlay file system, and the error messages when a container cannot start because of
 //! such a limit.
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-mod common;
-
 use std::ffi::CString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use common::{Node, shell};
 use kagero_containers::{
     ContainerDescription, ImageConfig, Mount, MountSource, SandboxDescription,
 };
 use kagero_system_calls::{Instruction, filter_system_calls};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+
+use crate::common::{Node, shell};
 
 /// The most layers that an image can have: `LAYERS_MAX` of `kagero-images`, plus one extra layer that the image store
 /// may add above each layer except the lowest (see `src/images/correction.rs`).

@@ -4,12 +4,9 @@
 //! process. It is the parent of all containers, and records their logs and exit codes.
 
 #![allow(
-    clippy::unwrap_used,
     clippy::disallowed_methods,
     reason = "tests, with real processes that take real time"
 )]
-
-mod common;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines};
@@ -17,13 +14,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use common::{Node, TIMEOUT, shell};
 use kagero_containers::{
     ContainerDescription, Containers, ImageConfig, Mount, MountSource, Output, SandboxDescription,
     Settings, State,
 };
 use rustix::mount::{MountFlags, UnmountFlags};
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
+
+use crate::common::{Node, TIMEOUT, shell};
 
 /// How long a test waits to confirm that an event does not happen.
 const NO_EVENT_TIMEOUT: Duration = Duration::from_millis(300);
@@ -49,7 +47,12 @@ impl Agent {
             std::env::join_paths(&node.layers).unwrap(),
         ];
         let mut process = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", test_name, "--ignored", "--nocapture"])
+            .args([
+                "--exact",
+                &format!("keeper::{test_name}"),
+                "--ignored",
+                "--nocapture",
+            ])
             .envs(AGENT_ENV.into_iter().zip(values))
             .stdout(Stdio::piped())
             .spawn()

@@ -1,16 +1,15 @@
 //! Tests containers from start to removal, on the real kernel.
 
-mod common;
-
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use common::{Node, TIMEOUT, shell};
 use kagero_containers::{
     ContainerDescription, Group, ImageConfig, Output, Resources, SandboxDescription, StartError,
     State,
 };
+
+use crate::common::{Node, TIMEOUT, shell};
 
 #[test]
 fn a_container_runs_and_its_exit_code_is_read() {

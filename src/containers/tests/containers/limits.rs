@@ -1,12 +1,11 @@
 //! Tests the limits on the parent cgroup of all containers. The tests use the real kernel, with cgroup v1 or v2.
 
-mod common;
-
 use std::fs;
 use std::path::Path;
 
-use common::{Node, shell};
 use kagero_containers::{ContainerDescription, Resources, State, limit_cgroup};
+
+use crate::common::{Node, shell};
 
 #[test]
 fn the_limits_are_written_to_the_parent_cgroup() {

@@ -1,14 +1,13 @@
 //! Runs containers with Debian's `runc` instead of Kagero's own OCI runtime.
 
-mod common;
-
 use std::fs::File;
 use std::time::Duration;
 
-use common::{Node, shell};
 use kagero_containers::{
     ContainerDescription, ExecDescription, ImageConfig, SandboxDescription, State,
 };
+
+use crate::common::{Node, shell};
 
 #[test]
 fn runc_runs_the_bundles_that_kagero_writes() {

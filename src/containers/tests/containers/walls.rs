@@ -1,15 +1,14 @@
 //! Tries to break out of a container from inside. Each test tries an attack that once worked in some runtime.
 
-mod common;
-
 use std::fs::{self, Permissions};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
-use common::{Node, TIMEOUT, shell};
 use kagero_containers::{
     ContainerDescription, ExecDescription, ImageConfig, Mount, MountSource, SandboxDescription,
 };
+
+use crate::common::{Node, TIMEOUT, shell};
 
 /// The values for the `read_only` argument of [`mount_at`].
 const READ_ONLY: bool = true;
@@ -51,7 +50,7 @@ fn no_file_of_the_host_is_open_inside() {
 }
 
 #[test]
-fn default_rights_are_the_same_as_in_docker() {
+fn default_rights_are_the_usual_ones_of_a_container() {
     let node = Node::new();
     let status_script = "grep -E '^(CapInh|CapPrm|CapEff|CapBnd|CapAmb|NoNewPrivs|Seccomp):' /proc/self/status | tr -d '\\t'";
     let (_, output) = node.run("root", &shell(status_script));

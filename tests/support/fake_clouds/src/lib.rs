@@ -2,7 +2,7 @@
 //! expiry and permissions as strictly as the clouds' public documentation describes.
 //!
 //! [`State::answer`] uses no clock, socket or random numbers, so the simulation calls it directly. `server.rs` serves
-//! the fake over HTTP, for `tests/spot` and for the tests of Kagero's cloud clients. The fake does not verify AWS
+//! the fake over HTTP, for `tests/manual/spot` and for the tests of Kagero's cloud clients. The fake does not verify AWS
 //! signatures cryptographically. It checks only the signer, the signed content and the service.
 
 mod aws;

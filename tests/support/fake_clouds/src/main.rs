@@ -1,5 +1,5 @@
 //! `fake_clouds MACHINE FOLDER`: serves the metadata service of an Azure machine at its usual address, for
-//! `tests/spot`.
+//! `tests/manual/spot`.
 //!
 //! Once the file `FOLDER/MACHINE.announced` exists, the service announces a termination. The deadline is 30 s after
 //! the file was written. When the machine first receives the notice, the service writes the current time to

@@ -1,0 +1,9 @@
+//! Measures the memory of the store and of the leader's cache. The limits hold for the system's allocator.
+//!
+//! Each test measures its whole process, so it needs a process of its own: use `cargo nextest run`, not `cargo test`.
+
+#![allow(clippy::unwrap_used, reason = "all of this is test code")]
+#![cfg(target_os = "linux")]
+
+mod cache;
+mod store;
