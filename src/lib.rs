@@ -1,24 +1,25 @@
 //! Kagero runs containers on machines that can disappear at any time.
 //!
-//! Each module imports only from the modules that are listed before it in this file (`tests/tidy.rs` checks this).
+//! This crate has the command line, and gathers the other crates under one name:
 //!
-//! - The modules that are re-exported from the crate `kagero_core` are pure: their results depend only on their state, their input and the time that the
+//! - Those of `kagero_core` are pure: their results depend only on their state, their input and the time that the
 //!   caller passes in.
-//! - `env` defines the interfaces to the outside world as traits: network, clock, container runtimes.
-//! - `actors` connects the pure modules to these interfaces.
-//! - `http` serves the Kubernetes API.
-//! - `node` puts all parts together.
+//! - [`mod@env`] defines the interfaces to the outside world as traits: network, clock, container runtimes.
+//! - [`actors`] connects the pure crates to these interfaces.
+//! - [`http`] serves the Kubernetes API.
+//! - [`node`] puts all parts together.
 //!
-//! The simulation is a separate crate (`sim`). It runs the same code, but passes simulated implementations of the `env`
-//! traits to [`node`].
+//! The simulation (`sim`) runs the same code, but passes simulated implementations of the traits to [`node`].
 
+pub use kagero_actors as actors;
 pub use kagero_core::{agent, control, raft, resource, schedule, store};
-
-pub mod env;
-
-pub mod actors;
-
-pub mod http;
+pub use kagero_http as http;
+pub use kagero_node as node;
 
 pub mod cli;
-pub mod node;
+
+/// The traits through which a node uses its environment, and all their implementations for real machines.
+pub mod env {
+    pub use kagero_env::*;
+    pub use kagero_host::{bucket, docker, native, process};
+}

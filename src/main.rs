@@ -25,5 +25,8 @@ fn main() -> ExitCode {
     {
         return kagero_containers::run_helper(std::env::args_os().skip(2));
     }
+    // With huge pages, every few KB that a small node touches keep 2 MB resident. `.cargo/config.toml` has mimalloc
+    // turn them off, but `cargo install` does not read that file. If the kernel refuses, that costs only memory.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     kagero::cli::main(std::env::args_os().collect())
 }

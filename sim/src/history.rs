@@ -6,7 +6,7 @@ pub mod epochs;
 
 use std::collections::BTreeMap;
 
-use kagero::store::Revision;
+use kagero_store::Revision;
 
 use crate::history::applied::Content;
 

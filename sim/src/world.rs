@@ -16,11 +16,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero::actors::metrics::RaftMetrics;
-use kagero::actors::raft::cluster_view::ClusterView;
-use kagero::cli::client::Client;
-use kagero::env::network::Network;
-use kagero::raft::PeerId;
+use kagero_actors::metrics::RaftMetrics;
+use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_client::client::Client;
+use kagero_env::network::Network;
+use kagero_raft::PeerId;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::watch;

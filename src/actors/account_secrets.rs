@@ -13,6 +13,17 @@ use actix::Recipient;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::pace::Pace;
+use kagero_env::signer::Signer;
+use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_resource::account_token::{
+    ACCOUNT_NAME_ANNOTATION, Claims, LIFETIME_SECONDS_MAX, TOKEN_SECRET_TYPE, TokenParams,
+};
+use kagero_resource::cache::split_key;
+use kagero_resource::{ObjectKey, PatchType, Request, ResourceName, Verb, Writer};
+use kagero_store::{RECORD_BYTES, Record, View};
 use kagero_trust::signer_fingerprint;
 use memchr::memmem;
 use serde_json::json;
@@ -22,17 +33,6 @@ use tokio::time::Instant;
 use super::protocol::messages::Submit;
 use super::raft::cluster_view::ClusterView;
 use super::replica::{Replica, StateUpdate};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::pace::Pace;
-use crate::env::signer::Signer;
-use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
-use crate::resource::account_token::{
-    ACCOUNT_NAME_ANNOTATION, Claims, LIFETIME_SECONDS_MAX, TOKEN_SECRET_TYPE, TokenParams,
-};
-use crate::resource::cache::split_key;
-use crate::resource::{ObjectKey, PatchType, Request, ResourceName, Verb, Writer};
-use crate::store::{RECORD_BYTES, Record, View};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:token-controller",
@@ -274,14 +274,14 @@ mod tests {
     use std::rc::Rc;
 
     use actix::Actor;
+    use kagero_env::clock::SystemClock;
+    use kagero_raft::{PeerId, Role};
+    use kagero_store::Store;
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::actors::testing::secured::{SecretOnlyNetwork, WriteRecorder};
-    use crate::actors::testing::store;
-    use crate::env::clock::SystemClock;
-    use crate::raft::{PeerId, Role};
-    use crate::store::Store;
+    use crate::testing::secured::{SecretOnlyNetwork, WriteRecorder};
+    use crate::testing::store;
 
     #[actix::test]
     async fn a_secret_gets_a_token_once_its_account_exists() {

@@ -14,11 +14,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kagero_env::objects::{OPERATION_DECRYPT, Objects, ObjectsError};
+use kagero_raft::ClusterId;
+use kagero_store::Store;
 use tokio::time::timeout;
-
-use crate::env::objects::{OPERATION_DECRYPT, Objects, ObjectsError};
-use crate::raft::ClusterId;
-use crate::store::Store;
 
 mod claim;
 mod format;

@@ -11,7 +11,6 @@ use actix::dev::{MessageResponse, OneshotSender};
 use actix::{Actor, Message};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use tokio::task::spawn_local;
 
 /// The result of a handler: a future that is dropped when the sender stops waiting for the reply. A message from
 /// `do_send` has no reply, so its future is never cancelled.
@@ -25,7 +24,7 @@ impl<T> Cancellable<T> {
 
 impl<A: Actor, M: Message> MessageResponse<A, M> for Cancellable<M::Result> {
     fn handle(self, _: &mut A::Context, reply: Option<OneshotSender<M::Result>>) {
-        spawn_local(async move {
+        kagero_env::task::spawn(async move {
             let Some(mut reply) = reply else {
                 return drop(self.0.await);
             };
@@ -64,7 +63,7 @@ impl<T> Future for FinishIfDropped<T> {
 impl<T> Drop for FinishIfDropped<T> {
     fn drop(&mut self) {
         if let Some(work) = self.0.take() {
-            spawn_local(work);
+            kagero_env::task::spawn(work);
         }
     }
 }

@@ -12,6 +12,13 @@ use std::time::{Duration, SystemTime};
 use actix::Recipient;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::network::Network;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_resource::rbac::{ADMINS, MASTERS};
+use kagero_resource::request::{INTERNAL_USER_PREFIX, time};
+use kagero_resource::{CLIENT_SIGNER, ObjectKey, PatchType, ResourceName, Verb, Writer};
 use kagero_trust::{Authorities, CertificateRequest, Realm, certificate_pem};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -19,13 +26,6 @@ use tokio::sync::watch;
 use super::protocol::messages::Submit;
 use super::raft::cluster_view::ClusterView;
 use super::replica::{Objects, Replica};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::network::Network;
-use crate::env::worker_threads::WorkerThreads;
-use crate::resource::rbac::{ADMINS, MASTERS};
-use crate::resource::request::{INTERNAL_USER_PREFIX, time};
-use crate::resource::{CLIENT_SIGNER, ObjectKey, PatchType, ResourceName, Verb, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:certificate-signer",
@@ -137,7 +137,7 @@ impl CertificateSigner {
         key: &ObjectKey,
         request: &CertificateSigningRequest,
         mut patch: Value,
-    ) -> crate::resource::Request {
+    ) -> kagero_resource::Request {
         // The UID is a precondition: the request may have been replaced by another with the same name.
         patch["metadata"] = json!({"uid": request.metadata.uid});
         let resource = ResourceName::new("certificates.k8s.io", "v1", "certificatesigningrequests");
@@ -241,15 +241,15 @@ fn issue_certificate(
 #[cfg(test)]
 mod tests {
     use actix::prelude::*;
+    use kagero_env::clock::SystemClock;
+    use kagero_raft::{PeerId, Role};
+    use kagero_store::Store;
     use kagero_trust::ClusterSecret;
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::actors::testing::secured::{SecretOnlyNetwork, WriteRecorder};
-    use crate::actors::testing::store;
-    use crate::env::clock::SystemClock;
-    use crate::raft::{PeerId, Role};
-    use crate::store::Store;
+    use crate::testing::secured::{SecretOnlyNetwork, WriteRecorder};
+    use crate::testing::store;
 
     #[actix::test]
     async fn only_the_leader_signs() {

@@ -14,6 +14,13 @@ use std::time::Duration;
 
 use actix::Addr;
 use bytes::Bytes;
+use kagero_env::entropy::Entropy;
+use kagero_env::frames::{Inbox, Outbox};
+use kagero_env::network::Network;
+use kagero_env::pace::Pace;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_raft::ClusterId;
+use kagero_store::{Operation, Store, View};
 use rand::Rng;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -27,13 +34,6 @@ use super::protocol::wire::{FromDialler, FromListener};
 use super::protocol::workers::StateUpdatePart;
 use super::raft::cluster_view::ClusterView;
 use super::replica::Replica;
-use crate::env::entropy::Entropy;
-use crate::env::frames::{Inbox, Outbox};
-use crate::env::network::Network;
-use crate::env::pace::Pace;
-use crate::env::worker_threads::WorkerThreads;
-use crate::raft::ClusterId;
-use crate::store::{Operation, Store, View};
 
 /// The key prefixes of the kinds that every node may read.
 const PUBLIC_PREFIXES: [&str; 5] = [
@@ -240,7 +240,7 @@ impl Follower {
     /// Starts the task, which runs until the node stops. Returns a channel with the newest received state.
     pub fn start(self) -> watch::Receiver<Option<View>> {
         let (publisher, receiver) = watch::channel(None);
-        tokio::task::spawn_local(self.run(publisher));
+        kagero_env::task::spawn(self.run(publisher));
         receiver
     }
 
@@ -408,7 +408,7 @@ mod tests {
                 && trimmed.contains("fd42::7")
                 && !trimmed.contains("private")
         );
-        for kind in crate::resource::kinds::registry::kinds() {
+        for kind in kagero_resource::kinds::registry::kinds() {
             let key = kind.key(Some("a"), "b");
             let visible_kinds = [
                 "clustertrustbundles",

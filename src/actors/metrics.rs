@@ -9,21 +9,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kagero_control::machines::Ledger;
 use kagero_ingress::Observer;
+use kagero_raft::{Counters, PeerId, Role, Status, Term};
+use kagero_resource::cache::usage::ClusterUsage;
+use kagero_store::{StoreUsage, View};
 use prometheus::core::Collector;
 use prometheus::{
     Gauge, GaugeVec, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec,
     Opts, Registry,
 };
-
 use tokio::sync::watch;
 
 use super::protocol::commit::Refused;
 use super::protocol::wire::Contact;
-use crate::control::machines::Ledger;
-use crate::raft::{Counters, PeerId, Role, Status, Term};
-use crate::resource::cache::usage::ClusterUsage;
-use crate::store::{StoreUsage, View};
 
 /// Metrics of a node's Raft core and store.
 #[derive(Clone)]
@@ -465,8 +464,9 @@ impl Observer for IngressMetrics {
 
 #[cfg(test)]
 mod tests {
+    use kagero_raft::{Configuration, PeerProgress};
+
     use super::*;
-    use crate::raft::{Configuration, PeerProgress};
 
     fn status(term: Term, leader: Option<u64>, followers: &[u64]) -> Status {
         let progress = PeerProgress {
@@ -494,7 +494,7 @@ mod tests {
     fn a_leader_change_is_counted_once_and_a_removed_member_loses_its_lag_gauge() {
         let registry = Registry::new();
         let metrics = RaftMetrics::new(&registry).unwrap();
-        let view = crate::store::Store::new().view();
+        let view = kagero_store::Store::new().view();
         let lag_gauge_count = || {
             let families = registry.gather();
             let lag = families

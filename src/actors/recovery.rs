@@ -16,6 +16,17 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::join_all;
+use kagero_env::clock::Clock;
+use kagero_env::cloud::Cloud;
+use kagero_env::entropy::Entropy;
+use kagero_raft::{
+    ClusterId, Configuration, PeerId, Position, ProcessInfo, RaftSummary, RecoveryPlan,
+    RecoveryRefused, RecoveryReport, plan_recovery,
+};
+use kagero_resource::Status;
+use kagero_resource::cache::nodes::is_ready;
+use kagero_resource::request::time;
+use kagero_store::Revision;
 use tokio::sync::watch;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
@@ -36,17 +47,6 @@ use super::raft::cluster_view::ClusterView;
 use super::raft::peer::RaftPeer;
 use super::raft::peer::recovery::GetRaftSummary;
 use super::worker::session::{GetCurrentLeader, LeaderSession};
-use crate::env::clock::Clock;
-use crate::env::cloud::Cloud;
-use crate::env::entropy::Entropy;
-use crate::raft::{
-    ClusterId, Configuration, PeerId, Position, ProcessInfo, RaftSummary, RecoveryPlan,
-    RecoveryRefused, RecoveryReport, plan_recovery,
-};
-use crate::resource::Status;
-use crate::resource::cache::nodes::is_ready;
-use crate::resource::request::time;
-use crate::store::Revision;
 
 /// A node that does not answer within this time counts as unreachable. This is twice the timeout for dialling.
 const REPORT_TIMEOUT_MS: u64 = 2_000;
@@ -574,7 +574,7 @@ fn decode_contacts(configuration: &Configuration) -> impl Iterator<Item = (PeerI
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::testing::host::contact;
+    use crate::testing::host::contact;
 
     #[test]
     fn a_report_with_the_id_of_another_node_does_not_count_for_that_node() {

@@ -23,18 +23,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kagero_env::pace::Pace;
+use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_raft::PeerId;
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::hide_managed_fields;
+use kagero_resource::cache::split_key;
+use kagero_store::{Record, Revision, View};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::protocol::registration;
 use super::raft::cluster_view::ClusterView;
-use crate::env::pace::Pace;
-use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
-use crate::raft::PeerId;
-use crate::resource::ObjectKey;
-use crate::resource::cache::hide_managed_fields;
-use crate::resource::cache::split_key;
-use crate::store::{Record, Revision, View};
 
 /// The delay after a change before the state is read. With this delay, a reader gets at most a hundred updates a second,
 /// even if there are thousands of writes a second.
@@ -314,14 +314,14 @@ impl<T: DeserializeOwned + Send + 'static> Objects<T> {
 
 #[cfg(test)]
 mod tests {
+    use kagero_raft::{PeerId, Role};
+    use kagero_resource::Verb;
+    use kagero_store::Store;
     use serde::Deserialize;
 
     use super::*;
-    use crate::actors::testing::host::contact;
-    use crate::actors::testing::store;
-    use crate::raft::{PeerId, Role};
-    use crate::resource::Verb;
-    use crate::store::Store;
+    use crate::testing::host::contact;
+    use crate::testing::store;
 
     #[derive(Debug, Deserialize)]
     struct Thing {

@@ -13,6 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_env::connection_limiter::ConnectionLimiter;
+use kagero_env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
+use kagero_env::network::{Listener, PeerRole};
+use kagero_raft::{ClusterId, PeerId};
+use kagero_resource::Status;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 
@@ -46,11 +51,6 @@ use super::worker::session::{
     GetCurrentLeader, LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded,
     SessionOpened,
 };
-use crate::env::connection_limiter::ConnectionLimiter;
-use crate::env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
-use crate::env::network::{Listener, PeerRole};
-use crate::raft::{ClusterId, PeerId};
-use crate::resource::Status;
 
 pub use pod_streams::PodStreams;
 
@@ -164,11 +164,11 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                     }
                 };
                 if is_member {
-                    tokio::task::spawn_local(task);
+                    kagero_env::task::spawn(task);
                 } else if is_unauthenticated {
-                    tokio::task::spawn_local(unauthenticated_limiter.admit(address.ip(), task));
+                    kagero_env::task::spawn(unauthenticated_limiter.admit(address.ip(), task));
                 } else {
-                    tokio::task::spawn_local(worker_limiter.admit(address.ip(), task));
+                    kagero_env::task::spawn(worker_limiter.admit(address.ip(), task));
                 }
             }
             Err(error) => {
@@ -246,14 +246,14 @@ async fn serve_connection(
                 let slot = call_permits.clone().acquire_many_owned(permits).await;
                 let (peer_router, outbox) = (peer_router.clone(), outbox.clone());
                 let peer_role = peer_role.clone();
-                tokio::task::spawn_local(async move {
+                kagero_env::task::spawn(async move {
                     let _slot = slot;
                     reply(&outbox, id, peer_router.answer(call, &peer_role).await).await;
                 });
             }
             Some(Ok(FromDialler::Session(open @ ToNode::Open { .. }))) if session_id.is_none() => {
                 let (to_leader, queued) = mpsc::channel(OUTBOX_CAPACITY);
-                tokio::task::spawn_local(send_to_leader(queued, outbox.clone(), closed.clone()));
+                kagero_env::task::spawn(send_to_leader(queued, outbox.clone(), closed.clone()));
                 if let Some(opened) = session_opened(open, to_leader) {
                     session_id = leader_session.send(opened).await.ok();
                 }

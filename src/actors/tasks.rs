@@ -14,7 +14,7 @@ pub(super) fn spawn_task<A: Actor<Context = Context<A>>>(
 ) {
     // Dropping the handle cancels the task.
     let (task, handle) = work.remote_handle();
-    tokio::task::spawn_local(task);
+    kagero_env::task::spawn(task);
     ctx.spawn(fut::wrap_future(handle));
 }
 

@@ -8,6 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_resource::cache::nodes::REGISTRAR;
+use kagero_resource::cache::split_key;
+use kagero_resource::kinds::registry::kinds;
+use kagero_resource::{
+    Deletion, Options, PatchType, PlanInputs, PodSecurity, Reply, Request, Status, Verb, plan,
+};
+use kagero_store::{Command, Event, Outcome, ProposalId, Store};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::Value;
@@ -18,14 +26,6 @@ use super::leader::informer::{
     CacheChanged, CacheCompleted, CacheEnded, CacheGrew, CacheReader, Informer,
 };
 use super::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
-use crate::env::worker_threads::WorkerThreads;
-use crate::resource::cache::nodes::REGISTRAR;
-use crate::resource::cache::split_key;
-use crate::resource::kinds::registry::kinds;
-use crate::resource::{
-    Deletion, Options, PatchType, PlanInputs, PodSecurity, Reply, Request, Status, Verb, plan,
-};
-use crate::store::{Command, Event, Outcome, ProposalId, Store};
 
 /// How long a test waits for an expected result.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -306,7 +306,7 @@ impl LeaderHandle {
             "conditions": [{"type": "Ready", "status": "True"}],
         }});
         let request = Request {
-            resource: crate::resource::ResourceName::new("", "v1", "nodes"),
+            resource: kagero_resource::ResourceName::new("", "v1", "nodes"),
             namespace: None,
             name: Some(name.into()),
             subresource: Some("status".into()),

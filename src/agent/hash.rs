@@ -1,9 +1,8 @@
 //! Stable hashes of container definitions and other values.
 
 use k8s_openapi::api::core::v1::Container;
+use kagero_resource::fnv;
 use serde::Serialize;
-
-use crate::resource::fnv;
 
 /// Hashes the fields of a container's definition that cannot change without a restart. CPU and memory are omitted if
 /// they can be resized without a restart. Every Kagero release must compute the same hash, because a container is

@@ -6,8 +6,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-
-use crate::resource::ObjectKey;
+use kagero_resource::ObjectKey;
 
 /// The namespace and name of the Service for the Kubernetes API. Every pod gets the variables of this Service.
 const API_SERVICE: (&str, &str) = ("default", "kubernetes");

@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeSpec, Secret};
-
-use crate::resource::cache::reads::ReadTarget;
+use kagero_resource::cache::reads::ReadTarget;
 
 /// The data of a ConfigMap or a Secret, or the spec of a PersistentVolume. Invariants: `entries` is sorted by key. Each
 /// key and each value begins where the previous key or value ends.
@@ -225,10 +224,10 @@ impl Maps {
 
 #[cfg(test)]
 mod tests {
+    use kagero_resource::ObjectKey;
     use serde_json::json;
 
     use super::*;
-    use crate::resource::ObjectKey;
 
     fn data(value: serde_json::Value) -> Data {
         let map: ConfigMap = serde_json::from_value(value).unwrap();

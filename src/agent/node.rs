@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use kagero_resource::cache::pods::{Requests, has_finished_without_containers, is_unique};
 
 use super::bounds::{CONTAINERS_PER_POD, CONTAINERS_PER_TICK_MAX, NODE_CONTAINERS_MIN};
 use super::links::ServiceLinks;
@@ -31,7 +32,6 @@ use super::pod::{PodState, RenderLimiter, Slot, StepContext};
 use super::render::{self, NodeInfo};
 use super::status;
 use super::types::{ContainerRecord, Inventory, PodRef, SandboxRecord, Uid};
-use crate::resource::cache::pods::{Requests, has_finished_without_containers, is_unique};
 
 /// A node's agent.
 ///

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PodStatus, ResourceRequirements};
+use kagero_resource::cache::reads::ReadTarget;
 
 use super::checks::{Check, EventContent, PlannedProbe, Verdict};
 use super::machine_resources::Measurement;
@@ -15,7 +16,6 @@ use super::types::{
     ContainerSpec, DesiredPod, Inventory, Limits, Mount, PodRef, PullPolicy, SandboxSpec, Uid,
     Volume, VolumeContent,
 };
-use crate::resource::cache::reads::ReadTarget;
 
 /// Identifies a leader. Once the agent has seen a higher `LeaderTerm`, it refuses messages with a lower one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,6 +14,8 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kagero_resource::cache::pods::are_readiness_gates_met;
+use kagero_resource::request::time::whole_second;
 
 use super::bounds::{
     ALL_MESSAGES_BYTES_MAX, IMAGE_NAME_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MIN,
@@ -21,8 +23,6 @@ use super::bounds::{
 use super::pod::{Instance, PodState, RESIZE_IN_PROGRESS, RESIZE_PENDING, Slot, should_restart};
 use super::render::{self, NodeInfo, truncated};
 use super::types::{Assignment, ContainerState, Exit};
-use crate::resource::cache::pods::are_readiness_gates_met;
-use crate::resource::request::time::whole_second;
 
 /// Builds the status to report to the leader.
 pub(super) fn status(

@@ -35,7 +35,7 @@ fn node() -> NodeInfo {
         memory_bytes: 1 << 30,
         pods_max: 110,
         runtime: "fake",
-        services: crate::agent::ServiceLinks::default(),
+        services: crate::ServiceLinks::default(),
     }
 }
 
@@ -514,7 +514,7 @@ impl World {
 }
 
 fn run_script(name: &str) {
-    let path = format!("../agent/testscripts/{name}");
+    let path = format!("testscripts/{name}");
     goldenscript::run(&mut World::new(), path).expect("the output should match the recording");
 }
 

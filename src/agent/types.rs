@@ -10,13 +10,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use kagero_resource::cache::pods::ephemeral_containers;
+use kagero_resource::cache::reads::{ReadTarget, objects_read_by};
 use serde::{Deserialize, Serialize};
 
 use super::hash::spec_hash;
 use super::maps::{DataByName, ReferencedObjects};
 use super::resolver::Resolver;
-use crate::resource::cache::pods::ephemeral_containers;
-use crate::resource::cache::reads::{ReadTarget, objects_read_by};
 
 /// A pod's UID. On a node, it is the key for all data about the pod.
 pub type Uid = String;

@@ -7,9 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kagero_actors::protocol::messages::ClusterStatus;
 use tokio::time::Instant;
-
-use crate::actors::protocol::messages::ClusterStatus;
 
 /// The quorum counts as lost after this long without a leader. The time is ten times as long as an election, and long
 /// enough for a killed process to be restarted.
@@ -124,8 +123,9 @@ impl ChangeReporter {
 
 #[cfg(test)]
 mod tests {
+    use kagero_actors::protocol::messages::MemberStatus;
+
     use super::*;
-    use crate::actors::protocol::messages::MemberStatus;
 
     fn status(cluster_id: &str, leader: &str, term: u64) -> ClusterStatus {
         ClusterStatus {

@@ -14,25 +14,25 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use kagero_actors::protocol::messages::ClusterStatus;
+use kagero_client::access::Credentials;
+use kagero_client::client::{Client, ClientError};
+use kagero_client::status::{is_condition_true, items};
+use kagero_env::entropy::Entropy;
+use kagero_env::network::Network;
+use kagero_env::runtime::{ContainerRuntime, RuntimeOptions};
+use kagero_host::node_network::has_network_capabilities;
 use kagero_trust::ClusterSecret;
 use rand::{Rng, RngCore};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::access::Credentials;
-use super::client::{Client, ClientError};
 use super::directory::ClusterDirectory;
 use super::leftovers;
 use super::machine::{Capacity, ProcessUsage};
 use super::real_env::CLOSE_TIMEOUT;
-use super::status::{is_condition_true, items};
 use super::{RuntimeChoice, real_env};
-use crate::actors::protocol::messages::ClusterStatus;
-use crate::env::entropy::Entropy;
-use crate::env::network::Network;
-use crate::env::node_network::has_network_capabilities;
-use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 
 /// The delay between two checks of the cluster: about a tenth of the time that a leader election takes.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -331,7 +331,7 @@ impl LocalCluster {
     /// The cluster's status according to a node.
     pub async fn status(&self, index: usize) -> Result<ClusterStatus, ClientError> {
         let client = self.client(index).with_timeout(REQUEST_TIMEOUT);
-        let status = client.get(super::status::PATH).await?;
+        let status = client.get(kagero_client::status::PATH).await?;
         Ok(serde_json::from_value(status)?)
     }
 
@@ -526,8 +526,9 @@ async fn free_addresses(
 
 #[cfg(test)]
 mod tests {
+    use kagero_actors::protocol::messages::MemberStatus;
+
     use super::*;
-    use crate::actors::protocol::messages::MemberStatus;
 
     /// A status with these members. Each member is given as `(name, role, silent_ms)`.
     fn status(members: &[(&str, &str, u64)]) -> ClusterStatus {

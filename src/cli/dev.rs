@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use kagero_client::kubeconfig;
+use kagero_client::output::{print, print_stderr};
+use kagero_env::entropy::Entropy;
 use tokio::time::{Instant, sleep};
 
 use super::change_reporter::ChangeReporter;
@@ -17,8 +20,7 @@ use super::cluster::{
 use super::helper::{Runner, RuntimeArgs};
 use super::progress::Progress;
 use super::real_env::NODES_MAX;
-use super::{kubeconfig, leftovers, print, print_stderr, real_env, signals};
-use crate::env::entropy::Entropy;
+use super::{leftovers, real_env, signals};
 
 pub(super) const EXAMPLES: &str = "Examples:
   kagero dev                                 three nodes; prints how to use them

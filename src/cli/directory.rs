@@ -9,10 +9,10 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use kagero_env::entropy::Entropy;
 use rand::RngCore;
 
 use super::{RuntimeChoice, runtime_name};
-use crate::env::entropy::Entropy;
 
 /// The directory's name is this prefix and eight hexadecimal digits.
 pub(super) const NAME_PREFIX: &str = "kagero-";

@@ -11,14 +11,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use kagero_client::output::{OutputFormat, table};
+use kagero_client::output::{print, print_stderr};
+use kagero_host::native::DOCKER_CONFIG;
 use kagero_images::{Credentials, Image, ImageStore, Options, Progress, RemoveError};
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::output::{OutputFormat, table};
+use super::real_env;
 use super::run::containers::{mirrors_by_registry, parse_mirror};
-use super::{print, print_stderr, real_env};
-use crate::env::native::DOCKER_CONFIG;
 
 pub(super) const EXAMPLES: &str = "Examples:
   docker save app:1 | kagero image import -            an image that was built here, without a registry

@@ -4,15 +4,15 @@
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
+use kagero_client::access::Credentials;
+use kagero_client::kubeconfig;
+use kagero_client::secret_source::SecretSource;
+use kagero_env::clock::{Clock, SystemClock};
+use kagero_env::entropy::Entropy;
+use kagero_resource::request::names;
 use kagero_trust::{ADMINS, ClusterSecret, JoinTokenIssuer, TokenScope};
 
-use super::access::Credentials;
-use super::kubeconfig;
 use super::run::parse_label;
-use super::secret_source::SecretSource;
-use crate::env::clock::{Clock, SystemClock};
-use crate::env::entropy::Entropy;
-use crate::resource::request::names;
 
 pub(super) const SECRET_EXAMPLES: &str = "Example:
   (umask 077; kagero secret > secret)      once for each cluster; then copy the file to every machine
@@ -78,7 +78,7 @@ impl TokenArgs {
             expires_at: expires_at.map(|time| time.as_secs()),
         };
         let token = JoinTokenIssuer::new(&secret).sign(&scope);
-        super::print(format_args!("{token}\n"));
+        kagero_client::output::print(format_args!("{token}\n"));
         Ok(())
     }
 }
@@ -121,7 +121,7 @@ pub struct KubeconfigArgs {
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: SecretSource,
     /// API address of any node, or of a load balancer in front of the nodes
-    #[arg(long, value_name = "HOST:PORT", value_parser = super::parse_address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = kagero_client::addresses::parse_address)]
     pub server: String,
     /// Group of the user; may be repeated. `kagero:admins` has full access
     #[arg(long = "group", value_name = "GROUP")]
@@ -134,7 +134,7 @@ pub struct KubeconfigArgs {
 /// Runs `kagero secret`: prints a new cluster secret.
 pub(super) fn print_new_secret() {
     let secret = ClusterSecret::generate(Entropy::from_system().bytes());
-    super::print(format_args!("{secret}\n"));
+    kagero_client::output::print(format_args!("{secret}\n"));
 }
 
 impl KubeconfigArgs {
@@ -148,9 +148,9 @@ impl KubeconfigArgs {
         let user = self.user.as_deref().unwrap_or("admin");
         let credentials = Credentials::issue(&secret, user, &groups, self.validity)?;
         let name = format!("kagero-{}", secret.fingerprint());
-        super::print(kubeconfig::render(&name, &self.server, &credentials));
+        kagero_client::output::print(kubeconfig::render(&name, &self.server, &credentials));
         if self.user.is_some() && groups.is_empty() {
-            super::print_stderr(format_args!(
+            kagero_client::output::print_stderr(format_args!(
                 "{user} may do nothing yet. To allow it: kubectl create rolebinding {user} -n NAMESPACE --clusterrole=edit --user={user}"
             ));
         }

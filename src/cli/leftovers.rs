@@ -15,6 +15,8 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use clap::ValueEnum;
+use kagero_client::output::print_stderr;
+use kagero_env::runtime::{ContainerRuntime, RuntimeOptions};
 use rustix::fs::{Mode, OFlags};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -22,8 +24,7 @@ use super::directory::{
     LOCK_FILE, NAME_PREFIX, RUNTIME_FILE, create_private_file, parent_candidates, try_lock_file,
 };
 use super::real_env::CLOSE_TIMEOUT;
-use super::{RuntimeChoice, print_stderr, real_env};
-use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
+use super::{RuntimeChoice, real_env};
 
 /// A directory without a lock file counts as an orphan once it is this old. In a younger directory, the owner may be
 /// about to create the lock file.
@@ -220,11 +221,11 @@ async fn with_timeout<T>(request: impl Future<Output = T>) -> anyhow::Result<T> 
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
+    use kagero_env::entropy::Entropy;
     use rustix::fs::FileType;
 
     use super::*;
     use crate::cli::directory::ClusterDirectory;
-    use crate::env::entropy::Entropy;
 
     #[test]
     fn a_directory_is_private_and_is_removed_on_drop() {

@@ -6,11 +6,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use kagero_env::machine;
+use kagero_resource::request::names;
 use procfs::process::Process;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
-use crate::env::machine;
-use crate::resource::request::names;
 
 /// How many files and connections a node should be allowed to open; the same number as in `deploy/kagero.service`.
 /// The machine's maximum, which can be a billion, would be too high: pods of the process runtime inherit the limit,

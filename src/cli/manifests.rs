@@ -7,10 +7,9 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use serde::Deserialize;
+use kagero_actors::leader::manifests::Manifest;
+use kagero_client::yaml;
 use serde_json::Value;
-
-use crate::actors::leader::manifests::Manifest;
 
 /// The maximum total size of all files. The limit is low because each object becomes an entry of the Raft log.
 const TOTAL_BYTES_MAX: u64 = 16 << 20;
@@ -47,11 +46,10 @@ pub fn read(directory: &Path) -> anyhow::Result<Vec<Manifest>> {
 /// Parses the objects of one file. An object of kind `List` is replaced by its items.
 fn parse(file_name: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
     let mut manifests = Vec::new();
-    let documents = serde_yaml_ng::Deserializer::from_str(text);
-    for (index, document) in documents.enumerate() {
+    for (index, document) in yaml::documents(text).enumerate() {
         let origin = format!("{file_name}, document {}", index + 1);
         let document_label = || format!("document {}", index + 1);
-        let value = Value::deserialize(document).with_context(document_label)?;
+        let value = document.with_context(document_label)?;
         let objects = match (&value["kind"], &value["items"]) {
             // An empty document, for example between two `---` lines.
             _ if value.is_null() => Vec::new(),

@@ -5,52 +5,39 @@
 //! requests to a node like any other client. `kubeconfig`, `token`, `image` and `secret` (except `secret rotate`)
 //! contact no node.
 
-pub mod access;
-mod addresses;
 mod change_reporter;
-pub mod client;
 mod cluster;
-mod cost;
-mod credentials;
 mod demo;
 mod dev;
 mod directory;
-mod evict;
 mod helper;
 mod image;
 mod issue;
-mod kubeconfig;
 mod leftovers;
 mod machine;
 mod manifests;
-mod output;
 pub mod pause;
 mod progress;
 mod real_env;
-mod recover;
-mod revoke;
-mod roll;
-mod rotate;
 pub mod run;
-pub mod secret_source;
 mod settings;
 mod signals;
-mod status;
 mod uninstall;
 pub mod web;
 
 use std::ffi::OsString;
-use std::fmt::Display;
 use std::future::Future;
-use std::io::{IsTerminal, Write};
-use std::net::Ipv6Addr;
+use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
-
-use crate::env::timers;
+use futures::future::LocalBoxFuture;
+use kagero_client::output::{print, print_stderr};
+pub use kagero_client::{access, client, secret_source};
+use kagero_client::{evict, recover, revoke, roll, rotate, status};
+use kagero_env::timers;
 
 /// Exit code of a command that failed.
 const EXIT_FAILED: u8 = 1;
@@ -127,7 +114,7 @@ pub enum Command {
         /// The shell.
         shell: Shell,
     },
-    /// Print the version
+    /// Print the version, and the commit that the program was built from
     Version,
     /// Hold a pod's namespaces open (the entry point of its image)
     #[command(hide = true)]
@@ -183,13 +170,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     match cli.command {
         Command::Run(arguments) => arguments.execute(),
         Command::Dev(arguments) => run_in_actix(arguments.execute()),
-        Command::Demo(arguments) => match arguments.check() {
-            Ok(()) => run_in_actix(arguments.execute()),
-            Err(problem) => {
-                print_stderr(format_args!("error: {problem}"));
-                EXIT_USAGE.into()
-            }
-        },
+        Command::Demo(arguments) => run_if_usable(arguments.check(), arguments.execute()),
         Command::Secret { command: None } => {
             issue::print_new_secret();
             ExitCode::SUCCESS
@@ -204,7 +185,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         Command::Evict(arguments) => run_in_actix(arguments.execute()),
         Command::Roll(arguments) => run_in_actix(arguments.execute()),
         Command::Image(arguments) => run_in_actix(arguments.execute()),
-        Command::Recover(arguments) => arguments.execute(),
+        Command::Recover(arguments) => run_if_usable(arguments.check(), arguments.execute()),
         Command::Uninstall(arguments) => run_in_actix(arguments.execute()),
         Command::Completion { shell } => {
             // Written to memory first, because `generate` panics if it cannot write.
@@ -214,7 +195,13 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
             ExitCode::SUCCESS
         }
         Command::Version => {
-            print(concat!("kagero ", env!("CARGO_PKG_VERSION"), "\n"));
+            print(concat!(
+                "kagero ",
+                env!("CARGO_PKG_VERSION"),
+                " (commit ",
+                env!("KAGERO_BUILD_COMMIT"),
+                ")\n"
+            ));
             ExitCode::SUCCESS
         }
         Command::Pause => {
@@ -236,8 +223,12 @@ const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(250);
 /// The command is spawned as a separate task, which is polled only when it can make progress. A future that is passed
 /// directly to `block_on` would be polled whenever any task is woken.
 fn run_in_actix(command: impl Future<Output = anyhow::Result<()>> + 'static) -> ExitCode {
+    run_boxed(Box::pin(command))
+}
+
+fn run_boxed(command: LocalBoxFuture<'static, anyhow::Result<()>>) -> ExitCode {
     let command = async {
-        let join_result = actix_rt::spawn(command).await;
+        let join_result = kagero_env::task::spawn(command).await;
         join_result.unwrap_or_else(|join_error| std::panic::resume_unwind(join_error.into_panic()))
     };
     let system = actix_rt::System::with_tokio_rt(|| {
@@ -251,6 +242,20 @@ fn run_in_actix(command: impl Future<Output = anyhow::Result<()>> + 'static) -> 
     });
     timers::align(); // long timers then fire together, so the process wakes up less often
     exit_code(system.block_on(command))
+}
+
+/// Runs a command, unless the check of its arguments has found a problem.
+fn run_if_usable(
+    check: Result<(), String>,
+    command: impl Future<Output = anyhow::Result<()>> + 'static,
+) -> ExitCode {
+    match check {
+        Ok(()) => run_in_actix(command),
+        Err(problem) => {
+            print_stderr(format_args!("error: {problem}"));
+            EXIT_USAGE.into()
+        }
+    }
 }
 
 /// The error for a child process that failed with this exit code. The child has printed its own error message.
@@ -272,17 +277,6 @@ fn exit_code(result: anyhow::Result<()>) -> ExitCode {
     }
 }
 
-/// Prints a message for the user on standard error. Unlike `eprintln!`, does not panic if the pipe is closed.
-fn print_stderr(line: impl Display) {
-    let _ = writeln!(std::io::stderr(), "{line}");
-}
-
-/// Prints a command's output on standard output. A closed pipe is not an error: a reader such as `head` may stop early.
-fn print(output: impl Display) {
-    let mut stdout = std::io::stdout().lock();
-    let _ = write!(stdout, "{output}").and_then(|()| stdout.flush());
-}
-
 /// The name of a container runtime, as it is written after `--runtime`.
 fn runtime_name(runtime: RuntimeChoice) -> String {
     let value = runtime.to_possible_value();
@@ -298,29 +292,6 @@ fn should_use_colour() -> bool {
     std::io::stderr().is_terminal() && !is_disabled
 }
 
-/// Checks that the value of an address flag has the form `host:port`.
-fn parse_address(text: &str) -> Result<String, String> {
-    let hint = "expected HOST:PORT, e.g. 127.0.0.1:7443, [::1]:7443 or n1.example:7443";
-    let (host, port) = text.rsplit_once(':').ok_or(hint)?;
-    let ipv6_text = host
-        .strip_prefix('[')
-        .and_then(|host| host.strip_suffix(']'));
-    let is_valid_host = ipv6_text.map_or_else(
-        || !host.is_empty() && kagero_ingress::has_only_host_characters(host),
-        |ip| ip.parse::<Ipv6Addr>().is_ok(),
-    );
-    if !is_valid_host {
-        return Err(hint.into());
-    }
-    let port: Result<u16, _> = port.parse();
-    port.map(|_| text.to_owned()).map_err(|_| {
-        format!(
-            "`{}` is not a port (0 to 65535)",
-            text.rsplit(':').next().unwrap_or_default()
-        )
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -328,27 +299,5 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn addresses_need_host_and_port() {
-        for good in ["127.0.0.1:0", "[::1]:7443", "n1.example:65535"] {
-            assert_eq!(parse_address(good).as_deref(), Ok(good));
-        }
-        for bad in [
-            "7443",
-            ":7443",
-            "n1",
-            "n1:",
-            "n1:65536",
-            "::1:7443",
-            "n1:http",
-            "a b:1",
-            "[n1]:1",
-            "[]:1",
-            "http://n1:1",
-        ] {
-            assert!(parse_address(bad).is_err(), "{bad}");
-        }
     }
 }

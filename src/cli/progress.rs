@@ -65,7 +65,7 @@ impl Progress {
         }
         reason.clone_into(&mut self.wait_reason.borrow_mut());
         if self.live_line.is_none() && !reason.is_empty() {
-            super::print_stderr(format_args!("waiting: {reason}"));
+            kagero_client::output::print_stderr(format_args!("waiting: {reason}"));
         }
     }
 
@@ -87,7 +87,7 @@ impl Progress {
 
     fn print_unless_repeated(&self, text: &str) {
         if *self.last_line.borrow() != text {
-            super::print_stderr(text);
+            kagero_client::output::print_stderr(text);
             text.clone_into(&mut self.last_line.borrow_mut());
         }
     }

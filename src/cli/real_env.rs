@@ -10,33 +10,34 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Context;
+use kagero_agent::CLUSTER_DOMAIN;
+use kagero_client::output::print_stderr;
+use kagero_env::Env;
+use kagero_env::checkpoint::FileCheckpoint;
+use kagero_env::clock::SystemClock;
+use kagero_env::cloud::NoCloud;
+use kagero_env::data_plane::mode::PodNetworkMode;
+use kagero_env::data_plane::{
+    DataPlane, KernelDataPlane, KernelOptions, NoDataPlane, OVERLAY_PORT, WIREGUARD_PORT,
+};
+use kagero_env::entropy::Entropy;
+use kagero_env::machine::ThisMachine;
+use kagero_env::network::Network;
+use kagero_env::probe::NetworkProber;
+use kagero_env::runtime::{ContainerRuntime, RuntimeOptions};
+use kagero_env::tcp::Tcp;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_host::docker::{DockerOptions, DockerRuntime, Program, is_engine_local};
+use kagero_host::native::{self, NativeRuntime};
+use kagero_host::node_network::{had_range, has_network_capabilities, is_local_address};
+use kagero_host::process::{ProcessRuntime, WEB_IMAGE};
+use kagero_node::StartError;
 use kagero_pod_network::{DnsRecords, Ranges, RouteOptions, Upstream, WireGuardKey, check_range};
 use serde_json::{Value, json};
 use tracing::info;
 
+use super::RuntimeChoice;
 use super::directory::ClusterDirectory;
-use super::{RuntimeChoice, print_stderr};
-use crate::agent::CLUSTER_DOMAIN;
-use crate::env::Env;
-use crate::env::checkpoint::FileCheckpoint;
-use crate::env::clock::SystemClock;
-use crate::env::cloud::NoCloud;
-use crate::env::data_plane::mode::PodNetworkMode;
-use crate::env::data_plane::{
-    DataPlane, KernelDataPlane, KernelOptions, NoDataPlane, OVERLAY_PORT, WIREGUARD_PORT,
-};
-use crate::env::docker::{DockerOptions, DockerRuntime, Program, is_engine_local};
-use crate::env::entropy::Entropy;
-use crate::env::machine::ThisMachine;
-use crate::env::native::{self, NativeRuntime};
-use crate::env::network::Network;
-use crate::env::node_network::{had_range, has_network_capabilities, is_local_address};
-use crate::env::probe::NetworkProber;
-use crate::env::process::{ProcessRuntime, WEB_IMAGE};
-use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
-use crate::env::tcp::Tcp;
-use crate::env::worker_threads::WorkerThreads;
-use crate::node::StartError;
 
 /// The tag of the image that contains this program's built-in web server. The process runtime accepts any tag.
 const WEB_TAG: &str = "built-in";
@@ -167,7 +168,7 @@ pub fn free_ranges() -> [String; 2] {
 pub fn has_pod_network(runtime: RuntimeChoice) -> bool {
     match runtime {
         RuntimeChoice::Process => false,
-        RuntimeChoice::Docker => crate::env::docker::can_use_pod_network(),
+        RuntimeChoice::Docker => kagero_host::docker::can_use_pod_network(),
         RuntimeChoice::Auto | RuntimeChoice::Kagero => has_network_capabilities(),
     }
 }

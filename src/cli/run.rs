@@ -1,7 +1,7 @@
 //! `kagero run`: runs one node until SIGTERM.
 //!
 //! The command reads the options and the machine's capacity, creates the production environment, and passes them to
-//! [`crate::node::start`]. A node without the cluster's secret or a join token listens only on loopback.
+//! [`kagero_node::start`]. A node without the cluster's secret or a join token listens only on loopback.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -13,26 +13,24 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
+use kagero_actors::leader::manifests::Manifest;
+use kagero_actors::raft::state_quota::{QUOTA_BYTES_MIN, default_quota};
+use kagero_client::addresses::ip;
+use kagero_env::allocator::release_memory_loop;
+use kagero_env::objects::Objects;
+use kagero_env::runtime::RuntimeOptions;
+use kagero_env::worker_threads;
+use kagero_host::bucket::{self, Bucket};
+use kagero_node::{self as node, FinalSave, Node, Options};
+use kagero_resource::PodSecurity;
+use kagero_resource::request::names;
 use kagero_trust::{ClusterSecret, JoinToken};
 use sd_notify::NotifyState;
 use tokio::time::timeout;
 use tracing::{info, warn};
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::filter::LevelFilter;
 
-use super::addresses::ip;
 use super::real_env::CLOSE_TIMEOUT;
 use super::{EXIT_USAGE, RuntimeChoice, machine, manifests, real_env, signals};
-use crate::actors::leader::manifests::Manifest;
-use crate::actors::raft::state_quota::{QUOTA_BYTES_MIN, default_quota};
-use crate::env::allocator::release_memory_loop;
-use crate::env::bucket::{self, Bucket};
-use crate::env::objects::Objects;
-use crate::env::runtime::RuntimeOptions;
-use crate::env::worker_threads;
-use crate::node::{self, FinalSave, Node, Options};
-use crate::resource::PodSecurity;
-use crate::resource::request::names;
 
 pub(super) const EXAMPLES: &str = "Examples:
   A single-node cluster:
@@ -83,10 +81,10 @@ pub struct RunArgs {
     #[command(flatten)]
     pub secret: secret::SecretArgs,
     /// Address for connections from other nodes
-    #[arg(long, env = "KAGERO_LISTEN", value_name = "HOST:PORT", default_value = "127.0.0.1:7443", value_parser = super::parse_address)]
+    #[arg(long, env = "KAGERO_LISTEN", value_name = "HOST:PORT", default_value = "127.0.0.1:7443", value_parser = kagero_client::addresses::parse_address)]
     pub listen: String,
     /// Address of the Kubernetes API
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::parse_address)]
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = kagero_client::addresses::parse_address)]
     pub api: String,
     /// Address that other nodes connect to, if it is not --listen (with address translation, for example)
     #[arg(long, env = "KAGERO_ADVERTISE", value_name = "HOST:PORT", value_parser = parse_connectable_address)]
@@ -197,7 +195,7 @@ impl RunArgs {
         let input = match self.check().and_then(|()| self.read_startup_input()) {
             Ok(input) => input,
             Err(problem) => {
-                super::print_stderr(format_args!("error: {problem}"));
+                kagero_client::output::print_stderr(format_args!("error: {problem}"));
                 return EXIT_USAGE.into();
             }
         };
@@ -206,7 +204,7 @@ impl RunArgs {
             // The kernel then ends this node if `kagero dev` is killed. If the call fails, the node runs anyway.
             let _ = rustix::process::set_parent_process_death_signal(sigkill);
         }
-        start_logging(&self.log);
+        logging::start(&self.log);
         worker_threads::stop_on_panic();
         machine::raise_open_files_limit();
         super::run_in_actix(self.serve(input))
@@ -259,7 +257,7 @@ impl RunArgs {
             return Err("--init needs a node that may vote: leave out --voter never".into());
         }
         self.containers.check(self.runtime)?;
-        check_log_filter(&self.log)?;
+        logging::check_filter(&self.log)?;
         Ok(())
     }
 
@@ -339,7 +337,7 @@ impl RunArgs {
         if let Some(renewer) = certificate_renewer {
             renewer.spawn_renewal(node.find_replicas.clone());
         }
-        tokio::task::spawn_local(release_memory_loop());
+        kagero_env::task::spawn(release_memory_loop());
         info!(peer = %node.peer_address, api = %node.api_address, "listening");
         notify_systemd(&[NotifyState::Ready]);
         let mut exit_reason = node.exit_reason.clone();
@@ -407,8 +405,8 @@ impl RunArgs {
             service_cidr: self.network.service_cidr.clone(),
             pod_security: self.pod_security,
             manifests: Vec::new(),
-            consensus: crate::raft::Config::default(),
-            history: crate::store::HistoryBounds::default(),
+            consensus: kagero_raft::Config::default(),
+            history: kagero_store::HistoryBounds::default(),
             state_quota: self
                 .state_quota
                 .unwrap_or_else(|| default_quota(process_memory)),
@@ -443,18 +441,6 @@ async fn save_state(node: &Node) {
     }
 }
 
-/// Checks a log filter. Each part without `=` must be a log level. `EnvFilter` alone would read a mistyped level, such
-/// as `inof`, as a module's name, and would then log only that module.
-fn check_log_filter(filter: &str) -> Result<(), String> {
-    EnvFilter::try_new(filter).map_err(|error| format!("--log {filter}: {error}"))?;
-    for part in filter.split(',').filter(|part| !part.contains('=')) {
-        part.trim().parse::<LevelFilter>().map_err(|_| {
-            format!("--log {filter}: `{part}` is not a level: expected error, warn, info, debug, trace or module=level")
-        })?;
-    }
-    Ok(())
-}
-
 /// The configured directory, or else `default_parent/name`. The path is made absolute, as container engines require.
 fn directory_or_default(
     configured: Option<&PathBuf>,
@@ -472,22 +458,6 @@ fn notify_systemd(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         tracing::warn!(%error, "could not notify systemd");
     }
-}
-
-/// Logs to standard error only, because a node writes nothing to disk. `RUST_LOG` is used if `--log` has its default
-/// value.
-fn start_logging(filter: &str) {
-    let filter = match std::env::var("RUST_LOG") {
-        Ok(configured) if filter == "info" => configured,
-        _ => filter.to_owned(),
-    };
-    tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(filter))
-        .with_writer(|| log_lines::EscapingWriter(std::io::stderr()))
-        // Otherwise a failed write to standard error would be reported with `eprintln!`, which would panic.
-        .log_internal_errors(false)
-        .with_ansi(super::should_use_colour())
-        .init();
 }
 
 fn parse_voters(text: &str) -> Result<usize, String> {
@@ -568,7 +538,7 @@ fn parse_snapshot_interval(text: &str) -> Result<Duration, String> {
 
 /// Checks an address that other nodes connect to. The port must not be 0, which is valid only for listening.
 fn parse_connectable_address(text: &str) -> Result<String, String> {
-    let address = super::parse_address(text)?;
+    let address = kagero_client::addresses::parse_address(text)?;
     if address.ends_with(":0") {
         return Err("other nodes cannot connect to port 0".into());
     }
@@ -579,6 +549,7 @@ mod cloud;
 pub(super) mod containers;
 mod ingress;
 mod log_lines;
+mod logging;
 mod network;
 mod secret;
 #[cfg(test)]

@@ -10,7 +10,8 @@ use std::path::Path;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
-use serde_yaml_ng::{Mapping, Value};
+use kagero_client::yaml;
+use serde_json::{Map, Value};
 
 use super::Cli;
 
@@ -34,7 +35,7 @@ pub enum SettingsError {
         /// The file.
         path: String,
         /// The reason, with line and column.
-        error: serde_yaml_ng::Error,
+        error: yaml::YamlError,
     },
     /// The file is not a mapping, or has an invalid key or value.
     #[error("--config {path}: {problem}")]
@@ -63,7 +64,8 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
     let Ok(Some(path)) = subcommand_matches.try_get_one::<std::path::PathBuf>("config") else {
         let mut cli = Cli::from_arg_matches(&matches)?;
         if let super::Command::Status(status) = &mut cli.command {
-            status.choose_cluster(subcommand_matches)?;
+            let choice = status.choose_cluster(subcommand_matches);
+            choice.map_err(|error| error.format(&mut Cli::command()))?;
         }
         return Ok(cli);
     };
@@ -94,20 +96,17 @@ fn arguments_from_file(
         path: path_text.clone(),
         error,
     })?;
-    let file: Value = serde_yaml_ng::from_str(&text).map_err(|error| SettingsError::Yaml {
+    let file = yaml::parse_with_unique_keys(&text).map_err(|error| SettingsError::Yaml {
         path: path_text.clone(),
         error,
     })?;
     let file = match file {
-        Value::Null => Mapping::new(),
-        Value::Mapping(file) => file,
+        Value::Null => Map::new(),
+        Value::Object(file) => file,
         _ => return Err(content_error("expected a mapping of settings".into())),
     };
     let mut arguments = Vec::new();
     for (key, value) in &file {
-        let key = key
-            .as_str()
-            .ok_or_else(|| content_error(format!("not a setting's name: {key:?}")))?;
         let argument = find_flag(command, key).ok_or_else(|| {
             content_error(format!(
                 "unknown setting `{key}`; {}",
@@ -158,14 +157,13 @@ fn to_argument(key: &str, value: &Value, takes_value: bool) -> Result<Option<Str
         };
     }
     let text = match value {
-        Value::Sequence(items) => {
+        Value::Array(items) => {
             let items: Option<Vec<_>> = items.iter().map(scalar_text).collect();
             items.map(|items| items.join(","))
         }
-        Value::Mapping(pairs) => {
-            let pair = |(key, value): (&Value, &Value)| {
-                Some(format!("{}={}", scalar_text(key)?, scalar_text(value)?))
-            };
+        Value::Object(pairs) => {
+            let pair =
+                |(key, value): (&String, &Value)| Some(format!("{key}={}", scalar_text(value)?));
             let pairs: Option<Vec<_>> = pairs.iter().map(pair).collect();
             pairs.map(|pairs| pairs.join(","))
         }
@@ -284,9 +282,12 @@ mod tests {
             .filter(|argument| !argument.is_hide_set());
         let names = visible_arguments
             .filter_map(|argument| find_flag(command, argument.get_long()?)?.get_long());
-        let file: Mapping = serde_yaml_ng::from_str(&uncommented_sample()).unwrap();
+        let file = yaml::parse(&uncommented_sample()).unwrap();
         for name in names {
-            assert!(file.contains_key(name), "deploy/config.yaml lacks `{name}`");
+            assert!(
+                file.get(name).is_some(),
+                "deploy/config.yaml lacks `{name}`"
+            );
         }
     }
 
@@ -294,10 +295,10 @@ mod tests {
     fn the_sample_shows_the_defaults() {
         let root_command = Cli::command();
         let command = root_command.find_subcommand("run").unwrap();
-        let file: Mapping = serde_yaml_ng::from_str(&uncommented_sample()).unwrap();
-        for (key, value) in &file {
-            let argument = find_flag(command, key.as_str().unwrap()).unwrap();
-            let first_item = value.as_sequence().and_then(|items| items.first());
+        let file = yaml::parse(&uncommented_sample()).unwrap();
+        for (key, value) in file.as_object().unwrap() {
+            let argument = find_flag(command, key).unwrap();
+            let first_item = value.as_array().and_then(|items| items.first());
             let sample_value = scalar_text(first_item.unwrap_or(value));
             let default = argument
                 .get_default_values()

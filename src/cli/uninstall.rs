@@ -13,13 +13,14 @@ use std::process::Command;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use kagero_client::output::print_stderr;
+use kagero_client::recover::ask_confirmation;
+use kagero_env::runtime::RuntimeOptions;
+use kagero_env::volumes::VolumeStore;
+use settings::{configured_node, remove_if_node_owned};
 
 use super::real_env::{DATA_DIR, RUN_DIR};
-use super::recover::ask_confirmation;
-use super::{RuntimeChoice, leftovers, print_stderr, real_env};
-use crate::env::runtime::RuntimeOptions;
-use crate::env::volumes::VolumeStore;
-use settings::{configured_node, remove_if_node_owned};
+use super::{RuntimeChoice, leftovers, real_env};
 
 pub(super) const EXAMPLES: &str = "Examples:
   kubectl drain NODE --ignore-daemonsets --delete-emptydir-data      first, if the cluster keeps running

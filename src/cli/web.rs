@@ -20,7 +20,7 @@ pub async fn web(port: u16) -> io::Result<()> {
     let server = server.workers(1).shutdown_timeout(1);
     let server = server.bind(bind_addresses(port).as_slice())?;
     for address in server.addrs() {
-        super::print(format_args!("listening on http://{address}\n"));
+        kagero_client::output::print(format_args!("listening on http://{address}\n"));
     }
     server.run().await
 }

@@ -471,5 +471,4 @@ pub(crate) fn is_isolated_sysctl(name: &str, has_own_network: bool, has_own_ipc:
 }
 
 #[cfg(test)]
-#[path = "config/tests.rs"]
 mod tests;

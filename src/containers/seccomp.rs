@@ -344,5 +344,4 @@ fn compile_argument(argument: &SeccompArgument) -> Vec<Instruction> {
 }
 
 #[cfg(test)]
-#[path = "seccomp/tests.rs"]
 mod tests;

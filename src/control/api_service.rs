@@ -9,16 +9,16 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointSlice};
 use k8s_openapi::api::networking::v1::ServiceCIDR;
+use kagero_resource::cache::nodes::{api_address, is_ready, join_token};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::plan::first_service_address;
+use kagero_resource::{Cache, ObjectKey, ResourceName, Writer};
 use rand::RngCore;
 use serde_json::json;
 
 use super::endpoints::{DesiredEndpoints, EndpointGroup, SliceOwner};
 use super::patches::controller_reference;
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::nodes::{api_address, is_ready, join_token};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::plan::first_service_address;
-use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:api-service-controller",
@@ -234,13 +234,13 @@ fn sync_slices(
 
 #[cfg(test)]
 mod tests {
+    use kagero_resource::cache::nodes::CONTACT;
     use serde_json::Value;
 
     use super::*;
-    use crate::control::endpoints::EndpointsMirror;
-    use crate::control::world::World;
-    use crate::control::{Bootstrap, GarbageCollector};
-    use crate::resource::cache::nodes::CONTACT;
+    use crate::endpoints::EndpointsMirror;
+    use crate::world::World;
+    use crate::{Bootstrap, GarbageCollector};
 
     /// Adds a ready node. `api` is the address on which its API listens, and `address` is its `InternalIP`.
     fn add_node(world: &mut World, name: &str, api: &str, address: &str) {

@@ -18,18 +18,18 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, Time};
+use kagero_resource::admission::quota;
+use kagero_resource::cache::pods::{condition, is_terminating, node_name, phase};
+use kagero_resource::cache::usage::ResourceUsage;
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::request::time::whole_second;
+use kagero_resource::schema::quantity::Quantity;
+use kagero_resource::selector::{Labels, selector_text};
+use kagero_resource::{Cache, ObjectKey, Request, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::{Controller, EventSource, Level, Outcome, ReconcileError, event};
-use crate::resource::admission::quota;
-use crate::resource::cache::pods::{condition, is_terminating, node_name, phase};
-use crate::resource::cache::usage::ResourceUsage;
-use crate::resource::cache::{Cached, Change};
-use crate::resource::request::time::whole_second;
-use crate::resource::schema::quantity::Quantity;
-use crate::resource::selector::{Labels, selector_text};
-use crate::resource::{Cache, ObjectKey, Request, Writer};
 pub use outside::metric_queries;
 use pace::{Bounds, Explanation, HISTORY_ANNOTATION, History};
 use replicas::{Goal, Proposal, Sample, propose};

@@ -10,18 +10,18 @@ use k8s_openapi::api::flowcontrol::v1::FlowSchema;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use k8s_openapi::api::storage::v1::StorageClass;
+use kagero_resource::cache::{Cached, Change, CustomObject};
+use kagero_resource::flow;
+use kagero_resource::kinds::flow_control;
+use kagero_resource::plan::{SERVICE_RANGE, TOKENS_ANNOTATION};
+use kagero_resource::validate::priority_class::SYSTEM_CLASSES;
+use kagero_resource::{Cache, ObjectKey, ResourceName, Writer};
 use rand::RngCore;
 use serde_json::json;
 
 use super::flow_schemas::{is_priority_level, priority_level_exists};
 use super::volumes::local_path;
 use super::{Controller, Outcome, ReconcileError, RootCa};
-use crate::resource::cache::{Cached, Change, CustomObject};
-use crate::resource::flow;
-use crate::resource::kinds::flow_control;
-use crate::resource::plan::{SERVICE_RANGE, TOKENS_ANNOTATION};
-use crate::resource::validate::priority_class::SYSTEM_CLASSES;
-use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:bootstrap-controller",
@@ -175,7 +175,7 @@ fn create_flow_objects(cache: &Cache, outcome: &mut Outcome) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::world::World;
+    use crate::world::World;
 
     #[test]
     fn required_objects_are_created_again_when_deleted() {

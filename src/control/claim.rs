@@ -12,12 +12,12 @@ use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet}
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::ReplicationController;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use kagero_resource::cache::{Cached, Change, Owner, controller_of};
+use kagero_resource::selector::{Labels, selects};
+use kagero_resource::{Cache, ObjectKey, Writer};
 
 use super::patches::{controller_reference, owners_patch};
 use super::{Adopters, Outcome, ReconcileError};
-use crate::resource::cache::{Cached, Change, Owner, controller_of};
-use crate::resource::selector::{Labels, selects};
-use crate::resource::{Cache, ObjectKey, Writer};
 
 /// The objects that an owner controls, with their keys.
 pub(crate) type ManagedObjects<'a, T> = Vec<(&'a ObjectKey, &'a Arc<T>)>;

@@ -14,16 +14,16 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, Job};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kagero_resource::cache::{Cached, Change, controller_of};
+use kagero_resource::cron::{Schedule, time_zone};
+use kagero_resource::request::time::{text, whole_second};
+use kagero_resource::{Cache, Deletion, ObjectKey, Request, ResourceName, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::claim::controlling_owners;
 use super::patches::controller_reference;
 use super::{Controller, EventSource, Level, Outcome, ReconcileError, event};
-use crate::resource::cache::{Cached, Change, controller_of};
-use crate::resource::cron::{Schedule, time_zone};
-use crate::resource::request::time::{text, whole_second};
-use crate::resource::{Cache, Deletion, ObjectKey, Request, ResourceName, Writer};
 
 const COMPONENT: &str = "cronjob-controller";
 const WRITER: Writer = Writer {

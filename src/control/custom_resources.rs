@@ -6,15 +6,15 @@
 //! controller then triggers a new name check for each definition that is not established yet.
 
 use jiff::Timestamp;
+use kagero_resource::cache::{Cached, Change, CustomDefinition, CustomObject};
+use kagero_resource::plan::CLEANUP_FINALIZER;
+use kagero_resource::{Cache, Deletion, ObjectKey, Writer};
 use rand::RngCore;
 use serde_json::json;
 
 use super::kinds::has_finalizer;
 use super::patches::remove_finalizers_patch;
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::{Cached, Change, CustomDefinition, CustomObject};
-use crate::resource::plan::CLEANUP_FINALIZER;
-use crate::resource::{Cache, Deletion, ObjectKey, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:customresource-controller",
@@ -120,13 +120,14 @@ impl Controller for CustomResources {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::control::world::World;
-    use crate::control::{GarbageCollector, NamespaceDeletion};
-    use crate::resource::ResourceName;
-    use crate::resource::cache::Partial;
     use k8s_openapi::api::core::v1::ConfigMap;
+    use kagero_resource::ResourceName;
+    use kagero_resource::cache::Partial;
     use serde_json::Value;
+
+    use super::*;
+    use crate::world::World;
+    use crate::{GarbageCollector, NamespaceDeletion};
 
     const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
 

@@ -15,17 +15,17 @@ use k8s_openapi::api::policy::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kagero_resource::cache::pods::{is_active, is_ready};
+use kagero_resource::cache::{Cached, Change, controller_of};
+use kagero_resource::request::time::whole_second;
+use kagero_resource::selector::Labels;
+use kagero_resource::{Cache, ObjectKey, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::patches::version_precondition;
 use super::replicas::resolve_int_or_percent;
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::pods::{is_active, is_ready};
-use crate::resource::cache::{Cached, Change, controller_of};
-use crate::resource::request::time::whole_second;
-use crate::resource::selector::Labels;
-use crate::resource::{Cache, ObjectKey, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:disruption-controller",

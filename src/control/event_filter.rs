@@ -11,9 +11,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kagero_resource::{Request, Verb};
 use serde_json::Value;
-
-use crate::resource::{Request, Verb};
 
 /// How many Events a source may write about one object before the rate limit applies (client-go, `defaultSpamBurst`).
 const OBJECT_BURST: f64 = 25.0;
@@ -122,7 +121,7 @@ mod tests {
     use rand::rngs::StdRng;
 
     use super::*;
-    use crate::control::{EventSource, Level, event};
+    use crate::{EventSource, Level, event};
 
     const fn seconds(n: u64) -> Duration {
         Duration::from_secs(n)

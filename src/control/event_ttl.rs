@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use kagero_resource::cache::split_key;
+use kagero_resource::{Deletion, ObjectKey, Request, ResourceName, Verb, Writer};
+use kagero_store as store;
 use serde::Deserialize;
-
-use crate::resource::cache::split_key;
-use crate::resource::{Deletion, ObjectKey, Request, ResourceName, Verb, Writer};
-use crate::store;
 
 /// How long an Event is kept after it last occurred (kube-apiserver's `--event-ttl` default).
 const EVENT_AGE_MAX: Duration = Duration::from_secs(3_600);

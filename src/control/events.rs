@@ -3,11 +3,10 @@
 //! Repeated Events are not merged here. Each caller decides whether to repeat an Event.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_resource::request::{names, time};
+use kagero_resource::{Request, ResourceName, Writer};
 use rand::{Rng, RngCore};
 use serde_json::json;
-
-use crate::resource::request::{names, time};
-use crate::resource::{Request, ResourceName, Writer};
 
 /// How serious an Event is: the value of its field `type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

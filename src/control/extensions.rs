@@ -7,14 +7,14 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, ServiceReference};
+use kagero_resource::cache::{Cached, Change, SERVICE_NAME_LABEL};
+use kagero_resource::discovery::extensions::{self, is_built_in};
+use kagero_resource::request::time;
+use kagero_resource::{Cache, ObjectKey, Writer};
 use rand::RngCore;
 use serde_json::json;
 
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::{Cached, Change, SERVICE_NAME_LABEL};
-use crate::resource::discovery::extensions::{self, is_built_in};
-use crate::resource::request::time;
-use crate::resource::{Cache, ObjectKey, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:apiservice-controller",
@@ -157,7 +157,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::control::world::World;
+    use crate::world::World;
 
     const METRICS_API: &str = "apiservices.apiregistration.k8s.io//v1beta1.metrics.k8s.io";
     const EXAMPLE_API: &str = "apiservices.apiregistration.k8s.io//v1.example.com";

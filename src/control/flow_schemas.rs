@@ -4,13 +4,13 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::flowcontrol::v1::FlowSchema;
+use kagero_resource::cache::{Cached, Change, CustomObject};
+use kagero_resource::request::time;
+use kagero_resource::{Cache, ObjectKey, Writer};
 use rand::RngCore;
 use serde_json::json;
 
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::{Cached, Change, CustomObject};
-use crate::resource::request::time;
-use crate::resource::{Cache, ObjectKey, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:flowschema-controller",
@@ -98,8 +98,8 @@ pub(super) fn priority_level_exists(cache: &Cache, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::Bootstrap;
-    use crate::control::world::World;
+    use crate::Bootstrap;
+    use crate::world::World;
 
     #[test]
     fn a_schema_reports_whether_its_level_is_missing() {

@@ -15,10 +15,10 @@ use super::claim::{ControllerRefManager, ManagedObjects};
 use super::deployment::{next_collision_count, template_hash};
 use super::patches::{controller_reference, version_precondition};
 use super::pod_control::Workload;
-pub(crate) use crate::resource::cache::templates::REVISION_LABEL;
-use crate::resource::cache::{Cached, CachedRevision, StoredData};
-use crate::resource::request::names;
-use crate::resource::{Cache, ObjectKey, ResourceName};
+pub(crate) use kagero_resource::cache::templates::REVISION_LABEL;
+use kagero_resource::cache::{Cached, CachedRevision, StoredData};
+use kagero_resource::request::names;
+use kagero_resource::{Cache, ObjectKey, ResourceName};
 
 /// How many old revisions are kept by default, as in Kubernetes.
 const DEFAULT_HISTORY_LIMIT: i32 = 10;

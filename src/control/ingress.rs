@@ -9,15 +9,15 @@ use std::net::IpAddr;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
+use kagero_resource::cache::ingresses::{
+    CLASS, CONTROLLER, is_served_by_kagero, serving_addresses,
+};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::{Cache, ObjectKey, ResourceName, Writer};
 use rand::RngCore;
 use serde_json::json;
 
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::ingresses::{
-    CLASS, CONTROLLER, is_served_by_kagero, serving_addresses,
-};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:ingress-controller",
@@ -118,12 +118,12 @@ fn status_addresses(ingress: &Ingress) -> impl Iterator<Item = &str> {
 
 #[cfg(test)]
 mod tests {
+    use kagero_resource::cache::ingresses::SERVES_INGRESS;
+    use kagero_resource::cache::nodes::INCARNATION;
     use serde_json::Value;
 
     use super::*;
-    use crate::control::world::World;
-    use crate::resource::cache::ingresses::SERVES_INGRESS;
-    use crate::resource::cache::nodes::INCARNATION;
+    use crate::world::World;
 
     fn addresses(world: &World, name: &str) -> Value {
         let ingress = world.get(&format!("ingresses.networking.k8s.io/default/{name}"));

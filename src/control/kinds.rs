@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use k8s_openapi::Resource;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-
-use crate::resource::cache::{self, Cached, CustomDefinition, CustomObject};
-use crate::resource::kinds::registry;
-use crate::resource::plan::{FOREGROUND_FINALIZER, ORPHAN_FINALIZER};
-use crate::resource::{Cache, ObjectKey};
+use kagero_resource::cache::{self, Cached, CustomDefinition, CustomObject};
+use kagero_resource::kinds::registry;
+use kagero_resource::plan::{FOREGROUND_FINALIZER, ORPHAN_FINALIZER};
+use kagero_resource::{Cache, ObjectKey};
 
 /// Evaluates an expression once for each cached kind, with `T` as an alias of the kind's type: `each_kind!(T => …)`.
 macro_rules! each_kind {
@@ -24,12 +23,12 @@ macro_rules! each_kind {
         visit!(k8s_openapi::api::core::v1::Namespace);
         visit!(k8s_openapi::api::core::v1::Node);
         visit!(k8s_openapi::api::core::v1::Pod);
-        visit!(crate::resource::cache::Partial<k8s_openapi::api::core::v1::ConfigMap>);
-        visit!(crate::resource::cache::Partial<k8s_openapi::api::core::v1::Secret>);
+        visit!(kagero_resource::cache::Partial<k8s_openapi::api::core::v1::ConfigMap>);
+        visit!(kagero_resource::cache::Partial<k8s_openapi::api::core::v1::Secret>);
         visit!(k8s_openapi::api::core::v1::ServiceAccount);
         visit!(k8s_openapi::api::apps::v1::ReplicaSet);
         visit!(k8s_openapi::api::apps::v1::Deployment);
-        visit!(crate::resource::cache::CachedRevision);
+        visit!(kagero_resource::cache::CachedRevision);
         visit!(k8s_openapi::api::apps::v1::DaemonSet);
         visit!(k8s_openapi::api::apps::v1::StatefulSet);
         visit!(k8s_openapi::api::core::v1::ReplicationController);
@@ -46,19 +45,19 @@ macro_rules! each_kind {
         visit!(k8s_openapi::api::core::v1::PersistentVolumeClaim);
         visit!(k8s_openapi::api::storage::v1::StorageClass);
         visit!(k8s_openapi::api::scheduling::v1::PriorityClass);
-        visit!(crate::resource::cache::Partial<k8s_openapi::api::networking::v1::NetworkPolicy>);
+        visit!(kagero_resource::cache::Partial<k8s_openapi::api::networking::v1::NetworkPolicy>);
         visit!(k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler);
-        visit!(crate::resource::cache::Partial<k8s_openapi::api::core::v1::LimitRange>);
+        visit!(kagero_resource::cache::Partial<k8s_openapi::api::core::v1::LimitRange>);
         visit!(k8s_openapi::api::core::v1::ResourceQuota);
-        visit!(crate::resource::cache::Partial<k8s_openapi::api::rbac::v1::Role>);
-        visit!(crate::resource::cache::Partial<k8s_openapi::api::rbac::v1::RoleBinding>);
+        visit!(kagero_resource::cache::Partial<k8s_openapi::api::rbac::v1::Role>);
+        visit!(kagero_resource::cache::Partial<k8s_openapi::api::rbac::v1::RoleBinding>);
         visit!(k8s_openapi::api::rbac::v1::ClusterRole);
-        visit!(crate::resource::cache::Partial<k8s_openapi::api::rbac::v1::ClusterRoleBinding>);
+        visit!(kagero_resource::cache::Partial<k8s_openapi::api::rbac::v1::ClusterRoleBinding>);
         visit!(k8s_openapi::api::networking::v1::ServiceCIDR);
         visit!(k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService);
         visit!(k8s_openapi::api::flowcontrol::v1::FlowSchema);
-        visit!(crate::resource::cache::CustomDefinition);
-        visit!(crate::resource::cache::CustomObject);
+        visit!(kagero_resource::cache::CustomDefinition);
+        visit!(kagero_resource::cache::CustomObject);
     }};
 }
 

@@ -10,14 +10,14 @@ use std::net::IpAddr;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kagero_resource::cache::nodes::{is_ready, outside_addresses};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::{Cache, ObjectKey, Writer};
 use rand::RngCore;
 use serde_json::json;
 
 use super::claim::owners;
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::nodes::{is_ready, outside_addresses};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::{Cache, ObjectKey, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:load-balancer-controller",
@@ -147,8 +147,8 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::control::endpoints::EndpointSlices;
-    use crate::control::world::World;
+    use crate::endpoints::EndpointSlices;
+    use crate::world::World;
 
     fn create_node(world: &mut World, name: &str, addresses: Value, labels: Value) {
         let ready = json!({"type": "Ready", "status": "True"});

@@ -16,17 +16,17 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_resource::cache::controller_of;
+use kagero_resource::cache::nodes::{
+    INCARNATION, TERMINATION_NOTICE, TerminationNotice, condition, is_ready, termination_notice_of,
+};
+use kagero_resource::cache::pods::is_terminated;
+use kagero_resource::{Cache, ObjectKey, Request, Writer};
 use rand::{Rng, RngCore};
 use serde_json::json;
 
 use super::node_lifecycle::CORDONED_FOR_NOTICE;
 use super::{EventSource, Level, event};
-use crate::resource::cache::controller_of;
-use crate::resource::cache::nodes::{
-    INCARNATION, TERMINATION_NOTICE, TerminationNotice, condition, is_ready, termination_notice_of,
-};
-use crate::resource::cache::pods::is_terminated;
-use crate::resource::{Cache, ObjectKey, Request, Writer};
 
 pub use ledger::{LEDGER_NAME, LEDGER_NAMESPACE, Ledger, SizeCosts};
 pub use pending::PendingPods;

@@ -11,14 +11,14 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use kagero_resource::cache::{Cached, Change, CustomObject};
+use kagero_resource::request::time::whole_second;
+use kagero_resource::{Cache, Deletion, ObjectKey, ResourceName, Verb, Writer};
 use rand::RngCore;
 use serde_json::json;
 
 use super::kinds::each_kind;
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::{Cached, Change, CustomObject};
-use crate::resource::request::time::whole_second;
-use crate::resource::{Cache, Deletion, ObjectKey, ResourceName, Verb, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:namespace-controller",

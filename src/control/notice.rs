@@ -6,12 +6,11 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
-
-use crate::resource::cache::controller_of;
-use crate::resource::cache::nodes::{TerminationNotice, termination_notice_of};
-use crate::resource::cache::pods::node_name;
-use crate::resource::cache::storage::{claims_of, class_of, follows_pods, volume_name};
-use crate::resource::{Cache, ObjectKey};
+use kagero_resource::cache::controller_of;
+use kagero_resource::cache::nodes::{TerminationNotice, termination_notice_of};
+use kagero_resource::cache::pods::node_name;
+use kagero_resource::cache::storage::{claims_of, class_of, follows_pods, volume_name};
+use kagero_resource::{Cache, ObjectKey};
 
 /// Pods must end this long before the notice's deadline, because their last statuses must reach the leader, and the
 /// cloud's clock may differ from the leader's clock.

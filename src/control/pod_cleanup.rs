@@ -8,14 +8,14 @@ use jiff::Timestamp;
 use k8s_openapi::Resource;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use kagero_resource::cache::pods::node_name;
+use kagero_resource::cache::{Cached, Change, controller_of};
+use kagero_resource::{Cache, Deletion, ObjectKey, Writer};
 use rand::RngCore;
 
 use super::job::{TRACKING_FINALIZER, untrack_pod};
 use super::kinds::has_finalizer;
 use super::{Controller, Outcome, ReconcileError, first_batch};
-use crate::resource::cache::pods::node_name;
-use crate::resource::cache::{Cached, Change, controller_of};
-use crate::resource::{Cache, Deletion, ObjectKey, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:pod-garbage-collector",
@@ -101,7 +101,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::control::world::World;
+    use crate::world::World;
 
     #[test]
     fn pods_of_a_missing_node_are_deleted_and_others_stay() {

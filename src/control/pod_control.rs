@@ -6,15 +6,15 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_resource::cache::Change;
+use kagero_resource::request::names;
+use kagero_resource::schema::json::memory_bytes;
+use kagero_resource::{Cache, Deletion, ObjectKey, Request, ResourceName, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::patches::controller_reference;
 use super::{EventSource, Level, Outcome, event};
-use crate::resource::cache::Change;
-use crate::resource::request::names;
-use crate::resource::schema::json::memory_bytes;
-use crate::resource::{Cache, Deletion, ObjectKey, Request, ResourceName, Writer};
 
 /// The maximum number of pods created or deleted in one reconciliation (Kubernetes' `BurstReplicas`). The next
 /// reconciliation handles the remaining pods.

@@ -12,12 +12,12 @@ use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use kagero_resource::Request;
+use kagero_store::{self as store, Record};
 use rand::RngCore;
 use serde::{Deserialize, Deserializer};
 
 use super::{EventSource, Level, event};
-use crate::resource::Request;
-use crate::store::{self, Record};
 
 const POD_KEY_PREFIX: &str = "pods/";
 /// The component that writes these Events in Kubernetes.
@@ -237,12 +237,12 @@ fn reason_of(waiting: &ContainerStateWaiting) -> &str {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use kagero_resource::Verb;
     use rand::SeedableRng;
     use rand::rngs::StdRng;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::resource::Verb;
 
     fn record(pod: &Value) -> Record {
         Record {

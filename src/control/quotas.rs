@@ -9,18 +9,18 @@ use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, Pod, ResourceQuota, ResourceQuotaStatus, Service,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
+use kagero_resource::admission::quota::{
+    Amounts, Object, format_amount, hard_limits, is_in_scope, kind_counts_toward, usage,
+};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::schema::quantity::Quantity;
+use kagero_resource::{Cache, ObjectKey, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::kinds::each_kind;
 use super::patches::version_precondition;
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::admission::quota::{
-    Amounts, Object, format_amount, hard_limits, is_in_scope, kind_counts_toward, usage,
-};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::schema::quantity::Quantity;
-use crate::resource::{Cache, ObjectKey, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:resourcequota-controller",
@@ -149,7 +149,7 @@ fn as_merge_patch(quota: &ResourceQuota, mut status: Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::world::{World, key};
+    use crate::world::{World, key};
 
     fn quota(hard: &Value) -> Value {
         json!({"metadata": {"name": "q", "namespace": "default"}, "spec": {"hard": hard}})
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn usage_follows_the_creation_and_deletion_of_objects() {
         let labels = json!({"a": "b"});
-        let template = crate::control::world::template(&labels, "i:1");
+        let template = crate::world::template(&labels, "i:1");
         let zero_replicas_spec = json!({"replicas": 0, "template": template});
         let spec_with = |selector: Value| {
             let mut spec = zero_replicas_spec.clone();

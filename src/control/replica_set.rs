@@ -15,6 +15,11 @@ use jiff::Timestamp;
 use k8s_openapi::Resource;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec, ReplicationController};
+use kagero_resource::cache::nodes::termination_notice_of;
+use kagero_resource::cache::pods::{is_active, is_ready, is_terminating, node_name, phase};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::request::time;
+use kagero_resource::{Cache, Deletion, ObjectKey, Request, Status, Verb, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
@@ -26,11 +31,6 @@ use super::pod_control::{
 };
 use super::replicas::{deletion_order, time_until_available};
 use super::{Adopters, Controller, Outcome, ReconcileError};
-use crate::resource::cache::nodes::termination_notice_of;
-use crate::resource::cache::pods::{is_active, is_ready, is_terminating, node_name, phase};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::request::time;
-use crate::resource::{Cache, Deletion, ObjectKey, Request, Status, Verb, Writer};
 
 /// The user that creates and deletes the pods of ReplicaSets.
 pub const WRITER: Writer = Writer {

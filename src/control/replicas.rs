@@ -9,8 +9,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-
-use crate::resource::cache::pods::{condition, is_bound, is_ready, phase};
+use kagero_resource::cache::pods::{condition, is_bound, is_ready, phase};
 
 /// The time at which the pod became ready. `None` if the pod is not ready; the Unix epoch if the time is missing.
 fn ready_since(pod: &Pod) -> Option<Timestamp> {

@@ -6,14 +6,14 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
+use kagero_resource::cache::nodes::join_token;
+use kagero_resource::cache::{Cached, Change, Partial, split_key};
+use kagero_resource::rbac::{REVOKED_KEY, Revoked};
+use kagero_resource::{Cache, ObjectKey, Writer};
 use rand::RngCore;
 use serde_json::json;
 
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::nodes::join_token;
-use crate::resource::cache::{Cached, Change, Partial, split_key};
-use crate::resource::rbac::{REVOKED_KEY, Revoked};
-use crate::resource::{Cache, ObjectKey, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:node-revoker",
@@ -81,9 +81,10 @@ impl Controller for RevokedNodes {
 
 #[cfg(test)]
 mod tests {
+    use kagero_resource::cache::nodes::CONTACT;
+
     use super::*;
-    use crate::control::world::World;
-    use crate::resource::cache::nodes::CONTACT;
+    use crate::world::World;
 
     #[test]
     fn revoked_workers_are_deleted_but_nodes_without_a_join_token_stay() {

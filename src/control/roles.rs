@@ -11,15 +11,15 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_resource::cache::{Cached, Change, Partial};
+use kagero_resource::limits::ITEMS_MAX;
+use kagero_resource::rbac::Rule;
+use kagero_resource::selector::selects;
+use kagero_resource::{Cache, ObjectKey, Request, ResourceName, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::{Controller, EventSource, Level, Outcome, ReconcileError, event};
-use crate::resource::cache::{Cached, Change, Partial};
-use crate::resource::limits::ITEMS_MAX;
-use crate::resource::rbac::Rule;
-use crate::resource::selector::selects;
-use crate::resource::{Cache, ObjectKey, Request, ResourceName, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:role-controller",
@@ -249,9 +249,10 @@ fn aggregation_label(role: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use kagero_resource::rbac::{Access, Policy, User};
+
     use super::*;
-    use crate::control::world::World;
-    use crate::resource::rbac::{Access, Policy, User};
+    use crate::world::World;
 
     /// Whether the stored roles allow this request for a member of a group.
     fn is_allowed(world: &World, group: &str, access: &Access<'_>) -> bool {

@@ -12,14 +12,14 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use k8s_openapi::api::rbac::v1::Role;
+use kagero_resource::cache::{Cached, Change, Partial};
+use kagero_resource::plan::{ROOT_CA_CONFIG_MAP, TOKENS_ANNOTATION};
+use kagero_resource::request::FRONT_PROXY_USER;
+use kagero_resource::{Cache, ObjectKey, ResourceName, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::{Cached, Change, Partial};
-use crate::resource::plan::{ROOT_CA_CONFIG_MAP, TOKENS_ANNOTATION};
-use crate::resource::request::FRONT_PROXY_USER;
-use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:root-ca-publisher",
@@ -216,8 +216,8 @@ fn enable_tokens(cache: &Cache, outcome: &mut Outcome) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::Bootstrap;
-    use crate::control::world::World;
+    use crate::Bootstrap;
+    use crate::world::World;
 
     /// Each namespace gets the ConfigMap, and the ConfigMap is restored if it is deleted or changed.
     ///

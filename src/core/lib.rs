@@ -2,21 +2,11 @@
 //! scheduler and the lifecycle of a node's pods. All this code is deterministic: a result depends only on the state,
 //! the input and the time that the caller passes in.
 //!
-//! The source folders of these modules are directly in `src`, and the main crate `kagero` re-exports the modules under
-//! the same names. The modules form a separate crate, so that they are not recompiled when other code changes.
+//! Each part is a crate of its own. This one only gathers them.
 
-#[path = "../raft/mod.rs"]
-pub mod raft;
-
-#[path = "../store/mod.rs"]
-pub mod store;
-
-#[path = "../resource/mod.rs"]
-pub mod resource;
-
-#[path = "../agent/mod.rs"]
-pub mod agent;
-#[path = "../control/mod.rs"]
-pub mod control;
-#[path = "../schedule/mod.rs"]
-pub mod schedule;
+pub use kagero_agent as agent;
+pub use kagero_control as control;
+pub use kagero_raft as raft;
+pub use kagero_resource as resource;
+pub use kagero_schedule as schedule;
+pub use kagero_store as store;

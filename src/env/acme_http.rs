@@ -26,14 +26,14 @@ type BoxError = Box<dyn Error + Send + Sync>;
 
 /// The client. Clones share the count of bytes.
 #[derive(Clone)]
-pub(crate) struct AcmeHttp {
+pub struct AcmeHttp {
     client: Client,
     received_bytes: Arc<AtomicUsize>,
 }
 
 impl AcmeHttp {
     /// Creates a client that trusts the machine's certificate authorities.
-    pub(crate) fn new() -> Result<Self, instant_acme::Error> {
+    pub fn new() -> Result<Self, instant_acme::Error> {
         // An error means that the same TLS provider was already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let builder = Client::builder().https_only(true).http1_only().no_proxy();

@@ -23,7 +23,7 @@ use async_trait::async_trait;
 pub use registries::RegistryLogin;
 pub use web::{RequestHandler, Web};
 
-pub use crate::control::machines::{Machine, Power, StartAnswer};
+pub use kagero_control::machines::{Machine, Power, StartAnswer};
 
 /// The tag that names a machine's pool. A pool is a group of machines that Kagero starts and stops as needed. Google
 /// calls tags "labels".

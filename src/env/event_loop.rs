@@ -28,7 +28,7 @@ pub(super) fn measure(registry: &Registry) -> Result<(), prometheus::Error> {
     );
     let lag = Histogram::with_opts(options.buckets(BUCKETS.to_vec()))?;
     registry.register(Box::new(lag.clone()))?;
-    tokio::task::spawn_local(async move {
+    crate::task::spawn(async move {
         loop {
             let due_at = timers::deadline(INTERVAL);
             sleep_until(due_at).await;

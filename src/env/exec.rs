@@ -158,7 +158,7 @@ impl CommandIo {
             exited_receiver,
         );
         let (stdin, keep_stdin_open) = self.stdin.map(forward_stdin).unzip();
-        actix_rt::spawn(async move {
+        crate::task::spawn(async move {
             let _keep_stdin_open = keep_stdin_open;
             let run_to_end = async {
                 let wait_for_exit = async {
@@ -213,7 +213,7 @@ pub(super) fn forward_stdin(
         // An error means that the command has already exited.
         let _ = stdin.shutdown().await;
     };
-    actix_rt::spawn(async move {
+    crate::task::spawn(async move {
         tokio::select! {
             biased;
             () = copy => {}
@@ -226,7 +226,7 @@ pub(super) fn forward_stdin(
 /// Sets a terminal's size whenever the client changes it. The initial size must already be set.
 pub(super) fn forward_resizes(resize: Box<dyn Fn(TerminalSize)>) -> watch::Sender<TerminalSize> {
     let (sender, mut sizes) = watch::channel(TerminalSize::default());
-    actix_rt::spawn(async move {
+    crate::task::spawn(async move {
         while sizes.changed().await.is_ok() {
             let size = *sizes.borrow_and_update();
             resize(size);

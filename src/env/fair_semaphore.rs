@@ -8,20 +8,20 @@ use super::worker_threads::current_owner;
 /// One owner (see `turns.rs`) may hold or ask for half of the permits, rounded up. Its further requests wait in its own
 /// queue. An address with many connections counts as up to three owners. So it can take all permits, but only a few of
 /// its requests can be ahead of another client.
-pub(crate) struct FairSemaphore {
+pub struct FairSemaphore {
     shared: Semaphore,
     by_owner: WeakMap<Semaphore>,
     permits_per_owner: usize,
 }
 
 /// A permit, which is returned when this value is dropped.
-pub(crate) struct FairPermit<'a> {
+pub struct FairPermit<'a> {
     _shared: SemaphorePermit<'a>,
     _of_owner: OwnedSemaphorePermit,
 }
 
 impl FairSemaphore {
-    pub(crate) fn new(permits: usize) -> Self {
+    pub fn new(permits: usize) -> Self {
         Self {
             shared: Semaphore::new(permits),
             by_owner: WeakMap::default(),
@@ -30,7 +30,7 @@ impl FairSemaphore {
     }
 
     /// Waits for a permit for the owner of the current task.
-    pub(crate) async fn acquire(&self) -> FairPermit<'_> {
+    pub async fn acquire(&self) -> FairPermit<'_> {
         const NEVER_CLOSED: &str = "the semaphores are never closed";
         let create = || Semaphore::new(self.permits_per_owner);
         let queue = self.by_owner.get_or_create(&current_owner(), create);
@@ -47,7 +47,7 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use crate::env::worker_threads::with_owner;
+    use crate::worker_threads::with_owner;
 
     #[test]
     fn one_owner_gets_half_of_the_permits() {

@@ -166,7 +166,7 @@ pub fn open_with_budget<S, R>(stream: BoxStream, budget: &Budget) -> (Outbox<S>,
     let timeouts = Timeouts::default();
     let (read, write) = tokio::io::split(stream);
     let shared = outbox::SharedState::new();
-    tokio::task::spawn_local(outbox::run_writer(write, shared.clone(), timeouts));
+    crate::task::spawn(outbox::run_writer(write, shared.clone(), timeouts));
     let inbox = Inbox::new(read, shared.clone(), timeouts, budget.add_connection());
     (Outbox::new(shared), inbox)
 }

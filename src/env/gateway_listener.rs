@@ -116,7 +116,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::env::tcp::Tcp;
+    use crate::tcp::Tcp;
 
     #[actix::test]
     async fn pods_can_connect_at_the_current_gateway() {

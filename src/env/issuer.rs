@@ -9,6 +9,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use kagero_resource::limits::shorten_message;
 use kagero_trust::{IssuerKeys, VerifyError};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client};
@@ -18,7 +19,6 @@ use tokio::task::JoinHandle;
 
 use super::clock::Clock;
 use super::own_thread::run_on_own_thread;
-use crate::resource::limits::shorten_message;
 
 /// After this time the keys are fetched again, because the issuer may have revoked a key.
 const KEYS_TTL: Duration = Duration::from_secs(3_600);

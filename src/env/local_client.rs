@@ -57,8 +57,8 @@ impl LocalClient {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::network::Network;
-    use crate::env::tcp::Tcp;
+    use crate::network::Network;
+    use crate::tcp::Tcp;
 
     #[actix::test]
     async fn neither_this_process_nor_a_closed_socket_counts_as_the_owner() {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Once};
 
+use kagero_agent::{Resource as NodeResource, Supply, Usage};
 use procfs::process::Process;
 use procfs::{
     CpuTime, Current, CurrentSI, KernelStats, LoadAverage, Meminfo, ProcError, ProcResult,
@@ -17,7 +18,6 @@ use prometheus::{Opts, Registry};
 use rustix::process::{Resource, getrlimit};
 
 use super::event_loop;
-use crate::agent::{Resource as NodeResource, Supply, Usage};
 
 /// What a node can find out about the machine that it runs on.
 pub trait Machine {
@@ -375,7 +375,7 @@ mod tests {
     use prometheus::TextEncoder;
 
     use super::*;
-    use crate::env::clock::{Clock, SystemClock};
+    use crate::clock::{Clock, SystemClock};
 
     /// The value of a series in a registry's text output, for example `process_open_fds` or `name{kind="used"}`.
     fn value(registry: &Registry, series: &str) -> Option<f64> {

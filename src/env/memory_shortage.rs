@@ -10,10 +10,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use kagero_store::View;
 use tokio::time::Instant;
 
 use super::machine::Machine;
-use crate::store::View;
 
 /// While memory is short, each limit is divided by this number.
 pub(crate) const LIMIT_DIVISOR: usize = 8;
@@ -149,7 +149,7 @@ impl MemoryShortage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::machine::FakeMachine;
+    use crate::machine::FakeMachine;
 
     #[test]
     fn limits_drop_in_steps_as_less_memory_is_left() {

@@ -14,7 +14,7 @@ use super::worker_threads::catch_panic;
 ///
 /// # Errors
 /// Fails if the thread cannot start, or if [`catch_panic`] catches a panic of `work`.
-pub(crate) async fn run_on_own_thread<T: Send + 'static>(
+pub async fn run_on_own_thread<T: Send + 'static>(
     thread_name: &str,
     work: impl Future<Output = T> + Send + 'static,
 ) -> io::Result<T> {

@@ -17,7 +17,9 @@ use hyper::body::Incoming;
 use hyper::header::{ACCEPT, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, USER_AGENT};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use kagero_agent::{HttpCheck, Verdict};
 use kagero_ingress::unverified_tls_config;
+use kagero_resource::urls;
 use rustls::pki_types::ServerName;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
@@ -25,8 +27,6 @@ use url::{Position, Url};
 
 use super::network::{BoxStream, Network};
 use super::yielding_stream::yielding_stream;
-use crate::agent::{HttpCheck, Verdict};
-use crate::resource::urls;
 
 /// The maximum number of bytes that are read from a response body. The probe always reads the body, because some
 /// servers log an error if a client closes the connection before it has read the body.

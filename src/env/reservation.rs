@@ -5,21 +5,22 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use kagero_resource::Status;
+
 use super::memory_shortage::MemoryShortage;
-use crate::resource::Status;
 
 /// A limit for a total of bytes, objects or connections.
 #[derive(Clone, Copy)]
-pub(crate) struct Limit {
+pub struct Limit {
     /// The largest total. It is lower while memory is short.
-    pub(crate) max: usize,
+    pub max: usize,
     /// A reservation may hold this much even if other reservations have used up the limit.
-    pub(crate) always_allowed: usize,
+    pub always_allowed: usize,
     /// If true, `always_allowed` is the only exception. If false, that part of each reservation is not counted. Also,
     /// a reservation may then exceed the limit if it is the only one that counts, because a response cannot be split.
-    pub(crate) is_strict: bool,
+    pub is_strict: bool,
     /// The error message if the limit is reached.
-    pub(crate) message: &'static str,
+    pub message: &'static str,
 }
 
 impl Limit {
@@ -36,7 +37,7 @@ impl Limit {
 /// A share of a limit, released when this is dropped.
 ///
 /// Invariant: `total` is the sum of the counted amounts of all reservations that share it.
-pub(crate) struct Reservation {
+pub struct Reservation {
     limit: Limit,
     total: Rc<Cell<usize>>,
     shortage: MemoryShortage,
@@ -45,7 +46,7 @@ pub(crate) struct Reservation {
 
 impl Reservation {
     /// Creates an empty reservation. All reservations of one limit must share one `total`.
-    pub(crate) fn new(limit: Limit, total: &Rc<Cell<usize>>, shortage: &MemoryShortage) -> Self {
+    pub fn new(limit: Limit, total: &Rc<Cell<usize>>, shortage: &MemoryShortage) -> Self {
         Self {
             limit,
             total: total.clone(),
@@ -55,13 +56,13 @@ impl Reservation {
     }
 
     /// Moves the whole amount to a new reservation.
-    pub(crate) fn take(&mut self) -> Self {
+    pub fn take(&mut self) -> Self {
         let empty = Self::new(self.limit, &self.total, &self.shortage);
         std::mem::replace(self, empty)
     }
 
     /// Reserves more. Fails, and reserves nothing, if the limit is reached.
-    pub(crate) fn grow(&mut self, extra: usize) -> Result<(), Status> {
+    pub fn grow(&mut self, extra: usize) -> Result<(), Status> {
         let (limit, amount) = (self.limit, self.amount + extra);
         let others = self.total.get() - limit.counted(self.amount);
         let total = others + limit.counted(amount);

@@ -19,10 +19,10 @@ use tokio::sync::{mpsc, watch};
 use super::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use super::volumes::VolumeStore;
 pub use super::volumes::{RemoveError, VolumeError};
-use crate::agent::{
+use kagero_agent::{
     ContainerSpec, Inventory, Limits, PodDiskUse, PodRef, PodUsage, SandboxSpec, Supply, Volume,
 };
-use crate::resource::image::ReferenceError;
+use kagero_resource::image::ReferenceError;
 
 /// Runs containers. Every operation is idempotent. For example, removing a container that does not exist succeeds.
 ///

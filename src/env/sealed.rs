@@ -254,9 +254,9 @@ mod tests {
     use kagero_trust::ClusterSecret;
 
     use super::*;
-    use crate::actors::testing::network::TestNet;
-    use crate::actors::testing::objects::MemoryObjectStore;
-    use crate::env::network::PeerRole;
+    use crate::network::PeerRole;
+    use crate::testing::network::TestNet;
+    use crate::testing::objects::MemoryObjectStore;
 
     /// A store whose cluster secret is `secret` repeated twice, which gives the minimum length.
     fn sealed_store(

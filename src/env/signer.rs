@@ -7,6 +7,8 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
+use kagero_resource::account_token::Claims;
+use kagero_resource::request::FRONT_PROXY_USER;
 use kagero_trust::{
     Authorities, CertificateUsage, ChainAndKey, ClusterSecret, LeafSpec, Realm, TokenKeys,
     certificate_pem,
@@ -14,8 +16,6 @@ use kagero_trust::{
 
 use super::entropy::Entropy;
 use super::network::Network;
-use crate::resource::account_token::Claims;
-use crate::resource::request::FRONT_PROXY_USER;
 
 /// How long the client certificate for extension API servers is used before it is renewed.
 const CERTIFICATE_RENEW_INTERVAL: Duration = Duration::from_secs(86_400);

@@ -18,7 +18,7 @@ const BLOCK_BYTES: u64 = 512;
 
 /// Removes a directory and everything in it; succeeds if it does not exist. Blocks until it is done, which takes a
 /// second for several hundred thousand files.
-pub(super) fn remove(path: &Path) -> io::Result<()> {
+pub fn remove(path: &Path) -> io::Result<()> {
     let top = match open_dir(rustix::fs::CWD, path) {
         Err(Errno::NOENT) => return Ok(()),
         opened => opened?,
@@ -30,7 +30,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// The disk space that a directory and its content use, in bytes. Files that change meanwhile may not be counted.
-pub(super) fn size(path: &Path) -> u64 {
+pub fn size(path: &Path) -> u64 {
     let mut pending = vec![path.to_owned()];
     let mut blocks = 0;
     while let Some(path) = pending.pop() {

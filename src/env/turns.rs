@@ -313,7 +313,7 @@ impl Turns {
             return;
         }
         let turns = self.clone();
-        tokio::task::spawn_local(async move {
+        crate::task::spawn(async move {
             // While tasks are ready, tokio checks sockets and timers only after 61 polls, however long these take.
             // `yield_now` waits for that check, so Raft's messages are not delayed by many rounds.
             tokio::task::yield_now().await;

@@ -25,9 +25,10 @@ use rustix::fs::statvfs;
 use tokio::sync::Semaphore;
 
 pub use self::errors::{RemoveError, VolumeError};
+use kagero_agent::bounds::PATH_BYTES_MAX;
+use kagero_agent::{File, Mount, MountSource, PodDiskUse, Supply, Volume, VolumeContent};
+
 use super::trees;
-use crate::agent::bounds::PATH_BYTES_MAX;
-use crate::agent::{File, Mount, MountSource, PodDiskUse, Supply, Volume, VolumeContent};
 
 /// Suffix of a file that is being written. No ConfigMap key can contain it.
 const TEMPORARY_SUFFIX: &str = "~kagero";

@@ -14,29 +14,29 @@ thread_local! {
 
 /// The waits of one task. Each [`Wait`] is a reference to the same value.
 #[derive(Default)]
-pub(crate) struct Waits(Arc<()>);
+pub struct Waits(Arc<()>);
 
 /// A wait that lasts until this value is dropped.
-pub(crate) struct Wait {
+pub struct Wait {
     _reference: Option<Arc<()>>,
 }
 
 impl Waits {
     /// Calls `poll`. The waits that begin in it belong to `self`.
-    pub(crate) fn track<T>(&self, poll: impl FnOnce() -> T) -> T {
+    pub fn track<T>(&self, poll: impl FnOnce() -> T) -> T {
         let _previous = Restore(CURRENT.replace(Some(self.0.clone())));
         poll()
     }
 
     /// Whether a wait has begun and not ended. Call it outside of [`Self::track`].
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub fn is_waiting(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }
 }
 
 impl Wait {
     /// Begins a wait of the current task. Has no effect if nobody tracks the task.
-    pub(crate) fn begin() -> Self {
+    pub fn begin() -> Self {
         Self {
             _reference: CURRENT.with_borrow(Clone::clone),
         }

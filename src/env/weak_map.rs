@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 /// Values by name. A value exists only while somebody holds it, so clients cannot fill the map with old names.
-pub(crate) struct WeakMap<T>(RefCell<BTreeMap<String, Weak<T>>>);
+pub struct WeakMap<T>(RefCell<BTreeMap<String, Weak<T>>>);
 
 impl<T> Default for WeakMap<T> {
     fn default() -> Self {
@@ -15,7 +15,7 @@ impl<T> Default for WeakMap<T> {
 
 impl<T> WeakMap<T> {
     /// The value that others hold for `name`, or a new one from `create`.
-    pub(crate) fn get_or_create(&self, name: &str, create: impl FnOnce() -> T) -> Arc<T> {
+    pub fn get_or_create(&self, name: &str, create: impl FnOnce() -> T) -> Arc<T> {
         let mut values = self.0.borrow_mut();
         if let Some(value) = values.get(name).and_then(Weak::upgrade) {
             return value;

@@ -33,15 +33,15 @@ use std::task::{Context, Poll};
 use std::thread;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
-use tokio::time::timeout;
-
-use super::waits::Wait;
-use crate::resource::Status;
+use kagero_resource::Status;
 use queue::{JobKind, JobQueue, LONGEST_BYTES_MIN};
 use quick_jobs::{QuickJobs, Speed};
 use running_jobs::{JobLabel, LONG_TIME_MIN, RunningJobs};
 use slow_jobs::{SlowJobs, monotonic_time, thread_processor_time};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::waits::Wait;
 
 /// Computations on at least this many bytes run on another thread. A computation of this size takes about 1 ms, which
 /// is about 100 times the cost of passing it to another thread.

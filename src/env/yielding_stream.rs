@@ -15,7 +15,7 @@ use super::network::{BoxStream, Stream};
 const YIELD_INTERVAL_BYTES: u64 = 16 << 10;
 
 /// Wraps a connection whose other end may be hostile. Start TLS on the result, because rustls discards input too.
-pub(crate) fn yielding_stream(stream: impl Stream) -> BoxStream {
+pub fn yielding_stream(stream: impl Stream) -> BoxStream {
     let (reader, writer) = tokio::io::split(stream);
     let reader = YieldingReader(reader.take(YIELD_INTERVAL_BYTES));
     Box::new(tokio::io::join(reader, writer))

@@ -9,17 +9,19 @@ use actix_web::middleware::{Next, NormalizePath, TrailingSlash, from_fn};
 use actix_web::{
     App, Error, FromRequest, Handler, HttpMessage, HttpRequest, HttpResponse, Responder, web,
 };
+use kagero_resource::Status;
 
 use super::context::Context;
-use super::identity::Identity;
-use super::metrics::RequestLabels;
-use super::route::OriginalUri;
 use super::state::State;
-use super::{
-    access_control, answer, audit, discovery, eviction, flow, health, openapi, recovery, resources,
-    tokens,
-};
-use crate::resource::Status;
+use crate::auth::identity::Identity;
+use crate::auth::{access_control, audit, tokens};
+use crate::catalog::{discovery, openapi};
+use crate::limits::flow;
+use crate::objects::resources;
+use crate::operations::metrics::RequestLabels;
+use crate::operations::{eviction, health, recovery};
+use crate::request::route::OriginalUri;
+use crate::response::answer;
 
 /// Creates the application. `state` connects the handlers to the node's actors.
 pub fn app(
@@ -37,7 +39,7 @@ pub fn app(
 }
 
 /// Like [`app`], but takes an existing context, which the caller may also use.
-pub(super) fn app_with_context(
+pub(crate) fn app_with_context(
     context: web::Data<Context>,
 ) -> App<
     impl ServiceFactory<

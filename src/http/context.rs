@@ -4,81 +4,81 @@
 use std::time::Duration;
 
 use actix::{Message, Recipient};
+use kagero_actors::protocol::messages::{Consistency, GetView, Submit, Subscription, Watch};
+use kagero_env::fair_semaphore::{FairPermit, FairSemaphore};
+use kagero_env::turns::Turns;
+use kagero_resource::bound_objects::BoundMetadataCache;
+use kagero_resource::plan::may_need_webhooks;
+use kagero_resource::{Reply, Request, Status};
+use kagero_store::{Revision, View};
 
-use super::budget::{
+use super::state::State;
+use crate::auth::policy_cache::PolicyCache;
+use crate::catalog::discovery_cache::{CustomDiscoveryCache, ExtensionDiscoveryCache};
+use crate::catalog::documents::Documents;
+use crate::limits::budget::{
     Bodies, CONCURRENT_DECODES_MAX, LARGE_BODIES_MAX, LOG_READERS_MAX, MemoryBudget,
     PERMIT_TIMEOUT, SMALL_BODY_BYTES,
 };
-use super::connections::Connections;
-use super::continuation::ViewCache;
-use super::convert::ConversionPermits;
-use super::discovery_cache::{CustomDiscoveryCache, ExtensionDiscoveryCache};
-use super::documents::Documents;
-use super::extension_calls::ExtensionCalls;
-use super::failure;
-use super::flow::{Flow, FlowControl, Seat};
-use super::metrics::{Metrics, register_flow_rejections};
-use super::policy_cache::PolicyCache;
-use super::state::State;
-use crate::actors::protocol::messages::{Consistency, GetView, Submit, Subscription, Watch};
-use crate::env::fair_semaphore::{FairPermit, FairSemaphore};
-use crate::env::turns::Turns;
-use crate::resource::bound_objects::BoundMetadataCache;
-use crate::resource::plan::may_need_webhooks;
-use crate::resource::{Reply, Request, Status};
-use crate::store::{Revision, View};
+use crate::limits::extension_calls::ExtensionCalls;
+use crate::limits::flow::{Flow, FlowControl, Seat};
+use crate::objects::continuation::ViewCache;
+use crate::objects::convert::ConversionPermits;
+use crate::operations::metrics::{Metrics, register_flow_rejections};
+use crate::response::failure;
+use crate::transport::connections::Connections;
 
 /// Timeout for an actor's answer, after which the client gets 504. The same as Kubernetes' limit for a request.
-pub(super) const ANSWER_SECONDS_MAX: u64 = 60;
+pub(crate) const ANSWER_SECONDS_MAX: u64 = 60;
 
 /// How long to wait for the newest definitions of custom resources: longer than most elections take.
 const DEFINITIONS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state of one server, used by one thread.
-pub(super) struct Context {
+pub(crate) struct Context {
     /// The handles to the node's actors and to its environment.
-    pub(super) state: State,
+    pub(crate) state: State,
     /// Request metrics.
-    pub(super) metrics: Metrics,
+    pub(crate) metrics: Metrics,
     /// The views (snapshots of the store) from which paginated lists continue.
-    pub(super) list_views: ViewCache,
+    pub(crate) list_views: ViewCache,
     /// Bodies that are arriving or being processed.
-    pub(super) bodies: Bodies,
+    pub(crate) bodies: Bodies,
     /// Limits how many large bodies are processed at once.
-    pub(super) large_body_permits: FairSemaphore,
+    pub(crate) large_body_permits: FairSemaphore,
     /// Allows one deletion of a collection at a time.
-    pub(super) delete_collection_permits: FairSemaphore,
+    pub(crate) delete_collection_permits: FairSemaphore,
     /// Limits how many bodies are decoded on other threads at once.
     decoding_permits: DecodingPermits,
     /// Limits how many reads call each conversion webhook at once.
-    pub(super) conversion_permits: ConversionPermits,
+    pub(crate) conversion_permits: ConversionPermits,
     /// Shares the node's thread among the connections from clients, and those to the servers behind the proxy.
-    pub(super) turns: Turns,
+    pub(crate) turns: Turns,
     /// The clients that are reading containers' logs.
-    pub(super) log_readers: Connections,
+    pub(crate) log_readers: Connections,
     /// Counts the memory of responses that clients have not read yet.
-    pub(super) budget: MemoryBudget,
+    pub(crate) budget: MemoryBudget,
     /// The OpenAPI documents that were requested so far.
-    pub(super) openapi_documents: Documents,
+    pub(crate) openapi_documents: Documents,
     /// Cached discovery responses that list custom resources.
-    pub(super) custom_discovery: CustomDiscoveryCache,
+    pub(crate) custom_discovery: CustomDiscoveryCache,
     /// Counts the open requests to extension API servers.
-    pub(super) extension_calls: ExtensionCalls,
+    pub(crate) extension_calls: ExtensionCalls,
     /// Cached discovery responses of extension API servers.
-    pub(super) extension_discovery: ExtensionDiscoveryCache,
+    pub(crate) extension_discovery: ExtensionDiscoveryCache,
     /// Held by the one request that works with a copy of all APIServices.
-    pub(super) all_extensions_lock: tokio::sync::Mutex<()>,
+    pub(crate) all_extensions_lock: tokio::sync::Mutex<()>,
     /// Allows one request at a time to render `/metrics`.
-    pub(super) scrape_permits: FairSemaphore,
+    pub(crate) scrape_permits: FairSemaphore,
     /// The cached RBAC policy and flow control configuration.
-    pub(super) policy_cache: PolicyCache,
+    pub(crate) policy_cache: PolicyCache,
     /// The cached metadata of large objects, such as pods, that ServiceAccount tokens are bound to.
-    pub(super) bound_metadata: BoundMetadataCache,
+    pub(crate) bound_metadata: BoundMetadataCache,
 }
 
 impl Context {
     /// Creates the context and registers its metrics.
-    pub(super) fn new(state: State) -> Self {
+    pub(crate) fn new(state: State) -> Self {
         let shortage = state.memory_shortage.clone();
         Self {
             metrics: Metrics::new(&state.registry),
@@ -106,12 +106,12 @@ impl Context {
     }
 
     /// The monotonic time.
-    pub(super) fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         self.state.clock.now()
     }
 
     /// The wall-clock time.
-    pub(super) fn wall_time(&self) -> jiff::Timestamp {
+    pub(crate) fn wall_time(&self) -> jiff::Timestamp {
         self.state.clock.wall_time()
     }
 
@@ -123,7 +123,7 @@ impl Context {
 
     /// Waits until a body may be decoded on another thread. Keep the permit until the memory of the decoded body is
     /// counted.
-    pub(super) async fn acquire_decoding_permit(
+    pub(crate) async fn acquire_decoding_permit(
         &self,
         body_bytes: usize,
     ) -> Result<FairPermit<'_>, Status> {
@@ -140,7 +140,7 @@ impl Context {
 
     /// Waits until a write may run. An ordinary write needs a seat (a concurrency slot, see `flow.rs`). A write that is
     /// large or deletes a collection needs permits instead.
-    pub(super) async fn acquire_permits(
+    pub(crate) async fn acquire_permits(
         &self,
         needs: &WriteNeeds,
     ) -> Result<WritePermits<'_>, Status> {
@@ -171,7 +171,7 @@ impl Context {
 
     /// Executes one write, after the matching admission webhooks have allowed it. The write releases its seat
     /// and permits while it waits for the webhooks.
-    pub(super) async fn submit(
+    pub(crate) async fn submit(
         &self,
         request: Request,
         permits: WritePermits<'_>,
@@ -195,13 +195,13 @@ impl Context {
     }
 
     /// Returns a view (a snapshot of the store) that is as new as `consistency` requires.
-    pub(super) async fn view(&self, consistency: Consistency) -> Result<View, Status> {
+    pub(crate) async fn view(&self, consistency: Consistency) -> Result<View, Status> {
         ask(&self.state.get_view, GetView(consistency)).await?
     }
 
     /// Returns a view for reading the definitions of custom resources. It is linearizable, so that all nodes serve a
     /// new definition at once. Without a leader, this node's local view is used.
-    pub(super) async fn definitions_view(&self) -> Result<View, Status> {
+    pub(crate) async fn definitions_view(&self) -> Result<View, Status> {
         let newest = self.view(Consistency::Linearizable);
         match tokio::time::timeout(DEFINITIONS_TIMEOUT, newest).await {
             Ok(Ok(view)) => Ok(view),
@@ -210,7 +210,7 @@ impl Context {
     }
 
     /// Subscribes to the changes after the revision `after`, for the keys that start with `prefix`.
-    pub(super) async fn subscribe(
+    pub(crate) async fn subscribe(
         &self,
         prefix: String,
         after: Revision,
@@ -245,18 +245,18 @@ impl DecodingPermits {
 
 /// The facts about a write that decide which seat, permits and memory it needs.
 #[derive(Default)]
-pub(super) struct WriteNeeds {
+pub(crate) struct WriteNeeds {
     /// The request's priority level in API Priority and Fairness, which provides the seat.
-    pub(super) flow: Flow,
-    pub(super) deletes_collection: bool,
-    pub(super) has_large_body: bool,
+    pub(crate) flow: Flow,
+    pub(crate) deletes_collection: bool,
+    pub(crate) has_large_body: bool,
     /// The store key of the object that the request names.
-    pub(super) key: Option<String>,
+    pub(crate) key: Option<String>,
 }
 
 /// The seat and permits that a write holds.
 #[derive(Default)]
-pub(super) struct WritePermits<'a> {
+pub(crate) struct WritePermits<'a> {
     _seat: Option<Seat>,
     _collection: Option<FairPermit<'a>>,
     _large_body: Option<FairPermit<'a>>,
@@ -271,7 +271,7 @@ async fn acquire<'a>(
 }
 
 /// Sends a message to an actor and waits for its answer, for at most [`ANSWER_SECONDS_MAX`].
-pub(super) async fn ask<M>(actor: &Recipient<M>, message: M) -> Result<M::Result, Status>
+pub(crate) async fn ask<M>(actor: &Recipient<M>, message: M) -> Result<M::Result, Status>
 where
     M: Message + Send + 'static,
     M::Result: Send,

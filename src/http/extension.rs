@@ -20,21 +20,22 @@ use http_body_util::Full;
 use hyper::header::HeaderName;
 use hyper::{HeaderMap, StatusCode};
 
-pub(super) use lists::aggregated_groups;
+pub(crate) use lists::aggregated_groups;
+
+use kagero_actors::api::extension::{connect, set_request_headers};
+use kagero_resource::Status;
+use kagero_resource::discovery::extensions::Extension;
+use kagero_resource::rbac::User;
 
 use self::request_info::RequestInfo;
-use super::access_control::{self, WhileAllowed};
-use super::budget::CompleteBody;
-use super::connection::SharedWriteTimeout;
 use super::context::Context;
-use super::identity::Identity;
-use super::metrics::RequestLabels;
-use super::proxy;
-use super::query::Query;
-use crate::actors::api::extension::{connect, set_request_headers};
-use crate::resource::Status;
-use crate::resource::discovery::extensions::Extension;
-use crate::resource::rbac::User;
+use crate::auth::access_control::{self, WhileAllowed};
+use crate::auth::identity::Identity;
+use crate::limits::budget::CompleteBody;
+use crate::operations::metrics::RequestLabels;
+use crate::request::query::Query;
+use crate::streams::proxy;
+use crate::transport::connection::SharedWriteTimeout;
 
 /// How long a server may take to start its response. This is Kubernetes' timeout for a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,7 +53,7 @@ const IDENTITY_HEADER_PREFIXES: [&str; 4] = [
 
 /// Forwards a request and returns the server's response. The request waits for a seat (a concurrency slot) like any
 /// other, but releases the seat before it is forwarded.
-pub(super) async fn forward(
+pub(crate) async fn forward(
     context: web::Data<Context>,
     identity: Identity,
     request: &HttpRequest,

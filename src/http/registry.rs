@@ -20,19 +20,18 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use kagero_actors::registry::{BlobStream, MANIFEST_BYTES_MAX, Registry, invalid, not_found};
+use kagero_env::local_client::LocalClient;
+use kagero_env::network::Listener;
+use kagero_env::turns::Turns;
+use kagero_env::yielding_stream::yielding_stream;
 use kagero_images::{Digest, Reference, Version};
+use kagero_resource::Status;
+use kagero_resource::limits::shorten_message;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::sync::Semaphore;
-
-use crate::actors::registry::{BlobStream, MANIFEST_BYTES_MAX, Registry, invalid, not_found};
-use crate::env::local_client::LocalClient;
-use crate::env::network::Listener;
-use crate::env::turns::Turns;
-use crate::env::yielding_stream::yielding_stream;
-use crate::resource::Status;
-use crate::resource::limits::shorten_message;
 
 /// How many connections the other, untrusted local users may have open at once. Such a connection only gets a 403
 /// response. Further connections of such users are closed at once.
@@ -87,7 +86,7 @@ pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Regist
         let registry = Rc::clone(&registry);
         let service = service_fn(move |request| respond(Rc::clone(&registry), client, request));
         let turn = turns.enter();
-        tokio::task::spawn_local(async move {
+        kagero_env::task::spawn(async move {
             let _permit = permit;
             let mut server = http1::Builder::new();
             // Setting a timer makes hyper close a connection that sends no request for 30 s.

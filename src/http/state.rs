@@ -3,20 +3,20 @@
 use std::rc::Rc;
 
 use actix::Recipient;
-
-use super::login::Login;
-use crate::actors::api::admission::Admission;
-use crate::actors::protocol::messages::{
+use kagero_actors::api::admission::Admission;
+use kagero_actors::protocol::messages::{
     DescribeCluster, GetView, MeasureCluster, OpenLog, Recover, Submit, Watch,
 };
-use crate::actors::protocol::streams::OpenStream;
-use crate::env::audit::AuditLog;
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::memory_shortage::MemoryShortage;
-use crate::env::signer::Signer;
-use crate::env::worker_threads::WorkerThreads;
-use crate::store::View;
+use kagero_actors::protocol::streams::OpenStream;
+use kagero_env::audit::AuditLog;
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::signer::Signer;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_store::View;
+
+use crate::auth::login::Login;
 
 /// What the API needs from its node.
 #[derive(Clone)]

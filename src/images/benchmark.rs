@@ -14,12 +14,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use kagero_images::{Credentials, ImageStore, Options, Progress};
+use kagero_images::{Credentials, ImageStore, Options, Progress, docker_registry};
 use tempfile::TempDir;
 use tokio::sync::watch;
-
-#[path = "testing/docker_registry.rs"]
-mod docker_registry;
 
 const ROUNDS: usize = 3;
 /// The kernel reports processor time in ticks.

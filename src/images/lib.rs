@@ -40,6 +40,9 @@ mod store;
 
 #[cfg(test)]
 mod credentials_tests;
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub mod docker_registry;
 #[cfg(test)]
 mod garbage_tests;
 #[cfg(test)]

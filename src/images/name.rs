@@ -1,5 +1,4 @@
-//! Parses image names, with the same grammar as registries, Docker and the kubelet
-//! (<https://github.com/distribution/reference>): `[registry[:port]/]path[:tag][@digest]`.
+//! The full name of an image. The crate `kagero_image_reference` has the grammar.
 //!
 //! A short name refers to Docker Hub: `busybox` means `docker.io/library/busybox:latest`. This module checks only the
 //! syntax, not whether the image exists.
@@ -7,14 +6,13 @@
 use std::fmt;
 use std::str::FromStr;
 
+use kagero_image_reference::PATH_BYTES_MAX;
+pub use kagero_image_reference::ReferenceError as NameError;
+
 use crate::digest::Digest;
 
 /// The default registry.
 pub(crate) const DOCKER_HUB: &str = "docker.io";
-/// The longest path that the grammar allows, in bytes.
-const PATH_BYTES_MAX: usize = 255;
-/// The longest tag that the grammar allows, in bytes.
-const TAG_BYTES_MAX: usize = 128;
 
 /// An image's full name. The image store looks up images by the string form of this name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,58 +34,22 @@ pub enum Version {
     Digest(Digest),
 }
 
-/// Why a text is not a valid image name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NameError {
-    /// The path contains an upper-case letter.
-    #[error("invalid reference format: repository name must be lowercase")]
-    Uppercase,
-    /// The name begins with a URL scheme, such as `https://`.
-    #[error("invalid reference format: an image's name has no https:// or the like before it")]
-    Scheme,
-    /// The text is an image's id (64 hexadecimal digits), not a name.
-    #[error("invalid repository name: 64 hexadecimal digits are an id, not a name")]
-    Id,
-    /// The name has any other syntax error.
-    #[error("invalid reference format: expected [registry[:port]/]name[:tag][@digest]")]
-    Format,
-}
-
 impl FromStr for Reference {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        if text.parse::<Digest>().is_ok() || format!("sha256:{text}").parse::<Digest>().is_ok() {
+        if text.parse::<Digest>().is_ok() {
             return Err(NameError::Id);
         }
-        if text.contains("://") {
-            return Err(NameError::Scheme);
-        }
-        let (rest, digest) = match text.split_once('@') {
-            Some((rest, digest)) => (rest, Some(digest)),
-            None => (text, None),
-        };
-        let (registry, rest) = match rest.split_once('/') {
-            Some((first_part, rest)) if is_registry(first_part) => (first_part, rest),
-            _ => (DOCKER_HUB, rest),
-        };
-        let (path, tag) = match rest.split_once(':') {
-            Some((path, tag)) => (path, Some(tag)),
-            None => (rest, None),
-        };
-        if path.bytes().any(|b| b.is_ascii_uppercase()) {
-            return Err(NameError::Uppercase);
-        }
-        let is_valid = is_host_and_port(registry)
-            && path.split('/').all(is_path_component)
-            && tag.is_none_or(is_tag);
-        let digest = digest.map(str::parse).transpose();
-        let (true, Ok(digest)) = (is_valid, digest) else {
+        let parts = kagero_image_reference::parse(text)?;
+        let registry = parts.registry.unwrap_or(DOCKER_HUB);
+        let digest = parts.digest.map(str::parse).transpose();
+        let (true, Ok(digest)) = (can_be_dialled(registry), digest) else {
             return Err(NameError::Format);
         };
-        let tag_version = || Version::Tag(tag.unwrap_or("latest").to_owned());
+        let tag_version = || Version::Tag(parts.tag.unwrap_or("latest").to_owned());
         let version = digest.map_or_else(tag_version, Version::Digest);
-        let reference = Self::normalize(registry, path, version);
+        let reference = Self::normalize(registry, parts.path, version);
         // The limit includes `library/`, so that the full name is valid too.
         let is_short_enough = reference.repository.len() <= PATH_BYTES_MAX;
         is_short_enough
@@ -134,65 +96,21 @@ impl fmt::Display for Reference {
     }
 }
 
-/// Whether the text before the first `/` is a registry and not a part of the path.
-fn is_registry(first_part: &str) -> bool {
-    first_part == "localhost"
-        || first_part.contains(['.', ':'])
-        || first_part.bytes().any(|b| b.is_ascii_uppercase())
-}
-
-fn is_host_and_port(text: &str) -> bool {
-    let is_port_suffix = |text: &str| {
-        // `parse` alone would accept a leading `+`.
-        let is_port = |port: &str| !port.starts_with('+') && port.parse::<u16>().is_ok();
-        text.is_empty() || text.strip_prefix(':').is_some_and(is_port)
-    };
-    if let Some(rest) = text.strip_prefix('[') {
-        let address_and_port = rest.split_once(']');
-        return address_and_port.is_some_and(|(address, port)| {
-            // The grammar does not allow the form `::ffff:1.2.3.4`.
-            !address.contains('.')
-                && address.parse::<std::net::Ipv6Addr>().is_ok()
-                && is_port_suffix(port)
-        });
-    }
-    let (host, port) = text.split_at(text.find(':').unwrap_or(text.len()));
-    let is_label_byte = |b: u8| b.is_ascii_alphanumeric() || b == b'-';
-    let is_label = |label: &str| {
-        !label.is_empty()
-            && label.bytes().all(is_label_byte)
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-    };
-    host.split('.').all(is_label) && is_port_suffix(port)
-}
-
-/// Whether `text` is a valid path component: lower-case letters and digits, which may be separated by `.`, `_`, `__` or
-/// any number of `-`.
-fn is_path_component(text: &str) -> bool {
-    let is_alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let bytes = text.as_bytes();
-    let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else {
-        return false;
-    };
-    let is_separator =
-        |run: &[u8]| matches!(run, b"" | b"." | b"_" | b"__") || run.iter().all(|b| *b == b'-');
-    is_alphanumeric(*first)
-        && is_alphanumeric(*last)
-        && bytes.split(|b| is_alphanumeric(*b)).all(is_separator)
-}
-
-fn is_tag(text: &str) -> bool {
-    let is_word_byte = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
-    text.len() <= TAG_BYTES_MAX
-        && text.bytes().next().is_some_and(is_word_byte)
-        && text
-            .bytes()
-            .all(|b| is_word_byte(b) || b == b'.' || b == b'-')
+/// Whether a registry's port and IPv6 address can exist. The grammar allows any digits in both.
+fn can_be_dialled(registry: &str) -> bool {
+    let bracketed = registry
+        .strip_prefix('[')
+        .and_then(|rest| rest.split_once(']'));
+    let after_address = bracketed.map_or(registry, |(_, rest)| rest);
+    let port = after_address.split_once(':').map(|(_, port)| port);
+    bracketed.is_none_or(|(address, _)| address.parse::<std::net::Ipv6Addr>().is_ok())
+        && port.is_none_or(|port| port.parse::<u16>().is_ok())
 }
 
 #[cfg(test)]
 mod tests {
+    use kagero_image_reference::TAG_BYTES_MAX;
+
     use super::*;
 
     const HASH: &str = "dbcc1c35ac38df41fd2f5e4130b32ffdb93ebae8b3dbe638c23575912276fc9c";

@@ -5,41 +5,41 @@
 //! Part of `node.rs`.
 
 use actix::prelude::*;
+use kagero_actors::account_secrets::AccountSecrets;
+use kagero_actors::api::store_service::StoreService;
+use kagero_actors::archive::Archive;
+use kagero_actors::archive::node_lists::NodeListWriter;
+use kagero_actors::archive::ownership::ArchiveOwner;
+use kagero_actors::archive::snapshots::{self, SaveNow, SnapshotMetrics, Snapshots};
+use kagero_actors::certificates::CertificateSigner;
+use kagero_actors::follow::Follower;
+use kagero_actors::leader::machines::{self, MachineKeeper};
+use kagero_actors::leader::manifests::{self, Manifests};
+use kagero_actors::leader::state_alarm::StateAlarm;
+use kagero_actors::membership::joiner::Joiner;
+use kagero_actors::membership::voters::Membership;
+use kagero_actors::metrics::{MachineMetrics, QuotaMetrics};
+use kagero_actors::policies::PolicyEnforcer;
+use kagero_actors::protocol::client::RpcClient;
+use kagero_actors::protocol::messages::{SnapshotStatus, Submit};
+use kagero_actors::protocol::wire::Contact;
+use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_actors::raft::peer::{LeaderListener, RaftPeer};
+use kagero_actors::replica::Replica;
+use kagero_actors::services::{self, ServiceProxy};
+use kagero_actors::worker::folders::{self, FolderProvisioner};
+use kagero_actors::worker::moves::has_unsaved_volume;
+use kagero_actors::worker::routes::keep_routes_updated;
+use kagero_actors::worker::session::LeaderSession;
+use kagero_actors::worker::termination_watcher::{Collaborators, TerminationWatcher};
+use kagero_control::machines::Ledger;
+use kagero_env::Env;
+use kagero_env::signer::Signer;
+use kagero_raft::{ClusterId, PeerId};
+use kagero_store::View;
 use tokio::sync::watch;
 
 use super::{NodeActors, Options};
-use crate::actors::account_secrets::AccountSecrets;
-use crate::actors::api::store_service::StoreService;
-use crate::actors::archive::Archive;
-use crate::actors::archive::node_lists::NodeListWriter;
-use crate::actors::archive::ownership::ArchiveOwner;
-use crate::actors::archive::snapshots::{self, SaveNow, SnapshotMetrics, Snapshots};
-use crate::actors::certificates::CertificateSigner;
-use crate::actors::follow::Follower;
-use crate::actors::leader::machines::{self, MachineKeeper};
-use crate::actors::leader::manifests::{self, Manifests};
-use crate::actors::leader::state_alarm::StateAlarm;
-use crate::actors::membership::joiner::Joiner;
-use crate::actors::membership::voters::Membership;
-use crate::actors::metrics::{MachineMetrics, QuotaMetrics};
-use crate::actors::policies::PolicyEnforcer;
-use crate::actors::protocol::client::RpcClient;
-use crate::actors::protocol::messages::{SnapshotStatus, Submit};
-use crate::actors::protocol::wire::Contact;
-use crate::actors::raft::cluster_view::ClusterView;
-use crate::actors::raft::peer::{LeaderListener, RaftPeer};
-use crate::actors::replica::Replica;
-use crate::actors::services::{self, ServiceProxy};
-use crate::actors::worker::folders::{self, FolderProvisioner};
-use crate::actors::worker::moves::has_unsaved_volume;
-use crate::actors::worker::routes::keep_routes_updated;
-use crate::actors::worker::session::LeaderSession;
-use crate::actors::worker::termination_watcher::{Collaborators, TerminationWatcher};
-use crate::control::machines::Ledger;
-use crate::env::Env;
-use crate::env::signer::Signer;
-use crate::raft::{ClusterId, PeerId};
-use crate::store::View;
 
 /// Builds this node's handle to the archive. Returns `None` if no object store is configured.
 pub(super) fn archive_owner(
@@ -190,7 +190,7 @@ pub(super) fn start_signers(
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     };
-    tokio::task::spawn_local(secrets.run());
+    kagero_env::task::spawn(secrets.run());
     let signer = CertificateSigner {
         cluster_view,
         network: env.network.clone(),
@@ -199,7 +199,7 @@ pub(super) fn start_signers(
         entropy: env.entropy.clone(),
         workers: env.workers.clone(),
     };
-    tokio::task::spawn_local(signer.run());
+    kagero_env::task::spawn(signer.run());
 }
 
 /// Returns a function that reports whether this node still has volumes to save before its machine shuts down.
@@ -281,9 +281,9 @@ pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, options: &Option
         entropy: env.entropy.clone(),
         process_memory_bytes: options.process_memory_bytes,
     });
-    tokio::task::spawn_local(services.run());
+    kagero_env::task::spawn(services.run());
     let routes = keep_routes_updated(new_replica(), node.to_owned(), env.data_plane.clone());
-    tokio::task::spawn_local(routes);
+    kagero_env::task::spawn(routes);
     let policies = PolicyEnforcer::new(
         node.to_owned(),
         new_replica(),
@@ -291,5 +291,5 @@ pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, options: &Option
         threads.clone(),
         options.process_memory_bytes,
     );
-    tokio::task::spawn_local(policies.run());
+    kagero_env::task::spawn(policies.run());
 }

@@ -5,36 +5,36 @@
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_actors::api::admission::Admission;
+use kagero_actors::api::leader_only::LeaderOnly;
+use kagero_actors::api::logs::PodConnector;
+use kagero_actors::api::store_service::StoreService;
+use kagero_actors::api::webhooks::Webhooks;
+use kagero_actors::archive::ownership::ArchiveOwner;
+use kagero_actors::archive::snapshots::{SaveNow, SnapshotMetrics};
+use kagero_actors::leader::controllers::ControllerHost;
+use kagero_actors::leader::dispatcher::Dispatcher;
+use kagero_actors::leader::informer::{CacheReader, Informer};
+use kagero_actors::leader::machines::MachineKeeper;
+use kagero_actors::leader::outside_metrics::{MetricsClient, MetricsReader};
+use kagero_actors::leader::scheduler::Scheduler;
+use kagero_actors::membership::voters::Membership;
+use kagero_actors::metrics::{ClusterMetrics, MachineMetrics, RaftMetrics};
+use kagero_actors::protocol::client::RpcClient;
+use kagero_actors::protocol::dial;
+use kagero_actors::protocol::messages::{SnapshotStatus, Submit};
+use kagero_actors::protocol::wire::Contact;
+use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_actors::raft::peer::{LeaderListener, PeerListeners, RaftPeer};
+use kagero_actors::raft::transport::RaftTransport;
+use kagero_control::{Bootstrap, RootCa, controllers};
+use kagero_env::Env;
+use kagero_env::signer::Signer;
+use kagero_raft::PeerId;
 use prometheus::Registry;
 use tokio::sync::watch;
 
 use super::{Options, StartError, background};
-use crate::actors::api::admission::Admission;
-use crate::actors::api::leader_only::LeaderOnly;
-use crate::actors::api::logs::PodConnector;
-use crate::actors::api::store_service::StoreService;
-use crate::actors::api::webhooks::Webhooks;
-use crate::actors::archive::ownership::ArchiveOwner;
-use crate::actors::archive::snapshots::{SaveNow, SnapshotMetrics};
-use crate::actors::leader::controllers::ControllerHost;
-use crate::actors::leader::dispatcher::Dispatcher;
-use crate::actors::leader::informer::{CacheReader, Informer};
-use crate::actors::leader::machines::MachineKeeper;
-use crate::actors::leader::outside_metrics::{MetricsClient, MetricsReader};
-use crate::actors::leader::scheduler::Scheduler;
-use crate::actors::membership::voters::Membership;
-use crate::actors::metrics::{ClusterMetrics, MachineMetrics, RaftMetrics};
-use crate::actors::protocol::client::RpcClient;
-use crate::actors::protocol::dial;
-use crate::actors::protocol::messages::{SnapshotStatus, Submit};
-use crate::actors::protocol::wire::Contact;
-use crate::actors::raft::cluster_view::ClusterView;
-use crate::actors::raft::peer::{LeaderListener, PeerListeners, RaftPeer};
-use crate::actors::raft::transport::RaftTransport;
-use crate::control::{Bootstrap, RootCa, controllers};
-use crate::env::Env;
-use crate::env::signer::Signer;
-use crate::raft::PeerId;
 
 /// How often to check whether the cluster's secret has changed. The API's certificate authority is derived from that
 /// secret. Noticing a change late is harmless, because pods keep trusting the old authority for much longer.
@@ -227,7 +227,7 @@ fn bootstrap(env: &Env, options: &Options) -> Bootstrap {
 fn root_ca(signer: Signer) -> RootCa {
     let (sender, authorities) = watch::channel(signer.authorities());
     if authorities.borrow().is_some() {
-        tokio::task::spawn_local(async move {
+        kagero_env::task::spawn(async move {
             while !sender.is_closed() {
                 tokio::time::sleep(SECRET_CHECK_INTERVAL).await;
                 sender.send_replace(signer.authorities());

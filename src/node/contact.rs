@@ -4,14 +4,14 @@
 
 use std::net::SocketAddr;
 
+use kagero_actors::protocol::wire::Contact;
+use kagero_agent::NodeInfo;
+use kagero_env::Env;
+use kagero_env::gateway_listener::GatewayListener;
+use kagero_env::network::Listener;
 use kagero_pod_network::{IpFamily, Ranges};
 
 use super::{Options, StartError};
-use crate::actors::protocol::wire::Contact;
-use crate::agent::NodeInfo;
-use crate::env::Env;
-use crate::env::gateway_listener::GatewayListener;
-use crate::env::network::Listener;
 
 /// Builds the information that the agent (Kagero's kubelet) needs about its node.
 pub(super) fn node_info(env: &Env, options: &Options, contact: &Contact) -> NodeInfo {
@@ -31,7 +31,7 @@ pub(super) fn node_info(env: &Env, options: &Options, contact: &Contact) -> Node
         memory_bytes: options.memory_bytes,
         pods_max: options.pods_max,
         runtime: env.runtime.name(),
-        services: crate::agent::ServiceLinks::default(),
+        services: kagero_agent::ServiceLinks::default(),
     }
 }
 
@@ -87,7 +87,7 @@ pub(super) fn build_contact(options: &Options, peer: SocketAddr, api: SocketAddr
         token: None,
         process: None,
         api_at_gateway: false,
-        pod_network: crate::env::data_plane::mode::PodNetworkInfo::default(),
+        pod_network: kagero_env::data_plane::mode::PodNetworkInfo::default(),
     }
 }
 

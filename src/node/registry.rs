@@ -7,16 +7,15 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use actix::Actor;
+use kagero_actors::protocol::client::RpcClient;
+use kagero_actors::registry::Registry;
+use kagero_actors::registry::image_service::ImageService;
+use kagero_env::Env;
+use kagero_http::serve_registry;
 use kagero_images::Blobs;
-use tokio::task::spawn_local;
 
 use super::contact::listen_error_mapper;
 use super::{NodeActors, Options, StartError};
-use crate::actors::protocol::client::RpcClient;
-use crate::actors::registry::Registry;
-use crate::actors::registry::image_service::ImageService;
-use crate::env::Env;
-use crate::http::serve_registry;
 
 /// The settings of a node's registry for pushed images.
 #[derive(Clone, Debug)]
@@ -59,12 +58,15 @@ pub(super) async fn start(
     for (host, may_be_absent) in [("127.0.0.1", false), ("[::1]", true)] {
         let address = format!("{host}:{port}");
         match env.network.listen_for_clients(&address).await {
-            Ok(listener) => drop(spawn_local(serve_registry(listener, Rc::clone(&registry)))),
+            Ok(listener) => drop(kagero_env::task::spawn(serve_registry(
+                listener,
+                Rc::clone(&registry),
+            ))),
             Err(error) if may_be_absent && error.kind() != io::ErrorKind::AddrInUse => {}
             Err(error) => return Err(listen_error_mapper("--registry-port", &address)(error)),
         }
     }
-    spawn_local(Rc::clone(&registry).run_replication());
-    spawn_local(registry.run_garbage_collection());
+    kagero_env::task::spawn(Rc::clone(&registry).run_replication());
+    kagero_env::task::spawn(registry.run_garbage_collection());
     Ok(service)
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_store::View;
 use rand::RngCore;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -16,7 +17,6 @@ use super::bound_objects::BoundMetadataCache;
 use super::kinds::registry;
 use super::rbac::{SERVICE_ACCOUNT_PREFIX, User};
 use super::request::{Status, names};
-use crate::store::View;
 
 /// The issuer of all tokens, and their default audience: the address of the API inside of pods.
 pub const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
@@ -424,12 +424,12 @@ pub fn common_audiences(token_audiences: &[String], requested: &[String]) -> Vec
 
 #[cfg(test)]
 mod tests {
+    use crate::world::World;
     use rand::SeedableRng;
     use rand::rngs::StdRng;
     use serde_json::json;
 
     use super::*;
-    use crate::control::world::World;
 
     /// A cluster with the ServiceAccount `ci`, and a pod `p` that uses this account and asks for two tokens.
     fn world() -> World {

@@ -9,9 +9,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use kagero_store::{Revision, View};
 use serde::Deserialize;
-
-use crate::store::{Revision, View};
 
 /// The minimum size of an object whose fields are cached. A smaller object is parsed each time, which takes only tens
 /// of microseconds.
@@ -59,10 +58,10 @@ impl BoundMetadataCache {
 
 #[cfg(test)]
 mod tests {
+    use crate::world::World;
     use serde_json::json;
 
     use super::*;
-    use crate::control::world::World;
 
     #[test]
     fn a_large_object_is_parsed_again_only_after_a_change() {

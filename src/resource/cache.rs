@@ -50,8 +50,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 
 pub use super::object_key::{ObjectKey, split_key};
+use kagero_store::{Event, Record, Revision, View};
+
 use super::outside_metrics::OutsideMetrics;
-use crate::store::{Event, Record, Revision, View};
 
 /// The label of an EndpointSlice that names its Service.
 pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";

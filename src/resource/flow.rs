@@ -18,9 +18,10 @@ use serde_json::Value;
 
 pub use seats::{Refusal, Seats, Ticket};
 
+use kagero_store::View;
+
 use super::fnv;
 use super::rbac::{self, Access, SERVICE_ACCOUNT_PREFIX, Target, User};
-use crate::store::View;
 
 /// The API group of FlowSchemas and PriorityLevelConfigurations.
 pub const GROUP: &str = "flowcontrol.apiserver.k8s.io";

@@ -32,7 +32,7 @@
 //! | a message from another node | bytes, depth and values, defined where they are checked; the connection is closed | `env/frames.rs`, `env/frames/shape.rs` |
 //!
 //! Two things are checked elsewhere: whether an object is valid for its kind, and how much memory and time all requests
-//! together may use. `deploy/README.md` lists the limits for users, in "How large and how many may objects be?".
+//! together may use. `deploy/docs/reference/limits.md` lists the limits for users.
 
 use std::cell::Cell;
 use std::fmt;

@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ClusterTrustBundleProjection, Pod, VolumeProjection};
+use kagero_store::{Revision, View};
 use serde_json::Value;
 
 use super::kinds::registry;
@@ -15,7 +16,6 @@ use super::pod_certificate::carrier::PLACEHOLDER_PREFIX;
 use super::schema::json::non_empty_str;
 use super::selector::Labels;
 use super::validate::certificates::pem_blocks;
-use crate::store::{Revision, View};
 
 /// The key of the RuntimeClass handler in the result of [`ClusterScopedObjects::find`].
 pub const HANDLER_KEY: &str = "/handler";

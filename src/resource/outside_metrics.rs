@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kagero_store::View;
 use serde_json::Value;
 use url::Url;
 
@@ -14,7 +15,6 @@ use super::discovery::extensions::Extension;
 use super::kinds::registry::AnyKind;
 use super::request::names;
 use super::schema::quantity::Quantity;
-use crate::store::View;
 
 /// A metric that an autoscaler needs from another API server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -163,10 +163,10 @@ impl MetricQuery {
 
 #[cfg(test)]
 mod tests {
+    use crate::world::World;
     use serde_json::json;
 
     use super::*;
-    use crate::control::world::World;
 
     fn query(subject: Subject) -> MetricQuery {
         MetricQuery {

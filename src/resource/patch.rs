@@ -118,7 +118,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::resource::schema;
+    use crate::schema;
 
     #[test]
     fn kinds_without_a_built_in_schema_reject_strategic_merge_patches() {

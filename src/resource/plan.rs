@@ -10,6 +10,7 @@
 use std::cell::{Cell, OnceCell, RefCell};
 
 use bytes::Bytes;
+use kagero_store::{Compare, Operation, Revision, Transaction, View};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::Value;
@@ -24,7 +25,6 @@ use super::request::{
 use super::validate::{self, Causes};
 use super::webhook::conditions::StepBudget;
 use super::webhook::notes::Notes;
-use crate::store::{Compare, Operation, Revision, Transaction, View};
 
 mod account;
 mod admission;

@@ -22,8 +22,9 @@ use serde::{Deserialize, Serialize};
 pub use authorizer::Authorizer;
 pub use revoked::Revoked;
 
+use kagero_store::View;
+
 use super::object_key::{ObjectKey, split_key};
-use crate::store::View;
 
 /// The API group of roles and bindings.
 pub const GROUP: &str = "rbac.authorization.k8s.io";

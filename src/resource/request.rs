@@ -14,13 +14,13 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kagero_store::{Revision, Transaction};
 use rand::RngCore;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::resource::admission::pod_security::Level as PodSecurity;
-use crate::resource::external_calls::Answers;
-use crate::store::{Revision, Transaction};
+use crate::admission::pod_security::Level as PodSecurity;
+use crate::external_calls::Answers;
 
 /// Identifies a resource by the parts of its URL, such as `apps/v1/deployments`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -16,13 +16,13 @@ mod verdict;
 
 use std::sync::Arc;
 
+use conditions::Condition;
+use kagero_store::View;
+use matching::{Matching, Target};
 use serde_json::Value;
 
 use super::external_calls::Server;
 use super::schema::json::non_empty_str;
-use crate::store::View;
-use conditions::Condition;
-use matching::{Matching, Target};
 pub(crate) use parse_cache::OBJECTS_MAX as CACHED_OBJECTS_MAX;
 use parse_cache::ParseCache;
 pub(crate) use verdict::Verdict;

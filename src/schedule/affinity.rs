@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{
     Node, NodeAffinity, NodeSelectorTerm, Pod, PodSpec, PreferredSchedulingTerm,
 };
-
-use crate::resource::cache::storage::matches_term;
+use kagero_resource::cache::storage::matches_term;
 
 /// A pod's node affinity.
 pub(crate) fn node_affinity(spec: &PodSpec) -> Option<&NodeAffinity> {

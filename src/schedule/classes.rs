@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::ObjectKey;
+use kagero_resource::schema::quantity::QuantityError;
 
 use super::demand::{Demand, controller_uid};
 use super::pods_by_traits::PodTraits;
 use super::work::{pod_rule_count, requirement_count};
-use crate::resource::ObjectKey;
-use crate::resource::schema::quantity::QuantityError;
 
 /// The maximum total number of requirements (tolerations, selectors, ports, …) of the pods in one batch. Reading and
 /// comparing that many requirements takes a few milliseconds. A typical pod has ten requirements.

@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
+use kagero_resource::cache::pods::{is_terminated, is_terminating, node_name};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::{Cache, ObjectKey};
 
 use super::demand::{Demand, image_hashes};
 use super::node_state::NodeState;
 use super::numbered_nodes::NumberedNodes;
 use super::pods_by_traits::{PodTraits, PodsByTraits};
-use crate::resource::cache::pods::{is_terminated, is_terminating, node_name};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::{Cache, ObjectKey};
 
 /// Says which pending pods the scheduler tries to place again after a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,11 +6,10 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use k8s_openapi::api::core::v1::Pod;
-
-use crate::resource::cache::controller_of;
-use crate::resource::cache::pods::{is_terminating, other_requests, requests};
-use crate::resource::cache::storage::claims_of;
-use crate::resource::schema::quantity::QuantityError;
+use kagero_resource::cache::controller_of;
+use kagero_resource::cache::pods::{is_terminating, other_requests, requests};
+use kagero_resource::cache::storage::claims_of;
+use kagero_resource::schema::quantity::QuantityError;
 
 /// When nodes are scored, a pod without a CPU request counts as this much CPU (Kubernetes' `DefaultMilliCPURequest`).
 const CPU_MILLIS_DEFAULT: u64 = 100;

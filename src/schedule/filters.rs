@@ -4,6 +4,9 @@
 //! (`neighbours.rs`) are checked last. `scores.rs` compares the nodes that pass.
 
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
+use kagero_resource::cache::pods::EPHEMERAL_STORAGE;
+use kagero_resource::cache::taints::{NOT_READY, UNSCHEDULABLE, taints, tolerates};
+use kagero_resource::schema::quantity::Quantity;
 
 use super::affinity;
 use super::demand::Demand;
@@ -11,9 +14,6 @@ use super::neighbours::Neighbours;
 use super::node_state::{NodeState, allocatable};
 use super::reason::Reason;
 use super::storage::VolumeNeeds;
-use crate::resource::cache::pods::EPHEMERAL_STORAGE;
-use crate::resource::cache::taints::{NOT_READY, UNSCHEDULABLE, taints, tolerates};
-use crate::resource::schema::quantity::Quantity;
 
 /// A pod to place, with everything that the filters and scores need to know about the pod.
 #[derive(Clone, Copy)]

@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kagero_resource::Cache;
+use kagero_resource::selector::selects;
 
 use super::cluster::Cluster;
 use super::pods_by_traits::{PodTraits, Term, TermKind, with_label_keys};
 use super::reason::Reason;
 use super::tally::Tally;
 use super::topology_map::{NodeInclusion, TopologyMap, TopologyMaps, label};
-use crate::resource::Cache;
-use crate::resource::selector::selects;
 
 /// How strongly a bound pod's required affinity attracts the pending pod that it selects (Kubernetes'
 /// `hardPodAffinityWeight`).

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::Node;
+use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
+use kagero_resource::schema::quantity::Quantity;
 
 use super::demand::{Demand, HostPort};
-use crate::resource::cache::nodes::{is_ready, termination_notice_of};
-use crate::resource::schema::quantity::Quantity;
 
 /// The maximum number of pods on a node that does not report a limit. This is Kubernetes' default.
 const PODS_MAX_DEFAULT: u64 = 110;

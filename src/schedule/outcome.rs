@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use kagero_resource::ObjectKey;
+
 use super::preemption::Preemption;
-use crate::resource::ObjectKey;
 
 /// The node chosen for a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]

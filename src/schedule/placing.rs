@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use kagero_resource::limits::{CAUSE_BYTES_MAX, without_middle};
+use kagero_resource::{Cache, ObjectKey};
 use rand::RngCore;
 
 use super::candidates::{Candidates, Search};
@@ -21,8 +23,6 @@ use super::preemption::{DisruptionBudgets, Preemptor};
 use super::reason::Reason;
 use super::storage::VolumeNeeds;
 use super::topology_map::TopologyMaps;
-use crate::resource::limits::{CAUSE_BYTES_MAX, without_middle};
-use crate::resource::{Cache, ObjectKey};
 
 /// The maximum number of reasons in the message about an unschedulable pod. The most frequent reasons are kept. Without
 /// a limit, each node could add its own reason.

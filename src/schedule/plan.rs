@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::ObjectKey;
 use rand::RngCore;
 
 use super::classes::{Class, classes, priority};
@@ -14,7 +15,6 @@ use super::cluster::Cluster;
 use super::outcome::Plan;
 use super::placing::{NODES_COMPARED_MIN, SearchState, place};
 use super::work::check_cost;
-use crate::resource::ObjectKey;
 
 /// How often one plan may check whether a pod fits on a node. That many checks take a few milliseconds. If there are
 /// thousands of nodes and all pods differ, this limit lets one plan place only a few pods.

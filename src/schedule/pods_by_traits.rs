@@ -13,10 +13,9 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use k8s_openapi::api::core::v1::{Namespace, Pod, PodAffinityTerm, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
-
-use crate::resource::cache::pods::is_terminating;
-use crate::resource::selector::selects;
-use crate::resource::{Cache, ObjectKey};
+use kagero_resource::cache::pods::is_terminating;
+use kagero_resource::selector::selects;
+use kagero_resource::{Cache, ObjectKey};
 
 /// Labels that differ between the pods of one controller.
 const PER_POD_LABELS: [&str; 3] = [

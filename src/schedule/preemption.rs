@@ -18,6 +18,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kagero_resource::cache::pods::is_terminating;
+use kagero_resource::selector::selects;
+use kagero_resource::{Cache, ObjectKey};
 use rand::{Rng, RngCore};
 
 use super::cluster::Cluster;
@@ -28,9 +31,6 @@ use super::node_state::NodeState;
 use super::pods_by_traits::PodTraits;
 use super::reason::Reason;
 use super::storage::VolumeNeeds;
-use crate::resource::cache::pods::is_terminating;
-use crate::resource::selector::selects;
-use crate::resource::{Cache, ObjectKey};
 
 /// The search stops after it has found this many nodes on which preemption helps (Kubernetes'
 /// `minCandidateNodesAbsolute`).

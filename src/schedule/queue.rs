@@ -8,10 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::pods::{is_bound, is_terminated, is_terminating};
 use rand::{Rng, RngCore};
-
-use crate::resource::ObjectKey;
-use crate::resource::cache::pods::{is_bound, is_terminated, is_terminating};
 
 /// First back-off of a pod that did not fit (Kubernetes' `podInitialBackoffSeconds`).
 const BACKOFF_INITIAL: Duration = Duration::from_secs(1);

@@ -4,11 +4,11 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::request::time;
+use kagero_resource::{ObjectKey, PatchType, Request, ResourceName, Verb, Writer};
 use serde_json::{Value, json};
 
 use super::outcome::Binding;
-use crate::resource::request::time;
-use crate::resource::{ObjectKey, PatchType, Request, ResourceName, Verb, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:scheduler",

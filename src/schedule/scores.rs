@@ -9,7 +9,7 @@ use super::filters::PodInfo;
 #[cfg(doc)]
 use super::neighbours::Neighbours;
 use super::node_state::NodeState;
-use crate::resource::cache::taints::{taints, tolerates};
+use kagero_resource::cache::taints::{taints, tolerates};
 
 /// Costs of one node for one pod, the most important first; lower is better.
 pub(crate) type Cost = [i64; COST_FUNCTIONS.len()];

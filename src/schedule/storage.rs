@@ -8,15 +8,15 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
-use serde_json::json;
-
-use super::reason::Reason;
-use crate::resource::cache::nodes::join_token;
-use crate::resource::cache::storage::{
+use kagero_resource::cache::nodes::join_token;
+use kagero_resource::cache::storage::{
     LOCAL_PATH, SELECTED_NODE, annotation, best_available_volume, bound_volume, claims_of,
     class_of, is_usable_on, phase, volume_name, waits_for_first_consumer,
 };
-use crate::resource::{Cache, ObjectKey, Request, Writer};
+use kagero_resource::{Cache, ObjectKey, Request, Writer};
+use serde_json::json;
+
+use super::reason::Reason;
 
 const WRITER: Writer = Writer {
     user: "system:kagero:scheduler",

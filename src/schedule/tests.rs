@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::{Cache, ObjectKey};
+use kagero_store::{Command, Operation, ProposalId, Store, Transaction};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 use super::{Cluster, Plan, Retry, plan};
-use crate::resource::{Cache, ObjectKey};
-use crate::store::{Command, Operation, ProposalId, Store, Transaction};
 
 /// Builds a cache from pairs of (key prefix, object), such as `("pods", pod)`.
 pub(super) fn cache(objects: &[(&str, Value)]) -> Cache {
@@ -423,7 +423,7 @@ fn deleting_a_pod_frees_capacity_and_assuming_a_pod_takes_it() {
     let pending = [pod("p", spec_with_requests("1", "1Mi"))];
     let mut entropy = StdRng::seed_from_u64(1);
     assert!(plan(&cluster, &pending, &mut entropy).bindings.is_empty());
-    let change = crate::resource::cache::Change {
+    let change = kagero_resource::cache::Change {
         kind_prefix: "pods".into(),
         key: ObjectKey::new("default", "b"),
         uid: String::new(),

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod, TopologySpreadConstraint};
+use kagero_resource::cache::taints::{taints, tolerates};
 
 use super::affinity;
 use super::cluster::Cluster;
 use super::numbered_nodes;
-use crate::resource::cache::taints::{taints, tolerates};
 
 /// The maximum number of maps that a plan caches. A cluster needs few different maps, and each takes a few hundred
 /// kilobytes if there are thousands of nodes.

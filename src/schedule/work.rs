@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::storage::claims_of;
 
 use super::affinity;
 use super::cluster::Cluster;
 use super::neighbours::TRAITS_PER_CHECK;
-use crate::resource::ObjectKey;
-use crate::resource::cache::storage::claims_of;
 
 /// Checking this many requirements, such as tolerations, takes as long as one node check.
 const REQUIREMENTS_PER_CHECK: usize = 4;

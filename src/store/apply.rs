@@ -181,7 +181,7 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::ProposalId;
+    use crate::ProposalId;
 
     fn put(key: &str) -> Operation {
         Operation::Put {

@@ -32,7 +32,7 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::{Command, Compare, OUTCOMES_REMEMBERED_MAX, Operation, Transaction};
+    use crate::{Command, Compare, OUTCOMES_REMEMBERED_MAX, Operation, Transaction};
 
     const fn id(sequence: u64) -> ProposalId {
         ProposalId {

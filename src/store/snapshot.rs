@@ -270,7 +270,7 @@ fn ensure(condition: bool, problem: &'static str) -> Result<(), RestoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::Store;
+    use crate::Store;
 
     fn restore_error(body: Vec<u8>) -> String {
         Store::restore(&with_checksum(body))

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures::future::join_all;
-use kagero::actors::protocol::messages::{ClusterStatus, MemberStatus};
-use kagero::cli::client::Client;
-use kagero::raft::PeerId;
+use kagero_actors::protocol::messages::{ClusterStatus, MemberStatus};
+use kagero_client::client::Client;
+use kagero_raft::PeerId;
 
 use super::testbed::Testbed;
 use crate::checkers::leaders::LeaderChecker;

@@ -12,9 +12,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use kagero::cli::access::{Credentials, read_secret};
-use kagero::cli::client::Client;
-use kagero::env::network::Network as ClientNetwork;
+use kagero_client::access::{Credentials, read_secret};
+use kagero_client::client::Client;
+use kagero_env::network::Network as ClientNetwork;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rustix::process::Signal;

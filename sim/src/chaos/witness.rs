@@ -18,8 +18,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use kagero::cli::client::{ClientError, WatchStream};
-use kagero::store::Revision;
+use kagero_client::client::{ClientError, WatchStream};
+use kagero_store::Revision;
 use serde_json::Value;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kagero::store::Revision;
+use kagero_store::Revision;
 use serde_json::Value;
 
 /// The acknowledged writes. Each of these writes created one object.

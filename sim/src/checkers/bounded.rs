@@ -2,9 +2,9 @@
 //!
 //! The actors' mailboxes are not checked, because Kagero does not publish their lengths.
 
-use kagero::actors::raft::cluster_view::ClusterView;
-use kagero::raft::Config;
-use kagero::store::HistoryBounds;
+use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_raft::Config;
+use kagero_store::HistoryBounds;
 
 use crate::world::Plan;
 

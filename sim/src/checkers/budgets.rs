@@ -18,7 +18,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kagero::store::{Event, Revision};
+use kagero_store::{Event, Revision};
 use serde_json::Value;
 
 use crate::history::applied::{AppliedHistory, POD_PREFIX};
@@ -166,7 +166,7 @@ fn is_evicted(pod: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use kagero::store::Record;
+    use kagero_store::Record;
     use serde_json::json;
 
     use super::*;

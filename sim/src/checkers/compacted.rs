@@ -6,7 +6,7 @@
 //! must explain the floor. The floor of any replica is accepted, because a node without a replica forwards the watch to
 //! another node.
 
-use kagero::store::{HistoryBounds, Revision};
+use kagero_store::{HistoryBounds, Revision};
 
 use crate::history::applied::{AppliedHistory, HistorySize};
 use crate::history::epochs::{epoch_of, first_revision};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kagero::actors::raft::cluster_view::ClusterView;
-use kagero::store::View;
+use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_store::View;
 use serde_json::Value;
 
 use crate::world::machine::ContainerStop;
@@ -75,8 +75,8 @@ fn is_wanted(store: &View, stop: &ContainerStop) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kagero::agent::PodRef;
-    use kagero::raft::Role;
+    use kagero_agent::PodRef;
+    use kagero_raft::Role;
     use serde_json::json;
 
     use super::super::fixtures::{cluster_view, store};

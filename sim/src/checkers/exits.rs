@@ -9,8 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kagero::actors::raft::cluster_view::ClusterView;
-use kagero::raft::PeerId;
+use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_raft::PeerId;
 
 /// Which epochs had a leader, and the epoch of each process.
 #[derive(Debug, Default)]

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kagero::actors::raft::cluster_view::ClusterView;
-use kagero::actors::raft::peer::SoftState;
-use kagero::raft::{ClusterId, PeerId, Role, Term};
-use kagero::store::{
+use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_actors::raft::peer::SoftState;
+use kagero_raft::{ClusterId, PeerId, Role, Term};
+use kagero_store::{
     Command, Event, Operation as StoreOperation, ProposalId, Record, Revision, Store, Transaction,
 };
 use serde_json::json;

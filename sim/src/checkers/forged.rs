@@ -2,7 +2,7 @@
 //! `world/edges/forger.rs` makes a worker send forged pod statuses and Events. The cluster must never store
 //! them.
 
-use kagero::store::View;
+use kagero_store::View;
 
 use crate::world::edges::FORGED_REASON;
 
@@ -26,7 +26,7 @@ pub fn check(before: &View, after: &View) -> Result<(), ForgeryStored> {
 
 #[cfg(test)]
 mod tests {
-    use kagero::store::{Command, Operation, ProposalId, Store, Transaction};
+    use kagero_store::{Command, Operation, ProposalId, Store, Transaction};
 
     use super::*;
 

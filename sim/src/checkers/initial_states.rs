@@ -16,8 +16,8 @@
 
 use std::collections::BTreeSet;
 
-use kagero::actors::protocol::messages::RecoveryRecord;
-use kagero::store::Revision;
+use kagero_actors::protocol::messages::RecoveryRecord;
+use kagero_store::Revision;
 
 use crate::clients::contenders::MARK_KEY;
 use crate::history::applied::{AppliedHistory, Content, WATCHED_PREFIX};

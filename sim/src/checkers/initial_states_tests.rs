@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use kagero::actors::protocol::messages::{RecoveryMember, RestoreRecord};
-use kagero::raft::PeerId;
+use kagero_actors::protocol::messages::{RecoveryMember, RestoreRecord};
+use kagero_raft::PeerId;
 
 use super::super::fixtures::{content, history_with_changes, initial_state, operation, record};
 use super::*;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use kagero::actors::raft::cluster_view::ClusterView;
-use kagero::raft::{PeerId, Role, Term};
+use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_raft::{PeerId, Role, Term};
 
 /// The checker's state: the leader of each term, by (epoch, term).
 #[derive(Debug, Default)]

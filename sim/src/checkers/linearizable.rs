@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use kagero::store::Revision;
+use kagero_store::Revision;
 
 use crate::clients::contenders::{MARK_KEY, POOL_LABEL};
 use crate::history::applied::{AppliedHistory, Content, ObjectState};

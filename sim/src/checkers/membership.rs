@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kagero::actors::raft::peer::SoftState;
-use kagero::raft::{Configuration, PeerId, Role, Term};
+use kagero_actors::raft::peer::SoftState;
+use kagero_raft::{Configuration, PeerId, Role, Term};
 
 /// Compares each configuration of a leader with the previous one.
 #[derive(Debug, Default)]

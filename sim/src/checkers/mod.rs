@@ -29,9 +29,9 @@ pub mod services;
 pub mod unique;
 pub mod watches;
 
-use self::bounded::Bounds;
-use kagero::actors::raft::cluster_view::ClusterView;
+use kagero_actors::raft::cluster_view::ClusterView;
 
+use self::bounded::Bounds;
 use crate::history::History;
 use crate::history::applied::AppliedHistory;
 use crate::history::epochs::AppliedProgress;

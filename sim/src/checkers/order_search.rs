@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kagero::store::Revision;
+use kagero_store::Revision;
 use porcupine_rs::{CheckResult, Model, Operation as SearchOperation, check_operations_timeout};
 
 use super::linearizable::mark;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kagero::store::View;
+use kagero_store::View;
 use serde_json::Value;
 
 /// All owners of an object are gone. The field is the object's key.

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use kagero::env::data_plane::{AllowRule, Peers, PodPolicies};
+use kagero_env::data_plane::{AllowRule, Peers, PodPolicies};
 
 use crate::world::World;
 
@@ -74,7 +74,7 @@ fn is_allowed(rules: Option<&PodPolicies>, from: IpAddr, to: IpAddr) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use kagero::env::data_plane::PodPolicy;
+    use kagero_env::data_plane::PodPolicy;
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kagero::actors::raft::cluster_view::ClusterView;
-use kagero::store::Revision;
+use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_store::Revision;
 
 /// Replicas at the same revision differ.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,7 +46,7 @@ pub fn check(replicas: &BTreeMap<String, ClusterView>) -> Result<(), Diverged> {
 
 #[cfg(test)]
 mod tests {
-    use kagero::raft::Role;
+    use kagero_raft::Role;
 
     use super::super::fixtures::{cluster_view, store};
     use super::*;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use kagero::actors::raft::cluster_view::ClusterView;
-use kagero::raft::{PeerId, Term};
-use kagero::store::Revision;
+use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_raft::{PeerId, Term};
+use kagero_store::Revision;
 
 /// The last revision and term that were seen for each process.
 #[derive(Debug, Default)]

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use kagero::raft::Term;
-use kagero::store::View;
+use kagero_raft::Term;
+use kagero_store::View;
 use serde_json::Value;
 
 use crate::world::World;

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kagero::agent::PodRef;
+use kagero_agent::PodRef;
 
 use crate::world::World;
 

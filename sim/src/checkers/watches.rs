@@ -18,9 +18,9 @@
 //! - IsCreate: ADDED is sent only for objects that did not exist, or did not match, before.
 //! - PrevKV: a DELETED event contains the object's previous state. Other Kubernetes events do not contain that state.
 
-use kagero::store::Revision;
-
 use std::collections::BTreeMap;
+
+use kagero_store::Revision;
 
 use crate::history::applied::{AppliedHistory, Change, Content, ObjectState};
 use crate::history::{Connection, Watch, WatchEvent, WatcherPosition};

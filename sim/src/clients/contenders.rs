@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use kagero::cli::client::{Client, ClientError, Patch};
-use kagero::store::Revision;
+use kagero_client::client::{Client, ClientError, Patch};
+use kagero_store::Revision;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 

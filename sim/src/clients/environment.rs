@@ -8,7 +8,7 @@ use std::cell::RefMut;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use kagero::cli::client::Client;
+use kagero_client::client::Client;
 
 use crate::checkers::acknowledged::Acknowledged;
 use crate::history::History;

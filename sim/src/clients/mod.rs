@@ -9,7 +9,7 @@ pub mod writers;
 
 use std::time::Duration;
 
-use kagero::cli::client::Client;
+use kagero_client::client::Client;
 use tokio::task::JoinHandle;
 
 pub(crate) use environment::Environment;

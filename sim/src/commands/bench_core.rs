@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use bytes::Bytes;
 use clap::Args;
-use kagero::raft::{
+use kagero_raft::{
     ClusterId, Config, Configuration, Envelope, Input, PeerId, Raft, Ready, Role, Start,
 };
 use rand::SeedableRng;

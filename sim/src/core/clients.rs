@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kagero::raft::{Answer, Index, Input, PeerId, Rejected, Tag, Term};
-use kagero::store::{Applied, Command, Compare, Operation, Outcome, ProposalId, Transaction};
+use kagero_raft::{Answer, Index, Input, PeerId, Rejected, Tag, Term};
+use kagero_store::{Applied, Command, Compare, Operation, Outcome, ProposalId, Transaction};
 use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 

@@ -2,7 +2,7 @@
 //!
 //! `batch.rs` decides whether a count of zero is a failure.
 
-use kagero::raft::{Counters, Message, Raft};
+use kagero_raft::{Counters, Message, Raft};
 
 /// Defines [`Counter`] and [`COUNTERS`] from lines of the form: kind, name, description.
 macro_rules! counters {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kagero::raft::{
+use kagero_raft::{
     ClusterId, Configuration, Entry, Envelope, Input, Message, Payload, PeerId, Role, Start,
 };
 use rand::Rng;

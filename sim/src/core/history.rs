@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use kagero::raft::{
+use kagero_raft::{
     BOOTSTRAP_INDEX, BOOTSTRAP_TERM, Configuration, Entry, Index, Message, Payload, PeerId, Raft,
     Ready, Role, Snapshot, Term,
 };

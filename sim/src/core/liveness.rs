@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use kagero::raft::PeerId;
+use kagero_raft::PeerId;
 
 use super::world::World;
 

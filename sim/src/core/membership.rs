@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kagero::raft::{Change, Input, MemberCandidate, MembershipLimits, PeerId, plan_membership};
+use kagero_raft::{Change, Input, MemberCandidate, MembershipLimits, PeerId, plan_membership};
 use rand::Rng;
 use rand::seq::IteratorRandom;
 

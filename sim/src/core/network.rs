@@ -7,7 +7,7 @@ use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-use kagero::raft::{Envelope, PeerId};
+use kagero_raft::{Envelope, PeerId};
 
 /// A future event.
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use kagero::raft::Config;
+use kagero_raft::Config;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;

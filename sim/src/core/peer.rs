@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use kagero::raft::{Envelope, Index, Raft};
-use kagero::store::{Revision, Store};
+use kagero_raft::{Envelope, Index, Raft};
+use kagero_store::{Revision, Store};
 
 /// The rate of a correct clock. A rate is the speed of a clock in thousandths of the correct speed.
 pub const CORRECT_RATE: u32 = 1_000;

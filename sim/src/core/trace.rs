@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use kagero::raft::{Input, Raft, Ready, Role, show};
+use kagero_raft::{Input, Raft, Ready, Role, show};
 
 use super::checkers::StateBefore;
 

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kagero::raft::{
+use kagero_raft::{
     ClusterId, Config, Configuration, Envelope, Input, Message, PeerId, Raft, Ready, Role, Start,
 };
-use kagero::store::Store;
+use kagero_store::Store;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};

@@ -13,10 +13,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix::Recipient;
-use kagero::actors::protocol::messages::Watch;
-use kagero::actors::raft::cluster_view::ClusterView;
-use kagero::raft::{Index, PeerId, Term};
-use kagero::store::{Event, Record, Revision};
+use kagero_actors::protocol::messages::Watch;
+use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_raft::{Index, PeerId, Term};
+use kagero_store::{Event, Record, Revision};
 use serde_json::Value;
 use tokio::sync::watch;
 

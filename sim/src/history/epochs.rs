@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kagero::actors::protocol::messages::{RecoveryRecord, RestoreRecord};
-use kagero::raft::{Index, Term};
-use kagero::store::{Record, Revision, View};
+use kagero_actors::protocol::messages::{RecoveryRecord, RestoreRecord};
+use kagero_raft::{Index, Term};
+use kagero_store::{Record, Revision, View};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

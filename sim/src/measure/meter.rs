@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kagero::actors::raft::peer::SoftState;
-use kagero::raft::{PeerId, Term};
-use kagero::store::Revision;
+use kagero_actors::raft::peer::SoftState;
+use kagero_raft::{PeerId, Term};
+use kagero_store::Revision;
 
 use crate::measure::figures::{Figure, Figures};
 
@@ -201,7 +201,7 @@ impl Meter {
 mod tests {
     use std::sync::Arc;
 
-    use kagero::raft::{ClusterId, Configuration, Role};
+    use kagero_raft::{ClusterId, Configuration, Role};
 
     use super::*;
 

@@ -9,8 +9,8 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kagero::actors::raft::peer::SoftState;
-use kagero::raft::Role;
+use kagero_actors::raft::peer::SoftState;
+use kagero_raft::Role;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id};
 use tracing::subscriber::Interest;

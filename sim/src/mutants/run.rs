@@ -165,6 +165,19 @@ fn format_row(
     )
 }
 
+/// A file's path and text in the small crate, where `kagero_raft` and `kagero_store` are modules, so that they share the
+/// switch for their assertions.
+fn as_module(path: &str, text: &str) -> (String, String) {
+    let text = match path
+        .strip_prefix("src/")
+        .and_then(|rest| rest.split_once('/'))
+    {
+        Some((module, _)) => text.replace("crate::", &format!("crate::{module}::")),
+        None => text.replace("kagero_", "kagero::"),
+    };
+    (path.replace("/lib.rs", "/mod.rs"), text)
+}
+
 /// The small crate in which mutants are built, with its sources.
 struct MutantBuild {
     directory: PathBuf,
@@ -199,7 +212,8 @@ impl MutantBuild {
                 Some(mutant) => mutant.patched(path, text).map_err(|error| anyhow!(error))?,
                 None => text.clone(),
             };
-            self.write(path, &patched)?;
+            let (path, text) = as_module(path, &patched);
+            self.write(&path, &text)?;
         }
         Ok(())
     }

@@ -9,13 +9,13 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero::actors::membership::certificate::CertificateRenewer;
-use kagero::env::Env;
-use kagero::env::entropy::Entropy;
-use kagero::env::machine::NoMachine;
-use kagero::env::objects::Objects;
-use kagero::env::worker_threads::WorkerThreads;
-use kagero::node::{self, Options};
+use kagero_actors::membership::certificate::CertificateRenewer;
+use kagero_env::Env;
+use kagero_env::entropy::Entropy;
+use kagero_env::machine::NoMachine;
+use kagero_env::objects::Objects;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_node::{self as node, Options};
 use serde_json::Value;
 
 use crate::checkers::Checks;
@@ -224,7 +224,7 @@ fn node_options(plan: &Plan, name: &str, machine_id: String, boot_id: String) ->
         auto_recover: plan.auto_recover,
         snapshot_interval: plan.snapshot_interval.unwrap_or(Duration::MAX),
         service_cidr: vec!["10.43.0.0/16".to_owned()],
-        pod_security: kagero::resource::PodSecurity::default(),
+        pod_security: kagero_resource::PodSecurity::default(),
         manifests: plan.manifests.clone(),
         consensus: plan.consensus.clone(),
         history: plan.watch_history,

@@ -10,11 +10,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use kagero::agent::{
+use kagero_agent::{
     ContainerRecord, ContainerState, Exit, Inventory, PodRef, SandboxRecord, Volume,
 };
-use kagero::env::checkpoint::Checkpoint;
-use kagero::env::data_plane::{Backends, Binding, MachineRoutes, PodPolicies};
+use kagero_env::checkpoint::Checkpoint;
+use kagero_env::data_plane::{Backends, Binding, MachineRoutes, PodPolicies};
 
 use crate::world::API_PORT;
 use crate::world::edges::{PauseSwitch, SimClock};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kagero::raft::PeerId;
+use kagero_raft::PeerId;
 
 use super::World;
 use crate::measure::figures::{Figure, Figures};

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use kagero::actors::leader::manifests::Manifest;
-use kagero::control::machines::MachineOptions;
-use kagero::raft::Config;
-use kagero::store::HistoryBounds;
+use kagero_actors::leader::manifests::Manifest;
+use kagero_control::machines::MachineOptions;
+use kagero_raft::Config;
+use kagero_store::HistoryBounds;
 
 use crate::world::faults::Schedule;
 

@@ -15,21 +15,21 @@ use std::time::Duration;
 
 use actix::Recipient;
 use futures::stream::{self, StreamExt};
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::reservation::{Limit, Reservation};
+use kagero_resource::external_calls::{Answers, Question};
+use kagero_resource::schema::json::memory_bytes;
+use kagero_resource::{Reply, Request, Status};
 use rand::RngCore;
+use reserved::Reserved;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use super::webhooks::Webhooks;
-use crate::actors::protocol::errors::stopping;
-use crate::actors::protocol::messages::{Consistency, GetWebhookCalls, Submit};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::memory_shortage::MemoryShortage;
-use crate::env::reservation::{Limit, Reservation};
-use crate::resource::external_calls::{Answers, Question};
-use crate::resource::schema::json::memory_bytes;
-use crate::resource::{Reply, Request, Status};
-use reserved::Reserved;
+use crate::protocol::errors::stopping;
+use crate::protocol::messages::{Consistency, GetWebhookCalls, Submit};
 
 /// The time limit for all webhook calls of one write together. Kubernetes has the same limit for a request.
 const WEBHOOKS_TIMEOUT: Duration = Duration::from_secs(60);

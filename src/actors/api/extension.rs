@@ -5,12 +5,12 @@ use std::io;
 
 use hyper::HeaderMap;
 use hyper::header::{HOST, HeaderName, HeaderValue};
+use kagero_env::network::BoxStream;
+use kagero_resource::discovery::extensions::Extension;
+use kagero_resource::rbac::User;
 use kagero_trust::ChainAndKey;
 
 use super::webhooks::Webhooks;
-use crate::env::network::BoxStream;
-use crate::resource::discovery::extensions::Extension;
-use crate::resource::rbac::User;
 
 fn service_host_name(server: &Extension) -> String {
     let (namespace, name) = &server.service;

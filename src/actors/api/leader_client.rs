@@ -8,31 +8,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Addr;
+use commit::ProposalIds;
+use commit_window::CommitWindow;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_raft::Term;
+use kagero_resource::cache::usage::ClusterUsage;
+use kagero_resource::{PodSecurity, Status};
+use kagero_store::{Event, Revision, View};
+use plan_memory::PlanMemory;
+use prefix_locks::PrefixLocks;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::status::describe_cluster;
-use crate::actors::protocol::client::{RpcClient, RpcError, RpcRequest};
-use crate::actors::protocol::errors::{
-    self, expired, is_not_leader, no_leader, outcome_unknown, stopping,
-};
-use crate::actors::protocol::messages::{ClusterStatus, SnapshotStatus};
-use crate::actors::protocol::wire::{Answer, Call, Contact};
-use crate::actors::raft::cluster_view::ClusterView;
-use crate::actors::raft::peer::{GetHistory, GetStatus, RaftPeer, ReadIndex};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::worker_threads::WorkerThreads;
-use crate::raft::Term;
-use crate::resource::cache::usage::ClusterUsage;
-use crate::resource::{PodSecurity, Status};
-use crate::store::{Event, Revision, View};
-use commit::ProposalIds;
-use commit_window::CommitWindow;
-use plan_memory::PlanMemory;
-use prefix_locks::PrefixLocks;
+use crate::protocol::client::{RpcClient, RpcError, RpcRequest};
+use crate::protocol::errors::{self, expired, is_not_leader, no_leader, outcome_unknown, stopping};
+use crate::protocol::messages::{ClusterStatus, SnapshotStatus};
+use crate::protocol::wire::{Answer, Call, Contact};
+use crate::raft::cluster_view::ClusterView;
+use crate::raft::peer::{GetHistory, GetStatus, RaftPeer, ReadIndex};
 
 pub mod commit;
 pub mod commit_window;

@@ -9,11 +9,11 @@
 //! to wait for at most one batch.
 
 use actix::prelude::*;
+use kagero_resource::{Reply, Status};
 
 use super::store_service::{StoreService, SubmitIfLeading};
-use crate::actors::protocol::errors::stopping;
-use crate::actors::protocol::messages::Submit;
-use crate::resource::{Reply, Status};
+use crate::protocol::errors::stopping;
+use crate::protocol::messages::Submit;
 
 /// The maximum number of writes in a batch. Turning so many writes into transactions takes a few milliseconds.
 const BATCH_SIZE_MAX: usize = 16;

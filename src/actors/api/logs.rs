@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use bytes::Bytes;
+use kagero_env::frames::{ConnectionError, Inbox, Outbox};
+use kagero_env::network::Network;
+use kagero_env::runtime::LOG_PIECES_MAX;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_resource::Status;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::actors::cancellation::Cancellable;
-use crate::actors::protocol::dial::dial_node;
-use crate::actors::protocol::errors::stopping;
-use crate::actors::protocol::messages::{Consistency, GetView, LogStream, OpenLog};
-use crate::actors::protocol::node_messages::ReadLog;
-use crate::actors::protocol::registration::decode_registered_node;
-use crate::actors::protocol::wire::{Contact, FromDialler, FromListener};
-use crate::env::frames::{ConnectionError, Inbox, Outbox};
-use crate::env::network::Network;
-use crate::env::runtime::LOG_PIECES_MAX;
-use crate::env::worker_threads::WorkerThreads;
-use crate::resource::Status;
+use crate::cancellation::Cancellable;
+use crate::protocol::dial::dial_node;
+use crate::protocol::errors::stopping;
+use crate::protocol::messages::{Consistency, GetView, LogStream, OpenLog};
+use crate::protocol::node_messages::ReadLog;
+use crate::protocol::registration::decode_registered_node;
+use crate::protocol::wire::{Contact, FromDialler, FromListener};
 
 /// How long the pod's node may take to open the log. This time is exceeded only if the container engine hangs.
 const OPEN_TIMEOUT_MS: u64 = 10_000;
@@ -32,7 +32,7 @@ const CHUNKS_IN_FLIGHT_MAX: usize = 4;
 const QUEUED_CHUNKS_MAX: usize = 16;
 
 /// The actor that connects to a pod's node. It answers [`OpenLog`] and
-/// [`OpenStream`](crate::actors::protocol::streams::OpenStream).
+/// [`OpenStream`](crate::protocol::streams::OpenStream).
 pub struct PodConnector {
     pub(super) network: Rc<dyn Network>,
     pub(super) store_reader: Recipient<GetView>,
@@ -115,7 +115,7 @@ async fn open_log(
         Some(Err(error)) => return Err(unreachable_error(error.to_string())),
         None => return Err(unreachable_error("connection closed".to_owned())),
     }
-    tokio::task::spawn_local(forward_chunks(outbox, inbox, chunks));
+    kagero_env::task::spawn(forward_chunks(outbox, inbox, chunks));
     Ok(stream)
 }
 

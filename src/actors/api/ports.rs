@@ -2,16 +2,16 @@
 //! any node of the cluster.
 
 use bytes::Bytes;
+use kagero_env::exec::{Exec, ExecOutput};
+use kagero_resource::Status;
+use kagero_resource::cache::SERVICE_NAME_LABEL;
+use kagero_resource::kinds::registry::{self, KindInfo};
+use kagero_resource::schema::json::items;
+use kagero_store::View;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, Join, duplex, join, split};
 
-use crate::actors::protocol::streams::{OpenStream, StreamTarget};
-use crate::env::exec::{Exec, ExecOutput};
-use crate::resource::Status;
-use crate::resource::cache::SERVICE_NAME_LABEL;
-use crate::resource::kinds::registry::{self, KindInfo};
-use crate::resource::schema::json::items;
-use crate::store::View;
+use crate::protocol::streams::{OpenStream, StreamTarget};
 
 /// The size of the buffer between the pod's connection and the caller, in bytes.
 const PIPE_BYTES: usize = 64 << 10;
@@ -80,7 +80,7 @@ pub fn into_stream(exec: Exec) -> Join<DuplexStream, DuplexStream> {
         // The caller may have closed its end already.
         let _ = to_caller.shutdown().await;
     };
-    tokio::task::spawn_local(async move {
+    kagero_env::task::spawn(async move {
         tokio::select! {
             biased;
             () = copy_output => {}
@@ -193,11 +193,11 @@ pub fn service_endpoint(
 
 #[cfg(test)]
 mod tests {
+    use kagero_store::Store;
     use serde_json::json;
 
     use super::*;
-    use crate::actors::testing::store::write;
-    use crate::store::Store;
+    use crate::testing::store::write;
 
     /// Regression test: the connection to a pod that read nothing stayed open after the caller had gone.
     #[actix::test]

@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use async_trait::async_trait;
+use kagero_env::connection_limiter::ConnectionLimiter;
+use kagero_env::network::{BoxStream, Listener, Network, Remote};
+use kagero_raft::ClusterId;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::actors::membership::joiner::Joiner;
-use crate::actors::membership::joiner::apis::FindApiAddresses;
-use crate::actors::raft::cluster_view::ClusterView;
-use crate::env::connection_limiter::ConnectionLimiter;
-use crate::env::network::{BoxStream, Listener, Network, Remote};
-use crate::raft::ClusterId;
+use crate::membership::joiner::Joiner;
+use crate::membership::joiner::apis::FindApiAddresses;
+use crate::raft::cluster_view::ClusterView;
 
 /// A replica that cannot be reached within this time is skipped.
 const CONNECT_TIMEOUT_MS: u64 = 1_000;
@@ -81,7 +81,7 @@ impl Listener for ApiProxy {
                 return Ok((stream, remote));
             }
             let forwarding = forward(stream, self.joiner.clone(), self.network.clone());
-            tokio::task::spawn_local(self.limiter.admit(remote.address.ip(), forwarding));
+            kagero_env::task::spawn(self.limiter.admit(remote.address.ip(), forwarding));
         }
     }
 }

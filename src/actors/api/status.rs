@@ -1,12 +1,13 @@
 //! Builds the cluster description that `kagero status` prints, from the leader's Raft state and its store.
 
-use crate::actors::archive;
-use crate::actors::epoch::recovery_record;
-use crate::actors::protocol::messages::{ClusterStatus, MemberStatus, StateQuotaStatus};
-use crate::actors::protocol::wire::Contact;
-use crate::actors::raft::state_quota::SmallestQuota;
-use crate::raft::{ClusterId, PeerId, Status};
-use crate::store::View;
+use kagero_raft::{ClusterId, PeerId, Status};
+use kagero_store::View;
+
+use crate::archive;
+use crate::epoch::recovery_record;
+use crate::protocol::messages::{ClusterStatus, MemberStatus, StateQuotaStatus};
+use crate::protocol::wire::Contact;
+use crate::raft::state_quota::SmallestQuota;
 
 /// Describes the cluster as its leader sees it.
 pub(super) fn describe_cluster(

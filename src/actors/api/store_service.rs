@@ -1,7 +1,7 @@
 //! [`StoreService`] handles every write, read and watch on this node, no matter which node is the leader.
 //!
 //! The actor keeps the list of watchers, and the newest state that the Raft peer has published. The requests themselves
-//! run in async tasks that hold a [`LeaderClient`]. `crate::resource` *plans* a write, which means that it turns the
+//! run in async tasks that hold a [`LeaderClient`]. `kagero_resource` *plans* a write, which means that it turns the
 //! write into transactions. A request is cancelled when its sender stops waiting; a write that has entered the commit
 //! window (`leader_client/commit_window.rs`) goes on.
 
@@ -12,6 +12,18 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::LocalBoxFuture;
+use kagero_env::Env;
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::turns::Turns;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_raft::{ClusterId, PeerId, Role};
+use kagero_resource::cache::usage::ClusterUsage;
+use kagero_resource::external_calls::Question;
+use kagero_resource::kinds::registry;
+use kagero_resource::{PodSecurity, Reply, Request, Status};
+use kagero_store::{Event, Revision, View};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::leader_client::LeaderClient;
@@ -19,31 +31,19 @@ use super::leader_client::commit::ProposalIds;
 use super::leader_client::commit_window::{CommitWindow, topic_of};
 use super::leader_client::plan_memory::PlanMemory;
 use super::leader_client::prefix_locks::PrefixLocks;
-use crate::actors::cancellation::Cancellable;
-use crate::actors::membership::removed::is_removed;
-use crate::actors::periodic::every;
-use crate::actors::protocol::client::RpcClient;
-use crate::actors::protocol::errors::stopping;
-use crate::actors::protocol::messages::{
+use crate::cancellation::Cancellable;
+use crate::membership::removed::is_removed;
+use crate::periodic::every;
+use crate::protocol::client::RpcClient;
+use crate::protocol::errors::stopping;
+use crate::protocol::messages::{
     ClusterStatus, Consistency, DescribeCluster, GetView, GetWebhookCalls, MeasureCluster,
     SnapshotStatus, Submit, Subscription, WATCH_BACKLOG_BYTES_MAX, WATCH_BATCHES_MAX, Watch,
 };
-use crate::actors::protocol::wire::Contact;
-use crate::actors::raft::cluster_view::ClusterView;
-use crate::actors::raft::peer::removed::StopElections;
-use crate::actors::raft::peer::{Published, RaftPeer, SoftState};
-use crate::env::Env;
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::memory_shortage::MemoryShortage;
-use crate::env::turns::Turns;
-use crate::env::worker_threads::WorkerThreads;
-use crate::raft::{ClusterId, PeerId, Role};
-use crate::resource::cache::usage::ClusterUsage;
-use crate::resource::external_calls::Question;
-use crate::resource::kinds::registry;
-use crate::resource::{PodSecurity, Reply, Request, Status};
-use crate::store::{Event, Revision, View};
+use crate::protocol::wire::Contact;
+use crate::raft::cluster_view::ClusterView;
+use crate::raft::peer::removed::StopElections;
+use crate::raft::peer::{Published, RaftPeer, SoftState};
 
 /// If a replica has had no leader for this long, it asks other nodes whether it is still a member of the cluster. The
 /// time is longer than any election.

@@ -10,20 +10,18 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use bytes::Bytes;
+use kagero_env::exec::{EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, TerminalSize};
+use kagero_env::frames::{Inbox, Outbox};
+use kagero_resource::Status;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
 use super::logs::{PodConnector, node_contact};
-use crate::actors::cancellation::Cancellable;
-use crate::actors::protocol::dial::dial_node;
-use crate::actors::protocol::errors::stopping;
-use crate::actors::protocol::streams::{
-    ConnectStream, FromPod, OpenStream, STREAM_CHUNKS_MAX, ToPod,
-};
-use crate::actors::protocol::wire::{Contact, FromDialler, FromListener};
-use crate::env::exec::{EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, TerminalSize};
-use crate::env::frames::{Inbox, Outbox};
-use crate::resource::Status;
+use crate::cancellation::Cancellable;
+use crate::protocol::dial::dial_node;
+use crate::protocol::errors::stopping;
+use crate::protocol::streams::{ConnectStream, FromPod, OpenStream, STREAM_CHUNKS_MAX, ToPod};
+use crate::protocol::wire::{Contact, FromDialler, FromListener};
 
 /// How long the pod's node may take to connect to the pod. This time is exceeded only if the container engine hangs.
 const OPEN_TIMEOUT_MS: u64 = 20_000;
@@ -81,7 +79,7 @@ fn start_relay(
         size_changes: has_terminal.then_some(size_changes),
         outputs,
     };
-    tokio::task::spawn_local(client_end.relay_until_end(outbox, inbox));
+    kagero_env::task::spawn(client_end.relay_until_end(outbox, inbox));
     Exec {
         stdin: has_stdin.then_some(stdin),
         size: has_terminal.then_some(size),

@@ -14,6 +14,13 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, USER_AGENT};
 use hyper_util::rt::TokioIo;
+use kagero_env::network::{BoxStream, Network};
+use kagero_env::tls::TlsClient;
+use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_env::yielding_stream::yielding_stream;
+use kagero_resource::external_calls::{Address, Answer, Question};
+use kagero_resource::schema::document;
+use kagero_resource::urls;
 use kagero_trust::{ChainAndKey, certificate_pem, key_pem};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde_json::Value;
@@ -22,16 +29,9 @@ use tokio::time::timeout;
 use url::Url;
 
 use super::ports::{Backend, into_stream, service_endpoint};
-use crate::actors::protocol::errors::stopping;
-use crate::actors::protocol::messages::{Consistency, GetView};
-use crate::actors::protocol::streams::OpenStream;
-use crate::env::network::{BoxStream, Network};
-use crate::env::tls::TlsClient;
-use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
-use crate::env::yielding_stream::yielding_stream;
-use crate::resource::external_calls::{Address, Answer, Question};
-use crate::resource::schema::document;
-use crate::resource::urls;
+use crate::protocol::errors::stopping;
+use crate::protocol::messages::{Consistency, GetView};
+use crate::protocol::streams::OpenStream;
 
 /// The maximum size of a response, in bytes. It is enough for a base64-encoded patch that replaces the largest possible
 /// object.

@@ -32,9 +32,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use kagero_raft::{ClusterId, PeerId, RecoveryReport};
 use serde::{Deserialize, Serialize};
-
-use crate::raft::{ClusterId, PeerId, RecoveryReport};
 
 /// Folder of the claims.
 pub(super) const FOLDER: &str = "generations/";
@@ -307,8 +306,9 @@ impl Claim {
 
 #[cfg(test)]
 mod tests {
+    use kagero_raft::{Configuration, Position, ProcessInfo, RaftSummary};
+
     use super::*;
-    use crate::raft::{Configuration, Position, ProcessInfo, RaftSummary};
 
     fn claim(epoch: u64, purpose: Purpose) -> Claim {
         Claim {

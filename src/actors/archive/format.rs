@@ -8,10 +8,9 @@
 //! format neither compresses nor encrypts, because those are tasks of the object store.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kagero_raft::{ClusterId, Index, Term};
+use kagero_store::{RestoreError, Revision, checksum};
 use serde::{Deserialize, Serialize};
-
-use crate::raft::{ClusterId, Index, Term};
-use crate::store::{RestoreError, Revision, checksum};
 
 /// Folder of the snapshots.
 pub(super) const FOLDER: &str = "snapshots/";
@@ -173,8 +172,9 @@ pub fn decode(bytes: &Bytes) -> Result<(Header, Bytes), SnapshotError> {
 
 #[cfg(test)]
 mod tests {
+    use kagero_store::Store;
+
     use super::*;
-    use crate::store::Store;
 
     fn header() -> Header {
         Header {

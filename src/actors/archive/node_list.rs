@@ -8,13 +8,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kagero_raft::{Index, PeerId, Term};
+use kagero_store::View;
 use serde::{Deserialize, Serialize};
 
 use super::super::protocol::registration::registered_nodes;
 use super::super::protocol::wire::Contact;
 use super::format::SnapshotName;
-use crate::raft::{Index, PeerId, Term};
-use crate::store::View;
 
 /// Folder of the node lists.
 pub(super) const FOLDER: &str = "rosters/";

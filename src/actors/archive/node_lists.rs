@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_store::{Event, Record};
 use tokio::time::Instant;
 
 use super::ownership::{ArchiveOwner, OwnershipError};
 use super::snapshots::SnapshotMetrics;
 use super::{ListedNode, NodeList, listed_nodes};
-use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
-use crate::actors::protocol::registration::decode_registered_node;
-use crate::actors::raft::peer::archive::{LeaderSnapshot, TakeSnapshot};
-use crate::store::{Event, Record};
+use crate::protocol::messages::{Applied, BecameLeader, LostLeadership};
+use crate::protocol::registration::decode_registered_node;
+use crate::raft::peer::archive::{LeaderSnapshot, TakeSnapshot};
 
 /// The shortest time between two writes, so that many nodes joining at once cause only one or two writes.
 ///

@@ -15,17 +15,17 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::join_all;
+use kagero_env::clock::Clock;
+use kagero_raft::{ClusterId, PeerId, ProcessInfo, RecoveryPlan, RecoveryReport};
+use kagero_resource::Status;
+use kagero_resource::request::time;
 use tokio::time::Instant;
 
 use super::{Archive, ArchiveError, Claim, ClaimRefused, Purpose};
-use crate::actors::protocol::client::{self, RpcClient};
-use crate::actors::protocol::wire::{Answer, Call, Contact};
-use crate::actors::raft::peer::RaftPeer;
-use crate::actors::raft::peer::recovery::GetRaftSummary;
-use crate::env::clock::Clock;
-use crate::raft::{ClusterId, PeerId, ProcessInfo, RecoveryPlan, RecoveryReport};
-use crate::resource::Status;
-use crate::resource::request::time;
+use crate::protocol::client::{self, RpcClient};
+use crate::protocol::wire::{Answer, Call, Contact};
+use crate::raft::peer::RaftPeer;
+use crate::raft::peer::recovery::GetRaftSummary;
 
 /// How long another node may take to report its Raft state. This is twice the timeout for connecting.
 const REPORT_TIMEOUT_MS: u64 = 2_000;

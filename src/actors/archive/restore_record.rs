@@ -4,14 +4,14 @@
 //! This file does no I/O. `epoch/record.rs` defines where records are stored.
 
 use jiff::Timestamp;
+use kagero_resource::request::time;
+use kagero_store::{Operation, View};
 use rand::RngCore;
 use serde_json::json;
 
 use super::super::epoch::record::RecordKind;
 use super::super::protocol::messages::RestoreRecord;
 use super::{Claim, FoundSnapshot};
-use crate::resource::request::time;
-use crate::store::{Operation, View};
 
 const RECORD_KIND: RecordKind = RecordKind("restore");
 

@@ -13,23 +13,21 @@ use std::time::Duration;
 use actix::prelude::*;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_control::{EventSource, Level, event};
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_resource::request::time;
+use kagero_store::Revision;
 use prometheus::{IntCounter, IntGauge, Registry};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Header;
 use super::ownership::{ArchiveOwner, OwnershipError};
-use crate::actors::metrics::register_metric;
-use crate::actors::protocol::messages::{
-    Applied, BecameLeader, LostLeadership, SnapshotStatus, Submit,
-};
-use crate::actors::raft::peer::archive::{LeaderSnapshot, TakeSnapshot};
-use crate::actors::raft::peer::snapshot::encode;
-use crate::control::{EventSource, Level, event};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::resource::request::time;
-use crate::store::Revision;
+use crate::metrics::register_metric;
+use crate::protocol::messages::{Applied, BecameLeader, LostLeadership, SnapshotStatus, Submit};
+use crate::raft::peer::archive::{LeaderSnapshot, TakeSnapshot};
+use crate::raft::peer::snapshot::encode;
 
 /// A new leader takes its first snapshot after this delay. The delay is short, so that a new leader's state is saved
 /// soon. A delay of zero would flood the object store if the leader changes often.

@@ -1,10 +1,11 @@
 //! Tests the archive with an in-memory object store. The archive holds snapshots, node lists and claims. A claim is an
 //! object that gives an epoch (one generation of a cluster) to one process.
 
+use kagero_env::testing::objects::MemoryObjectStore;
+use kagero_raft::PeerId;
+use kagero_store::Operation;
+
 use super::*;
-use crate::actors::testing::objects::MemoryObjectStore;
-use crate::raft::PeerId;
-use crate::store::Operation;
 
 fn snapshot_name(epoch: u64, index: u64) -> SnapshotName {
     SnapshotName {

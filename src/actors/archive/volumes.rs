@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kagero_control::volumes::local_path::saved_volumes_folder;
+use kagero_env::pace::Pace;
+use kagero_resource::cache::storage::{LEAVING, RESTORE, parse_move_id};
+use kagero_store::View;
 
 use super::{Archive, ArchiveError};
-use crate::control::volumes::local_path::saved_volumes_folder;
-use crate::env::pace::Pace;
-use crate::resource::cache::storage::{LEAVING, RESTORE, parse_move_id};
-use crate::store::View;
 
 /// Saved volumes younger than this are always kept, because this node may have just lost its leadership, and may not
 /// know about the newest moves.
@@ -116,12 +116,12 @@ impl Archive {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use kagero_env::testing::objects::MemoryObjectStore;
+    use kagero_store::Store;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::actors::testing::objects::MemoryObjectStore;
-    use crate::actors::testing::store;
-    use crate::store::Store;
+    use crate::testing::store;
 
     #[tokio::test(start_paused = true)]
     async fn saved_volumes_are_removed_unless_a_claim_still_needs_them() {

@@ -13,9 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_store::{Event, Operation, Record, Revision, View};
 use serde::Deserialize;
-
-use crate::store::{Event, Operation, Record, Revision, View};
 
 /// The prefix of the keys `<prefix><node name>`. The value lists the UIDs of all pods that were bound to that node
 /// when an epoch began. The key with an empty node name lists the unbound pods. These values are not API objects.
@@ -189,10 +188,10 @@ struct PodSpecNodeName {
 
 #[cfg(test)]
 mod tests {
+    use kagero_store::{Command, ProposalId, Store, Transaction};
     use serde_json::json;
 
     use super::*;
-    use crate::store::{Command, ProposalId, Store, Transaction};
 
     fn key(name: &str) -> String {
         format!("pods/default/{name}")

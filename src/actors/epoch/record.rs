@@ -4,15 +4,14 @@
 //! This file does no I/O. The record is stored as a ConfigMap in `kube-system`. An Event is not suitable, because
 //! Events expire. `restore_record.rs` and `recovery_record.rs` decide what a record contains.
 
+use kagero_resource::kinds::registry;
+use kagero_resource::plan::codec;
+use kagero_resource::request::names;
+use kagero_store::{Operation, View};
 use rand::RngCore;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-
-use crate::resource::kinds::registry;
-use crate::resource::plan::codec;
-use crate::resource::request::names;
-use crate::store::{Operation, View};
 
 /// Namespace of the records.
 const NAMESPACE: &str = "kube-system";

@@ -4,13 +4,13 @@
 //!
 //! This file does no I/O. `epoch/record.rs` defines where records are stored.
 
+use kagero_raft::{MemberReport, MemberState, PeerId, RecoveryPlan};
+use kagero_store::{Operation, View};
 use rand::RngCore;
 use serde_json::json;
 
 use super::super::protocol::messages::{RecoveryMember, RecoveryRecord};
 use super::record::RecordKind;
-use crate::raft::{MemberReport, MemberState, PeerId, RecoveryPlan};
-use crate::store::{Operation, View};
 
 const RECORD_KIND: RecordKind = RecordKind("recovery");
 
@@ -103,11 +103,11 @@ mod tests {
     use std::collections::BTreeMap;
 
     use bytes::Bytes;
+    use kagero_env::entropy::Entropy;
+    use kagero_raft::{ClusterId, Configuration, Evidence, Position, ProcessInfo, RaftSummary};
+    use kagero_store::Store;
 
     use super::*;
-    use crate::env::entropy::Entropy;
-    use crate::raft::{ClusterId, Configuration, Evidence, Position, ProcessInfo, RaftSummary};
-    use crate::store::Store;
 
     fn plan() -> RecoveryPlan {
         let from = ClusterId { id: 1, epoch: 2 };

@@ -14,6 +14,12 @@ use actix::Recipient;
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_control::{EventSource, Level, event};
+use kagero_resource::cache::ingresses::is_served_by_kagero;
+use kagero_resource::limits::shorten_message;
+use kagero_resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb, Writer};
+use kagero_store::{Record, Revision, View};
+use order::{IssuedCertificate, OrderError};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
@@ -24,14 +30,8 @@ use super::certificates::tls_secrets_of;
 use super::sources::trim_ingress;
 use super::validity::validity;
 use super::{COMPONENT, Dependencies};
-use crate::actors::protocol::messages::Submit;
-use crate::actors::replica::{Objects, Replica};
-use crate::control::{EventSource, Level, event};
-use crate::resource::cache::ingresses::is_served_by_kagero;
-use crate::resource::limits::shorten_message;
-use crate::resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb, Writer};
-use crate::store::{Record, Revision, View};
-use order::{IssuedCertificate, OrderError};
+use crate::protocol::messages::Submit;
+use crate::replica::{Objects, Replica};
 
 /// How often the leader looks for certificates that must be ordered or renewed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -358,9 +358,10 @@ async fn write(submit: &Recipient<Submit>, request: Request) -> Result<(), Statu
 
 #[cfg(test)]
 mod tests {
+    use kagero_store::Store;
+
     use super::*;
-    use crate::actors::testing::store;
-    use crate::store::Store;
+    use crate::testing::store;
 
     #[test]
     fn missing_or_expiring_certificates_are_due() {

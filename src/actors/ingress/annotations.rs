@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kagero_ingress::{AddressRanges, Protocol};
-
-use crate::resource::validate::ingress::{NGINX_PREFIX, restricts_access};
+use kagero_resource::validate::ingress::{NGINX_PREFIX, restricts_access};
 
 /// The maximum length of the message that explains why an Ingress is closed, in bytes. The limit is needed because the
 /// message may quote a user's text, and is copied for each path of the Ingress.
@@ -210,8 +209,9 @@ fn parse_size(text: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use kagero_resource::validate::ingress::SUPPORTED_NGINX_ANNOTATIONS;
+
     use super::*;
-    use crate::resource::validate::ingress::SUPPORTED_NGINX_ANNOTATIONS;
 
     fn settings_of(pairs: &[(&str, &str)]) -> AnnotationSettings {
         let pairs = pairs.iter();

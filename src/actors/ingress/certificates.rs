@@ -6,13 +6,13 @@ use std::sync::Arc;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::networking::v1::Ingress;
 use kagero_ingress::{CertificateError, Certificates, parse_certificate};
+use kagero_resource::ObjectKey;
+use kagero_store::{Revision, View};
 use rustls::sign::CertifiedKey;
 use serde::Deserialize;
 
 use super::routes::oldest_first;
 use super::secrets::{revision, store_key};
-use crate::resource::ObjectKey;
-use crate::store::{Revision, View};
 
 /// The part of a TLS Secret that matters here.
 #[derive(Deserialize)]
@@ -153,11 +153,11 @@ fn load_key_pair(view: &View, secret: &ObjectKey) -> Result<Option<Arc<Certified
 
 #[cfg(test)]
 mod tests {
+    use kagero_store::Store;
     use serde_json::json;
 
     use super::*;
-    use crate::actors::testing::store::write;
-    use crate::store::Store;
+    use crate::testing::store::write;
 
     fn put_secret(store: &mut Store, value: &serde_json::Value) {
         let value = value.to_string();

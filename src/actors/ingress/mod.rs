@@ -27,9 +27,21 @@ use std::time::Duration;
 use actix::Recipient;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_control::{EventSource, Level, event};
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::machine::{Machine, ThisMachine};
+use kagero_env::timers;
+use kagero_env::worker_threads::{WorkerThreads, catch_panic_async};
 use kagero_ingress::{ConnectionTask, Listeners, MemoryCheck, Proxy, Settings, State, bind};
+use kagero_raft::PeerId;
+use kagero_resource::cache::ingresses::{SERVES_INGRESS, serves_ingresses};
+use kagero_resource::cache::nodes::INCARNATION;
+use kagero_resource::{ObjectKey, Request, Writer};
+use kagero_store::{Revision, View};
 use serde::Deserialize;
 use serde_json::json;
+use sources::{Sources, Warning};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
@@ -38,18 +50,6 @@ use super::protocol::messages::Submit;
 use super::protocol::registration::{read_registration, registered_nodes};
 use super::raft::cluster_view::ClusterView;
 use super::replica::Replica;
-use crate::control::{EventSource, Level, event};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::machine::{Machine, ThisMachine};
-use crate::env::timers;
-use crate::env::worker_threads::{WorkerThreads, catch_panic_async};
-use crate::raft::PeerId;
-use crate::resource::cache::ingresses::{SERVES_INGRESS, serves_ingresses};
-use crate::resource::cache::nodes::INCARNATION;
-use crate::resource::{ObjectKey, Request, Writer};
-use crate::store::{Revision, View};
-use sources::{Sources, Warning};
 
 /// How often the server tries again to bind a busy port, and checks that its Node object says whether it serves
 /// Ingresses.
@@ -120,7 +120,7 @@ pub fn start(
 ) {
     if let Some(acme) = options.acme.clone() {
         let acme_client = acme::AcmeClient::new(acme, deps.clone());
-        tokio::task::spawn_local(acme_client.run());
+        kagero_env::task::spawn(acme_client.run());
     }
     let connections_max = open_files_max.map_or(CONNECTIONS_MAX, |files| {
         (files / OPEN_FILES_DIVISOR) as usize
@@ -137,7 +137,7 @@ pub fn start(
         connections_max.min(CONNECTIONS_MAX),
         memory,
     ) {
-        Ok(server) => drop(tokio::task::spawn_local(server.run())),
+        Ok(server) => drop(kagero_env::task::spawn(server.run())),
         Err(error) => tracing::error!(%error, "cannot serve Ingresses"),
     }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use k8s_openapi::ByteString;
 use kagero_ingress::Users;
+use kagero_resource::ObjectKey;
+use kagero_resource::limits::without_middle;
+use kagero_store::{Revision, View};
 use serde::Deserialize;
 
 use super::annotations::{BasicAuthSettings, REASON_BYTES_MAX};
 use super::secrets::{revision, store_key};
-use crate::resource::ObjectKey;
-use crate::resource::limits::without_middle;
-use crate::store::{Revision, View};
 
 /// The key under which a Secret holds an `htpasswd` file.
 const HTPASSWD_KEY: &str = "auth";
@@ -152,11 +152,11 @@ fn load_users(view: &View, secret: &ObjectKey, has_key_per_user: bool) -> UsersR
 
 #[cfg(test)]
 mod tests {
+    use kagero_store::Store;
     use serde_json::json;
 
     use super::*;
-    use crate::actors::testing::store::write;
-    use crate::store::Store;
+    use crate::testing::store::write;
 
     #[test]
     fn a_secret_beyond_the_total_size_is_not_read_until_it_fits() {

@@ -8,20 +8,20 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
+use kagero_agent::CLUSTER_DOMAIN;
 use kagero_ingress::{
     ExternalAuth, PathMatch, Protocol, Route, Rule, Users, has_only_host_characters,
     is_remote_address,
 };
+use kagero_resource::ObjectKey;
+use kagero_resource::limits::without_middle;
 use serde::Deserialize;
 
 use super::annotations::{
     self, AnnotationSettings, BasicAuthSettings, HttpsRedirect, REASON_BYTES_MAX,
 };
 use super::passwords::UsersResult;
-use crate::actors::services::slices::Slice;
-use crate::agent::CLUSTER_DOMAIN;
-use crate::resource::ObjectKey;
-use crate::resource::limits::without_middle;
+use crate::services::slices::Slice;
 
 /// The timeout for the external authentication server.
 const AUTH_SERVER_TIMEOUT: Duration = Duration::from_secs(30);

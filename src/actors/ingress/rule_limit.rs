@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::networking::v1::Ingress;
+use kagero_resource::ObjectKey;
+use kagero_resource::validate::ingress::NGINX_PREFIX;
 
 use super::annotations;
 use super::certificates::tls_secrets_of;
-use crate::resource::ObjectKey;
-use crate::resource::validate::ingress::NGINX_PREFIX;
 
 /// The memory for the rules of all Ingresses, in bytes. It is enough for 100,000 typical paths. Without a limit, an
 /// Ingress of 20 KB with a thousand hosts and a long annotation would take 2 MB.

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::actors::replica::StateUpdate;
-use crate::resource::ObjectKey;
-use crate::store::{Revision, View};
+use kagero_resource::ObjectKey;
+use kagero_store::{Revision, View};
+
+use crate::replica::StateUpdate;
 
 /// The key of a Secret in the store.
 pub(super) fn store_key(secret: &ObjectKey) -> String {

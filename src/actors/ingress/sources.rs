@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kagero_ingress::{CertificateError, State, Table};
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::ingresses::is_served_by_kagero;
+use kagero_resource::limits::{CAUSE_BYTES_MAX, without_middle};
+use kagero_resource::validate::ingress::{CLASS_ANNOTATION, NGINX_PREFIX};
+use kagero_store::{Revision, View};
 
 use super::certificates::{TlsSecretCache, UnusableSecret};
 use super::passwords::{UserLists, UsersResult};
 use super::routes::{self, RulesBuilder, Service};
 use super::{acme, annotations, rule_limit, secrets};
-use crate::actors::replica::{Objects, StateUpdate};
-use crate::actors::services::slices::{Slice, SliceIndex};
-use crate::resource::ObjectKey;
-use crate::resource::cache::ingresses::is_served_by_kagero;
-use crate::resource::limits::{CAUSE_BYTES_MAX, without_middle};
-use crate::resource::validate::ingress::{CLASS_ANNOTATION, NGINX_PREFIX};
-use crate::store::{Revision, View};
+use crate::replica::{Objects, StateUpdate};
+use crate::services::slices::{Slice, SliceIndex};
 
 /// How many invalid regular expressions [`Sources::build`] logs at most. There may be thousands, and each call finds
 /// them again.

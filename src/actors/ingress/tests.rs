@@ -5,18 +5,18 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_env::clock::SystemClock;
+use kagero_env::test_ports::reserve_address;
+use kagero_raft::Role;
+use kagero_resource::{Reply, Request, Status, Verb};
+use kagero_store::Store;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::actors::testing::store;
-use crate::env::clock::SystemClock;
-use crate::env::ports::reserve_address;
-use crate::raft::Role;
-use crate::resource::{Reply, Request, Status, Verb};
-use crate::store::Store;
+use crate::testing::store;
 
 /// Collects what the server writes.
 struct WriteRecorder(mpsc::UnboundedSender<Request>);

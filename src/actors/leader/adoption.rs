@@ -10,19 +10,19 @@
 //! because no other process has the pod's spec.
 
 use k8s_openapi::api::core::v1::{Namespace, Pod, PodStatus};
+use kagero_control::{OwnerState, owner_state};
+use kagero_resource::cache::pods;
+use kagero_resource::kinds::registry;
+use kagero_resource::plan::codec;
+use kagero_resource::pod_certificate::carrier;
+use kagero_resource::request::names;
+use kagero_resource::{Cache, ObjectKey};
+use kagero_store::{Compare, Operation, Revision, Transaction};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use crate::actors::epoch::initial_state::{InitialPods, revision};
-use crate::actors::protocol::node_messages::HeldPod;
-use crate::control::{OwnerState, owner_state};
-use crate::resource::cache::pods;
-use crate::resource::kinds::registry;
-use crate::resource::plan::codec;
-use crate::resource::pod_certificate::carrier;
-use crate::resource::request::names;
-use crate::resource::{Cache, ObjectKey};
-use crate::store::{Compare, Operation, Revision, Transaction};
+use crate::epoch::initial_state::{InitialPods, revision};
+use crate::protocol::node_messages::HeldPod;
 
 /// Annotation of an adopted pod: the epoch in which it was adopted. (Each recovery begins a new epoch.)
 const ADOPTED_ANNOTATION: &str = "kagero.dev/adopted-in-epoch";
@@ -194,12 +194,11 @@ fn put_if_unchanged(
 
 #[cfg(test)]
 mod tests {
+    use kagero_env::entropy::Entropy;
+    use kagero_store::{Command, Outcome, ProposalId, Store};
+
     use super::*;
-    use crate::actors::epoch::initial_state::{
-        EpochTransition, InitialState, initial_state_writes,
-    };
-    use crate::env::entropy::Entropy;
-    use crate::store::{Command, Outcome, ProposalId, Store};
+    use crate::epoch::initial_state::{EpochTransition, InitialState, initial_state_writes};
 
     const NODE: &str = "n1";
     /// The last revision of epoch 0 that survived into epoch 1.

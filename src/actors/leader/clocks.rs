@@ -6,7 +6,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::actors::metrics::ClusterMetrics;
+use crate::metrics::ClusterMetrics;
 
 /// A difference above this many seconds is reported. Authentication tokens keep working until the difference is twice
 /// as large.

@@ -1,7 +1,7 @@
 //! [`ControllerHost`] runs the controllers on the leader. It queues the keys of the objects that a committed change
 //! affects, reconciles those objects, and submits the resulting writes.
 //!
-//! The controllers' logic is in `crate::control`. On a node that does not lead, the host is idle.
+//! The controllers' logic is in `kagero_control`. On a node that does not lead, the host is idle.
 
 mod batch;
 mod changes;
@@ -19,31 +19,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use tokio::sync::watch;
-
-use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
-use super::slow_steps::SlowStepDetector;
-use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::actors::tasks::spawn_task;
-use crate::control::{
-    Controller, EventFilter, EventTtl, OUTCOME_WRITES_MAX, WorkQueue, pod_events,
-};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
-use crate::resource::cache::Change;
-use crate::resource::cache::usage::ClusterUsage;
-use crate::resource::outside_metrics::OutsideMetrics;
-use crate::resource::{Cache, ObjectKey, Reply, Request, Status};
-use crate::store::Revision;
 use batch::{Batch, KeyWrites, events_of_replies, retry_after};
 use changes::{ChangesMapped, PendingChanges};
 use churn::PodChurn;
 use event_sweep::{SWEEP_DELAY, SWEEP_INTERVAL};
+use kagero_control::{
+    Controller, EventFilter, EventTtl, OUTCOME_WRITES_MAX, WorkQueue, pod_events,
+};
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_resource::cache::Change;
+use kagero_resource::cache::usage::ClusterUsage;
+use kagero_resource::outside_metrics::OutsideMetrics;
+use kagero_resource::{Cache, ObjectKey, Reply, Request, Status};
+use kagero_store::Revision;
 use pace::{KeyWork, Pacer};
 use rand::RngCore;
 use reconciling::{Reconciled, Round, RoundEnded, scan_cost_bytes};
+use tokio::sync::watch;
 use writing::{AdmissionBacklog, AdmissionClient};
+
+use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
+use super::slow_steps::SlowStepDetector;
+use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
+use crate::tasks::spawn_task;
 
 /// The maximum number of keys in one *round*, a batch of keys that one job reconciles.
 const KEYS_PER_ROUND_MAX: usize = 256;

@@ -15,17 +15,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use backlog::Backlog;
+use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_raft::Term;
+use kagero_resource::Cache;
+use kagero_resource::cache::{AppliedChanges, Change, Filling, PodRelease};
+use kagero_store::{Event, Revision, View};
 use tokio::time::{Instant, sleep};
 
-use crate::actors::cache_lag::CacheLag;
-use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
-use crate::env::memory_shortage::MemoryShortage;
-use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
-use crate::raft::Term;
-use crate::resource::Cache;
-use crate::resource::cache::{AppliedChanges, Change, Filling, PodRelease};
-use crate::store::{Event, Revision, View};
-use backlog::Backlog;
+use crate::cache_lag::CacheLag;
+use crate::protocol::messages::{Applied, BecameLeader, LostLeadership};
 
 /// The delay between two batches of a sweep, so that other work can run.
 const SWEEP_BATCH_DELAY: Duration = Duration::from_millis(10);

@@ -13,20 +13,20 @@ use actix::prelude::*;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
-
-use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
-use crate::actors::metrics::MachineMetrics;
-use crate::actors::protocol::messages::Submit;
-use crate::control::machines::{
+use kagero_control::machines::{
     Fleet, FleetSnapshot, Ledger, Machine, MachineOptions, Order, PendingPods, Power, StartAnswer,
     delete_node, unready_nodes,
 };
-use crate::env::clock::Clock;
-use crate::env::cloud::{Cloud, CloudError, InstanceStatus};
-use crate::env::entropy::Entropy;
-use crate::resource::cache::nodes::is_ready;
-use crate::resource::cache::{Cached, Change};
-use crate::resource::{Cache, ObjectKey, Request};
+use kagero_env::clock::Clock;
+use kagero_env::cloud::{Cloud, CloudError, InstanceStatus};
+use kagero_env::entropy::Entropy;
+use kagero_resource::cache::nodes::is_ready;
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::{Cache, ObjectKey, Request};
+
+use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
+use crate::metrics::MachineMetrics;
+use crate::protocol::messages::Submit;
 
 /// How often the cloud is polled. Azure needs one request per machine, and allows a few thousand requests an hour.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);

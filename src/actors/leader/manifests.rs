@@ -12,19 +12,19 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_control::{EventSource, Level, event};
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::network::Network;
+use kagero_resource::kinds::registry::{self, Kind};
+use kagero_resource::request::{MANIFESTS_USER, time};
+use kagero_resource::{PatchType, Reply, Request, Status, Verb, Writer};
+use kagero_store::View;
 use kagero_trust::ClusterSecret;
 use serde_json::{Value, json};
 
-use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
-use crate::actors::raft::peer::{GetStatus, RaftPeer};
-use crate::control::{EventSource, Level, event};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::network::Network;
-use crate::resource::kinds::registry::{self, Kind};
-use crate::resource::request::{MANIFESTS_USER, time};
-use crate::resource::{PatchType, Reply, Request, Status, Verb, Writer};
-use crate::store::View;
+use crate::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
+use crate::raft::peer::{GetStatus, RaftPeer};
 
 const WRITER: Writer = Writer {
     user: MANIFESTS_USER,
@@ -199,8 +199,7 @@ impl Dependencies {
         };
         let epoch = cluster.epoch;
         let marker = marker_name(epoch);
-        let began_with_recovery =
-            crate::actors::epoch::recovery_record::find(&view, epoch).is_some();
+        let began_with_recovery = crate::epoch::recovery_record::find(&view, epoch).is_some();
         if began_with_recovery {
             return;
         }
@@ -275,7 +274,7 @@ impl Dependencies {
     async fn submit(&self, request: Request) -> Result<Reply, Status> {
         let replies = self.submit.send(Submit(vec![request])).await;
         let reply = replies.ok().and_then(|replies| replies.into_iter().next());
-        reply.unwrap_or_else(|| Err(crate::actors::protocol::errors::stopping()))
+        reply.unwrap_or_else(|| Err(crate::protocol::errors::stopping()))
     }
 
     fn report_failure(&mut self, manifest: &Manifest, status: &Status) {

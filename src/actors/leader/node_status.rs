@@ -4,14 +4,14 @@
 //! `lastHeartbeatTime` is the time of the last write, not of the last description. Resource usage goes only to the
 //! metrics, because it changes all the time.
 
+use kagero_agent::Resource;
+use kagero_resource::discovery::git_version;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::clocks::ClockSkewMonitor;
-use crate::actors::metrics::ClusterMetrics;
-use crate::actors::protocol::node_messages::NodeDescription;
-use crate::agent::Resource;
-use crate::resource::discovery::git_version;
+use crate::metrics::ClusterMetrics;
+use crate::protocol::node_messages::NodeDescription;
 
 /// Identifies the machine on which a node runs. Both ids come from the node's registration.
 #[derive(Clone, Debug, Default)]
@@ -177,10 +177,10 @@ impl UsageMeter {
 mod tests {
     use std::time::Duration;
 
+    use kagero_agent::{PodUsage, Usage};
     use prometheus::Registry;
 
     use super::*;
-    use crate::agent::{PodUsage, Usage};
 
     #[tokio::test(start_paused = true)]
     async fn a_description_without_usage_does_not_distort_the_rate() {

@@ -17,24 +17,24 @@ use futures::future::join;
 use futures::stream::{self, StreamExt};
 use http_body_util::Full;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
+use kagero_control::metric_queries;
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::signer::Signer;
+use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_resource::Cache;
+use kagero_resource::cache::Cached;
+use kagero_resource::limits::shorten_message;
+use kagero_resource::outside_metrics::{MetricQuery, OutsideMetrics, Readings, Subject};
+use kagero_resource::rbac::{MASTERS, User};
+use kagero_store::View;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
-use crate::actors::api::extension::{connect, set_request_headers};
-use crate::actors::api::webhooks::Webhooks;
-use crate::control::metric_queries;
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::signer::Signer;
-use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
-use crate::resource::Cache;
-use crate::resource::cache::Cached;
-use crate::resource::limits::shorten_message;
-use crate::resource::outside_metrics::{MetricQuery, OutsideMetrics, Readings, Subject};
-use crate::resource::rbac::{MASTERS, User};
-use crate::store::View;
+use crate::api::extension::{connect, set_request_headers};
+use crate::api::webhooks::Webhooks;
 
 /// How often a metric is read. An autoscaler reconciles at the same interval.
 const READ_INTERVAL: Duration = Duration::from_secs(15);
@@ -361,8 +361,9 @@ impl Handler<CacheEnded> for MetricsReader {
 
 #[cfg(test)]
 mod tests {
+    use kagero_resource::outside_metrics::Reading;
+
     use super::*;
-    use crate::resource::outside_metrics::Reading;
 
     #[test]
     fn the_values_of_all_metrics_share_one_memory_limit() {

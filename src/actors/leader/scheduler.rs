@@ -1,7 +1,7 @@
 //! [`Scheduler`] runs on the leader: it chooses a node for each unbound pod, and submits the bindings. The decisions
 //! for one batch of pods are called a *plan*.
 //!
-//! The rules of placement are in `crate::schedule`. On a node that does not lead, the scheduler is idle.
+//! The rules of placement are in `kagero_schedule`. On a node that does not lead, the scheduler is idle.
 
 mod bindings;
 mod events;
@@ -15,6 +15,17 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kagero_control::EventFilter;
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::worker_threads::{WorkerThreads, catch_panic};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::{Cache, ObjectKey, Reply, Request, Status};
+use kagero_schedule::{
+    AwaitedClaims, Cluster, PendingPods, Plan, Preemption, Retry, bind, estimate_node_checks,
+    evict, has_pod_rules, mark_unschedulable, needs_scheduling, plan, select_node,
+};
+use kagero_store::Revision;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use tokio::time::Instant;
@@ -22,20 +33,9 @@ use tokio::time::Instant;
 use super::informer::{CacheChanged, CacheCompleted, CacheEnded, CacheGrew};
 use super::session::SILENCE_NOT_READY_MS;
 use super::slow_steps::SlowStepDetector;
-use crate::actors::epoch::initial_state::InitialState;
-use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::actors::tasks::spawn_task;
-use crate::control::EventFilter;
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::worker_threads::{WorkerThreads, catch_panic};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::{Cache, ObjectKey, Reply, Request, Status};
-use crate::schedule::{
-    AwaitedClaims, Cluster, PendingPods, Plan, Preemption, Retry, bind, estimate_node_checks,
-    evict, has_pod_rules, mark_unschedulable, needs_scheduling, plan, select_node,
-};
-use crate::store::Revision;
+use crate::epoch::initial_state::InitialState;
+use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
+use crate::tasks::spawn_task;
 
 /// No plan starts while this many [`Submit`] messages await their replies. More would only delay client requests.
 const SUBMITS_IN_FLIGHT_MAX: usize = 2;

@@ -10,7 +10,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use frames::{PART_BYTES, send_frames, split_into_frames};
+use guard::WorkerGuard;
 use jiff::Timestamp;
+use kagero_control::EventFilter;
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::frames::Backoff;
+use kagero_env::network::{Network, PeerRole};
+use kagero_raft::{ClusterId, PeerId, Term};
+use kagero_resource::{ObjectKey, Reply, Request, Status, limits};
+use listening::listen;
+use notifications::{NodeReplied, SessionReady};
+use readiness::Readiness;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -18,26 +30,14 @@ use tokio::time::Instant;
 use super::clocks::ClockSkewMonitor;
 use super::node_status::{Machine, UsageMeter};
 use super::usage::PodUsageMeter;
-use crate::actors::membership::last_contact::NodeContact;
-use crate::actors::metrics::ClusterMetrics;
-use crate::actors::periodic::every;
-use crate::actors::protocol::dial::{Connection, DialError, dial_node};
-use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::actors::protocol::node_messages::{HeldPod, PodReport, WireMap, WirePod};
-use crate::actors::protocol::registration::{patch_pod_status, patch_status, remove_pod};
-use crate::actors::protocol::wire::{ToLeader, ToNode};
-use crate::control::EventFilter;
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::frames::Backoff;
-use crate::env::network::{Network, PeerRole};
-use crate::raft::{ClusterId, PeerId, Term};
-use crate::resource::{ObjectKey, Reply, Request, Status, limits};
-use frames::{PART_BYTES, send_frames, split_into_frames};
-use guard::WorkerGuard;
-use listening::listen;
-use notifications::{NodeReplied, SessionReady};
-use readiness::Readiness;
+use crate::membership::last_contact::NodeContact;
+use crate::metrics::ClusterMetrics;
+use crate::periodic::every;
+use crate::protocol::dial::{Connection, DialError, dial_node};
+use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
+use crate::protocol::node_messages::{HeldPod, PodReport, WireMap, WirePod};
+use crate::protocol::registration::{patch_pod_status, patch_status, remove_pod};
+use crate::protocol::wire::{ToLeader, ToNode};
 
 mod addresses;
 pub(super) mod all_pods;
@@ -249,7 +249,7 @@ impl NodeSession {
             Ok(((outbox, inbox), peer_role)) => {
                 self.guard = WorkerGuard::for_worker(&peer_role, &self.target, &*self.deps.network);
                 let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
-                tokio::task::spawn_local(send_frames(receiver, outbox, self.target.name.clone()));
+                kagero_env::task::spawn(send_frames(receiver, outbox, self.target.name.clone()));
                 (self.outbox, self.opened_at) = (Some(sender), Instant::now());
                 self.send(ToNode::Open {
                     cluster: self.target.cluster,

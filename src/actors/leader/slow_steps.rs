@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::env::worker_threads::LONG_BYTES_MIN;
+use kagero_env::worker_threads::LONG_BYTES_MIN;
 
 /// If one step takes longer than this, the following steps run on another thread for [`OFFLOAD_PERIOD`].
 const SLOW_STEP_THRESHOLD: Duration = Duration::from_millis(10);
@@ -26,7 +26,7 @@ impl SlowStepDetector {
         }
     }
 
-    /// Returns the work size to pass to [`WorkerThreads::run`](crate::env::worker_threads::WorkerThreads::run).
+    /// Returns the work size to pass to [`WorkerThreads::run`](kagero_env::worker_threads::WorkerThreads::run).
     /// Normally the size is `bytes`, the caller's estimate. After a slow step, the size is raised to
     /// [`LONG_BYTES_MIN`], the smallest size for which `run` uses another thread.
     pub(super) fn work_size(&self, bytes: usize, now: Duration) -> usize {

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_control::{EventSource, Level, event};
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
 
-use crate::actors::metrics::{QuotaMetrics, RefusedWrites};
-use crate::actors::periodic::every;
-use crate::actors::protocol::messages::{
+use crate::metrics::{QuotaMetrics, RefusedWrites};
+use crate::periodic::every;
+use crate::protocol::messages::{
     Applied, BecameLeader, LostLeadership, STATE_FULL_PERCENT, Submit,
 };
-use crate::actors::raft::state_quota::ALARM_NAMESPACE;
-use crate::control::{EventSource, Level, event};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
+use crate::raft::state_quota::ALARM_NAMESPACE;
 
 /// How often the leader checks the size of the state.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -153,16 +153,16 @@ impl Handler<LostLeadership> for StateAlarm {
 
 #[cfg(test)]
 mod tests {
+    use kagero_env::clock::SystemClock;
+    use kagero_resource::{Reply, Status, Verb};
+    use kagero_store::View;
     use prometheus::Registry;
     use serde_json::Value;
     use tokio::sync::mpsc;
     use tokio::time::{advance, sleep};
 
     use super::*;
-    use crate::actors::metrics::RaftMetrics;
-    use crate::env::clock::SystemClock;
-    use crate::resource::{Reply, Status, Verb};
-    use crate::store::View;
+    use crate::metrics::RaftMetrics;
 
     /// Receives Events, and sends the `reason` field of each Event to a channel.
     struct EventRecorder(mpsc::UnboundedSender<String>);

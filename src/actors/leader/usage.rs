@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use kagero_resource::cache::usage::{NodeUsage, ResourceUsage};
 use tokio::time::Instant;
 
-use crate::actors::protocol::node_messages::NodeDescription;
-use crate::resource::cache::usage::{NodeUsage, ResourceUsage};
+use crate::protocol::node_messages::NodeDescription;
 
 /// The window over which CPU usage is averaged. It is the same as in Kubernetes' metrics-server.
 const WINDOW: Duration = Duration::from_secs(15);
@@ -127,8 +127,9 @@ impl PodUsageMeter {
 
 #[cfg(test)]
 mod tests {
+    use kagero_agent::{PodUsage, Usage};
+
     use super::*;
-    use crate::agent::{PodUsage, Usage};
 
     fn description(cpu_millis: u64, container: &str) -> NodeDescription {
         let used = Usage {

@@ -21,11 +21,11 @@
 //! in fact alive.
 
 use actix::Message;
+use kagero_raft::{ClusterId, PeerId};
+use kagero_resource::Status;
 
-use crate::actors::protocol::errors::superseded;
-use crate::actors::protocol::wire::Contact;
-use crate::raft::{ClusterId, PeerId};
-use crate::resource::Status;
+use crate::protocol::errors::superseded;
+use crate::protocol::wire::Contact;
 
 /// Asks the leader to admit an incarnation. Returns the cluster's id once the Node object is written.
 #[derive(Message, Clone)]
@@ -141,7 +141,7 @@ impl Holder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::testing::host::contact;
+    use crate::testing::host::contact;
 
     const HOLDER: PeerId = PeerId(1);
     const NEWCOMER: PeerId = PeerId(2);

@@ -5,18 +5,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::Recipient;
+use kagero_env::Env;
+use kagero_env::entropy::Entropy;
+use kagero_env::network::Network;
+use kagero_env::tls::{TlsNetwork, WorkerCredentials};
 use kagero_trust::{ChainAndKey, JoinRequest, JoinToken, WorkerKey};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::joiner::apis::FindReplicas;
-use crate::actors::protocol::dial::dial;
-use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener};
-use crate::actors::protocol::workers::{CertificateRequest, IssuedCertificate};
-use crate::env::Env;
-use crate::env::entropy::Entropy;
-use crate::env::network::Network;
-use crate::env::tls::{TlsNetwork, WorkerCredentials};
+use crate::protocol::dial::dial;
+use crate::protocol::wire::{Answer, Call, FromDialler, FromListener};
+use crate::protocol::workers::{CertificateRequest, IssuedCertificate};
 
 /// How long a member may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -132,7 +132,7 @@ impl CertificateRenewer {
     /// Renews the certificate periodically until the node stops. `member_finder` returns the current members'
     /// addresses.
     pub fn spawn_renewal(mut self, member_finder: Recipient<FindReplicas>) {
-        tokio::task::spawn_local(async move {
+        kagero_env::task::spawn(async move {
             loop {
                 sleep(self.renew_after).await;
                 // Ask the current members first, because the seeds may be gone. No answer means that this node is

@@ -10,12 +10,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use kagero_env::cloud::Cloud;
+use kagero_raft::{PeerId, Status};
 use tokio::time::{Instant, timeout};
 
-use crate::actors::archive::ListedNode;
-use crate::actors::protocol::wire::Contact;
-use crate::env::cloud::Cloud;
-use crate::raft::{PeerId, Status};
+use crate::archive::ListedNode;
+use crate::protocol::wire::Contact;
 
 /// The timeout for the cloud's answer. The timeout is short because callers wait for the answer. The cloud usually
 /// needs less than a second.

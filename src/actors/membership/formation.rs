@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_raft::{ClusterId, Configuration, PeerId};
 use tokio::time::Instant;
 
-use crate::actors::protocol::client::{RpcClient, RpcError, RpcRequest};
-use crate::actors::protocol::wire::{Answer, Call, Contact, Identity};
-use crate::raft::{ClusterId, Configuration, PeerId};
+use crate::protocol::client::{RpcClient, RpcError, RpcRequest};
+use crate::protocol::wire::{Answer, Call, Contact, Identity};
 
 /// A seed that has not answered within this time counts as silent until it is asked again.
 const REQUEST_TIMEOUT_MS: u64 = 1_000;

@@ -9,20 +9,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_env::entropy::Entropy;
+use kagero_env::runtime::Gateway;
+use kagero_env::timers;
+use kagero_raft::{ClusterId, Configuration, PeerId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::formation::{
     BootstrapDelay, all_have_answered, ask_identity, seed_conflict, silent_seeds,
 };
-use crate::actors::periodic::every_varying;
-use crate::actors::protocol::client::RpcClient;
-use crate::actors::protocol::wire::{Contact, Identity};
-use crate::actors::raft::peer::StartRaft;
-use crate::env::entropy::Entropy;
-use crate::env::runtime::Gateway;
-use crate::env::timers;
-use crate::raft::{ClusterId, Configuration, PeerId};
+use crate::periodic::every_varying;
+use crate::protocol::client::RpcClient;
+use crate::protocol::wire::{Contact, Identity};
+use crate::raft::peer::StartRaft;
 pub use leader_contact::{FoundByLeader, SessionChanged};
 use restore::RestoreState;
 
@@ -441,7 +441,7 @@ impl Joiner {
 
     fn start_raft(&self, message: StartRaft) {
         let (reply, exit_reason) = (self.peer.send(message), self.exit_reason.clone());
-        tokio::task::spawn_local(async move {
+        kagero_env::task::spawn(async move {
             // `false` means that the Raft peer has refused to start. No answer means that the node is stopping.
             if reply.await == Ok(false) {
                 let reason = "it promised a later epoch than its cluster's";

@@ -13,9 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_raft::PeerId;
 use tokio::time::Instant;
-
-use crate::raft::PeerId;
 
 /// A node answered its leader.
 #[derive(Message, Debug)]

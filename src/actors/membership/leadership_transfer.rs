@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_raft::{MemberCandidate, PeerId, Status};
 use tokio::time::Instant;
-
-use crate::raft::{MemberCandidate, PeerId, Status};
 
 /// A voter that has not responded for longer than this is not chosen. Such a voter is unlikely to take over within an
 /// election timeout, and after that timeout the Raft core aborts the transfer.
@@ -108,8 +107,9 @@ pub(super) fn choose_successor(
 
 #[cfg(test)]
 mod tests {
+    use kagero_raft::{Configuration, PeerProgress, Role};
+
     use super::*;
-    use crate::raft::{Configuration, PeerProgress, Role};
 
     /// Returns the successor of peer 1, the leader. Each voter is `(id, matched index, milliseconds without a response,
     /// has a termination notice)`.

@@ -6,17 +6,17 @@
 
 use actix::Recipient;
 use k8s_openapi::ByteString;
+use kagero_env::network::PeerRole;
+use kagero_resource::pod_certificate::{Source, Verdict};
+use kagero_resource::{Deletion, Precondition, Request, ResourceName, Status, Verb, Writer};
+use kagero_store::View;
 use kagero_trust::CertificateRequest;
 use serde_json::{Value, json};
 
 use super::workers::{WorkerService, owns_node_name};
-use crate::actors::protocol::errors;
-use crate::actors::protocol::messages::Submit;
-use crate::actors::protocol::workers::PodCertificateCall;
-use crate::env::network::PeerRole;
-use crate::resource::pod_certificate::{Source, Verdict};
-use crate::resource::{Deletion, Precondition, Request, ResourceName, Status, Verb, Writer};
-use crate::store::View;
+use crate::protocol::errors;
+use crate::protocol::messages::Submit;
+use crate::protocol::workers::PodCertificateCall;
 
 const WRITER: Writer = Writer {
     user: "system:kagero:pod-certificates",

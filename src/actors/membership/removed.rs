@@ -13,9 +13,9 @@ use std::collections::BTreeSet;
 use actix::Addr;
 
 use super::formation::ask_identity;
-use crate::actors::protocol::client::RpcClient;
-use crate::actors::protocol::wire::Identity;
-use crate::actors::raft::cluster_view::ClusterView;
+use crate::protocol::client::RpcClient;
+use crate::protocol::wire::Identity;
+use crate::raft::cluster_view::ClusterView;
 
 /// The maximum number of request rounds. Round 1 asks the known members. Round 2 asks the leader that they name. Round
 /// 3 asks the next leader, in case the leader of round 2 has just lost leadership.

@@ -1,7 +1,7 @@
 //! [`Membership`] runs on the leader. It admits new incarnations (an incarnation is one run of a node's process),
 //! replaces dead voters, and transfers leadership when this node goes away.
 //!
-//! `plan_membership` in `crate::raft` chooses the voters. This file provides its inputs: the Node objects and the
+//! `plan_membership` in `kagero_raft` chooses the voters. This file provides its inputs: the Node objects and the
 //! peers' progress. `admission.rs` decides which process may have a node's name.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +11,16 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures::future::{LocalBoxFuture, OptionFuture};
 use k8s_openapi::api::core::v1::Node;
+use kagero_env::cloud::Cloud;
+use kagero_env::timers;
+use kagero_raft::{
+    self as raft, Change, ClusterId, MemberCandidate, MembershipLimits, PeerId, plan_membership,
+};
+use kagero_resource::Status;
+use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
+use kagero_store::{Event, Revision, View};
+use known_nodes::{KnownNode, KnownNodes};
+use token_limit::TokenLimit;
 use tokio::time::Instant;
 
 use super::admission::{Admit, Holder};
@@ -22,24 +32,14 @@ use super::workers::{
     check_name_not_in_configuration, check_name_not_of_trusted_node, check_unique_id,
     check_unique_wireguard_key,
 };
-use crate::actors::periodic::{VaryingTimer, every_varying};
-use crate::actors::protocol::client::RpcClient;
-use crate::actors::protocol::errors::{not_leader, stopping};
-use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
-use crate::actors::protocol::registration::{decode_registered_node, read_registration, register};
-use crate::actors::protocol::wire::Contact;
-use crate::actors::raft::peer::transfer::TransferLeadership;
-use crate::actors::raft::peer::{GetStatus, RaftPeer, ReadIndex, Reconfigure};
-use crate::env::cloud::Cloud;
-use crate::env::timers;
-use crate::raft::{
-    self, Change, ClusterId, MemberCandidate, MembershipLimits, PeerId, plan_membership,
-};
-use crate::resource::Status;
-use crate::resource::cache::nodes::{is_ready, termination_notice_of};
-use crate::store::{Event, Revision, View};
-use known_nodes::{KnownNode, KnownNodes};
-use token_limit::TokenLimit;
+use crate::periodic::{VaryingTimer, every_varying};
+use crate::protocol::client::RpcClient;
+use crate::protocol::errors::{not_leader, stopping};
+use crate::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
+use crate::protocol::registration::{decode_registered_node, read_registration, register};
+use crate::protocol::wire::Contact;
+use crate::raft::peer::transfer::TransferLeadership;
+use crate::raft::peer::{GetStatus, RaftPeer, ReadIndex, Reconfigure};
 
 mod known_nodes;
 mod token_limit;

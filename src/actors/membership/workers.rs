@@ -11,29 +11,29 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use k8s_openapi::api::core::v1::Pod;
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::network::{Network, PeerRole};
+use kagero_env::signer::Signer;
+use kagero_env::timers;
+use kagero_raft::{Configuration, PeerId};
+use kagero_resource::Status;
+use kagero_resource::account_token::PodTokens;
+use kagero_resource::cache::pods;
+use kagero_resource::rbac::{REVOKED_KEY, Revoked};
+use kagero_resource::request::names;
+use kagero_store::{Revision, View};
 use kagero_trust::{
     Authorities, ClusterSecret, JoinTokenIssuer, Realm, TokenScope, WorkerCertificate,
 };
 use memchr::memmem;
 use tokio::sync::{Semaphore, watch};
 
-use crate::actors::protocol::registration::decode_registered_node;
-use crate::actors::protocol::roles::Role;
-use crate::actors::protocol::wire::{Answer, Contact};
-use crate::actors::protocol::workers::{CertificateRequest, IssuedCertificate, PodName};
-use crate::actors::raft::cluster_view::ClusterView;
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::network::{Network, PeerRole};
-use crate::env::signer::Signer;
-use crate::env::timers;
-use crate::raft::{Configuration, PeerId};
-use crate::resource::Status;
-use crate::resource::account_token::PodTokens;
-use crate::resource::cache::pods;
-use crate::resource::rbac::{REVOKED_KEY, Revoked};
-use crate::resource::request::names;
-use crate::store::{Revision, View};
+use crate::protocol::registration::decode_registered_node;
+use crate::protocol::roles::Role;
+use crate::protocol::wire::{Answer, Contact};
+use crate::protocol::workers::{CertificateRequest, IssuedCertificate, PodName};
+use crate::raft::cluster_view::ClusterView;
 
 /// The time after which a worker renews its certificate, long before the certificate expires. A renewal also delivers
 /// the current certificate authorities, so all workers trust a new cluster secret within ten minutes.
@@ -395,13 +395,14 @@ impl WorkerService {
 
 #[cfg(test)]
 mod tests {
+    use kagero_env::data_plane::mode::{PodNetworkInfo, PodNetworkMode};
+    use kagero_resource::Verb;
+    use kagero_store::Store;
+
     use super::*;
-    use crate::actors::protocol::registration;
-    use crate::actors::testing::host::contact;
-    use crate::actors::testing::store::write;
-    use crate::env::data_plane::mode::{PodNetworkInfo, PodNetworkMode};
-    use crate::resource::Verb;
-    use crate::store::Store;
+    use crate::protocol::registration;
+    use crate::testing::host::contact;
+    use crate::testing::store::write;
 
     fn contact_with_key(number: u16, key: u8) -> Contact {
         Contact {

@@ -14,16 +14,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
+use kagero_env::data_plane::{DataPlane, PodPolicies};
+use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::split_key;
+use kagero_store::View;
 use serde::de::DeserializeOwned;
 
 use self::pod_policies::{Cluster, Namespace, Pod, pod_policies};
 use super::replica::{Objects, Replica, StateUpdate};
 use super::services::{nodes_on_same_machine, trim_node};
-use crate::env::data_plane::{DataPlane, PodPolicies};
-use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
-use crate::resource::ObjectKey;
-use crate::resource::cache::split_key;
-use crate::store::View;
 
 const POLICIES_PREFIX: &str = "networkpolicies.networking.k8s.io/";
 

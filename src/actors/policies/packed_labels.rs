@@ -5,9 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use kagero_resource::selector::Labels;
 use serde::Deserialize;
-
-use crate::resource::selector::Labels;
 
 /// The labels of one object. Invariant: `positions` is sorted by key.
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]

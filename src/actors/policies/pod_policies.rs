@@ -9,14 +9,14 @@ use bytes::Bytes;
 use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kagero_env::data_plane::{AllowRule, Peers, PodPolicies, PodPolicy, PortRange, Protocol};
+use kagero_resource::ObjectKey;
+use kagero_resource::selector::Labels;
 use serde::Deserialize;
 
 use super::packed_labels::PackedLabels;
 use super::selector_budget::{SELECTORS_MAX, SelectorBudget};
 use super::shared_limit::SharedLimit;
-use crate::env::data_plane::{AllowRule, Peers, PodPolicies, PodPolicy, PortRange, Protocol};
-use crate::resource::ObjectKey;
-use crate::resource::selector::Labels;
 
 /// The fields of a pod that NetworkPolicies need.
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]

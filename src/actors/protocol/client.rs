@@ -14,15 +14,15 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::LocalBoxFuture;
+use kagero_env::frames::{Inbox, Outbox, SendError};
+use kagero_env::network::{Network, PeerRole};
+use kagero_resource::Status;
 use kagero_trust::ClusterSecret;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::dial::{Connection, dial_any_role};
 use super::wire::{Answer, Call, FromDialler, FromListener};
-use crate::env::frames::{Inbox, Outbox, SendError};
-use crate::env::network::{Network, PeerRole};
-use crate::resource::Status;
 
 /// The maximum number of calls waiting for one node. Further calls fail at once, because the node is overloaded.
 const CALLS_WAITING_MAX: usize = 4_096;

@@ -1,11 +1,10 @@
 //! [`Commit`] carries a node's transactions to the leader, which proposes them to Raft. [`ProposeError`] says why a
 //! proposal was not executed, or why its outcome is unknown.
 
+use kagero_raft::{Rejected, Term};
+use kagero_resource::Status;
+use kagero_store::{ProposalId, Revision, Transaction};
 use serde::{Deserialize, Serialize};
-
-use crate::raft::{Rejected, Term};
-use crate::resource::Status;
-use crate::store::{ProposalId, Revision, Transaction};
 
 /// The maximum number of Events in the state. New Events beyond this number are rejected. While there are more than
 /// 10,000 Events, the controller `control::EventTtl` deletes thousands of Events per second. So only a client that

@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kagero_env::frames::{self, Budget, ConnectionError, Inbox, Outbox, read_hello, write_hello};
+use kagero_env::network::{BoxStream, Network, PeerRole};
+use kagero_raft::PeerId;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::wire::{FromDialler, FromListener};
-use crate::env::frames::{self, Budget, ConnectionError, Inbox, Outbox, read_hello, write_hello};
-use crate::env::network::{BoxStream, Network, PeerRole};
-use crate::raft::PeerId;
 
 /// The timeout for connecting to a node. Within one continent, connecting takes about 50 ms.
 const DIAL_TIMEOUT_MS: u64 = 1_000;

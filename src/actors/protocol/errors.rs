@@ -1,9 +1,9 @@
-//! Errors that come from consensus, as Kubernetes `Status` objects. The other API errors are in `crate::resource`.
+//! Errors that come from consensus, as Kubernetes `Status` objects. The other API errors are in `kagero_resource`.
 
 use std::time::Duration;
 
-use crate::resource::Status;
-use crate::store::{Compacted, Revision};
+use kagero_resource::Status;
+use kagero_store::{Compacted, Revision};
 
 /// A `Status` reason that only nodes exchange: the node that was asked is not the leader, and did nothing.
 const NOT_LEADER: &str = "NotLeader";

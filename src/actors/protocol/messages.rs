@@ -10,13 +10,12 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 use bytes::Bytes;
+use kagero_resource::cache::usage::ClusterUsage;
+use kagero_resource::external_calls::Question;
+use kagero_resource::{Reply, Request, Status};
+use kagero_store::{Event, Revision, View};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
-
-use crate::resource::cache::usage::ClusterUsage;
-use crate::resource::external_calls::Question;
-use crate::resource::{Reply, Request, Status};
-use crate::store::{Event, Revision, View};
 
 /// Turn these write requests into transactions, and commit them in order. Each write succeeds or fails independently.
 /// Any node accepts this message, and the leader commits the writes. The replies are in the order of the requests. One

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use bytes::Bytes;
+use kagero_agent::{PodUsage, Resource, Usage};
+use kagero_resource::Status;
+use kagero_resource::cache::reads::ReadTarget;
 use serde::{Deserialize, Serialize};
 
 use super::messages::{LogOptions, LogStream};
-use crate::agent::{PodUsage, Resource, Usage};
-use crate::resource::Status;
-use crate::resource::cache::reads::ReadTarget;
 
 /// The pods that the leader has assigned to this node: either the full set, or the changes since the last message.
 #[derive(Message, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,15 +1,14 @@
 //! The messages of a recovery from a lost majority. A recovery starts a new *epoch* (generation) of the cluster. The
 //! new epoch continues the log of one surviving peer, the *winner*. First all survivors promise that only the winner
-//! may begin the epoch. Then the winner begins it. `crate::raft::recovery` explains why this is safe.
+//! may begin the epoch. Then the winner begins it. `kagero_raft::recovery` explains why this is safe.
 
 use std::collections::BTreeMap;
 
 use actix::prelude::*;
 use bytes::Bytes;
+use kagero_raft::{ClusterId, PeerId, Position, Term};
+use kagero_store::{Operation, Revision};
 use serde::{Deserialize, Serialize};
-
-use crate::raft::{ClusterId, PeerId, Position, Term};
-use crate::store::{Operation, Revision};
 
 /// Asks a peer to stop taking part in the current epoch, because a later epoch will start with the winner's log. The
 /// answer is the position of the last entry in this peer's own log. After the promise, that log no longer changes.

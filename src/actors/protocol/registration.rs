@@ -5,16 +5,16 @@
 //! [`Contact`] (the node's addresses and properties). So a new leader needs only the store to reach every node.
 
 use k8s_openapi::api::core::v1::Node;
+use kagero_raft::PeerId;
+use kagero_resource::cache::nodes::{
+    CONTACT, INCARNATION, REGISTRAR, TERMINATION_NOTICE, TerminationNotice, termination_notice_of,
+};
+use kagero_resource::{Deletion, ObjectKey, Options, PatchType, Request, ResourceName, Verb};
+use kagero_store::{Revision, View};
 use memchr::memmem;
 use serde_json::{Value, json};
 
 use super::wire::Contact;
-use crate::raft::PeerId;
-use crate::resource::cache::nodes::{
-    CONTACT, INCARNATION, REGISTRAR, TERMINATION_NOTICE, TerminationNotice, termination_notice_of,
-};
-use crate::resource::{Deletion, ObjectKey, Options, PatchType, Request, ResourceName, Verb};
-use crate::store::{Revision, View};
 
 /// Pod conditions that a node reports only while they are true.
 const TRANSIENT_CONDITIONS: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
@@ -196,7 +196,7 @@ fn pod_request(key: &ObjectKey, subresource: Option<&str>, verb: Verb) -> Reques
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::testing::host::contact;
+    use crate::testing::host::contact;
 
     #[test]
     fn a_termination_notice_stays_until_the_machine_reboots() {

@@ -4,10 +4,11 @@
 //! This module does no I/O. `membership/workers.rs` and `membership/pod_certificates.rs` add finer rules for workers:
 //! what a worker may report about itself, and for which pods it receives data.
 
+use kagero_env::network::PeerRole;
+use kagero_raft::{Configuration, Position, RaftSummary};
+
 use super::images::ImageCall;
 use super::wire::{Answer, Call, Contact, FromDialler, Identity};
-use crate::env::network::PeerRole;
-use crate::raft::{Configuration, Position, RaftSummary};
 
 /// The role of a node in a cluster. Each role also has the permissions of the roles listed before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

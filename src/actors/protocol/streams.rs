@@ -5,10 +5,9 @@
 
 use actix::prelude::*;
 use bytes::Bytes;
+use kagero_env::exec::{Exec, ExecOutput, TerminalSize};
+use kagero_resource::Status;
 use serde::{Deserialize, Serialize};
-
-use crate::env::exec::{Exec, ExecOutput, TerminalSize};
-use crate::resource::Status;
 
 /// The maximum number of chunks in flight in each direction. At this limit, the sender waits.
 pub const STREAM_CHUNKS_MAX: usize = 16;

@@ -10,6 +10,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use kagero_env::data_plane::mode::PodNetworkInfo;
+use kagero_raft::{ClusterId, Configuration, Envelope, PeerId, Position, RecoveryReport};
+use kagero_resource::Status;
+use kagero_resource::cache::usage::NodeUsage;
+use kagero_resource::pod_certificate::Verdict;
+use kagero_store::{Outcome, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::commit::{Commit, ProposeError};
@@ -21,12 +27,6 @@ use super::streams::{FromPod, ToPod};
 use super::workers::{
     CertificateRequest, IssuedCertificate, PodCertificateCall, PodName, StateUpdatePart,
 };
-use crate::env::data_plane::mode::PodNetworkInfo;
-use crate::raft::{ClusterId, Configuration, Envelope, PeerId, Position, RecoveryReport};
-use crate::resource::Status;
-use crate::resource::cache::usage::NodeUsage;
-use crate::resource::pod_certificate::Verdict;
-use crate::store::{Outcome, Revision};
 
 /// A node's addresses and properties. The contact is stored in two places: in the Raft configuration, and in the Node
 /// object.

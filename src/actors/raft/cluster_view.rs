@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::actors::protocol::wire::Contact;
-use crate::raft::{ClusterId, Configuration, PeerId, Role, Term};
-use crate::store::View;
+use kagero_raft::{ClusterId, Configuration, PeerId, Role, Term};
+use kagero_store::View;
+
+use crate::protocol::wire::Contact;
 
 /// A peer's role, term and leader, and the members of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,19 +10,19 @@ use std::time::Duration;
 
 use actix::SpawnHandle;
 use bytes::Bytes;
+use kagero_raft::{
+    BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId, Config, Configuration, Entry, Index, Payload,
+    PeerId, Raft, Rejected, Snapshot, Start, Tag, Term,
+};
+use kagero_store::{Command, Event, HistoryBounds, Operation, Outcome, ProposalId, Store, View};
 use rand::rngs::StdRng;
 use tokio::sync::oneshot;
 
 use super::cluster_view::SoftState;
 use super::pending::PendingProposals;
 use super::start_epoch::StartEpoch;
-use crate::actors::epoch::initial_state::{EpochTransition, initial_state_writes};
-use crate::actors::protocol::commit::ProposeError;
-use crate::raft::{
-    BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId, Config, Configuration, Entry, Index, Payload,
-    PeerId, Raft, Rejected, Snapshot, Start, Tag, Term,
-};
-use crate::store::{Command, Event, HistoryBounds, Operation, Outcome, ProposalId, Store, View};
+use crate::epoch::initial_state::{EpochTransition, initial_state_writes};
+use crate::protocol::commit::ProposeError;
 
 /// The state of a peer that is in a cluster.
 pub(super) struct Member {

@@ -13,29 +13,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use batch::Proposals;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::timers;
+use kagero_raft::{
+    self as raft, Change, ClusterId, Config, Configuration, Envelope, Input, PeerId, Ready,
+    Rejected, Role, Status,
+};
+use kagero_store::{Compacted, Event, HistoryBounds, Revision, View};
 use tokio::sync::oneshot;
 
 use super::member::{Member, PendingRequest};
 use super::state_quota::{StateQuota, oversized_snapshot_error};
-use crate::actors::cache_lag::CacheLag;
-use crate::actors::metrics::RaftMetrics;
-use crate::actors::protocol::commit::ProposeError;
-use crate::actors::protocol::dial::PeerIntroduction;
-use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
-use crate::actors::protocol::recovery::Promise;
-use crate::actors::protocol::wire::Contact;
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::memory_shortage::MemoryShortage;
-use crate::env::timers;
-use crate::raft::{
-    self, Change, ClusterId, Config, Configuration, Envelope, Input, PeerId, Ready, Rejected, Role,
-    Status,
-};
-use crate::store::{Compacted, Event, HistoryBounds, Revision, View};
-use batch::Proposals;
+use crate::cache_lag::CacheLag;
+use crate::metrics::RaftMetrics;
+use crate::protocol::commit::ProposeError;
+use crate::protocol::dial::PeerIntroduction;
+use crate::protocol::messages::{Applied, BecameLeader, LostLeadership};
+use crate::protocol::recovery::Promise;
+use crate::protocol::wire::Contact;
 
 pub use super::cluster_view::SoftState;
 pub use propose::Propose;

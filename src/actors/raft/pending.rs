@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use kagero_raft::{Index, Term};
+use kagero_store::Outcome;
 use tokio::sync::oneshot;
 
-use crate::actors::protocol::commit::ProposeError;
-use crate::raft::{Index, Term};
-use crate::store::Outcome;
+use crate::protocol::commit::ProposeError;
 
 /// Why a proposal has no outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,8 @@
 //! [`StartEpoch`]: the message that starts a new epoch (a generation of the cluster) from a backup.
 
 use actix::Message;
-
-use crate::raft::{ClusterId, Configuration, Index, Term};
-use crate::store::{Operation, Store};
+use kagero_raft::{ClusterId, Configuration, Index, Term};
+use kagero_store::{Operation, Store};
 
 /// Begin an epoch with this state. The receiving peer becomes the only voter, and must not be in a cluster yet.
 #[derive(Message, Debug)]

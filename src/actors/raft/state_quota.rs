@@ -12,21 +12,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::ResourceQuota;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::worker_threads::LONG_BYTES_MIN;
+use kagero_raft::{Configuration, PeerId};
+use kagero_resource::cache::Cached;
+use kagero_resource::rbac::REVOKED_KEY;
+use kagero_store::{Event as StoreChange, Operation, RECORD_BYTES, Transaction, View};
+use pressure::{CRITICAL_MEMORY_PERCENT, MemoryMonitor};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use crate::actors::cache_lag::CacheLag;
-use crate::actors::protocol::commit::{EVENTS_MAX, Refused};
-use crate::actors::protocol::wire::Contact;
-use crate::env::memory_shortage::MemoryShortage;
-use crate::env::worker_threads::LONG_BYTES_MIN;
-use crate::raft::{Configuration, PeerId};
-use crate::resource::cache::Cached;
-use crate::resource::rbac::REVOKED_KEY;
-use crate::store::{Event as StoreChange, Operation, RECORD_BYTES, Transaction, View};
-
-use pressure::{CRITICAL_MEMORY_PERCENT, MemoryMonitor};
+use crate::cache_lag::CacheLag;
+use crate::protocol::commit::{EVENTS_MAX, Refused};
+use crate::protocol::wire::Contact;
 
 mod pressure;
 

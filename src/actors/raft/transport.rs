@@ -13,15 +13,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use commit_notices::{DelayedNotices, NOTICE_DELAY_MS};
+use kagero_env::entropy::Entropy;
+use kagero_env::frames::{Backoff, Inbox, Outbox, SendError};
+use kagero_env::network::Network;
+use kagero_raft::{Envelope, PeerId};
 
 use super::peer::{PeerGone, SendEnvelopes};
-use crate::actors::protocol::dial::{Connection, DialError, PeerIntroduction, dial};
-use crate::actors::protocol::wire::{Contact, FromDialler, FromListener};
-use crate::env::entropy::Entropy;
-use crate::env::frames::{Backoff, Inbox, Outbox, SendError};
-use crate::env::network::Network;
-use crate::raft::{Envelope, PeerId};
-use commit_notices::{DelayedNotices, NOTICE_DELAY_MS};
+use crate::protocol::dial::{Connection, DialError, PeerIntroduction, dial};
+use crate::protocol::wire::{Contact, FromDialler, FromListener};
 
 /// The longest delay between two attempts to dial. It is short, so that a leader reaches its peers soon after a network
 /// partition ends.
@@ -328,12 +328,13 @@ impl Handler<Disconnected> for RaftTransport {
 mod tests {
     use std::sync::Arc;
 
+    use kagero_env::frames;
+    use kagero_env::testing::network::TestNet;
+    use kagero_raft::{ClusterId, Entry, Message, Payload};
+
     use super::*;
-    use crate::actors::protocol::dial::receive_hello;
-    use crate::actors::testing::host::contact;
-    use crate::actors::testing::network::TestNet;
-    use crate::env::frames;
-    use crate::raft::{ClusterId, Entry, Message, Payload};
+    use crate::protocol::dial::receive_hello;
+    use crate::testing::host::contact;
 
     /// An envelope of this size fits into a frame, but two such envelopes do not.
     const LARGE_BYTES: usize = 5 << 20;

@@ -15,20 +15,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_raft::RecoveryRefused;
+use kagero_resource::Status;
 use tokio::time::{Instant, timeout};
 
 use super::{
     ARCHIVE_TIMEOUT_MS, Dependencies, Recover, RecoveryAnswers, RecoveryCoordinator,
     archive_timeout, conflict,
 };
-use crate::actors::archive::ListedNode;
-use crate::actors::membership::cloud;
-use crate::actors::periodic::every;
-use crate::actors::protocol::errors::stopping;
-use crate::actors::protocol::registration::registered_nodes;
-use crate::actors::raft::peer::recovery::GetRaftSummary;
-use crate::raft::RecoveryRefused;
-use crate::resource::Status;
+use crate::archive::ListedNode;
+use crate::membership::cloud;
+use crate::periodic::every;
+use crate::protocol::errors::stopping;
+use crate::protocol::registration::registered_nodes;
+use crate::raft::peer::recovery::GetRaftSummary;
 
 /// How often this node checks whether it is in contact with a leader.
 const CHECK_INTERVAL_MS: u64 = 2_000;
@@ -67,7 +67,7 @@ impl RecoveryCoordinator {
             Duration::from_millis(CHECK_INTERVAL_MS),
             move |_, ctx| {
                 let (peer, own_address) = (peer.clone(), ctx.address());
-                actix::spawn(async move {
+                kagero_env::task::spawn(async move {
                     // No answer means that the node is stopping.
                     if let Ok(summary) = peer.send(GetRaftSummary).await {
                         let is_leaderless = summary.is_some_and(|summary| !summary.hears_leader);
@@ -93,7 +93,7 @@ impl Handler<LeaderCheck> for RecoveryCoordinator {
             return;
         }
         let (own_name, own_address) = (self.deps.contact.name.clone(), ctx.address());
-        actix::spawn(async move {
+        kagero_env::task::spawn(async move {
             let result = try_auto_recovery(&own_address, &own_name).await;
             own_address.do_send(AttemptEnded(result));
         });

@@ -6,19 +6,19 @@
 use actix::Recipient;
 use k8s_openapi::api::core::v1::Node;
 use kagero_images::{Blobs, Digest};
+use kagero_resource::{ResourceName, Status, Verb, Writer};
+use kagero_store::{Record, View};
 use memchr::memmem;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::watch;
 
 use super::{not_found, with_blobs};
-use crate::actors::protocol::errors::stopping;
-use crate::actors::protocol::images::{BLOB_CHUNK_BYTES, ImageAnswer, ImageCall, PushedImage};
-use crate::actors::protocol::messages::{Consistency, GetView, Submit};
-use crate::actors::protocol::registration::read_registration;
-use crate::actors::raft::cluster_view::ClusterView;
-use crate::resource::{ResourceName, Status, Verb, Writer};
-use crate::store::{Record, View};
+use crate::protocol::errors::stopping;
+use crate::protocol::images::{BLOB_CHUNK_BYTES, ImageAnswer, ImageCall, PushedImage};
+use crate::protocol::messages::{Consistency, GetView, Submit};
+use crate::protocol::registration::read_registration;
+use crate::raft::cluster_view::ClusterView;
 
 const WRITER: Writer = Writer {
     user: "system:kagero:registry",

@@ -17,7 +17,11 @@ use std::time::Duration;
 use actix::{Addr, Recipient};
 use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::volumes::run_blocking;
 use kagero_images::{Blobs, Digest, referenced_digests};
+use kagero_resource::Status;
 use rand::RngCore;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -28,10 +32,6 @@ use super::protocol::client::{RpcClient, RpcError, RpcRequest};
 use super::protocol::errors::{no_leader, stopping};
 use super::protocol::images::{BLOB_CHUNK_BYTES, ImageAnswer, ImageCall, PushedImage};
 use super::protocol::wire::{Answer, Call};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::volumes::run_blocking;
-use crate::resource::Status;
 
 /// The largest manifest, in bytes, as in other registries.
 pub const MANIFEST_BYTES_MAX: usize = 4 << 20;

@@ -6,16 +6,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::select_ok;
+use kagero_env::timers;
 use kagero_images::Digest;
+use kagero_resource::Status;
+use kagero_store::View;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::image_service::{IMAGE_KEY_PREFIX, decode_image};
 use super::{COPY_POLL_INTERVAL, Registry, with_blobs};
-use crate::actors::membership::joiner::apis::FindReplicas;
-use crate::actors::protocol::images::ImageCall;
-use crate::env::timers;
-use crate::resource::Status;
-use crate::store::View;
+use crate::membership::joiner::apis::FindReplicas;
+use crate::protocol::images::ImageCall;
 
 /// Time between two checks for new images.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -11,19 +11,19 @@ use std::task::Poll;
 
 use actix::Addr;
 use futures::FutureExt;
+use kagero_env::clock::Clock;
+use kagero_env::exec::{ExecError, ExecOutput};
+use kagero_env::frames::{Inbox, Outbox};
+use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::turns::Turns;
+use kagero_resource::Status;
 
-use crate::actors::api::logs::serve_log;
-use crate::actors::api::streams::serve_stream;
-use crate::actors::protocol::messages::OpenLog;
-use crate::actors::protocol::streams::{FromPod, OpenStream};
-use crate::actors::protocol::wire::{FromDialler, FromListener};
-use crate::actors::worker::agent::NodeAgent;
-use crate::env::clock::Clock;
-use crate::env::exec::{ExecError, ExecOutput};
-use crate::env::frames::{Inbox, Outbox};
-use crate::env::memory_shortage::MemoryShortage;
-use crate::env::turns::Turns;
-use crate::resource::Status;
+use crate::api::logs::serve_log;
+use crate::api::streams::serve_stream;
+use crate::protocol::messages::OpenLog;
+use crate::protocol::streams::{FromPod, OpenStream};
+use crate::protocol::wire::{FromDialler, FromListener};
+use crate::worker::agent::NodeAgent;
 
 /// How many logs and streams a node serves for its pods. Each may buffer about 400 KB: 400 MB in all.
 const STREAMS_MAX: usize = 1_024;
@@ -163,10 +163,10 @@ mod tests {
     use std::time::Duration;
 
     use futures::future::join_all;
+    use kagero_env::clock::SystemClock;
+    use kagero_env::memory_shortage::LIMIT_DIVISOR;
 
     use super::*;
-    use crate::env::clock::SystemClock;
-    use crate::env::memory_shortage::LIMIT_DIVISOR;
 
     #[tokio::test(start_paused = true)]
     async fn a_shortage_ends_the_streams_above_the_lowered_limit_but_not_those_of_another_pod() {

@@ -9,14 +9,13 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use kagero_env::connection_limiter::ConnectionLimiter;
+use kagero_env::network::{BoxStream, Listener, Network};
+use kagero_resource::ObjectKey;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-
-use crate::env::connection_limiter::ConnectionLimiter;
-use crate::env::network::{BoxStream, Listener, Network};
-use crate::resource::ObjectKey;
 
 /// The maximum number of concurrent clients per port. At this limit, a new connection evicts an existing connection. The
 /// limit is high enough, because load balancers check only a few times a minute.
@@ -62,7 +61,7 @@ impl HealthChecks {
             _ => {
                 let (sender, receiver) = watch::channel(ready_pods);
                 let (network, name) = (self.network.clone(), service.clone());
-                tokio::task::spawn_local(serve(network, name, address, receiver));
+                kagero_env::task::spawn(serve(network, name, address, receiver));
                 let open_port = OpenPort {
                     address,
                     ready_pods: sender,
@@ -109,7 +108,7 @@ async fn accept(
     let limiter = ConnectionLimiter::new(CLIENTS_MAX);
     while let Ok((stream, from)) = listener.accept().await {
         let answer = http_response(service, *ready_pods.borrow());
-        tokio::task::spawn_local(limiter.admit(from.address.ip(), async move {
+        kagero_env::task::spawn(limiter.admit(from.address.ip(), async move {
             let time_limit = Duration::from_secs(CLIENT_TIMEOUT_SECONDS);
             // An error only means that the client left early.
             let _ = timeout(time_limit, respond(stream, &answer)).await;
@@ -148,9 +147,10 @@ async fn respond(mut stream: BoxStream, answer: &str) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use kagero_env::tcp::Tcp;
+    use kagero_env::test_ports::reserve_address;
+
     use super::*;
-    use crate::env::ports::reserve_address;
-    use crate::env::tcp::Tcp;
 
     async fn get_health(port: u16) -> std::io::Result<String> {
         let mut stream = Tcp.connect(&format!("127.0.0.1:{port}")).await?;

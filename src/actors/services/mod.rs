@@ -20,6 +20,16 @@ use std::rc::Rc;
 
 use actix::Recipient;
 use k8s_openapi::api::core::v1::{Node, NodeStatus, ServicePort};
+use kagero_agent::{LinkedPort, ServiceLink, ServiceLinks};
+use kagero_control::{EventSource, Level, event};
+use kagero_env::clock::Clock;
+use kagero_env::data_plane::{DataPlane, OVERLAY_PORT, Problems, WIREGUARD_PORT};
+use kagero_env::entropy::Entropy;
+use kagero_env::network::Network;
+use kagero_env::pace::Pace;
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::ingresses::{SERVES_INGRESS, serves_ingresses};
+use kagero_resource::cache::nodes::{CONTACT, INCARNATION, address_of};
 use tokio::time::{Instant, sleep_until};
 
 use self::health::HealthChecks;
@@ -32,16 +42,6 @@ use super::protocol::messages::Submit;
 use super::protocol::registration::read_registration;
 use super::replica::{Objects, Replica, StateUpdate};
 use super::worker::agent::ServicesChanged;
-use crate::agent::{LinkedPort, ServiceLink, ServiceLinks};
-use crate::control::{EventSource, Level, event};
-use crate::env::clock::Clock;
-use crate::env::data_plane::{DataPlane, OVERLAY_PORT, Problems, WIREGUARD_PORT};
-use crate::env::entropy::Entropy;
-use crate::env::network::Network;
-use crate::env::pace::Pace;
-use crate::resource::ObjectKey;
-use crate::resource::cache::ingresses::{SERVES_INGRESS, serves_ingresses};
-use crate::resource::cache::nodes::{CONTACT, INCARNATION, address_of};
 
 /// The maximum number of warnings for one update. Thousands of Services may exceed a limit at once.
 const WARNINGS_MAX: usize = 10;

@@ -6,22 +6,21 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::discovery::v1::{Endpoint as StoredEndpoint, EndpointPort};
 use kagero_pod_network::IpFamily;
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::SERVICE_NAME_LABEL;
 use serde::Deserialize;
-
-use crate::resource::ObjectKey;
-use crate::resource::cache::SERVICE_NAME_LABEL;
 
 /// The fields of an EndpointSlice that routing needs. The whole decoded object would take about six times as much
 /// memory, and only the leader refuses writes when its memory is short.
 #[derive(Debug, Deserialize)]
 #[serde(from = "StoredSlice")]
-pub(in crate::actors) struct Slice {
+pub(crate) struct Slice {
     /// The name of the Service that this slice belongs to. The Service is in the same namespace.
-    pub(in crate::actors) service: Option<Box<str>>,
+    pub(crate) service: Option<Box<str>>,
     /// `IPv4`, `IPv6` or `FQDN`.
-    pub(in crate::actors) address_type: String,
+    pub(crate) address_type: String,
     /// The endpoints that have an IP address.
-    pub(in crate::actors) endpoints: Box<[Endpoint]>,
+    pub(crate) endpoints: Box<[Endpoint]>,
     /// Sorted by name for a binary search. A Service may have a thousand ports, and each port is looked up in each
     /// slice.
     pub(super) ports: Box<[EndpointPort]>,
@@ -29,12 +28,12 @@ pub(in crate::actors) struct Slice {
 
 /// The fields of an endpoint that routing needs.
 #[derive(Debug)]
-pub(in crate::actors) struct Endpoint {
+pub(crate) struct Endpoint {
     /// All addresses of an endpoint belong to the same pod, so the first address is enough.
-    pub(in crate::actors) address: IpAddr,
+    pub(crate) address: IpAddr,
     /// An endpoint without conditions counts as ready.
-    pub(in crate::actors) is_ready: bool,
-    pub(in crate::actors) is_serving: bool,
+    pub(crate) is_ready: bool,
+    pub(crate) is_serving: bool,
     pub(super) is_terminating: bool,
     pub(super) hostname: Option<Box<str>>,
     pub(super) node_name: Option<Box<str>>,
@@ -82,7 +81,7 @@ impl Slice {
     }
 
     /// The ports that have this name.
-    pub(in crate::actors) fn ports_named(&self, name: &str) -> &[EndpointPort] {
+    pub(crate) fn ports_named(&self, name: &str) -> &[EndpointPort] {
         let start = self.ports.partition_point(|port| port_name(port) < name);
         let end = self.ports.partition_point(|port| port_name(port) <= name);
         &self.ports[start..end]
@@ -116,7 +115,7 @@ impl Endpoint {
 
 /// An index in both directions. Invariant: both maps hold the same pairs.
 #[derive(Debug, Default)]
-pub(in crate::actors) struct SliceIndex {
+pub(crate) struct SliceIndex {
     /// The Service of each slice. It is needed when a slice is deleted, because the slice's label is then gone.
     service_of: BTreeMap<ObjectKey, ObjectKey>,
     slices_of: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
@@ -125,7 +124,7 @@ pub(in crate::actors) struct SliceIndex {
 impl SliceIndex {
     /// Records that a slice now belongs to the Service named `service`, or to no Service if `service` is `None`.
     /// Returns the affected Services: the slice's previous Service and its current Service.
-    pub(in crate::actors) fn assign(
+    pub(crate) fn assign(
         &mut self,
         slice: &ObjectKey,
         service: Option<&str>,
@@ -153,10 +152,7 @@ impl SliceIndex {
     }
 
     /// The slices of a Service.
-    pub(in crate::actors) fn slices_for(
-        &self,
-        service: &ObjectKey,
-    ) -> impl Iterator<Item = &ObjectKey> {
+    pub(crate) fn slices_for(&self, service: &ObjectKey) -> impl Iterator<Item = &ObjectKey> {
         self.slices_of.get(service).into_iter().flatten()
     }
 }

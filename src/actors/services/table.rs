@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
+use kagero_env::data_plane::{NameChanges, ServiceChanges};
 use kagero_pod_network::{Backends, Binding, DnsService, ServiceName};
+use kagero_resource::ObjectKey;
 
 use super::routes::Routes;
-use crate::env::data_plane::{NameChanges, ServiceChanges};
-use crate::resource::ObjectKey;
 
 /// The maximum number of backends of all Services together. This many backends take about 100 MB. Beyond this limit, a
 /// Service with many ports or addresses gets fewer endpoints. Without the limit, a Service object of only 20 KB could

@@ -3,12 +3,12 @@
 mod memory;
 
 use kagero_pod_network::{Backends, Binding, DnsEndpoint, DnsPort, DnsService, Protocol};
+use kagero_resource::ObjectKey;
 use serde_json::{Value, json};
 
 use super::routes::{NodeLocation, Routes, Service, health_check_port};
 use super::slices::Slice;
 use super::table::{ALL_BACKENDS_MAX, Changes, ServiceTable};
-use crate::resource::ObjectKey;
 
 /// The routes of a Service, if no other Service uses any backends.
 fn routes(service: &Service, slices: &[&Slice], location: &NodeLocation) -> Routes {

@@ -1,13 +1,11 @@
-//! Test doubles for actor tests: in-memory networks, hosts that can be stopped, and a runtime that runs nothing.
-//!
-//! These doubles simulate only simple faults: a host can stop responding, or it can disappear. Faults inside a stream,
-//! such as lost data, are tested only in the simulation (`sim/`).
+//! Test doubles for actor tests. Those of the environment are in `kagero_env::testing`.
 
-pub(crate) mod host;
-pub(crate) mod network;
-pub(crate) mod objects;
+pub mod host;
+#[cfg(test)]
 pub(crate) mod peer;
-pub(crate) mod runtime;
+#[cfg(test)]
 pub(crate) mod secured;
+#[cfg(test)]
 pub(crate) mod seed;
+#[cfg(test)]
 pub(crate) mod store;

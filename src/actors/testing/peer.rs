@@ -4,13 +4,13 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use actix::prelude::*;
+use kagero_env::clock::SystemClock;
+use kagero_env::entropy::Entropy;
+use kagero_raft::{ClusterId, Config, Message, PeerId};
 use prometheus::Registry;
 
-use crate::actors::metrics::RaftMetrics;
-use crate::actors::raft::peer::{PeerListeners, Published, RaftPeer, SendEnvelopes};
-use crate::env::clock::SystemClock;
-use crate::env::entropy::Entropy;
-use crate::raft::{ClusterId, Config, Message, PeerId};
+use crate::metrics::RaftMetrics;
+use crate::raft::peer::{PeerListeners, Published, RaftPeer, SendEnvelopes};
 
 /// A record of what a peer has sent.
 #[derive(Debug, Default)]

@@ -5,12 +5,12 @@ use std::io;
 
 use actix::prelude::*;
 use async_trait::async_trait;
+use kagero_env::network::{BoxStream, Listener, Network};
+use kagero_resource::{Reply, Request, Status};
 use kagero_trust::ClusterSecret;
 use tokio::sync::mpsc;
 
-use crate::actors::protocol::messages::Submit;
-use crate::env::network::{BoxStream, Listener, Network};
-use crate::resource::{Reply, Request, Status};
+use crate::protocol::messages::Submit;
 
 /// A network that provides a cluster secret, but can neither listen nor connect.
 pub(crate) struct SecretOnlyNetwork;

@@ -1,8 +1,9 @@
 //! A fake seed (a node that others contact to join a cluster). It only responds with its identity.
 
-use crate::actors::protocol::dial::receive_hello;
-use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
-use crate::actors::testing::network::TestNet;
+use kagero_env::testing::network::TestNet;
+
+use crate::protocol::dial::receive_hello;
+use crate::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
 
 /// Listens at the peer address of `identity`, and answers every `Call::GetIdentity` with `identity`.
 pub(crate) fn serve_identity(net: &TestNet, identity: Identity) {

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::actors::raft::cluster_view::ClusterView;
-use crate::actors::raft::peer::SoftState;
-use crate::raft::{ClusterId, Configuration, PeerId, Role};
-use crate::store::{Command, Operation, ProposalId, Store, Transaction};
+use kagero_raft::{ClusterId, Configuration, PeerId, Role};
+use kagero_store::{Command, Operation, ProposalId, Store, Transaction};
+
+use crate::raft::cluster_view::ClusterView;
+use crate::raft::peer::SoftState;
 
 /// Puts a value at a key; without a value, deletes the key.
 pub(crate) fn write(store: &mut Store, key: &str, value: Option<&str>) {

@@ -1,4 +1,4 @@
-//! [`NodeAgent`] is the actor that drives the agent in `crate::agent`. The agent is Kagero's kubelet, but it only
+//! [`NodeAgent`] is the actor that drives the agent in `kagero_agent`. The agent is Kagero's kubelet, but it only
 //! decides, and does no I/O. This actor carries out the decisions through the container runtime (also called the
 //! engine), and reports the results to the agent.
 
@@ -6,30 +6,30 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_agent::{
+    Action, Agent, Desired, Input, Inventory, LeaderTerm, MEASURE_INTERVAL, NodeInfo, Operation,
+    Outcome, Refusal, Report, Uid,
+};
+use kagero_env::clock::Clock;
+use kagero_env::cloud::{Cloud, NoCloud};
+use kagero_env::entropy::Entropy;
+use kagero_env::machine::Machine;
+use kagero_env::probe::{NetworkProber, Prober};
+use kagero_env::runtime::{ContainerRuntime, ListError};
+use kagero_env::tcp::Tcp;
+use kagero_env::turns::Turns;
+use kagero_env::worker_threads::WorkerThreads;
 use rand::Rng;
 use serde_json::json;
 use tracing::{debug, error, info, warn};
 
 use super::operations::{begin_before, is_slow, perform_with_timeout};
-use crate::actors::periodic::every;
-use crate::actors::protocol::lease::LEASE_CHECK_INTERVAL_MS;
-use crate::actors::protocol::node_messages::{
+use crate::periodic::every;
+use crate::protocol::lease::LEASE_CHECK_INTERVAL_MS;
+use crate::protocol::node_messages::{
     AssignPods, AssignRefused, PodReport, PodReports, WritePodEvents,
 };
-use crate::actors::tasks::spawn_task;
-use crate::agent::{
-    Action, Agent, Desired, Input, Inventory, LeaderTerm, MEASURE_INTERVAL, NodeInfo, Operation,
-    Outcome, Refusal, Report, Uid,
-};
-use crate::env::clock::Clock;
-use crate::env::cloud::{Cloud, NoCloud};
-use crate::env::entropy::Entropy;
-use crate::env::machine::Machine;
-use crate::env::probe::{NetworkProber, Prober};
-use crate::env::runtime::{ContainerRuntime, ListError};
-use crate::env::tcp::Tcp;
-use crate::env::turns::Turns;
-use crate::env::worker_threads::WorkerThreads;
+use crate::tasks::spawn_task;
 
 /// How often back-offs and deadlines are checked.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);

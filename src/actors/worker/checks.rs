@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use crate::agent::{Check, Verdict};
-use crate::env::exec::{Exec, ExecError, ExecOutput, ExecSpec};
-use crate::env::probe::Prober;
-use crate::env::runtime::ContainerRuntime;
+use kagero_agent::{Check, Verdict};
+use kagero_env::exec::{Exec, ExecError, ExecOutput, ExecSpec};
+use kagero_env::probe::Prober;
+use kagero_env::runtime::ContainerRuntime;
 
 /// The maximum number of bytes of a command's output that are reported (the kubelet's `maxReadLength`).
 const OUTPUT_BYTES_MAX: usize = 10 << 10;

@@ -1,8 +1,7 @@
 //! [`GetCurrentLeader`] asks the `LeaderSession` actor which leader this node is connected to.
 
 use actix::Message;
-
-use crate::raft::ClusterId;
+use kagero_raft::ClusterId;
 
 /// Asks for the leader that has a session (an open connection) with this node. The answer is `None` if no leader has
 /// sent a message recently.

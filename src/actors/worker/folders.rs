@@ -15,12 +15,13 @@ use memchr::memmem;
 
 use super::moves::Moves;
 pub use super::volume_support::Dependencies;
+use kagero_control::Level;
+use kagero_control::volumes::local_path::{self, FolderAction, folder_action, should_provision};
+use kagero_resource::cache::storage::{RESTORE, class_name, parse_move_id};
+use kagero_store::Record;
+
 use super::volume_support::{DecodeLimiter, folder_of};
-use crate::actors::protocol::messages::{Consistency, GetView, Watch};
-use crate::control::Level;
-use crate::control::volumes::local_path::{self, FolderAction, folder_action, should_provision};
-use crate::resource::cache::storage::{RESTORE, class_name, parse_move_id};
-use crate::store::Record;
+use crate::protocol::messages::{Consistency, GetView, Watch};
 
 /// The key prefix that matches both `persistentvolumes/` and `persistentvolumeclaims/`.
 const PREFIX: &str = "persistentvolume";

@@ -13,24 +13,24 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_control::Level;
+use kagero_control::volumes::local_path::{
+    self, pending_move_id, saved_object_name, saved_volumes_folder, should_provision,
+};
+use kagero_env::objects::Objects;
+use kagero_env::volumes::VolumeStore;
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::pods::{is_terminated, node_name};
+use kagero_resource::cache::storage::{
+    FORMER_NODE, RESTORE, SAVED, annotation, claims_of, class_name, folder_node, follows_pods,
+    parse_move_id,
+};
+use kagero_store::View;
 use memchr::memmem;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
 use super::volume_support::{DecodeLimiter, Dependencies, folder_of};
-use crate::control::Level;
-use crate::control::volumes::local_path::{
-    self, pending_move_id, saved_object_name, saved_volumes_folder, should_provision,
-};
-use crate::env::objects::Objects;
-use crate::env::volumes::VolumeStore;
-use crate::resource::ObjectKey;
-use crate::resource::cache::pods::{is_terminated, node_name};
-use crate::resource::cache::storage::{
-    FORMER_NODE, RESTORE, SAVED, annotation, claims_of, class_name, folder_node, follows_pods,
-    parse_move_id,
-};
-use crate::store::View;
 
 /// The delay before a failed operation is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -121,7 +121,7 @@ impl Moves {
             return;
         }
         let running_tasks = self.running_tasks.clone();
-        tokio::task::spawn_local(async move {
+        kagero_env::task::spawn(async move {
             work.await;
             running_tasks.borrow_mut().remove(&name);
         });

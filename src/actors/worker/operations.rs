@@ -5,14 +5,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kagero_agent::bounds::MESSAGE_BYTES_MAX;
+use kagero_agent::{Check, Data, Failure, Operation, Outcome, PullPolicy, Verdict};
+use kagero_env::clock::Clock;
+use kagero_env::cloud::{Cloud, registries};
+use kagero_env::probe::Prober;
+use kagero_env::runtime::{ContainerRuntime, ListError, PullError, StartError};
+use kagero_resource::limits::without_middle;
+
 use super::checks::check;
-use crate::agent::bounds::MESSAGE_BYTES_MAX;
-use crate::agent::{Check, Data, Failure, Operation, Outcome, PullPolicy, Verdict};
-use crate::env::clock::Clock;
-use crate::env::cloud::{Cloud, registries};
-use crate::env::probe::Prober;
-use crate::env::runtime::{ContainerRuntime, ListError, PullError, StartError};
-use crate::resource::limits::without_middle;
 
 /// The time limit for starting or removing a container or a sandbox, and for other short operations. Even a busy
 /// container runtime needs only seconds.
@@ -232,9 +233,9 @@ fn pull_secret_contents(secrets: &[Arc<Data>]) -> Option<Vec<Vec<u8>>> {
 mod tests {
     use k8s_openapi::ByteString;
     use k8s_openapi::api::core::v1::Secret;
+    use kagero_env::clock::SystemClock;
 
     use super::*;
-    use crate::env::clock::SystemClock;
 
     #[actix::test]
     async fn an_operation_is_skipped_if_its_deadline_passes_while_it_waits_for_its_turn() {

@@ -6,11 +6,10 @@
 
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
+use kagero_env::entropy::Entropy;
+use kagero_env::pod_key::pod_key;
+use kagero_resource::pod_certificate::{Part, Source, Verdict, leaf_certificate};
 use kagero_trust::{PodKey, key_pem};
-
-use crate::env::entropy::Entropy;
-use crate::env::pod_key::pod_key;
-use crate::resource::pod_certificate::{Part, Source, Verdict, leaf_certificate};
 
 /// The longest pause between two polls. The node polls the leader until the certificate is issued, and the pause grows
 /// by a second with each poll.

@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use kagero_env::data_plane::mode::{PodNetworkInfo, PodNetworkMode, transport};
+use kagero_env::data_plane::{DataPlane, MachineRoutes};
 use kagero_pod_network::{IpFamily, Range, Transport};
 use serde::Deserialize;
 
-use crate::actors::protocol::wire::Contact;
-use crate::actors::replica::{Objects, Replica};
-use crate::env::data_plane::mode::{PodNetworkInfo, PodNetworkMode, transport};
-use crate::env::data_plane::{DataPlane, MachineRoutes};
+use crate::protocol::wire::Contact;
+use crate::replica::{Objects, Replica};
 
 /// The fields of a Node that routing needs.
 #[derive(Clone, Debug, Deserialize)]
@@ -256,11 +256,11 @@ mod tests {
         let contact = Contact {
             pod_network: PodNetworkInfo::new(mode.parse().unwrap(), Some([key; 32])),
             token: token.map(str::to_owned),
-            ..crate::actors::testing::host::contact(number)
+            ..crate::testing::host::contact(number)
         };
         let contact = String::from_utf8(contact.encode().into()).unwrap();
         let node = json!({
-            "metadata": {"annotations": {crate::resource::cache::nodes::CONTACT: contact}},
+            "metadata": {"annotations": {kagero_resource::cache::nodes::CONTACT: contact}},
             "spec": {"podCIDRs": [format!("10.42.{number}.0/24"), format!("fd42:{number}::/64")]},
             "status": {"addresses": [{"type": "InternalIP", "address": format!("192.0.2.{number}")}]},
         });

@@ -14,15 +14,16 @@ use tokio::time::Instant;
 
 use super::agent::NodeAgent;
 pub use super::current_leader::{CurrentLeader, GetCurrentLeader};
-use crate::actors::leader::session::POLL_MS;
-use crate::actors::membership::joiner::{EnterEpoch, FoundByLeader, Joiner, SessionChanged};
-use crate::actors::protocol::lease::LEASE;
-use crate::actors::protocol::node_messages::{
+use kagero_env::clock::Clock;
+use kagero_raft::{ClusterId, PeerId, Term};
+
+use crate::leader::session::POLL_MS;
+use crate::membership::joiner::{EnterEpoch, FoundByLeader, Joiner, SessionChanged};
+use crate::protocol::lease::LEASE;
+use crate::protocol::node_messages::{
     AssignPods, DescribeNode, HeldPod, LeasePods, PodReport, PodReports, WireMap, WirePod,
 };
-use crate::actors::protocol::wire::{ToLeader, ToNode};
-use crate::env::clock::Clock;
-use crate::raft::{ClusterId, PeerId, Term};
+use crate::protocol::wire::{ToLeader, ToNode};
 
 pub mod assigning;
 

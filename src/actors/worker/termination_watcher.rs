@@ -7,13 +7,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_env::cloud::{Cloud, CloudError, Notice};
 use tokio::time::Instant;
 
 use super::session::TerminationNotice;
 use super::session::assigning::IsDrained;
-use crate::actors::membership::leadership_transfer::{Leaving, SetLeaving};
-use crate::actors::periodic::every;
-use crate::env::cloud::{Cloud, CloudError, Notice};
+use crate::membership::leadership_transfer::{Leaving, SetLeaving};
+use crate::periodic::every;
 
 /// How often the cloud is polled. On Azure, AWS and GCP, a local metadata service answers, and it expects frequent
 /// polls.
@@ -209,10 +209,10 @@ mod tests {
     use std::cell::RefCell;
 
     use async_trait::async_trait;
+    use kagero_env::cloud::InstanceStatus;
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::env::cloud::InstanceStatus;
 
     /// The cloud's response: the time of the termination, or that the machine is at risk.
     type CloudResponse = Result<Option<Termination>, CloudError>;

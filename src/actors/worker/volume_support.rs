@@ -7,16 +7,16 @@ use actix::Recipient;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_control::{EventSource, Level, event};
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::objects::Objects;
+use kagero_env::runtime::ContainerRuntime;
+use kagero_env::worker_threads::LONG_BYTES_MIN;
+use kagero_store::View;
 use tokio::sync::Mutex;
 
-use crate::actors::protocol::messages::{Consistency, GetView, Submit, Watch};
-use crate::control::{EventSource, Level, event};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::objects::Objects;
-use crate::env::runtime::ContainerRuntime;
-use crate::env::worker_threads::LONG_BYTES_MIN;
-use crate::store::View;
+use crate::protocol::messages::{Consistency, GetView, Submit, Watch};
 
 /// The delay between attempts to read the state while this node has not joined a cluster yet.
 const JOIN_RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -90,7 +90,7 @@ impl Dependencies {
     }
 
     /// Submits a write, and returns whether it was applied. A missing object or a conflict gives `Ok(false)`.
-    pub(super) async fn submit(&self, request: crate::resource::Request) -> Result<bool, String> {
+    pub(super) async fn submit(&self, request: kagero_resource::Request) -> Result<bool, String> {
         let replies = self.submit.send(Submit(vec![request])).await;
         match replies.ok().and_then(|replies| replies.into_iter().next()) {
             Some(Ok(_)) => Ok(true),

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_resource::cache::decoded_pod_bytes;
+use kagero_resource::cache::pods::is_terminated;
 
 use super::super::bounds::{DEFINITION_BYTES_PER_POD, NODE_DEFINITION_BYTES_MIN};
 use super::super::types::{DesiredPod, Uid};
 use super::{Agent, has_started};
-use crate::resource::cache::decoded_pod_bytes;
-use crate::resource::cache::pods::is_terminated;
 
 /// The memory that is left for the new pods in one message from the leader.
 #[derive(Debug)]

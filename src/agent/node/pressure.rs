@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
+use kagero_resource::cache::pods::{AmountKind, totals};
+use kagero_resource::schema::quantity::Quantity;
 
 use super::super::machine_resources::{
     Measurement, PRESSURE_TRANSITION_PERIOD, PodDiskUse, Resource, Supply, format_quantity,
@@ -13,8 +15,6 @@ use super::super::machine_resources::{
 use super::super::pod::PodState;
 use super::super::types::{PodUsage, Uid};
 use super::Agent;
-use crate::resource::cache::pods::{AmountKind, totals};
-use crate::resource::schema::quantity::Quantity;
 
 /// Pods with this priority or a higher one are never evicted for a shortage (Kubernetes' `SystemCriticalPriority`).
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;

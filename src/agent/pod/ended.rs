@@ -2,12 +2,12 @@
 //! agent builds their status again only after something has changed, and does not keep their definitions.
 
 use k8s_openapi::api::core::v1::PodStatus;
+use kagero_resource::cache::pods::is_terminated;
 
 use super::super::operation::Report;
 use super::super::render::fingerprint;
 use super::super::types::{Assignment, ContainerRecord, SandboxRecord};
 use super::{PodState, Slot, TerminalPhase};
-use crate::resource::cache::pods::is_terminated;
 
 /// Whether a pod needs more reports, and whether it is *compact*: its definition was replaced by an empty one.
 ///

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Container;
+use kagero_resource::defaults;
 
 use super::super::maps::Data;
 use super::super::operation::Operation;
 use super::super::types::{Assignment, PullPolicy};
 use super::{InFlight, PodState, StepContext};
-use crate::resource::defaults;
 
 /// How long a container's status shows `ErrImagePull` before `ImagePullBackOff`.
 const PULL_ERROR_DISPLAY_TIME: Duration = Duration::from_secs(2);

@@ -33,6 +33,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, ResourceRequirements};
+use kagero_resource::cache::pods::{Requests, ephemeral_containers};
+use kagero_resource::cache::reads::ReadTarget;
+use slot::Backoff;
 
 use super::maps::{Data, Maps};
 use super::operation::{Action, Operation, Outcome, Report};
@@ -40,9 +43,6 @@ use super::render::{self, Context, NodeInfo};
 use super::types::{
     Assignment, ContainerRecord, ContainerState, DesiredPod, PodRef, SandboxRecord,
 };
-use crate::resource::cache::pods::{Requests, ephemeral_containers};
-use crate::resource::cache::reads::ReadTarget;
-use slot::Backoff;
 
 /// The state that the methods of [`PodState`] share during one step of the agent.
 pub(super) struct StepContext<'a> {

@@ -249,5 +249,4 @@ fn jitter_fraction(id: &str, kind: ProbeKind) -> f64 {
 }
 
 #[cfg(test)]
-#[path = "probes/tests.rs"]
 mod tests;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Container;
+use kagero_resource::cache::pods::{Requests, pod_level_resources, requests};
 
 use super::super::operation::Operation;
 use super::super::render::{self, NodeInfo};
 use super::super::types::{Assignment, Limits};
 use super::{InFlight, Instance, PodState, StepContext};
-use crate::resource::cache::pods::{Requests, pod_level_resources, requests};
 
 /// Why a resize cannot be applied: it does not fit on the node now (deferred), or it can never fit (infeasible).
 #[derive(Clone, Debug, PartialEq, Eq)]

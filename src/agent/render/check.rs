@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::Context;
-use crate::agent::checks::{Check, HttpCheck};
+use crate::checks::{Check, HttpCheck};
 
 /// The user agent of HTTP probes, with the Kubernetes version that Kagero implements.
 const PROBE_USER_AGENT: &str = "kube-probe/1.33";

@@ -6,16 +6,16 @@ use k8s_openapi::api::core::v1::{
     AppArmorProfile, Container, ContainerPort, Pod, PodSpec, ResourceRequirements, SecurityContext,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
+use kagero_resource::cache::pods::pod_level_resources;
+use kagero_resource::schema::quantity::Quantity;
 
 use super::super::types::{
     Assignment, CPU_PERIOD_US, ContainerSpec, GRACE_DEFAULT, Limits, PodRef, PortMapping,
     SandboxSpec, SharedLimits, USER_IDS_PER_POD, UserNamespaceMode,
 };
 use super::{ConfigError, Context, env, oom_score, volumes};
-use crate::agent::hash::spec_hash;
-use crate::agent::resolver::{CLUSTER_DOMAIN, Resolver};
-use crate::resource::cache::pods::pod_level_resources;
-use crate::resource::schema::quantity::Quantity;
+use crate::hash::spec_hash;
+use crate::resolver::{CLUSTER_DOMAIN, Resolver};
 
 /// The lowest `cpu.shares` that the kernel accepts.
 const SHARES_MIN: u64 = 2;

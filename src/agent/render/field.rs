@@ -2,10 +2,10 @@
 
 use k8s_openapi::api::core::v1::{Container, ResourceFieldSelector};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
+use kagero_resource::cache::pods::pod_level_resources;
+use kagero_resource::schema::quantity::Quantity;
 
 use super::{ConfigError, Context};
-use crate::resource::cache::pods::pod_level_resources;
-use crate::resource::schema::quantity::Quantity;
 
 /// The value of a `fieldRef`. Unset fields such as `spec.serviceAccountName` are "", as in Kubernetes.
 pub(super) fn field(context: &Context<'_>, path: &str) -> Result<String, ConfigError> {

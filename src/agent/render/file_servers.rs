@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, NFSVolumeSource};
+use kagero_resource::cache::storage::{LOGIN_ATTRIBUTE_PREFIX, NFS_DRIVER, SMB_DRIVER};
 
 use super::super::types::{Login, VolumeContent};
 use super::ConfigError;
-use crate::resource::cache::storage::{LOGIN_ATTRIBUTE_PREFIX, NFS_DRIVER, SMB_DRIVER};
 
 /// Renders an NFS volume. `options` are the mount options.
 pub(super) fn nfs(source: &NFSVolumeSource, options: Vec<String>) -> VolumeContent {

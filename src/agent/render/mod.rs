@@ -26,14 +26,14 @@ use std::net::IpAddr;
 use std::sync::LazyLock;
 
 use k8s_openapi::api::core::v1::{Container, PersistentVolumeSpec, PodSpec};
+use kagero_resource::cache::pods::METADATA_SERVICE_ANNOTATION;
+use kagero_resource::node_reads::HANDLER_KEY;
+use kagero_resource::schema::quantity::QuantityError;
 
 use super::bounds::{FILES_BYTES_MAX, PATH_PARTS_MAX, PROGRAM_BYTES_MAX, STRING_BYTES_MAX};
 use super::links::ServiceLinks;
 use super::maps::{Data, TOKENS};
 use super::types::Assignment;
-use crate::resource::cache::pods::METADATA_SERVICE_ANNOTATION;
-use crate::resource::node_reads::HANDLER_KEY;
-use crate::resource::schema::quantity::QuantityError;
 
 /// What the agent knows about its node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 //! containers with a small memory request.
 
 use k8s_openapi::api::core::v1::{Container, ResourceRequirements};
+use kagero_resource::schema::quantity::Quantity;
 
 use super::Context;
-use crate::resource::schema::quantity::Quantity;
 
 /// The score for pods of the class `Guaranteed`. Kubernetes uses −997. Kagero uses a higher score, so that the kernel
 /// kills these pods before the node's own process, whose score is −900 (`deploy/kagero.service`).

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, Secret};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::agent::{CPU_PERIOD_US, Limits, MountSource, PodRef, SharedLimits, VolumeContent};
+use crate::{CPU_PERIOD_US, Limits, MountSource, PodRef, SharedLimits, VolumeContent};
 
 /// A pod with this spec, together with the ConfigMap `cfg` and the Secret `sec` (whose password is `hunter2`).
 fn assignment(spec: Value) -> Assignment {
@@ -39,7 +39,7 @@ fn node() -> NodeInfo {
         memory_bytes: 1 << 30,
         pods_max: 110,
         runtime: "fake",
-        services: crate::agent::ServiceLinks::default(),
+        services: crate::ServiceLinks::default(),
     }
 }
 
@@ -53,7 +53,7 @@ fn pod_ref() -> PodRef {
 }
 
 /// Renders the first container of a pod with this spec.
-fn render(spec: Value) -> Result<crate::agent::ContainerSpec, ConfigError> {
+fn render(spec: Value) -> Result<crate::ContainerSpec, ConfigError> {
     let assignment = assignment(spec);
     let node = node();
     let ips: [IpAddr; 1] = ["172.17.0.2".parse().unwrap()];
@@ -282,7 +282,7 @@ fn an_image_volume_is_mounted_by_image_name() {
         "containers": [{"name": "c", "image": "i", "volumeMounts": [{"name": "v", "mountPath": "/v", "subPath": "data"}]}],
         "volumes": [{"name": "v", "image": {"reference": "data:1"}}],
     });
-    let mount = crate::agent::Mount {
+    let mount = crate::Mount {
         target: "/v".to_owned(),
         source: MountSource::Image("data:1".to_owned()),
         sub_path: "data".to_owned(),

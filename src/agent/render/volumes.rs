@@ -12,6 +12,13 @@ use k8s_openapi::api::core::v1::{
     ResourceRequirements, Volume as PodVolume, VolumeProjection,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
+use kagero_resource::account_token::token_key;
+use kagero_resource::cache::pods::pod_level_resources;
+use kagero_resource::cache::storage::{self, ClaimReference};
+use kagero_resource::limits::truncated;
+use kagero_resource::node_reads::bundle_key;
+use kagero_resource::pod_certificate::{Part, Source, carrier};
+use kagero_resource::schema::quantity::Quantity;
 
 use super::super::bounds::{FILE_BYTES_MIN, FILES_BYTES_MAX, PATH_BYTES_MAX, PATH_PARTS_MAX};
 use super::super::maps::Data;
@@ -19,13 +26,6 @@ use super::super::types::{File, HostPathType, Mount, MountSource, Volume, Volume
 use super::env::Budget;
 use super::expand::expand;
 use super::{ConfigError, Context, field, file_servers};
-use crate::resource::account_token::token_key;
-use crate::resource::cache::pods::pod_level_resources;
-use crate::resource::cache::storage::{self, ClaimReference};
-use crate::resource::limits::truncated;
-use crate::resource::node_reads::bundle_key;
-use crate::resource::pod_certificate::{Part, Source, carrier};
-use crate::resource::schema::quantity::Quantity;
 
 /// Permission bits of a file if the pod does not set them (Kubernetes' `defaultMode`).
 const MODE_DEFAULT: i32 = 0o644;

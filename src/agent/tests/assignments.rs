@@ -8,10 +8,10 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ConfigMap;
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::reads::ReadTarget;
 
 use super::*;
-use crate::resource::ObjectKey;
-use crate::resource::cache::reads::ReadTarget;
 
 impl World {
     pub(super) fn desired_pod(&self, uid: &str) -> DesiredPod {

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use super::words::Args;
 use super::{ScriptError, World};
-use crate::agent::{Input, Measurement, PodDiskUse, PodUsage, Resource, Supply, Usage};
+use crate::{Input, Measurement, PodDiskUse, PodUsage, Resource, Supply, Usage};
 
 impl World {
     /// Runs `measure-resource RESOURCE AVAILABLE CAPACITY USAGE`. `USAGE` is JSON of the form `{"POD_UID": {"NAME":

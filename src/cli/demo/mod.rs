@@ -11,6 +11,9 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
+use kagero_client::status::{is_condition_true, items};
+use kagero_env::data_plane::KernelDataPlane;
+use kagero_env::entropy::Entropy;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -21,10 +24,7 @@ use super::cluster::{ClusterSettings, LocalCluster, POLL_INTERVAL};
 use super::dev::{self, READY_TIMEOUT};
 use super::helper::{Runner, RuntimeArgs};
 use super::progress::Progress;
-use super::status::{is_condition_true, items};
 use super::{RuntimeChoice, leftovers, real_env, signals};
-use crate::env::data_plane::KernelDataPlane;
-use crate::env::entropy::Entropy;
 
 pub(super) const EXAMPLES: &str = "Examples:
   kagero demo
@@ -175,7 +175,7 @@ impl DemoArgs {
         demo.progress.finish();
         let clean_up_result = stop_signals.run_clean_up(demo.cluster.stop()).await;
         let report = outcome?;
-        super::print(report);
+        kagero_client::output::print(report);
         clean_up_result.context("cleaning up")
     }
 }

@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use kagero_client::client::Client;
 use serde_json::json;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::cli::client::Client;
 use crate::cli::cluster::LocalCluster;
 use crate::cli::real_env;
 
@@ -134,7 +134,7 @@ impl Visitors {
     /// Starts both visitors' request loops.
     pub fn start(&mut self) {
         for visitor in self.visitors.clone() {
-            self.tasks.push(tokio::task::spawn_local(async move {
+            self.tasks.push(kagero_env::task::spawn(async move {
                 loop {
                     visitor.visit().await;
                     sleep(REQUEST_INTERVAL).await;

@@ -12,12 +12,12 @@ use std::process::{Child, Command};
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use kagero_host::node_network::NETWORK_CAPABILITIES;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use rustix::process::{Gid, Pid, Signal, Uid, kill_process};
 use rustix::thread::{self, CapabilitySets, LinkNameSpaceType};
 
 use super::{FD_COUNT, Request, STARTED};
-use crate::env::node_network::NETWORK_CAPABILITIES;
 
 /// Arguments of `kagero helper`.
 #[derive(Args, Debug)]

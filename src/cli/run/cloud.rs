@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
+use kagero_control::machines::{MachineOptions, PoolSize};
+use kagero_env::Env;
+use kagero_env::cloud::detect::{self, DMI_PATH, Provider};
+use kagero_env::cloud::shutdown::{SCHEDULE_PATH, WithShutdownNotices, is_shutting_down};
+use kagero_node::Node;
+use kagero_resource::request::names;
 use tracing::{info, warn};
-
-use crate::control::machines::{MachineOptions, PoolSize};
-use crate::env::Env;
-use crate::env::cloud::detect::{self, DMI_PATH, Provider};
-use crate::env::cloud::shutdown::{SCHEDULE_PATH, WithShutdownNotices, is_shutting_down};
-use crate::node::Node;
-use crate::resource::request::names;
 
 /// How long pods may take to move away from a machine that shuts down. The time is shorter than the systemd unit's
 /// `TimeoutStopSec`, and shorter than the 30 s or more that a cloud waits before it cuts the power.

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use kagero_node::RegistryOptions;
 use url::Url;
 
 use crate::cli::{RuntimeChoice, real_env};
-use crate::node::RegistryOptions;
 
 /// The flags for the image directory, the registries and the OCI runtime.
 #[derive(Args, Clone, Debug)]

@@ -3,9 +3,8 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use clap::Args;
-
-use crate::actors::ingress::IngressOptions;
-use crate::actors::ingress::acme::AcmeOptions;
+use kagero_actors::ingress::IngressOptions;
+use kagero_actors::ingress::acme::AcmeOptions;
 
 /// Where Ingresses are served, and where their certificates come from.
 #[derive(Args, Clone, Debug)]

@@ -4,12 +4,12 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
 use clap::Args;
+use kagero_env::data_plane::mode::{PodNetworkMode, is_public};
+use kagero_host::node_network::default_address;
 use kagero_pod_network::{IpFamily, Range, RangeError, Ranges};
+use kagero_resource::plan::SERVICE_RANGE;
 
 use crate::cli::real_env::NetworkOptions;
-use crate::env::data_plane::mode::{PodNetworkMode, is_public};
-use crate::env::node_network::default_address;
-use crate::resource::plan::SERVICE_RANGE;
 
 /// The flags for the cluster's address ranges and for the node's addresses.
 #[derive(Args, Clone, Debug)]

@@ -8,21 +8,21 @@ use std::rc::Rc;
 
 use anyhow::Context;
 use clap::Args;
+use kagero_client::access::read_secret;
+use kagero_client::addresses::{ip, is_loopback};
+use kagero_client::secret_source::{FILE_RELOAD_INTERVAL, SecretSource, SecretStore};
+use kagero_env::Env;
+use kagero_env::audit::{AuditLevel, AuditLog};
+use kagero_env::objects::Objects;
+use kagero_env::sealed::SealedObjects;
+use kagero_env::tls::{ServerNames, TlsNetwork};
+use kagero_resource::plan::first_service_address;
 use kagero_trust::ClusterSecret;
+use login::LoginArgs;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::RunArgs;
-use crate::cli::access::read_secret;
-use crate::cli::addresses::{ip, is_loopback};
-use crate::cli::secret_source::{FILE_RELOAD_INTERVAL, SecretSource, SecretStore};
-use crate::env::Env;
-use crate::env::audit::{AuditLevel, AuditLog};
-use crate::env::objects::Objects;
-use crate::env::sealed::SealedObjects;
-use crate::env::tls::{ServerNames, TlsNetwork};
-use crate::resource::plan::first_service_address;
-use login::LoginArgs;
 
 /// The name of the systemd credential (a file that systemd passes to a service) that holds the cluster's secret.
 const SECRET_CREDENTIAL: &str = "kagero-secret";
@@ -175,7 +175,7 @@ impl RunArgs {
             secret = secret.fingerprint(),
             "all connections are encrypted"
         );
-        tokio::task::spawn_local(reload_secret_loop(tls_network.clone(), store, secret));
+        kagero_env::task::spawn(reload_secret_loop(tls_network.clone(), store, secret));
         env.network = tls_network;
         env.objects = env.objects.take().map(|objects| {
             let (network, entropy) = (env.network.clone(), env.entropy.clone());
@@ -254,12 +254,12 @@ async fn reload_secret_loop(
 #[cfg(test)]
 mod tests {
     use fake_clouds::vaults::{ADDRESSES, Rights};
+    use kagero_client::secret_source::VAULT_RELOAD_INTERVAL;
+    use kagero_env::cloud::vault::tests::fake;
+    use kagero_env::network::Network;
+    use kagero_env::testing::network::TestNet;
 
     use super::*;
-    use crate::actors::testing::network::TestNet;
-    use crate::cli::secret_source::VAULT_RELOAD_INTERVAL;
-    use crate::env::cloud::vault::tests::fake;
-    use crate::env::network::Network;
 
     #[actix::test]
     async fn a_node_reloads_its_secret_from_the_vault_and_keeps_it_if_reading_fails() {

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use kagero_actors::membership::certificate::CertificateRenewer;
+use kagero_env::Env;
 use kagero_trust::{JoinRequest, JoinToken};
 
 use super::RunArgs;
-use crate::actors::membership::certificate::CertificateRenewer;
-use crate::env::Env;
 
 /// Reads a join token from a file.
 pub(super) fn read_token(path: &Path) -> Result<JoinToken, String> {

@@ -9,9 +9,10 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use kagero_client::output::print_stderr;
+use kagero_env::runtime::RuntimeOptions;
 
-use crate::cli::{Command, machine, print_stderr, settings};
-use crate::env::runtime::RuntimeOptions;
+use crate::cli::{Command, machine, settings};
 
 const CONFIG_FILE: &str = "/etc/kagero/config.yaml";
 /// The environment file, which the systemd unit also reads.

@@ -8,15 +8,15 @@ use k8s_openapi::api::autoscaling::v2::{
     MetricTarget,
 };
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::cache::pods::{condition, is_terminating, phase};
+use kagero_resource::outside_metrics::{MetricQuery, Reading, Readings, Subject};
+use kagero_resource::schema::quantity::Quantity;
+use kagero_resource::selector::selector_text;
+use kagero_resource::{Cache, ObjectKey};
 use serde_json::json;
 
 use super::replicas::{Goal, Proposal, Sample, propose, replicas_for_average, replicas_for_value};
 use super::{MetricResult, Workload, find_target};
-use crate::resource::cache::pods::{condition, is_terminating, phase};
-use crate::resource::outside_metrics::{MetricQuery, Reading, Readings, Subject};
-use crate::resource::schema::quantity::Quantity;
-use crate::resource::selector::selector_text;
-use crate::resource::{Cache, ObjectKey};
 
 /// The maximum number of metrics read per namespace, and in total. Each read of a metric needs its own connection,
 /// which costs a millisecond of CPU time.

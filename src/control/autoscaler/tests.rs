@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kagero_resource::cache::usage::NodeUsage;
+use kagero_resource::outside_metrics::{MetricQuery, Reading, Readings};
+
 use super::*;
-use crate::control::world::World;
-use crate::resource::cache::usage::NodeUsage;
-use crate::resource::outside_metrics::{MetricQuery, Reading, Readings};
+use crate::world::World;
 
 fn cpu_metrics(target: Value) -> Value {
     json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}])
@@ -257,7 +258,7 @@ fn metrics_beyond_the_limit_of_a_namespace_are_not_read() {
 
 #[test]
 fn an_autoscaler_has_at_most_64_metrics() {
-    use crate::resource::validate::{Causes, autoscaler::autoscaler};
+    use kagero_resource::validate::{Causes, autoscaler::autoscaler};
     let cpu = cpu_metrics(json!({"type": "Utilization", "averageUtilization": 50}));
     let mut causes = Causes::default();
     let metrics = vec![cpu[0].clone(); 65];

@@ -16,6 +16,13 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Toleration};
+use kagero_resource::cache::nodes::termination_notice_of;
+use kagero_resource::cache::pods::{is_terminated, is_terminating, node_name};
+use kagero_resource::cache::storage::selects;
+use kagero_resource::cache::taints::{taints, tolerates};
+use kagero_resource::cache::{Cached, CachedRevision, Change};
+use kagero_resource::schema::json::ensure_object;
+use kagero_resource::{Cache, Deletion, ObjectKey, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
@@ -24,13 +31,6 @@ use super::history::{self, History, REVISION_LABEL};
 use super::pod_control::{PodControl, Workload, is_namespace_terminating};
 use super::replicas::time_until_available;
 use super::{Adopters, Controller, Outcome, ReconcileError};
-use crate::resource::cache::nodes::termination_notice_of;
-use crate::resource::cache::pods::{is_terminated, is_terminating, node_name};
-use crate::resource::cache::storage::selects;
-use crate::resource::cache::taints::{taints, tolerates};
-use crate::resource::cache::{Cached, CachedRevision, Change};
-use crate::resource::schema::json::ensure_object;
-use crate::resource::{Cache, Deletion, ObjectKey, Writer};
 
 const COMPONENT: &str = "daemonset-controller";
 const WRITER: Writer = Writer {

@@ -1,14 +1,13 @@
 //! The status of a DaemonSet: the number of nodes that should run its pod, and the numbers of nodes where that pod is
 //! scheduled, ready and up to date.
 
+use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetStatus};
+use kagero_resource::cache::pods::is_ready;
 use serde_json::json;
 
-use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetStatus};
-
 use super::{DaemonPods, WRITER};
-use crate::control::Outcome;
-use crate::control::patches::omit_zero;
-use crate::resource::cache::pods::is_ready;
+use crate::Outcome;
+use crate::patches::omit_zero;
 
 impl DaemonPods<'_> {
     /// Writes the status if it changed.

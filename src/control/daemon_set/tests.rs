@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use kagero_resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
+use kagero_resource::cache::pods::is_active;
+use kagero_resource::{PatchType, ResourceName, Verb};
+
 use super::*;
-use crate::control::world::{World, key, template};
-use crate::resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
-use crate::resource::cache::pods::is_active;
-use crate::resource::{PatchType, ResourceName, Verb};
+use crate::world::{World, key, template};
 
 const SET: &str = "daemonsets.apps/default/d";
 
@@ -235,7 +236,7 @@ fn an_update_with_surge_never_leaves_a_node_without_a_daemon() {
         world.settle(&[&DaemonSets]);
         let all_pods = world.pods().into_iter();
         let nodes_with_ready_pod: BTreeSet<_> = all_pods
-            .filter(|(_, pod)| is_active(pod) && crate::resource::cache::pods::is_ready(pod))
+            .filter(|(_, pod)| is_active(pod) && kagero_resource::cache::pods::is_ready(pod))
             .map(|(_, pod)| target_node(&pod).unwrap().to_owned())
             .collect();
         assert_eq!(nodes_with_ready_pod.len(), 3);
@@ -336,7 +337,7 @@ fn a_revision_that_kubernetes_has_encoded_is_kept() {
 
 #[test]
 fn a_selector_with_the_revision_label_is_refused_and_creates_no_revisions() {
-    use crate::resource::validate::{Causes, workload};
+    use kagero_resource::validate::{Causes, workload};
 
     let mut world = world(0, json!({}));
     let labels = json!({"app": "d", REVISION_LABEL: "x"});

@@ -1,10 +1,11 @@
 //! Rolling updates of a DaemonSet: replaces the pods of old templates, a few nodes at a time.
 
+use kagero_resource::Deletion;
+
 use super::{DaemonPods, NodePods, OwnedPod};
-use crate::control::Outcome;
-use crate::control::pod_control::PodControl;
-use crate::control::replicas::resolve_int_or_percent;
-use crate::resource::Deletion;
+use crate::Outcome;
+use crate::pod_control::PodControl;
+use crate::replicas::resolve_int_or_percent;
 
 impl DaemonPods<'_> {
     /// `maxSurge` and `maxUnavailable` as numbers of nodes. They are never both 0.

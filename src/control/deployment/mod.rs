@@ -16,14 +16,14 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kagero_resource::cache::templates::HASH_LABEL;
+use kagero_resource::cache::{Cached, Change, controller_of};
+use kagero_resource::{Cache, ObjectKey, Request, Writer};
 use rand::RngCore;
 
 use super::claim::{ControllerRefManager, ManagedObjects, adopters, controlling_owners, is_orphan};
 use super::replicas::resolve_int_or_percent;
 use super::{Adopters, Controller, EventSource, Level, Outcome, ReconcileError, event};
-use crate::resource::cache::templates::HASH_LABEL;
-use crate::resource::cache::{Cached, Change, controller_of};
-use crate::resource::{Cache, ObjectKey, Request, Writer};
 
 pub(crate) use revision::{hash as template_hash, next_collision_count};
 

@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_resource::cache::templates::{HASH_LABEL, are_equivalent};
+use kagero_resource::request::names::{self, ALPHABET};
+use kagero_resource::{Cache, ObjectKey, ResourceName};
 use serde_json::{Value, json};
 
 use super::{API_VERSION, KIND, Rollout, Step, WRITER, spec_replicas};
-use crate::control::patches::{controller_reference, version_precondition};
-use crate::resource::cache::templates::{HASH_LABEL, are_equivalent};
-use crate::resource::request::names::{self, ALPHABET};
-use crate::resource::{Cache, ObjectKey, ResourceName};
+use crate::patches::{controller_reference, version_precondition};
 
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";

@@ -6,10 +6,10 @@
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::Cache;
+use kagero_resource::cache::pods::is_terminated;
 
 use super::{Rollout, Step, available_replicas, saturating_sum, spec_replicas, status_replicas};
-use crate::resource::Cache;
-use crate::resource::cache::pods::is_terminated;
 
 impl Rollout<'_> {
     /// One step of a rolling update. Returns whether there was anything to change.

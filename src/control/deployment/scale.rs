@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
+use kagero_resource::ObjectKey;
 use serde_json::{Map, json};
 
 use super::revision::{DESIRED_REPLICAS, MAX_REPLICAS};
 use super::{Rollout, Step, WRITER, available_replicas, saturating_sum, spec_replicas};
-use crate::control::patches::version_precondition;
-use crate::resource::ObjectKey;
+use crate::patches::version_precondition;
 
 impl Rollout<'_> {
     /// Sets a ReplicaSet's size, and records the Deployment's size in the ReplicaSet's annotations.

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentStatus, ReplicaSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kagero_resource::request::time::whole_second;
 use serde_json::{Value, json};
 
 use super::{Rollout, Step, WRITER, saturating_sum, spec_replicas, status_replicas};
-use crate::control::patches::omit_zero;
-use crate::resource::request::time::whole_second;
+use crate::patches::omit_zero;
 
 const AVAILABLE: &str = "Available";
 const PROGRESSING: &str = "Progressing";

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::cache::pods::{is_active, is_bound, is_ready};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::Deployments;
-use crate::control::world::{World, key, template};
-use crate::control::{Controller, ReplicaSets};
-use crate::resource::cache::pods::{is_active, is_bound, is_ready};
+use crate::world::{World, key, template};
+use crate::{Controller, ReplicaSets};
 
 const CONTROLLERS: [&dyn Controller; 2] = [&Deployments, &ReplicaSets];
 const DEPLOYMENT: &str = "deployments.apps/default/web";

@@ -1,9 +1,10 @@
 //! Tests of PodDisruptionBudgets and of the evictions that they limit.
 
+use kagero_resource::{Plan, PlanInputs, PodSecurity, Request, ResourceName, Status, Verb, plan};
+
 use super::*;
-use crate::control::world::{World, key, template};
-use crate::control::{Deployments, ReplicaSets};
-use crate::resource::{Plan, PlanInputs, PodSecurity, Request, ResourceName, Status, Verb, plan};
+use crate::world::{World, key, template};
+use crate::{Deployments, ReplicaSets};
 
 const BUDGET: &str = "poddisruptionbudgets.policy/default/b";
 
@@ -246,7 +247,7 @@ fn the_maximum_timestamp_in_disrupted_pods_causes_no_panic() {
 
 #[test]
 fn an_eviction_counts_as_expensive_because_it_reads_all_budgets() {
-    use crate::resource::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
+    use kagero_resource::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
     let world = world(json!({"minAvailable": 2}));
     let request = eviction(&world.names::<Pod>()[0]);
     assert!(work_bytes(&world.view(), &request) >= EXPENSIVE_WORK_BYTES);

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kagero_resource::cache::pods::{is_ready, is_terminated, is_terminating, node_name};
+use kagero_resource::{Cache, ObjectKey};
 
 use super::{EndpointGroup, selects};
-use crate::resource::cache::pods::{is_ready, is_terminated, is_terminating, node_name};
-use crate::resource::{Cache, ObjectKey};
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// A Service's endpoints are grouped by their port numbers, and each group repeats all ports of the Service. This is

@@ -4,15 +4,15 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::{Cache, ObjectKey, Writer};
 use rand::RngCore;
 use serde_json::json;
 
 use super::{EndpointGroup, SliceOwner, is_live, uid};
-use crate::control::claim::owners;
-use crate::control::patches::{controller_reference, version_precondition};
-use crate::control::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::{Cache, ObjectKey, Writer};
+use crate::claim::owners;
+use crate::patches::{controller_reference, version_precondition};
+use crate::{Controller, Outcome, ReconcileError};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:endpointslicemirroring-controller",

@@ -23,8 +23,8 @@ pub use slices::EndpointSlices;
 pub(super) use whole::DesiredEndpoints;
 pub use whole::WholeEndpoints;
 
-use crate::resource::cache::{Cached, Change, SERVICE_NAME_LABEL};
-use crate::resource::{Cache, ObjectKey};
+use kagero_resource::cache::{Cached, Change, SERVICE_NAME_LABEL};
+use kagero_resource::{Cache, ObjectKey};
 
 /// The label that names the controller that writes an EndpointSlice.
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";

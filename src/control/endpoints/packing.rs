@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kagero_resource::{Cache, ObjectKey, ResourceName, Verb, Writer};
 use serde_json::{Value, json};
 
 use super::{HEADLESS, MANAGED_BY, SERVICE_NAME_LABEL, merge_patch_for_map};
-use crate::control::Outcome;
-use crate::control::patches::version_precondition;
-use crate::resource::{Cache, ObjectKey, ResourceName, Verb, Writer};
+use crate::Outcome;
+use crate::patches::version_precondition;
 
 /// The maximum number of endpoints in a slice, as in Kubernetes.
 pub(super) const SLICE_ENDPOINTS_MAX: usize = 100;
@@ -27,7 +27,7 @@ pub(super) const COPIED_LABELS_MAX: usize = 64;
 
 /// Endpoints that have the same IP family and the same ports, and so can be in the same slice.
 #[derive(Clone, Debug)]
-pub(in crate::control) struct EndpointGroup {
+pub(crate) struct EndpointGroup {
     family: &'static str,
     ports: Vec<EndpointPort>,
     /// The endpoints, by their [`identity`].
@@ -35,7 +35,7 @@ pub(in crate::control) struct EndpointGroup {
 }
 
 impl EndpointGroup {
-    pub(in crate::control) fn new(family: &'static str, ports: Vec<EndpointPort>) -> Self {
+    pub(crate) fn new(family: &'static str, ports: Vec<EndpointPort>) -> Self {
         Self {
             family,
             ports,
@@ -43,7 +43,7 @@ impl EndpointGroup {
         }
     }
 
-    pub(in crate::control) fn add(&mut self, endpoint: Endpoint) {
+    pub(crate) fn add(&mut self, endpoint: Endpoint) {
         self.endpoints.insert(identity(&endpoint), endpoint);
     }
 
@@ -77,17 +77,17 @@ fn identity(endpoint: &Endpoint) -> String {
 
 /// The object that owns a set of slices (a Service or an `Endpoints` object), and the metadata that these slices share.
 #[derive(Debug)]
-pub(in crate::control) struct SliceOwner {
-    pub(in crate::control) writer: Writer,
+pub(crate) struct SliceOwner {
+    pub(crate) writer: Writer,
     /// The value of the slices' `managed-by` label: the name of the controller that writes them.
-    pub(in crate::control) manager: &'static str,
-    pub(in crate::control) service: ObjectKey,
+    pub(crate) manager: &'static str,
+    pub(crate) service: ObjectKey,
     /// The owner reference that each slice gets.
-    pub(in crate::control) reference: OwnerReference,
+    pub(crate) reference: OwnerReference,
     /// Labels in addition to those that identify the slices' Service and controller.
-    pub(in crate::control) labels: BTreeMap<String, String>,
+    pub(crate) labels: BTreeMap<String, String>,
     /// The IP families that must have at least one slice, even an empty one.
-    pub(in crate::control) families_needing_a_slice: Vec<&'static str>,
+    pub(crate) families_needing_a_slice: Vec<&'static str>,
 }
 
 /// An existing slice, and the endpoints that it should have.
@@ -101,12 +101,7 @@ struct PlannedSlice<'a> {
 
 impl SliceOwner {
     /// Creates, updates and deletes the owner's slices, so that they contain exactly the endpoints of `groups`.
-    pub(in crate::control) fn sync(
-        mut self,
-        cache: &Cache,
-        groups: Vec<EndpointGroup>,
-        outcome: &mut Outcome,
-    ) {
+    pub(crate) fn sync(mut self, cache: &Cache, groups: Vec<EndpointGroup>, outcome: &mut Outcome) {
         if self.labels.len() > COPIED_LABELS_MAX {
             self.labels.retain(|key, _| key == HEADLESS);
         }

@@ -3,14 +3,14 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::{Cache, ObjectKey, Writer};
 use rand::RngCore;
 
 use super::{SliceOwner, endpoint_labels, is_live, members, selector, services_selecting_pod};
-use crate::control::claim::owners;
-use crate::control::patches::controller_reference;
-use crate::control::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::{Cache, ObjectKey, Writer};
+use crate::claim::owners;
+use crate::patches::controller_reference;
+use crate::{Controller, Outcome, ReconcileError};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:endpointslice-controller",

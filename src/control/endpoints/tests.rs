@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Endpoints, Pod};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use kagero_resource::cache::pods::is_ready;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::control::world::{World, key};
-use crate::control::{Controller, GarbageCollector};
-use crate::resource::cache::pods::is_ready;
+use crate::world::{World, key};
+use crate::{Controller, GarbageCollector};
 
 /// Creates a Service with port 80 that selects `app=web`. `spec` overrides parts of the Service's spec.
 fn create_service(world: &mut World, name: &str, spec: Value) {

@@ -11,18 +11,18 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{
     EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service,
 };
+use kagero_resource::cache::pods::{is_ready, is_terminating};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::request::time;
+use kagero_resource::{Cache, ObjectKey, ResourceName, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::{
     endpoint_labels, is_live, members, merge_patch_for_map, selector, services_selecting_pod,
 };
-use crate::control::patches::{controller_reference, version_precondition};
-use crate::control::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::pods::{is_ready, is_terminating};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::request::time;
-use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
+use crate::patches::{controller_reference, version_precondition};
+use crate::{Controller, Outcome, ReconcileError};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:endpoint-controller",
@@ -154,24 +154,19 @@ fn empty_subset(service: &Service, target_ports: &[Option<i32>]) -> EndpointSubs
 }
 
 /// The desired Endpoints of a Service.
-pub(in crate::control) struct DesiredEndpoints<'a> {
-    pub(in crate::control) key: &'a ObjectKey,
-    pub(in crate::control) service: &'a Service,
-    pub(in crate::control) subsets: Vec<EndpointSubset>,
+pub(crate) struct DesiredEndpoints<'a> {
+    pub(crate) key: &'a ObjectKey,
+    pub(crate) service: &'a Service,
+    pub(crate) subsets: Vec<EndpointSubset>,
     /// Whether `subsets` has all addresses of the Service, and was not truncated.
-    pub(in crate::control) is_complete: bool,
+    pub(crate) is_complete: bool,
     /// Labels in addition to the Service's own.
-    pub(in crate::control) labels: BTreeMap<String, String>,
+    pub(crate) labels: BTreeMap<String, String>,
 }
 
 impl DesiredEndpoints<'_> {
     /// Creates the Endpoints object, or patches the stored object if it differs.
-    pub(in crate::control) fn write(
-        mut self,
-        cache: &Cache,
-        now: Timestamp,
-        outcome: &mut Outcome,
-    ) {
+    pub(crate) fn write(mut self, cache: &Cache, now: Timestamp, outcome: &mut Outcome) {
         let owner = controller_reference("v1", "Service", &self.service.metadata);
         self.labels.extend(endpoint_labels(self.service));
         let Some(current) = cache.get::<Endpoints>(self.key) else {

@@ -13,6 +13,9 @@ use std::marker::PhantomData;
 use jiff::Timestamp;
 use k8s_openapi::Resource;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kagero_resource::cache::{Cached, Change, CustomObject};
+use kagero_resource::plan::{FOREGROUND_FINALIZER, ORPHAN_FINALIZER};
+use kagero_resource::{Cache, Deletion, ObjectKey, Writer};
 use rand::RngCore;
 
 use super::kinds::{
@@ -21,9 +24,6 @@ use super::kinds::{
 };
 use super::patches::{owners_patch, remove_finalizers_patch};
 use super::{Controller, Outcome, ReconcileError, first_batch};
-use crate::resource::cache::{Cached, Change, CustomObject};
-use crate::resource::plan::{FOREGROUND_FINALIZER, ORPHAN_FINALIZER};
-use crate::resource::{Cache, Deletion, ObjectKey, Writer};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:generic-garbage-collector",

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, ReplicationController};
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::Partial;
 use serde_json::{Value, json};
 
-use crate::control::world::{World, template};
-use crate::control::{Bootstrap, Controller, DEPENDENTS_MAX, controllers};
-use crate::resource::ObjectKey;
-use crate::resource::cache::Partial;
+use crate::world::{World, template};
+use crate::{Bootstrap, Controller, DEPENDENTS_MAX, controllers};
 
 const DEPLOYMENT: &str = "deployments.apps/default/web";
 
@@ -359,11 +359,11 @@ fn a_change_affects_the_object_and_its_owners_and_a_deletion_also_affects_its_de
         "configmaps",
         config_map("a", &json!([owner_reference("owner", &owner)])),
     );
-    let mut change = crate::resource::cache::Change {
+    let mut change = kagero_resource::cache::Change {
         kind_prefix: "configmaps".into(),
         key: ObjectKey::new("default", "owner"),
         uid: owner.clone(),
-        owners: vec![crate::resource::cache::Owner {
+        owners: vec![kagero_resource::cache::Owner {
             kind: "ConfigMap".into(),
             name: "grandparent".into(),
             uid: "u".into(),

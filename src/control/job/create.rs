@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::Deletion;
+use kagero_resource::cache::pods::{has_finished_without_containers, is_terminated, phase};
+use kagero_resource::schema::json::{ensure_object, items_mut};
 use serde_json::{Value, json};
 
 use super::policy::{ended_at, was_disrupted};
 use super::tally::{COMPLETION_INDEX, INDEX_FAILURES, Tally, failures_before, index_of};
 use super::{JobSync, OwnedPod, TRACKING_FINALIZER};
-use crate::control::Outcome;
-use crate::control::pod_control::{BURST_PODS_MAX, PodControl};
-use crate::control::replicas::deletion_order;
-use crate::resource::Deletion;
-use crate::resource::cache::pods::{has_finished_without_containers, is_terminated, phase};
-use crate::resource::schema::json::{ensure_object, items_mut};
+use crate::Outcome;
+use crate::pod_control::{BURST_PODS_MAX, PodControl};
+use crate::replicas::deletion_order;
 
 /// The back-off after the first failure. It doubles with each failure, up to [`BACKOFF_MAX`], as in Kubernetes.
 const BACKOFF_INITIAL: Duration = Duration::from_secs(10);

@@ -9,14 +9,14 @@ use std::time::Duration;
 use k8s_openapi::api::batch::v1::{JobCondition, JobStatus, SuccessPolicyRule};
 use k8s_openapi::api::core::v1::ContainerStatus;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kagero_resource::Request;
+use kagero_resource::indexes::Indexes;
+use kagero_resource::request::time::whole_second;
 
 use super::tally::Tally;
 use super::{JobSync, new_condition};
-use crate::control::pod_control::PodControl;
-use crate::control::{Level, Outcome};
-use crate::resource::Request;
-use crate::resource::indexes::Indexes;
-use crate::resource::request::time::whole_second;
+use crate::pod_control::PodControl;
+use crate::{Level, Outcome};
 
 /// The result of a Job.
 #[derive(Clone, Debug, PartialEq, Eq)]

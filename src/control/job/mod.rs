@@ -21,19 +21,19 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobSpec, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kagero_resource::cache::pods::{is_active, is_ready, is_terminated, is_terminating};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::request::time::whole_second;
+use kagero_resource::{Cache, Deletion, ObjectKey, PatchType, Request, ResourceName, Verb, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
+use tally::Tally;
 
 use super::claim::{ControllerRefManager, ManagedObjects, adopters, controlling_owners, is_orphan};
 use super::kinds::has_finalizer;
 use super::patches::omit_zero;
 use super::pod_control::{BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating};
 use super::{Adopters, Controller, Level, Outcome, ReconcileError};
-use crate::resource::cache::pods::{is_active, is_ready, is_terminated, is_terminating};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::request::time::whole_second;
-use crate::resource::{Cache, Deletion, ObjectKey, PatchType, Request, ResourceName, Verb, Writer};
-use tally::Tally;
 
 const COMPONENT: &str = "job-controller";
 const WORKLOAD: Workload = Workload {

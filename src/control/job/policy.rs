@@ -6,9 +6,8 @@ use k8s_openapi::api::batch::v1::{
     JobSpec, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule,
 };
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
-
-use crate::resource::ObjectKey;
-use crate::resource::cache::pods::{condition, has_finished_without_containers, phase};
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::pods::{condition, has_finished_without_containers, phase};
 
 /// What a pod's end means.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::batch::v1::UncountedTerminatedPods;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::indexes::Indexes;
 
 use super::policy::{Verdict, verdict};
 use super::{JobSync, OwnedPod, has_ended, is_tracked};
-use crate::resource::indexes::Indexes;
 
 /// The maximum number of pods counted in one reconciliation, as in Kubernetes. This limits the list in the status.
 const UNCOUNTED_MAX: usize = 500;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::cache::pods::phase;
 use serde_json::{Value, json};
 
 use super::tally::INDEX_FAILURES;
 use super::*;
-use crate::control::world::{World, key};
-use crate::control::{GarbageCollector, PodCleanup};
-use crate::resource::cache::pods::phase;
+use crate::world::{World, key};
+use crate::{GarbageCollector, PodCleanup};
 
 const JOB: &str = "jobs.batch/default/j";
 

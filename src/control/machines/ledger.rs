@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ConfigMap;
+use kagero_resource::cache::Partial;
+use kagero_resource::{Cache, ObjectKey, Request, ResourceName};
+use kagero_store::View;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{Machine, MachineOptions, Power, WRITER};
-use crate::resource::cache::Partial;
-use crate::resource::{Cache, ObjectKey, Request, ResourceName};
-use crate::store::View;
 
 /// The namespace of the ledger's ConfigMap.
 pub const LEDGER_NAMESPACE: &str = "kube-system";

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::pods::{Requests, condition, is_active, node_name, requests};
+use kagero_resource::schema::quantity::Quantity;
 
 use super::PoolMachine;
-use crate::resource::ObjectKey;
-use crate::resource::cache::pods::{Requests, condition, is_active, node_name, requests};
-use crate::resource::schema::quantity::Quantity;
 
 /// The maximum number of pods on a machine whose node reports no limit: Kubernetes' default.
 const PODS_MAX_DEFAULT: u64 = 110;

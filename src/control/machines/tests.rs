@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use kagero_resource::Verb;
+use kagero_store::{Operation, Store};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::control::world::World;
-use crate::resource::Verb;
-use crate::store::{Operation, Store};
+use crate::world::World;
 
 /// A cluster, its cloud, and the leader that watches both.
 struct Fixture {

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::control::world::World;
+use crate::world::World;
 
 const NAMESPACE_KEY: &str = "namespaces//shop";
 

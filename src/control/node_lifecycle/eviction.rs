@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
+use kagero_resource::cache::nodes::is_ready;
+use kagero_resource::cache::pods::{is_terminated, is_terminating, is_unique};
+use kagero_resource::cache::taints::{NOT_READY, UNREACHABLE, taints, tolerations};
+use kagero_resource::{Cache, Deletion, ObjectKey};
 use rand::RngCore;
 
 use super::{Health, Level, NO_EXECUTE, Outcome, WRITER, event, pod_event_source};
-use crate::resource::cache::nodes::is_ready;
-use crate::resource::cache::pods::{is_terminated, is_terminating, is_unique};
-use crate::resource::cache::taints::{NOT_READY, UNREACHABLE, taints, tolerations};
-use crate::resource::{Cache, Deletion, ObjectKey};
 
 const COMPONENT: &str = "taint-eviction-controller";
 /// The time from a node becoming unready until its pods are evicted. A node becomes unready 10 s after its last

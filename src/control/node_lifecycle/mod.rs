@@ -18,18 +18,19 @@ use serde_json::json;
 
 pub(super) use notice::CORDONED_FOR_NOTICE;
 
-use super::patches::version_precondition;
-use super::{Controller, EventSource, Level, Outcome, ReconcileError, event};
-use crate::resource::cache::nodes;
-use crate::resource::cache::pods::{
+use kagero_resource::cache::nodes;
+use kagero_resource::cache::pods::{
     are_readiness_gates_met, condition, is_ready, is_terminated, node_name,
 };
-use crate::resource::cache::taints::{
+use kagero_resource::cache::taints::{
     EVICTING, MANAGED_TAINT_KEYS, NOT_READY, PRESSURE_TAINTS, UNREACHABLE, UNSCHEDULABLE, taints,
 };
-use crate::resource::cache::{Cached, Change};
-use crate::resource::request::time;
-use crate::resource::{Cache, ObjectKey, PatchType, ResourceName, Verb, Writer};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::request::time;
+use kagero_resource::{Cache, ObjectKey, PatchType, ResourceName, Verb, Writer};
+
+use super::patches::version_precondition;
+use super::{Controller, EventSource, Level, Outcome, ReconcileError, event};
 
 const COMPONENT: &str = "node-controller";
 const WRITER: Writer = Writer {

@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use kagero_resource::cache::nodes::{TERMINATION_NOTICE, termination_notice_of};
+use kagero_resource::cache::pods::is_active;
+use kagero_resource::{Cache, Deletion, ObjectKey};
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::{Level, Outcome, WRITER, event, pod_event_source};
-use crate::control::EventSource;
-use crate::control::notice::{deletion_deadline, grace_seconds, has_moving_volume};
-use crate::control::patches::version_precondition;
-use crate::resource::cache::nodes::{TERMINATION_NOTICE, termination_notice_of};
-use crate::resource::cache::pods::is_active;
-use crate::resource::{Cache, Deletion, ObjectKey};
+use crate::EventSource;
+use crate::notice::{deletion_deadline, grace_seconds, has_moving_volume};
+use crate::patches::version_precondition;
 
 const COMPONENT: &str = "node-eviction-controller";
 /// This annotation is "true" if this controller cordoned the node because of a termination notice. It is "false" if the
 /// node was already cordoned by an operator. When the notice is withdrawn, the controller removes only its own cordon.
-pub(in crate::control) const CORDONED_FOR_NOTICE: &str = "kagero.dev/cordoned-for-eviction";
+pub(crate) const CORDONED_FOR_NOTICE: &str = "kagero.dev/cordoned-for-eviction";
 
 /// Cordons a node when the node gets a termination notice, and removes the cordon when the notice is withdrawn. If an
 /// operator removes the cordon earlier, the node is not cordoned again. Returns whether a write was added. Other writes

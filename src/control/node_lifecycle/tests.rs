@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
+use kagero_resource::{ObjectKey, Verb};
 use serde_json::{Value, json};
 
 use super::NodeLifecycle;
-use crate::control::world::{World, key, template};
-use crate::control::{Controller, OUTCOME_WRITES_MAX, ReplicaSets};
-use crate::resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
-use crate::resource::{ObjectKey, Verb};
+use crate::world::{World, key, template};
+use crate::{Controller, OUTCOME_WRITES_MAX, ReplicaSets};
 
 fn set_ready(world: &mut World, node: &str, status: &str) {
     let ready = json!({"type": "Ready", "status": status, "lastTransitionTime": world.now});
@@ -257,7 +257,7 @@ fn a_late_not_ready_mark_is_undone_unless_a_readiness_gate_fails() {
             &format!("pods/default/{name}"),
             json!({"status": {"conditions": conditions}}),
         );
-        let change = crate::resource::cache::Change {
+        let change = kagero_resource::cache::Change {
             kind_prefix: "pods".into(),
             key: key(name),
             uid: String::new(),
@@ -381,7 +381,7 @@ fn a_users_taint_evicts_pods_at_once_with_their_grace_period() {
 fn a_changed_pod_queues_its_node_only_if_the_controller_may_have_to_act() {
     let mut world = world(&["n1"]);
     add_pod(&mut world, "a", json!([]));
-    let change = crate::resource::cache::Change {
+    let change = kagero_resource::cache::Change {
         kind_prefix: "pods".into(),
         key: key("a"),
         uid: String::new(),

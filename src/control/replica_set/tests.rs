@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
 use serde_json::{Value, json};
 
 use super::{ReplicaSets, ReplicationControllers};
-use crate::control::Controller;
-use crate::control::world::{World, key, template};
-use crate::resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
+use crate::Controller;
+use crate::world::{World, key, template};
 
 fn world(replicas: i32) -> World {
     let mut world = World::new();
@@ -310,7 +310,7 @@ fn creates_no_pods_in_a_terminating_namespace() {
 fn a_changed_pod_queues_its_owner_and_an_orphan_queues_its_adopters() {
     let mut world = world(1);
     world.create("pods", pod("stray", json!({"app": "web"})));
-    let change = |name: &str, owners| crate::resource::cache::Change {
+    let change = |name: &str, owners| kagero_resource::cache::Change {
         kind_prefix: "pods".into(),
         key: key(name),
         uid: String::new(),
@@ -319,7 +319,7 @@ fn a_changed_pod_queues_its_owner_and_an_orphan_queues_its_adopters() {
         deletion_progressed: false,
         labels_before: None,
     };
-    let owner = crate::resource::cache::Owner {
+    let owner = kagero_resource::cache::Owner {
         kind: "ReplicaSet".into(),
         name: "gone".into(),
         uid: "u".into(),

@@ -3,12 +3,12 @@
 //! `cluster-admin`, `admin`, `edit`, `view` and `system:…` are copied from Kubernetes. Rules for resources that Kagero
 //! does not serve are omitted. The roles of Kubernetes' components, such as kube-scheduler, are omitted too.
 
+use kagero_resource::rbac::{
+    AUTHENTICATED, GROUP as RBAC_API_GROUP, MASTERS, Rule, UNAUTHENTICATED,
+};
 use serde_json::{Value, json};
 
 use super::{aggregation_label, default_object};
-use crate::resource::rbac::{
-    AUTHENTICATED, GROUP as RBAC_API_GROUP, MASTERS, Rule, UNAUTHENTICATED,
-};
 
 // Lists of verbs, separated by spaces.
 const READ: &str = "get list watch";

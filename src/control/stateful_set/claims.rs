@@ -3,13 +3,13 @@
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kagero_resource::{ObjectKey, ResourceName};
 use serde_json::{Value, json};
 
 use super::{StatefulPods, WORKLOAD, WRITER, claim_name, volumes_without_claim_template};
-use crate::control::Outcome;
-use crate::control::patches::{controller_reference, owners_patch};
-use crate::control::pod_control::PodControl;
-use crate::resource::{ObjectKey, ResourceName};
+use crate::Outcome;
+use crate::patches::{controller_reference, owners_patch};
+use crate::pod_control::PodControl;
 
 impl StatefulPods<'_> {
     fn claim_templates(&self) -> &[PersistentVolumeClaim] {

@@ -19,6 +19,10 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kagero_resource::cache::pods::{is_terminated, is_terminating};
+use kagero_resource::cache::{Cached, CachedRevision, Change};
+use kagero_resource::schema::json::ensure_object;
+use kagero_resource::{Cache, Deletion, ObjectKey, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
@@ -27,10 +31,6 @@ use super::history::{self, History, REVISION_LABEL};
 use super::pod_control::{PodControl, Workload, is_namespace_terminating};
 use super::replicas::time_until_available;
 use super::{Adopters, Controller, Outcome, ReconcileError};
-use crate::resource::cache::pods::{is_terminated, is_terminating};
-use crate::resource::cache::{Cached, CachedRevision, Change};
-use crate::resource::schema::json::ensure_object;
-use crate::resource::{Cache, Deletion, ObjectKey, Writer};
 
 const COMPONENT: &str = "statefulset-controller";
 const WRITER: Writer = Writer {

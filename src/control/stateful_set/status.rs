@@ -2,12 +2,12 @@
 //! pod template from before the latest update, and the "update revision" is the newest template.
 
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetStatus};
+use kagero_resource::cache::pods::{is_ready, is_terminating};
 use serde_json::json;
 
 use super::{StatefulPods, WRITER, revision_name_of_pod};
-use crate::control::Outcome;
-use crate::control::patches::omit_zero;
-use crate::resource::cache::pods::{is_ready, is_terminating};
+use crate::Outcome;
+use crate::patches::omit_zero;
 
 impl StatefulPods<'_> {
     /// Writes the status if it changed.

@@ -1,8 +1,8 @@
 //! Tests how a StatefulSet creates, updates and deletes its pods and their volume claims.
 
 use super::*;
-use crate::control::GarbageCollector;
-use crate::control::world::{World, template};
+use crate::GarbageCollector;
+use crate::world::{World, template};
 
 const SET_KEY: &str = "statefulsets.apps/default/db";
 

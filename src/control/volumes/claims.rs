@@ -7,6 +7,16 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
+use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
+use kagero_resource::cache::storage::{
+    CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RECREATED_AT, RESTORE, SAVED,
+    SELECTED_NODE, STORAGE_PROVISIONER, annotation, best_available_volume, bytes, class_name,
+    class_of, default_class, folder_node, mismatch, phase, pods_using_claim, refers_to_claim,
+    requested_bytes, volume_name, waits_for_first_consumer,
+};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::request::time;
+use kagero_resource::{Cache, ObjectKey, Request};
 use rand::RngCore;
 use serde_json::{Value, json};
 
@@ -14,16 +24,6 @@ use super::super::kinds::has_finalizer;
 use super::super::patches::{remove_finalizers_patch, version_precondition};
 use super::super::{Controller, Level, Outcome, ReconcileError};
 use super::{EventBuilder, WRITER, local_path, lost};
-use crate::resource::cache::nodes::{is_ready, termination_notice_of};
-use crate::resource::cache::storage::{
-    CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RECREATED_AT, RESTORE, SAVED,
-    SELECTED_NODE, STORAGE_PROVISIONER, annotation, best_available_volume, bytes, class_name,
-    class_of, default_class, folder_node, mismatch, phase, pods_using_claim, refers_to_claim,
-    requested_bytes, volume_name, waits_for_first_consumer,
-};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::request::time;
-use crate::resource::{Cache, ObjectKey, Request};
 
 /// The condition that says why a claim has no volume, or cannot use its volume. Kubernetes has no such condition; it
 /// repeats an Event instead.

@@ -4,6 +4,10 @@
 use jiff::Timestamp;
 use k8s_openapi::Resource as _;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kagero_resource::cache::pods::{is_terminated, is_terminating};
+use kagero_resource::cache::storage::claim_reference;
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::{Cache, ObjectKey, ResourceName};
 use rand::RngCore;
 use serde_json::json;
 
@@ -11,10 +15,6 @@ use super::super::claim::owners;
 use super::super::patches::controller_reference;
 use super::super::{Controller, Outcome, ReconcileError};
 use super::WRITER;
-use crate::resource::cache::pods::{is_terminated, is_terminating};
-use crate::resource::cache::storage::claim_reference;
-use crate::resource::cache::{Cached, Change};
-use crate::resource::{Cache, ObjectKey, ResourceName};
 
 /// The controller of pods that have ephemeral volumes.
 #[derive(Debug, Default)]

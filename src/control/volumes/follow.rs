@@ -20,6 +20,13 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::nodes::termination_notice_of;
+use kagero_resource::cache::pods::is_terminated;
+use kagero_resource::cache::storage::{
+    FORMER_NODE, LEAVING, RECLAIM_POLICY, RESTORE, SAVED, SELECTED_NODE, annotation, class_of,
+    folder_node, follows_pods, parse_move_id, phase, pods_using_claim,
+};
 use serde_json::{Value, json};
 
 use super::super::Level;
@@ -27,13 +34,6 @@ use super::super::patches::version_precondition;
 use super::WRITER;
 use super::claims::ClaimReconciler;
 use super::local_path;
-use crate::resource::ObjectKey;
-use crate::resource::cache::nodes::termination_notice_of;
-use crate::resource::cache::pods::is_terminated;
-use crate::resource::cache::storage::{
-    FORMER_NODE, LEAVING, RECLAIM_POLICY, RESTORE, SAVED, SELECTED_NODE, annotation, class_of,
-    folder_node, follows_pods, parse_move_id, phase, pods_using_claim,
-};
 
 /// How often to check whether the pods that use a volume have ended. Polling is needed because a pod can end without
 /// being deleted, and only a pod's deletion triggers a reconciliation of the claim.

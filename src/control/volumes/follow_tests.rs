@@ -7,18 +7,18 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kagero_resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
+use kagero_resource::cache::split_key;
+use kagero_resource::cache::storage::{
+    FOLLOW_PODS, LEAVING, LOCAL_PATH, RESTORE, SELECTED_NODE, bound_volume, class_of, folder_node,
+};
 use serde_json::{Value, json};
 
 use super::local_path::{self, mark_saved_request, pending_move_id};
 use super::tests::{
     CLAIM_KEY, phase, run_pod_with_claim, select_node, settle, world_with_bound_claim,
 };
-use crate::control::world::{World, key};
-use crate::resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
-use crate::resource::cache::split_key;
-use crate::resource::cache::storage::{
-    FOLLOW_PODS, LEAVING, LOCAL_PATH, RESTORE, SELECTED_NODE, bound_volume, class_of, folder_node,
-};
+use crate::world::{World, key};
 
 /// A world with a claim whose annotation `kagero.dev/follow` lets its volume move. The volume and its pod are on `n1`.
 /// Also returns the store key of the volume.

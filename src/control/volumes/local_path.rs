@@ -10,18 +10,18 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::{Value, json};
-
-use crate::control::patches::{remove_finalizers_patch, version_precondition};
-use crate::resource::cache::nodes::{is_ready, termination_notice_of};
-use crate::resource::cache::storage::{
+use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
+use kagero_resource::cache::storage::{
     FOLDER_FINALIZER, FORMER_NODE, IS_DEFAULT_CLASS, LEAVING, LOCAL_PATH, NODE_LOST_POLICY,
     PROVISIONED_BY, RECLAIM_POLICY, RECREATE_EMPTY, RECREATED_AT, RESTORE, SAVED, SELECTED_NODE,
     SIZE_ENFORCED, SIZE_POLICY, STORAGE_PROVISIONER, VOLUME_PROTECTION, annotation, bytes,
     folder_node, parse_move_id, phase, requested_bytes,
 };
-use crate::resource::{Cache, ObjectKey, Request, ResourceName, Writer};
-use crate::store::View;
+use kagero_resource::{Cache, ObjectKey, Request, ResourceName, Writer};
+use kagero_store::View;
+use serde_json::{Value, json};
+
+use crate::patches::{remove_finalizers_patch, version_precondition};
 
 /// Name of the class that every cluster has from the start, as in k3s.
 pub const CLASS: &str = "local-path";

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-
-use crate::resource::cache::nodes::{condition, is_ready};
-use crate::resource::cache::storage::{NODE_LOST_POLICY, RECREATE_EMPTY, class_of, folder_node};
-use crate::resource::{Cache, ObjectKey};
+use kagero_resource::cache::nodes::{condition, is_ready};
+use kagero_resource::cache::storage::{NODE_LOST_POLICY, RECREATE_EMPTY, class_of, folder_node};
+use kagero_resource::{Cache, ObjectKey};
 
 /// With `recreate-empty`, a node counts as lost once it has not been ready for this long. The data on its disk is then
 /// abandoned. The timeout is long enough for a reboot, which takes a few minutes.

@@ -27,8 +27,9 @@ pub use claims::VolumeClaims;
 pub use ephemeral::EphemeralVolumes;
 pub use volume::Volumes;
 
+use kagero_resource::{Request, Writer};
+
 use super::{EventSource, Level, event};
-use crate::resource::{Request, Writer};
 
 const COMPONENT: &str = "persistentvolume-controller";
 const WRITER: Writer = Writer {

@@ -4,16 +4,16 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::storage::{
+    NODE_LOST_POLICY, RECREATE_EMPTY, SELECTED_NODE, SIZE_ENFORCED, SIZE_POLICY, class_of,
+};
 use serde_json::{Value, json};
 
 use super::local_path::{self, FolderAction, folder_action, should_provision};
 use super::{EphemeralVolumes, VolumeClaims, Volumes};
-use crate::control::Bootstrap;
-use crate::control::world::{World, key};
-use crate::resource::ObjectKey;
-use crate::resource::cache::storage::{
-    NODE_LOST_POLICY, RECREATE_EMPTY, SELECTED_NODE, SIZE_ENFORCED, SIZE_POLICY, class_of,
-};
+use crate::Bootstrap;
+use crate::world::{World, key};
 
 pub(super) const CLAIM_KEY: &str = "persistentvolumeclaims/default/data";
 

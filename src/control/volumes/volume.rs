@@ -4,6 +4,12 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use kagero_resource::cache::storage::{
+    FOLDER_FINALIZER, PROVISIONED_BY, VOLUME_PROTECTION, annotation, folder_node, refers_to_claim,
+    volume_name, volume_phase,
+};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::{Cache, ObjectKey};
 use rand::RngCore;
 use serde_json::json;
 
@@ -11,12 +17,6 @@ use super::super::kinds::has_finalizer;
 use super::super::patches::remove_finalizers_patch;
 use super::super::{Controller, Level, Outcome, ReconcileError};
 use super::{EventBuilder, WRITER, local_path};
-use crate::resource::cache::storage::{
-    FOLDER_FINALIZER, PROVISIONED_BY, VOLUME_PROTECTION, annotation, folder_node, refers_to_claim,
-    volume_name, volume_phase,
-};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::{Cache, ObjectKey};
 
 /// The controller of volumes.
 #[derive(Debug, Default)]

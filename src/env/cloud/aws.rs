@@ -30,7 +30,7 @@ use super::{
     Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin,
     StartAnswer, registries,
 };
-use crate::env::clock::Clock;
+use crate::clock::Clock;
 
 /// The prefix of a machine's id in Kubernetes' `spec.providerID`. The full id is `aws:///ZONE/INSTANCE`.
 const ID_PREFIX: &str = "aws:///";

@@ -23,7 +23,7 @@ use super::{
     Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin,
     StartAnswer, registries,
 };
-use crate::env::clock::Clock;
+use crate::clock::Clock;
 
 /// The prefix of a machine's id in Kubernetes' `spec.providerID`. Azure's resource id comes after the prefix.
 const ID_PREFIX: &str = "azure://";

@@ -14,7 +14,7 @@ use super::aws::{self, Aws};
 use super::azure::{self, Azure};
 use super::gcp::{self, Gcp};
 use super::{Cloud, CloudError, Web};
-use crate::env::clock::Clock;
+use crate::clock::Clock;
 
 /// The folder in which the kernel shows the firmware's DMI tables.
 pub const DMI_PATH: &str = "/sys/class/dmi/id";

@@ -7,7 +7,7 @@ use kagero_images::Reference;
 use serde_json::json;
 
 use super::{Cloud, CloudError};
-use crate::env::runtime::credentials_of;
+use crate::runtime::credentials_of;
 
 /// A user's name and password at a registry.
 pub type RegistryLogin = (String, String);

@@ -14,7 +14,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::{Cloud, CloudError, InstanceStatus, Machine, Notice, RegistryLogin, StartAnswer};
-use crate::env::clock::Clock;
+use crate::clock::Clock;
 
 /// The file in which systemd announces a scheduled shutdown.
 pub const SCHEDULE_PATH: &str = "/run/systemd/shutdown/scheduled";
@@ -111,8 +111,8 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::env::clock::SystemClock;
-    use crate::env::cloud::NoCloud;
+    use crate::clock::SystemClock;
+    use crate::cloud::NoCloud;
 
     #[tokio::test]
     async fn a_planned_shutdown_is_a_notice_until_it_is_cancelled() {

@@ -14,7 +14,7 @@ use super::azure::{self, Azure};
 use super::detect::{self, Provider};
 use super::gcp::{self, Gcp};
 use super::{Cloud, InstanceStatus, Machine, Notice, Power, StartAnswer, Web};
-use crate::env::clock::{Clock, SystemClock};
+use crate::clock::{Clock, SystemClock};
 
 async fn azure(fake: &Server) -> Azure {
     let urls = azure::Urls {

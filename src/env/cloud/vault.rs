@@ -20,8 +20,8 @@ use super::detect::Provider;
 use super::gcp::{self, Gcp};
 use super::web::{API_TIMEOUT, Answer};
 use super::{CloudError, Web};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
+use crate::clock::Clock;
+use crate::entropy::Entropy;
 
 /// The address of a secret in a vault: `azure://VAULT/NAME`, `aws://REGION/NAME` or `gcp://PROJECT/NAME`.
 ///
@@ -224,7 +224,7 @@ pub(crate) mod tests {
     use fake_clouds::vaults::{ADDRESSES, Rights};
 
     use super::*;
-    use crate::env::clock::SystemClock;
+    use crate::clock::SystemClock;
 
     /// Creates a fake vault that stores `text`. Returns a client for the vault, and the state of the fake cloud.
     pub(crate) fn fake(address: &str, text: &str) -> (Vault, Rc<RefCell<State>>) {

@@ -26,8 +26,8 @@ use super::mode::{PodNetworkInfo, PodNetworkMode};
 use super::taken_ports::TakenPorts;
 use super::writer_lock::WriterLock;
 use super::{DataPlane, MachineRoutes, NameChanges, PodPolicies, Problems, ServiceChanges};
-use crate::env::pace::Pace;
-use crate::env::runtime::Gateway;
+use crate::pace::Pace;
+use crate::runtime::Gateway;
 
 /// The name of the [`WriterLock`].
 const LOCK_NAME: &str = "kagero-data-plane";

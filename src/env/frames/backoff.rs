@@ -44,7 +44,7 @@ impl Backoff {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::entropy::Entropy;
+    use crate::entropy::Entropy;
 
     #[test]
     fn the_delay_doubles_up_to_the_limit_and_can_be_reset() {

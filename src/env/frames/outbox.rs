@@ -22,7 +22,7 @@ use super::{
     BoxStream, ConnectionError, FAREWELL_HEADER, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT_HEADER,
     Timeouts,
 };
-use crate::env::timers;
+use crate::timers;
 
 /// The maximum number of queued messages. It is enough for all messages that a node sends in one iteration of its event
 /// loop. A longer queue means that the peer cannot keep up.

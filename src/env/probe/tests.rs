@@ -4,7 +4,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::super::tcp::Tcp;
 use super::*;
-use crate::env::ports::reserve_address;
+use crate::test_ports::reserve_address;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -5,8 +5,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::LocalSet;
 
 use super::*;
-use crate::env::frames::{ConnectionError, SendError, open, read_hello, write_hello};
-use crate::env::ports::{reserve_address, reserve_addresses};
+use crate::frames::{ConnectionError, SendError, open, read_hello, write_hello};
+use crate::test_ports::{reserve_address, reserve_addresses};
 
 async fn in_local_set<T>(test: impl Future<Output = T>) -> T {
     LocalSet::new().run_until(test).await

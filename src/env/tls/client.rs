@@ -13,7 +13,7 @@ use tokio_rustls::TlsConnector;
 
 use super::provider;
 use super::verifiers::FixedTime;
-use crate::env::network::{BoxStream, Listener, Network};
+use crate::network::{BoxStream, Listener, Network};
 
 /// The certificate authorities that the machine trusts. They are read only once, because reading takes milliseconds.
 static SYSTEM_ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {

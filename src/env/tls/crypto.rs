@@ -7,7 +7,7 @@ use rustls::crypto::{CryptoProvider, ring};
 
 /// The provider of the crate `ring`, limited to its two fast key exchanges. Without this restriction, newer versions of
 /// rustls would prefer secp384r1, which takes 2 ms on each side.
-pub(in crate::env) fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     // AES-128 comes first, as in Go and in browsers. It is faster than AES-256, and no weaker than the key exchange.
     let mut cipher_suites = ring::DEFAULT_CIPHER_SUITES.to_vec();
     // `false` sorts before `true`, so this moves AES-128 to the front.

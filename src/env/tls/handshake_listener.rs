@@ -20,8 +20,8 @@ use tokio_rustls::TlsStream;
 
 use super::handshake_stream::{HANDSHAKE_RECORD_TYPE, accept_tls};
 use super::recheck::Recheck;
-use crate::env::connection_limiter::ConnectionLimiter;
-use crate::env::network::{BoxStream, Certificate, Listener, PeerRole, Remote};
+use crate::connection_limiter::ConnectionLimiter;
+use crate::network::{BoxStream, Certificate, Listener, PeerRole, Remote};
 
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);

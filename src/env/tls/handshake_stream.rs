@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::env::network::BoxStream;
+use crate::network::BoxStream;
 
 /// The maximum number of records that a client may send during its handshake. Usual clients send fewer than ten.
 const RECORDS_MAX: usize = 128;

@@ -16,7 +16,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
 use super::crypto::provider;
 use super::verifiers::{AnyClientVerifier, FixedTime, NodeVerifier};
 use super::{NODE_SERVER_NAME, ServerNames, days};
-use crate::env::entropy::Entropy;
+use crate::entropy::Entropy;
 
 /// The validity period of the API's certificate, as `[time before its creation, time after its creation]`. The first
 /// part is needed because clients' clocks may be wrong by weeks. The sum must not exceed 398 days, because macOS

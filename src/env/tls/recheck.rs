@@ -19,8 +19,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
 use super::keys::Keys;
-use crate::env::clock::Clock;
-use crate::env::network::{BoxStream, Stream};
+use crate::clock::Clock;
+use crate::network::{BoxStream, Stream};
 
 /// The kind of peer at the other end.
 #[derive(Clone, Copy)]

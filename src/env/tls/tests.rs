@@ -11,9 +11,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::LocalSet;
 
 use super::*;
-use crate::env::clock::SystemClock;
-use crate::env::network::Remote;
-use crate::env::tcp::Tcp;
+use crate::clock::SystemClock;
+use crate::network::Remote;
+use crate::tcp::Tcp;
 
 /// Builds a cluster secret from names. A secret has two lines while it is being replaced, the newest first. Each name
 /// becomes one line, padded to a valid length.

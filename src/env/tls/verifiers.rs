@@ -15,7 +15,7 @@ use rustls::time_provider::TimeProvider;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
 use super::crypto::provider;
-use crate::env::network::PeerRole;
+use crate::network::PeerRole;
 
 /// The maximum number of intermediate certificates. A node sends one intermediate while the cluster secret is being
 /// replaced. The limit is needed because rustls tries the intermediates in every order, which takes seconds for 200

@@ -6,7 +6,7 @@ use std::thread;
 use futures::future::join_all;
 
 use super::*;
-use crate::env::clock::SystemClock;
+use crate::clock::SystemClock;
 
 const CLIENTS: usize = 30;
 const WORK_PER_POLL: Duration = Duration::from_millis(2);

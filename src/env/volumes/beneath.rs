@@ -29,7 +29,7 @@ pub(super) fn resolve(root: &Path, relative_path: &str, mode: u32) -> io::Result
 
 /// Opens the file `relative_path` for reading, and fails if the path leads out of `root`. Never blocks, not even for a
 /// FIFO.
-pub(in crate::env) fn open_file(root: &Path, relative_path: &Path) -> io::Result<File> {
+pub(crate) fn open_file(root: &Path, relative_path: &Path) -> io::Result<File> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags, Mode::empty())?;
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
@@ -45,7 +45,7 @@ pub(in crate::env) fn open_file(root: &Path, relative_path: &Path) -> io::Result
 
 /// Creates an empty file at `relative_path` below `root`, unless something exists there. Missing directories get the
 /// mode of `root`.
-pub(in crate::env) fn make_file(root: &Path, relative_path: &Path, mode: u32) -> io::Result<()> {
+pub(crate) fn make_file(root: &Path, relative_path: &Path, mode: u32) -> io::Result<()> {
     let dirs_mode = std::fs::metadata(root)?.permissions().mode() & 0o7777;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags, Mode::empty())?;

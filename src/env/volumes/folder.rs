@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, chownat, openat};
 use rustix::io::Errno;
 
 use super::{EMPTY_DIR_MODE, GROUP_WRITE_BITS, make_dir, make_dirs, sized};
-use crate::env::trees;
+use crate::trees;
 
 /// The directory that holds the folders of all PersistentVolumes, relative to the node's data directory.
 pub(super) const STORAGE_DIR: &str = "storage";

@@ -5,8 +5,9 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::Path;
 
+use kagero_agent::HostPathType;
+
 use super::{VOLUME_MODE, make_dirs};
-use crate::agent::HostPathType;
 
 /// Mode of a file that is created, as in Kubernetes.
 const FILE_MODE: u32 = 0o644;

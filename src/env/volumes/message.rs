@@ -8,10 +8,10 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use kagero_agent::bounds::MESSAGE_BYTES_MAX;
 use rustix::fs::OFlags;
 
 use super::{VolumeStore, make_dirs};
-use crate::agent::bounds::MESSAGE_BYTES_MAX;
 
 /// Mode of a message file. Any user in the container may write. Users of the node cannot list the parent directory.
 const FILE_MODE: u32 = 0o666;
@@ -52,7 +52,7 @@ impl VolumeStore {
 }
 
 /// The end of a file as text.
-pub(in crate::env) fn read_tail(path: &Path) -> io::Result<String> {
+pub(crate) fn read_tail(path: &Path) -> io::Result<String> {
     // The container may have replaced the file. `NOFOLLOW` refuses a link to a file of the host, and `NONBLOCK` keeps a
     // FIFO from blocking the node.
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
@@ -62,7 +62,7 @@ pub(in crate::env) fn read_tail(path: &Path) -> io::Result<String> {
 }
 
 /// The end of an open file as text. Fails if it is not a regular file.
-pub(in crate::env) fn read_file_tail(mut file: fs::File) -> io::Result<String> {
+pub(crate) fn read_file_tail(mut file: fs::File) -> io::Result<String> {
     let metadata = file.metadata()?;
     if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));

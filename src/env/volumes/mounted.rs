@@ -8,10 +8,10 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::process::Command;
 
+use kagero_agent::Login;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use super::EMPTY_DIR_MODE;
-use crate::agent::Login;
 
 /// Mounts an empty tmpfs with a size of `bytes`. If this process has no permission to mount, `path` remains an ordinary
 /// directory without a size limit.

@@ -11,7 +11,7 @@ use kagero_images::{pack_folder, unpack_folder};
 use tokio::sync::mpsc;
 
 use super::{VolumeError, VolumeStore, folder, run_blocking, sized};
-use crate::env::objects::Pieces;
+use crate::objects::Pieces;
 
 /// The size of the pieces in which a packed folder is sent.
 const PIECE_BYTES: usize = 1 << 20;
@@ -25,7 +25,7 @@ impl VolumeStore {
     pub fn pack_folder(&self, name: &str) -> Pieces {
         let (dir, name) = (self.data_dir.join(folder::STORAGE_DIR), name.to_owned());
         let (sender, receiver) = mpsc::channel(PIECES_MAX);
-        tokio::task::spawn_local(run_blocking(move || {
+        crate::task::spawn(run_blocking(move || {
             let writer = BufWriter::with_capacity(PIECE_BYTES, ChannelWriter(sender.clone()));
             let packed = folder::validate_name(&name).and_then(|name| {
                 let path = dir.join(name);
@@ -170,7 +170,7 @@ mod tests {
     use rand::RngCore;
 
     use super::*;
-    use crate::env::entropy::Entropy;
+    use crate::entropy::Entropy;
 
     #[actix::test]
     async fn a_folder_arrives_whole_or_not_at_all() {

@@ -6,11 +6,11 @@
 use std::io;
 use std::path::Path;
 
+use kagero_agent::bounds::FILE_BYTES_MIN;
+use kagero_agent::{File, Volume, VolumeContent};
 use rustix::fs::statvfs;
 
-use crate::agent::bounds::FILE_BYTES_MIN;
-use crate::agent::{File, Volume, VolumeContent};
-use crate::env::trees;
+use crate::trees;
 
 /// A pod whose files take at most this many bytes may use the reserved space.
 const SMALL_BYTES_MAX: u64 = 256 << 10;

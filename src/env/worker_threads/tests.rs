@@ -4,7 +4,7 @@ use futures::FutureExt;
 
 use super::queue::TURN_TIME;
 use super::*;
-use crate::env::waits::Waits;
+use crate::waits::Waits;
 
 fn compute_for(duration: Duration) {
     let end = thread_processor_time() + duration;

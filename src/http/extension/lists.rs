@@ -12,14 +12,14 @@ use futures::stream;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::StatusCode;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
+use kagero_resource::discovery::extensions::{self, Extension};
+use kagero_resource::rbac::{MASTERS, User};
+use kagero_resource::schema::json::memory_bytes;
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
 use super::{Context, send};
-use crate::http::discovery_cache::ServerResources;
-use crate::resource::discovery::extensions::{self, Extension};
-use crate::resource::rbac::{MASTERS, User};
-use crate::resource::schema::json::memory_bytes;
+use crate::catalog::discovery_cache::ServerResources;
 
 /// The timeout for fetching the lists of all servers.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ const CONCURRENT_FETCHES_MAX: usize = 16;
 const USER: &str = "system:kube-aggregator";
 
 /// The API groups of the extension servers, each with its resources, for the aggregated form of `/apis`.
-pub(in crate::http) async fn aggregated_groups(
+pub(crate) async fn aggregated_groups(
     context: &web::Data<Context>,
     servers: &[Extension],
 ) -> Vec<Value> {

@@ -2,12 +2,12 @@
 //! that such servers use (`k8s.io/apiserver/pkg/endpoints/request/requestinfo.go`).
 
 use actix_web::http::Method;
+use kagero_resource::Status;
+use kagero_resource::rbac::{Access, Target};
 
-use super::super::metrics::method_verb;
-use super::super::query::Query;
-use super::super::selection::required_name;
-use crate::resource::Status;
-use crate::resource::rbac::{Access, Target};
+use crate::operations::metrics::method_verb;
+use crate::request::query::Query;
+use crate::request::selection::required_name;
 
 /// The parsed verb and target of a request.
 #[derive(Debug, Default)]

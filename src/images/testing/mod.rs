@@ -1,6 +1,5 @@
 //! Helpers for the tests of several modules: tar archives, mounts and image registries.
 
-mod docker_registry;
 pub(crate) mod registry;
 
 use std::collections::BTreeMap;

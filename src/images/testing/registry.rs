@@ -11,9 +11,9 @@ use std::time::Duration;
 use serde_json::json;
 use tempfile::TempDir;
 
-pub(crate) use super::docker_registry::DockerRegistry;
 use super::{Tar, run};
 use crate::digest::Digest;
+pub(crate) use crate::docker_registry::DockerRegistry;
 
 /// An image in the form in which a registry stores it.
 pub(crate) struct PackedImage {

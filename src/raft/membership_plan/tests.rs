@@ -4,7 +4,7 @@
 //! soon. A peer is *gone* if its connection broke.
 
 use super::*;
-use crate::raft::{Configuration, PeerProgress};
+use crate::{Configuration, PeerProgress};
 
 /// The input of the plan. Peer 1 is the leader. Peer N is in zone `zN` unless the test sets another zone.
 #[derive(Debug)]

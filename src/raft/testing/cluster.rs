@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::raft::{
+use crate::{
     ClusterId, Config, Configuration, Entry, Envelope, Index, Input, Payload, PeerId, Raft, Ready,
     Rejected, Start, Tag, Term,
 };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::cluster::{Cluster, contact};
-use crate::raft::{
+use crate::{
     Config, Input, MemberCandidate, MembershipLimits, PeerId, Role, Start, plan_membership,
 };
 

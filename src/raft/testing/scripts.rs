@@ -30,7 +30,7 @@ use goldenscript::{ArgumentConsumer, Command, Context, Runner};
 
 use super::cluster::{CLUSTER, Cluster, contact};
 use super::show;
-use crate::raft::{Change, ClusterId, Config, Envelope, Input, Message, PeerId, Start, Tag};
+use crate::{Change, ClusterId, Config, Envelope, Input, Message, PeerId, Start, Tag};
 
 type ScriptResult<T> = Result<T, Box<dyn Error>>;
 
@@ -74,7 +74,7 @@ impl Runner for Script {
                     out,
                     "after {} {}",
                     log.base(),
-                    crate::raft::show::entries(log_entries)
+                    crate::show::entries(log_entries)
                 )?;
             }
             "print-counters" => {
@@ -176,7 +176,7 @@ impl Script {
                 break;
             }
             for envelope in envelopes {
-                writeln!(out, "{}", crate::raft::show::envelope(&envelope))?;
+                writeln!(out, "{}", crate::show::envelope(&envelope))?;
                 self.cluster.deliver(envelope);
                 self.write_events(out)?;
             }
@@ -314,7 +314,7 @@ macro_rules! scripts {
     ($($name:ident)*) => {$(
         #[test]
         fn $name() {
-            let path = concat!("../raft/testscripts/", stringify!($name));
+            let path = concat!("testscripts/", stringify!($name));
             goldenscript::run(&mut Script::new(), path).expect("the script should give its expected output");
         }
     )*};

@@ -1,9 +1,9 @@
 //! Formats events and a peer's status for test scripts. `raft/show.rs` formats messages, entries and configurations.
 
 use super::cluster::{Cluster, Event};
-use crate::raft::Rejected;
-use crate::raft::node::Raft;
-use crate::raft::show::{configuration, entries};
+use crate::Rejected;
+use crate::node::Raft;
+use crate::show::{configuration, entries};
 
 pub fn event(event: &Event) -> String {
     match event {

@@ -10,9 +10,9 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 use serde_json::{Value, json};
 
 use super::quota;
-use crate::resource::cache::pods::{AmountKind, totals};
-use crate::resource::schema::json::{ensure_object, items_mut};
-use crate::resource::schema::quantity::Quantity;
+use crate::cache::pods::{AmountKind, totals};
+use crate::schema::json::{ensure_object, items_mut};
+use crate::schema::quantity::Quantity;
 
 /// The annotation that lists the defaults that a pod got from a LimitRange.
 const DEFAULTS_ANNOTATION: &str = "kubernetes.io/limit-ranger";

@@ -12,8 +12,8 @@ use std::str::FromStr;
 
 use serde_json::Value;
 
-use crate::resource::validate::Causes;
-use crate::resource::version::KUBERNETES_MINOR;
+use crate::validate::Causes;
+use crate::version::KUBERNETES_MINOR;
 
 /// What a pod may do. The levels are ordered from the most permissive to the strictest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

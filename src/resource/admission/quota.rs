@@ -16,12 +16,10 @@ use k8s_openapi::api::core::v1::{
     ScopedResourceSelectorRequirement, Service,
 };
 
-use crate::resource::cache;
-use crate::resource::cache::pods::{
-    AmountKind, is_extended, is_terminated, pod_level_resources, totals,
-};
-use crate::resource::kinds::registry::{Kind, kinds};
-use crate::resource::schema::quantity::Quantity;
+use crate::cache;
+use crate::cache::pods::{AmountKind, is_extended, is_terminated, pod_level_resources, totals};
+use crate::kinds::registry::{Kind, kinds};
+use crate::schema::quantity::Quantity;
 
 /// Amounts by their names in a quota: `pods`, `requests.cpu`, `count/jobs.batch`.
 pub(crate) type Amounts = BTreeMap<String, Quantity>;

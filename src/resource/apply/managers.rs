@@ -10,8 +10,8 @@ use super::ValueType;
 use super::compare::{Comparison, compare};
 use super::merge::{fields_of, merge, prune};
 use super::set::FieldSet;
-use crate::resource::limits::{CAUSE_BYTES_MAX, without_middle};
-use crate::resource::request::time;
+use crate::limits::{CAUSE_BYTES_MAX, without_middle};
+use crate::request::time;
 
 /// The maximum number of updaters of an object, as in Kubernetes. An updater is a manager that wrote without
 /// server-side apply. If there are more updaters, the oldest are merged into one.

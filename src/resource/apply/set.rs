@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::ValueType;
 use super::value_type::ListType;
-use crate::resource::limits::{CAUSE_BYTES_MAX, KEY_BYTES_MAX, without_middle};
+use crate::limits::{CAUSE_BYTES_MAX, KEY_BYTES_MAX, without_middle};
 
 /// A node in a tree of fields.
 ///

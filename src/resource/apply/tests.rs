@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::merge::fields_of;
 use super::*;
-use crate::resource::kinds::registry::find;
+use crate::kinds::registry::find;
 
 fn deployment_type() -> ValueType<'static> {
     ValueType::of(find("apps", "v1", "deployments").unwrap())

@@ -3,10 +3,10 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::resource::custom::structure::{self, Schema};
-use crate::resource::kinds::info::KindInfo;
-use crate::resource::schema::json::without_zero_fraction;
-use crate::resource::schema::{self, Leaf, Ownership, Presence, Shape, Type};
+use crate::custom::structure::{self, Schema};
+use crate::kinds::info::KindInfo;
+use crate::schema::json::without_zero_fraction;
+use crate::schema::{self, Leaf, Ownership, Presence, Shape, Type};
 
 /// The type of a value, as far as server-side apply needs it.
 #[derive(Clone, Copy, Debug)]

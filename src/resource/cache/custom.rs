@@ -9,8 +9,8 @@ use k8s_openapi::{ClusterResourceScope, NamespaceResourceScope, Resource};
 use serde::Deserialize;
 
 use super::{Cache, ObjectKey, has_table};
-use crate::resource::kinds::registry::{Kind, find, kinds};
-use crate::resource::{ResourceName, custom};
+use crate::kinds::registry::{Kind, find, kinds};
+use crate::{ResourceName, custom};
 
 /// The parts of a CustomResourceDefinition that controllers need: metadata, names, scope and conditions.
 #[derive(Clone, Debug, Deserialize)]

@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use k8s_openapi::api::core::v1::Pod;
+use kagero_store::{Record, Revision};
 
 use super::pod_claims::claims_of;
 use super::pods::{condition, is_active, is_unique, node_name, phase};
 use super::{Cached, controller_of, decode};
-use crate::store::{Record, Revision};
 
 type Labels = BTreeMap<String, String>;
 

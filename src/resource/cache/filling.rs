@@ -8,8 +8,9 @@
 
 use std::sync::Arc;
 
+use kagero_store::{Event, Record, View};
+
 use super::{Cache, Change};
-use crate::store::{Event, Record, View};
 
 /// Maximum number of objects in one piece. Reading a piece and reacting to its changes then takes a few milliseconds.
 const PIECE_OBJECTS_MAX: usize = 100;

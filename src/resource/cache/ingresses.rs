@@ -5,7 +5,7 @@ use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::nodes::{INCARNATION, is_ready, outside_addresses};
-use crate::resource::validate::ingress::CLASS_ANNOTATION;
+use crate::validate::ingress::CLASS_ANNOTATION;
 
 /// The name of the IngressClass that every cluster has.
 pub const CLASS: &str = "kagero";

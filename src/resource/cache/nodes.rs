@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use serde::{Deserialize, Serialize};
 
-use crate::resource::ip_range::Range;
+use crate::ip_range::Range;
 
 /// Annotation: the node's incarnation, 16 hex digits. An incarnation identifies one run of the node's process.
 pub const INCARNATION: &str = "kagero.dev/incarnation";

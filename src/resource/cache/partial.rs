@@ -15,7 +15,7 @@ use memchr::memmem;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::resource::pod_certificate::carrier;
+use crate::pod_certificate::carrier;
 
 /// An object of kind `T` as JSON, of which only the metadata is decoded.
 pub struct Partial<T> {

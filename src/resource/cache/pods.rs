@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 
 use super::controller_of;
-use crate::resource::schema::quantity::{Quantity, QuantityError};
+use crate::schema::quantity::{Quantity, QuantityError};
 
 /// The resources that a pod requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

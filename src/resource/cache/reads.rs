@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::pods::ephemeral_containers;
 use super::storage::claims_of;
-use crate::resource::ObjectKey;
-use crate::resource::node_reads::PodClusterRefs;
+use crate::ObjectKey;
+use crate::node_reads::PodClusterRefs;
 
 /// A reference to an object that a pod reads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

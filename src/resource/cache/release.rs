@@ -13,9 +13,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use kagero_store::Revision;
 
 use super::{Cache, Cached, Change, ObjectKey};
-use crate::store::Revision;
 
 /// The number of most recently changed pods that stay decoded (about 5 MB). Sweeps do nothing in a cluster that has at
 /// most this many pods.

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Decode, hide_managed_fields};
-use crate::resource::pod_certificate::carrier::restore_sources;
+use crate::pod_certificate::carrier::restore_sources;
 
 /// A ControllerRevision whose `data` is not decoded.
 #[derive(Clone, Debug)]

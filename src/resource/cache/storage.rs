@@ -21,8 +21,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use super::Cache;
 pub use super::pod_claims::{ClaimReference, claim_reference, claims_of};
 use super::pods::node_name;
-use crate::resource::schema::quantity::Quantity;
-use crate::resource::{ObjectKey, selector};
+use crate::schema::quantity::Quantity;
+use crate::{ObjectKey, selector};
 
 /// The provisioner that is built into every node: it makes a folder on the node's disk. The provisioner of k3s has the
 /// same name, so manifests written for k3s work.

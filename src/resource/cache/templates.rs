@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 
-use crate::resource::schema::json;
+use crate::schema::json;
 
 /// The label that the Deployment controller adds to ReplicaSets and their pods. Each ReplicaSet has its own value.
 pub const HASH_LABEL: &str = "pod-template-hash";

@@ -2,12 +2,12 @@
 //! from the store, and a clone must not change when the original is updated.
 
 use bytes::Bytes;
+use kagero_store::{Command, Operation, ProposalId, Store, Transaction};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::store::{Command, Operation, ProposalId, Store, Transaction};
 
 /// Stores an object, or deletes the key if `object` is `None`. Returns the resulting events.
 fn write(store: &mut Store, key: &str, object: Option<Value>) -> Vec<Event> {

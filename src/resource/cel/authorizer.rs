@@ -13,8 +13,8 @@ use super::authz_value::{AuthzValue, Principal, Resource};
 use super::steps::Steps;
 use super::text::Text;
 use super::value::Val;
-use crate::resource::rbac::{Access, Authorizer, Target, User};
-use crate::resource::request::names;
+use crate::rbac::{Access, Authorizer, Target, User};
+use crate::request::names;
 
 /// The cost in evaluation steps of one permission check. A check takes up to a millisecond if hundreds of role bindings
 /// apply to the user.
@@ -186,11 +186,11 @@ fn service_account<'a>(
 mod tests {
     use std::collections::BTreeMap;
 
+    use kagero_store::View;
     use serde_json::json;
 
     use super::super::Program;
     use super::*;
-    use crate::store::View;
 
     fn run(sender: User, text: &str) -> Result<String, String> {
         let view = View::default();

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use super::text::Text;
-use crate::resource::rbac::{Authorizer, User};
+use crate::rbac::{Authorizer, User};
 
 /// The user whose permissions are checked: the sender of the request, or a ServiceAccount.
 #[derive(Clone, Debug)]

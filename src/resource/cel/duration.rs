@@ -6,7 +6,7 @@ use jiff::SignedDuration;
 const TEXT_BYTES_MAX: usize = 48;
 
 /// Parses a duration such as `1h30m`, `-1.5s` or `300ms`; `None` if the text is invalid or too long.
-pub(in crate::resource) fn parse_duration(text: &str) -> Option<SignedDuration> {
+pub(crate) fn parse_duration(text: &str) -> Option<SignedDuration> {
     // Each unit with its length in nanoseconds. `µs` is listed twice: with the micro sign, and with the Greek letter
     // mu.
     const UNITS: [(&str, f64); 8] = [

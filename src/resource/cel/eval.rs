@@ -10,7 +10,7 @@ use super::parse::{Expression, Loop, LoopKind, Operator};
 use super::steps::{COMPARISONS_PER_STEP, Steps};
 use super::text::Text;
 use super::value::{Val, no_overload};
-use crate::resource::limits::truncated;
+use crate::limits::truncated;
 
 type EvalResult<'a> = Result<Val<'a>, String>;
 

@@ -16,10 +16,10 @@ use super::authorizer;
 use super::duration::parse_duration;
 use super::steps::Steps;
 use super::value::{Val, no_overload};
-use crate::resource::custom::pattern::Patterns;
-use crate::resource::limits::truncated;
-use crate::resource::schema::quantity::Quantity;
-use crate::resource::urls;
+use crate::custom::pattern::Patterns;
+use crate::limits::truncated;
+use crate::schema::quantity::Quantity;
+use crate::urls;
 use net::{call_on_url, cidr_contains, masked, parse_cidr};
 
 /// The maximum length in bytes of a text that is searched with a regular expression compiled at run time.

@@ -8,8 +8,8 @@ use std::vec::IntoIter;
 use super::CompileError;
 use super::functions;
 use super::tokens::{Token, syntax_error, tokens};
-use crate::resource::custom::pattern::{Pattern, Patterns};
-use crate::resource::limits::truncated;
+use crate::custom::pattern::{Pattern, Patterns};
+use crate::limits::truncated;
 
 /// The maximum nesting depth, so that a hostile expression cannot overflow the stack.
 const DEPTH_MAX: usize = 64;

@@ -1,7 +1,7 @@
 //! Splits the text of an expression into tokens.
 
 use super::CompileError;
-use crate::resource::limits::truncated;
+use crate::limits::truncated;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token {

@@ -11,7 +11,7 @@ use super::authz_value::AuthzValue;
 use super::duration::parse_duration;
 use super::steps::{COMPARISONS_PER_STEP, Steps};
 use super::text::Text;
-use crate::resource::schema::quantity::Quantity;
+use crate::schema::quantity::Quantity;
 
 /// The maximum [`Val::weight`] (roughly, the size) of a value that is converted to JSON. The largest Kubernetes object
 /// has about this weight.

@@ -6,10 +6,10 @@ use std::fmt::Write as _;
 use serde_json::{Map, Value};
 
 use super::structure::{Schema, Type};
-use crate::resource::limits::{BODY_BYTES_MAX, VALUES_MAX};
-use crate::resource::schema::json::without_zero_fraction;
-use crate::resource::schema::normalize::normalize_metadata;
-use crate::resource::schema::strict::ProblemKind;
+use crate::limits::{BODY_BYTES_MAX, VALUES_MAX};
+use crate::schema::json::without_zero_fraction;
+use crate::schema::normalize::normalize_metadata;
+use crate::schema::strict::ProblemKind;
 
 /// The maximum number of unknown fields that are reported. Built-in kinds have the same limit. Further unknown fields
 /// are removed without a message.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::Resource;
 use super::json_path::JsonPath;
-use crate::resource::request::time::since;
+use crate::request::time::since;
 
 /// The maximum total length of the texts in a row, in bytes. Longer texts are cut. Without this limit, each of up to 64
 /// columns could show the whole object.

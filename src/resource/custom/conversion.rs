@@ -18,9 +18,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Resource, coerce};
-use crate::resource::external_calls::{Answer, Question, Server};
-use crate::resource::schema::document;
-use crate::resource::schema::json::{copy_field, hash, non_empty_str, remove};
+use crate::external_calls::{Answer, Question, Server};
+use crate::schema::document;
+use crate::schema::json::{copy_field, hash, non_empty_str, remove};
 
 /// How long a conversion may take, as in Kubernetes.
 const TIMEOUT_SECONDS: u32 = 30;
@@ -251,7 +251,7 @@ impl Resource {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::custom::Definition;
+    use crate::custom::Definition;
 
     fn resource() -> Resource {
         let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
@@ -317,7 +317,7 @@ mod tests {
         let stored = json!({"apiVersion": "a.com/v1", "kind": "A", "metadata": {"name": "x"}});
         let mut converted = stored.clone();
         converted["apiVersion"] = json!("a.com/v2");
-        converted["spec"] = json!(vec![0; crate::resource::limits::VALUES_MAX]);
+        converted["spec"] = json!(vec![0; crate::limits::VALUES_MAX]);
         let response =
             json!({"uid": "q", "result": {"status": "Success"}, "convertedObjects": [converted]});
         let answer = Ok(json!({ "response": response }));

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::structure::{Constraints, Schema};
-use crate::resource::schema::json::min_encoded_bytes;
+use crate::schema::json::min_encoded_bytes;
 
 /// The memory of a JSON object with few members, in bytes. The value is high because the object's B-tree always
 /// allocates room for eleven members.

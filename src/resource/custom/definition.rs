@@ -15,7 +15,7 @@ use super::conversion::ConversionWebhook;
 use super::cost;
 use super::names;
 use super::structure::{Schema, SchemaParser};
-use crate::resource::fnv;
+use crate::fnv;
 
 /// A parsed CustomResourceDefinition (CRD).
 #[derive(Debug)]
@@ -333,7 +333,7 @@ impl Definition {
 ///
 /// The key is (stability, negated major number, negated minor number, name). The stability is 0 for stable, 1 for beta,
 /// 2 for alpha and 3 for all other versions.
-pub(in crate::resource) fn version_sort_key(version: &str) -> (u8, i64, i64, String) {
+pub(crate) fn version_sort_key(version: &str) -> (u8, i64, i64, String) {
     let parse = || {
         let rest = version.strip_prefix('v')?;
         let end = rest.find(|c: char| !c.is_ascii_digit());

@@ -6,11 +6,11 @@ use serde_json::{Value, json};
 
 use super::json_path::JsonPath;
 use super::structure::SchemaParser;
-use crate::resource::kinds::registry::kinds;
-use crate::resource::request::names;
-use crate::resource::schema::json::{items_mut, non_empty_str, set_default};
-use crate::resource::validate::webhook::check_client_config;
-use crate::resource::validate::{Causes, check_name};
+use crate::kinds::registry::kinds;
+use crate::request::names;
+use crate::schema::json::{items_mut, non_empty_str, set_default};
+use crate::validate::webhook::check_client_config;
+use crate::validate::{Causes, check_name};
 
 /// A definition must have this annotation if its API group belongs to Kubernetes (`k8s.io`, `kubernetes.io`).
 const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
@@ -34,7 +34,7 @@ const PATH_FIELDS_MAX: usize = 32;
 const PATH_BYTES_MAX: usize = 1_024;
 
 /// Fills in the default values of a definition.
-pub(in crate::resource) fn set_defaults(object: &mut Value) {
+pub(crate) fn set_defaults(object: &mut Value) {
     let names = &mut object["spec"]["names"];
     if let Some(kind) = non_empty_str(&names["kind"]).map(str::to_owned) {
         set_default(names, "singular", kind.to_lowercase());
@@ -49,7 +49,7 @@ pub(in crate::resource) fn set_defaults(object: &mut Value) {
     }
 }
 
-pub(in crate::resource) fn validate(object: &Value, causes: &mut Causes) {
+pub(crate) fn validate(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let (group, plural) = (text(&spec["group"]), text(&spec["names"]["plural"]));
@@ -312,7 +312,7 @@ fn check_path_length(json_path: &str, path: &str, causes: &mut Causes) {
     }
 }
 
-pub(in crate::resource) fn validate_update(new: &Value, current: &Value, causes: &mut Causes) {
+pub(crate) fn validate_update(new: &Value, current: &Value, causes: &mut Causes) {
     for pointer in [
         "/spec/scope",
         "/spec/names/kind",
@@ -340,7 +340,7 @@ pub(in crate::resource) fn validate_update(new: &Value, current: &Value, causes:
 }
 
 /// Warns about parts of the schemas that are ignored.
-pub(in crate::resource) fn warn(object: &Value, before: Option<&Value>) -> Vec<String> {
+pub(crate) fn warn(object: &Value, before: Option<&Value>) -> Vec<String> {
     if before.is_some_and(|before| before["spec"]["versions"] == object["spec"]["versions"]) {
         return Vec::new();
     }
@@ -369,7 +369,7 @@ pub(in crate::resource) fn warn(object: &Value, before: Option<&Value>) -> Vec<S
 }
 
 /// The name of the version in which objects are stored, if the definition has one.
-pub(in crate::resource) fn storage_version(object: &mut Value) -> Option<String> {
+pub(crate) fn storage_version(object: &mut Value) -> Option<String> {
     let storage_version =
         items_mut(&mut object["spec"], "versions").find(|version| version["storage"] == true)?;
     storage_version["name"].as_str().map(str::to_owned)

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::rule::Rule;
 use super::structure::Schema;
 use super::values::type_name;
-use crate::resource::validate::Causes;
+use crate::validate::Causes;
 
 /// How many evaluation steps all rules together may take for one object (about 0.3 s). Unlike Kubernetes, Kagero does
 /// not estimate the cost of a rule when the CustomResourceDefinition is written. It only counts the steps while the

@@ -36,22 +36,22 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    pub(in crate::resource) fn matches(&self, text: &str) -> bool {
+    pub(crate) fn matches(&self, text: &str) -> bool {
         self.regex.is_match(text)
     }
 
     /// The first match; "" if there is none.
-    pub(in crate::resource) fn find<'a>(&self, text: &'a str) -> &'a str {
+    pub(crate) fn find<'a>(&self, text: &'a str) -> &'a str {
         self.regex.find(text).map_or("", |found| found.as_str())
     }
 
     /// All matches, one after the other.
-    pub(in crate::resource) fn find_all(&self, text: &str) -> impl Iterator<Item = Range<usize>> {
+    pub(crate) fn find_all(&self, text: &str) -> impl Iterator<Item = Range<usize>> {
         self.regex.find_iter(text).map(|found| found.range())
     }
 
     /// The maximum number of steps that matching this text takes. One step runs one instruction for one byte.
-    pub(in crate::resource) fn max_steps(&self, text: &str) -> usize {
+    pub(crate) fn max_steps(&self, text: &str) -> usize {
         (text.len() + 1) * (self.bytes / INSTRUCTION_BYTES)
     }
 }
@@ -65,7 +65,7 @@ impl Pattern {
 pub struct Patterns {
     compiled: BTreeMap<String, Arc<Pattern>>,
     /// The memory that all regular expressions and CEL rules take, in bytes.
-    pub(in crate::resource) bytes: usize,
+    pub(crate) bytes: usize,
     /// The number of regular expressions that failed to compile.
     failure_count: usize,
 }
@@ -73,7 +73,7 @@ pub struct Patterns {
 impl Patterns {
     /// Adds the memory of one regular expression or CEL rule to the total. Fails if the total would exceed
     /// `TOTAL_BYTES_MAX`.
-    pub(in crate::resource) fn reserve(&mut self, bytes: usize) -> Result<(), String> {
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), String> {
         if self.bytes + bytes > TOTAL_BYTES_MAX {
             return Err("all expressions together would take too much memory".to_owned());
         }
@@ -82,7 +82,7 @@ impl Patterns {
     }
 
     /// Compiles an expression, or says what is wrong with it.
-    pub(in crate::resource) fn compile(&mut self, text: &str) -> Result<Arc<Pattern>, String> {
+    pub(crate) fn compile(&mut self, text: &str) -> Result<Arc<Pattern>, String> {
         if let Some(cached) = self.compiled.get(text) {
             return Ok(cached.clone());
         }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use super::pattern::Patterns;
-use crate::resource::cel::{self, CompileError, Program, Val};
+use crate::cel::{self, CompileError, Program, Val};
 
 /// A parsed validation rule.
 #[derive(Debug)]

@@ -12,9 +12,9 @@ use serde_json::{Map, Value, json};
 
 use super::pattern::{Pattern, Patterns};
 use super::rule::Rule;
-use crate::resource::cel::CompileError;
-use crate::resource::schema::json::without_zero_fraction;
-use crate::resource::validate::Causes;
+use crate::cel::CompileError;
+use crate::schema::json::without_zero_fraction;
+use crate::validate::Causes;
 
 /// The maximum number of fields in `x-kubernetes-list-map-keys`. The limit keeps comparisons of list items cheap.
 const LIST_KEYS_MAX: usize = 16;
@@ -41,15 +41,15 @@ pub struct Schema {
     pub(super) properties: Box<[(Box<str>, Schema)]>,
     /// `additionalProperties`: the schema of the values in a map.
     pub(super) additional_properties: Option<Box<Schema>>,
-    pub(in crate::resource) items: Option<Box<Schema>>,
-    pub(in crate::resource) default: Option<Box<Value>>,
+    pub(crate) items: Option<Box<Schema>>,
+    pub(crate) default: Option<Box<Value>>,
     /// The indexes of the properties that have a default.
     pub(super) indexes_with_default: Box<[usize]>,
     /// Roughly how many bytes the defaults of the properties add to an empty object. `cost.rs` sets this field.
     pub(super) defaults_bytes: usize,
     /// Whether any nested schema has a default.
     pub(super) has_defaults: bool,
-    pub(in crate::resource) ownership: Ownership,
+    pub(crate) ownership: Ownership,
     /// `x-kubernetes-validations`.
     pub(super) cel_rules: Vec<Rule>,
     /// Whether this schema or a nested one has CEL rules.
@@ -87,7 +87,7 @@ impl Type {
 
 /// How server-side apply tracks the owners of a list or map (`x-kubernetes-list-type`, `x-kubernetes-map-type`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::resource) enum Ownership {
+pub(crate) enum Ownership {
     /// A list is owned as a whole; each entry of a map is owned separately.
     #[default]
     Default,
@@ -576,7 +576,7 @@ impl Schema {
     }
 
     /// The schema of a field that is declared in `properties`.
-    pub(in crate::resource) fn property(&self, name: &str) -> Option<&Self> {
+    pub(crate) fn property(&self, name: &str) -> Option<&Self> {
         let index = self
             .properties
             .binary_search_by(|(other, _)| (**other).cmp(name))
@@ -585,7 +585,7 @@ impl Schema {
     }
 
     /// The schema of a field; for an undeclared field, the schema of `additionalProperties`.
-    pub(in crate::resource) fn member(&self, name: &str) -> Option<&Self> {
+    pub(crate) fn member(&self, name: &str) -> Option<&Self> {
         self.property(name)
             .or(self.additional_properties.as_deref())
     }

@@ -6,13 +6,13 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 
 use super::structure::{Constraints, Ownership, Schema, Type};
-use crate::resource::cel;
-use crate::resource::request::names;
-use crate::resource::schema::json::min_encoded_bytes;
-use crate::resource::schema::quantity::Quantity;
-use crate::resource::schema::strict::{self, ProblemKind};
-use crate::resource::urls;
-use crate::resource::validate::Causes;
+use crate::cel;
+use crate::request::names;
+use crate::schema::json::min_encoded_bytes;
+use crate::schema::quantity::Quantity;
+use crate::schema::strict::{self, ProblemKind};
+use crate::urls;
+use crate::validate::Causes;
 
 /// The maximum number of steps in one validation. That many steps take about 0.2 s. A step compares a value with a
 /// schema, or one character with one part of a regular expression. Without this limit, nested schemas could keep a node

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::set_template_defaults;
-use crate::resource::schema::json::{ensure_object, items_mut, set_default};
+use crate::schema::json::{ensure_object, items_mut, set_default};
 
 /// The default number of retries of a Job.
 const DEFAULT_BACKOFF_LIMIT: i32 = 6;

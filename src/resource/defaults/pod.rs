@@ -5,9 +5,9 @@
 
 use serde_json::{Value, json};
 
-use crate::resource::image::{self, Reference};
-use crate::resource::schema::json::{ensure_object, items_mut, set_default};
-use crate::resource::schema::quantity::Quantity;
+use crate::image::{self, Reference};
+use crate::schema::json::{ensure_object, items_mut, set_default};
+use crate::schema::quantity::Quantity;
 
 /// The default mode of files from ConfigMaps, Secrets and the downward API.
 const FILE_MODE: i32 = 0o644;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::PodSpec;
 use serde_json::{Value, json};
 
-use crate::resource::admission::quota;
-use crate::resource::cache::pods::{AmountKind, is_pod_level_resource, totals};
-use crate::resource::schema::json::{ensure_object, set_default};
-use crate::resource::schema::quantity::Quantity;
+use crate::admission::quota;
+use crate::cache::pods::{AmountKind, is_pod_level_resource, totals};
+use crate::schema::json::{ensure_object, set_default};
+use crate::schema::quantity::Quantity;
 
 /// The totals of the containers' requests or limits, by resource name. Includes only the resources that can be set at
 /// pod level.

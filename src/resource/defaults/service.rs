@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use crate::resource::schema::json::{
+use crate::schema::json::{
     ensure_object, is_non_empty_list, items_mut, non_empty_str, remove, set_default,
 };
 

@@ -3,8 +3,8 @@
 
 use serde_json::{Value, json};
 
-use crate::resource::cache::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION};
-use crate::resource::schema::json::{ensure_object, set_default};
+use crate::cache::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION};
+use crate::schema::json::{ensure_object, set_default};
 
 /// Sets the defaults of a PersistentVolume.
 pub(crate) fn volume(object: &mut Value) {

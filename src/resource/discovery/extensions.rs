@@ -7,13 +7,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
+use kagero_store::{Record, Revision, View};
 use serde_json::{Value, json};
 
 use super::metrics_api;
-use crate::resource::custom::version_sort_key;
-use crate::resource::external_calls::decode_base64;
-use crate::resource::kinds::registry::served;
-use crate::store::{Record, Revision, View};
+use crate::custom::version_sort_key;
+use crate::external_calls::decode_base64;
+use crate::kinds::registry::served;
 
 /// The start of the store keys of all APIServices. The namespace between the slashes is empty, because APIServices are
 /// cluster-scoped.

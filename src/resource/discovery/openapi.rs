@@ -15,9 +15,9 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use super::KUBERNETES_MINOR;
-use crate::resource::fnv;
-use crate::resource::kinds::info::{KindInfo, Subresource};
-use crate::resource::schema::{self, Field, Leaf, Merge, Ownership, Presence, Shape, Type};
+use crate::fnv;
+use crate::kinds::info::{KindInfo, Subresource};
+use crate::schema::{self, Field, Leaf, Merge, Ownership, Presence, Shape, Type};
 
 /// A kind that the API serves.
 #[derive(Clone, Copy, Debug)]

@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::*;
-use crate::resource::kinds::flow_control::default_objects;
-use crate::resource::rbac::{ADMINS, AUTHENTICATED, UNAUTHENTICATED};
+use crate::kinds::flow_control::default_objects;
+use crate::rbac::{ADMINS, AUTHENTICATED, UNAUTHENTICATED};
 
 /// The default `[FlowSchemas, PriorityLevelConfigurations]` of a cluster.
 fn default_schemas_and_levels() -> [Objects; 2] {

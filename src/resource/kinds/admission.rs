@@ -4,10 +4,10 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, status_subresource, text_column};
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::schema::json::{ensure_object, items_mut, set_default};
-use crate::resource::validate::admission;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{age, name, text_or};
+use crate::schema::json::{ensure_object, items_mut, set_default};
+use crate::validate::admission;
 
 pub(super) const LIMIT_RANGE: Kind = Kind {
     group: "",

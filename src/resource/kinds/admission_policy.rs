@@ -4,11 +4,11 @@
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, status_subresource, text_column};
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::schema::json::{ensure_object, items_mut, set_default};
-use crate::resource::validate::admission_policy as validate;
-use crate::resource::webhook::GROUP;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{age, name, text_or};
+use crate::schema::json::{ensure_object, items_mut, set_default};
+use crate::validate::admission_policy as validate;
+use crate::webhook::GROUP;
 
 pub(super) const VALIDATING: Kind = Kind {
     group: GROUP,

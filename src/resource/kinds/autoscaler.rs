@@ -5,12 +5,12 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, text_column};
-use crate::resource::kinds::info::{Kind, Rules, Subresource};
-use crate::resource::kinds::table::{age, name};
-use crate::resource::schema::json::{ensure_object, is_non_empty_list, remove, set_default};
-use crate::resource::schema::normalize::normalize_fields;
-use crate::resource::schema::{self, document, strict};
-use crate::resource::validate::{Causes, autoscaler};
+use crate::kinds::info::{Kind, Rules, Subresource};
+use crate::kinds::table::{age, name};
+use crate::schema::json::{ensure_object, is_non_empty_list, remove, set_default};
+use crate::schema::normalize::normalize_fields;
+use crate::schema::{self, document, strict};
+use crate::validate::{Causes, autoscaler};
 
 const fn status_subresource(version: &'static str) -> Subresource {
     Subresource {

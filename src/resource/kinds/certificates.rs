@@ -6,11 +6,11 @@ use serde_json::{Value, json};
 use super::{
     AGE_COLUMN, BASE_KIND, NAME_COLUMN, selectable_field, status_subresource, text_column,
 };
-use crate::resource::kinds::info::{Kind, Rules, Subresource};
-use crate::resource::kinds::table::{age, duration as format_duration, name, text_or};
-use crate::resource::request::names;
-use crate::resource::schema::json::{copy_field, ensure_object, set_default};
-use crate::resource::validate::{certificates, kept};
+use crate::kinds::info::{Kind, Rules, Subresource};
+use crate::kinds::table::{age, duration as format_duration, name, text_or};
+use crate::request::names;
+use crate::schema::json::{copy_field, ensure_object, set_default};
+use crate::validate::{certificates, kept};
 
 /// The API group of the kinds in this file.
 pub(crate) const GROUP: &str = "certificates.k8s.io";

@@ -4,11 +4,11 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, selectable_field, text_column};
-use crate::resource::defaults;
-use crate::resource::kinds::info::{Kind, Rules, Subresource};
-use crate::resource::kinds::table::{age, name};
-use crate::resource::schema::json::items_mut;
-use crate::resource::validate::config;
+use crate::defaults;
+use crate::kinds::info::{Kind, Rules, Subresource};
+use crate::kinds::table::{age, name};
+use crate::schema::json::items_mut;
+use crate::validate::config;
 
 pub(super) const CONFIG_MAP: Kind = Kind {
     group: "",

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::workload::integer_or_zero;
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, text_column};
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name};
-use crate::resource::validate::{Causes, check_lengths_at, check_non_negative};
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{NONE, age, name};
+use crate::validate::{Causes, check_lengths_at, check_non_negative};
 
 pub(super) const KIND: Kind = Kind {
     group: "apps",
@@ -79,7 +79,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::limits::ITEMS_MAX;
+    use crate::limits::ITEMS_MAX;
 
     #[test]
     fn only_the_lists_of_the_template_are_limited() {

@@ -7,10 +7,10 @@ use super::workload::{join_container_field, selector_text};
 use super::{
     AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, status_subresource, text_column, wide_column,
 };
-use crate::resource::defaults::batch as defaults;
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name, since, text_or};
-use crate::resource::validate::batch as validate;
+use crate::defaults::batch as defaults;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{NONE, age, name, since, text_or};
+use crate::validate::batch as validate;
 
 pub(super) const KIND: Kind = Kind {
     group: "batch",

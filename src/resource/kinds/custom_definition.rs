@@ -1,9 +1,9 @@
 //! The API definition of CustomResourceDefinitions. The resources that they define are handled in the module `custom`.
 
 use super::{NAME_COLUMN, VERBS, status_subresource, text_column};
-use crate::resource::custom::definition_rules;
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{name, text_or};
+use crate::custom::definition_rules;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{name, text_or};
 
 pub(super) const KIND: Kind = Kind {
     group: "apiextensions.k8s.io",

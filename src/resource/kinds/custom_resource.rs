@@ -2,8 +2,8 @@
 //! like a built-in kind.
 
 use super::info::{KindInfo, Rules, Subresource};
-use crate::resource::custom::Resource;
-use crate::resource::request::names;
+use crate::custom::Resource;
+use crate::request::names;
 
 const SUBRESOURCE_VERBS: &[&str] = &["get", "patch", "update"];
 /// The `status` subresource. An empty group, version and kind mean that it uses the values of the custom resource.

@@ -7,10 +7,10 @@ use super::workload::{integer_or_zero, join_container_field, selector_text};
 use super::{
     AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, status_subresource, text_column, wide_column,
 };
-use crate::resource::defaults;
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name};
-use crate::resource::validate::workload;
+use crate::defaults;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{NONE, age, name};
+use crate::validate::workload;
 
 pub(super) const KIND: Kind = Kind {
     group: "apps",

@@ -8,10 +8,10 @@ use super::{
     AGE_COLUMN, NAME_COLUMN, SCALE, VERBS, integer_column, status_subresource, text_column,
     wide_column,
 };
-use crate::resource::defaults;
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{age, name};
-use crate::resource::validate::workload;
+use crate::defaults;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{age, name};
+use crate::validate::workload;
 
 pub(super) const KIND: Kind = Kind {
     group: "apps",

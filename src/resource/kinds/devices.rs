@@ -5,10 +5,10 @@
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, BASE_KIND, NAME_COLUMN, status_subresource, text_column};
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::schema::json::{items_mut, set_default};
-use crate::resource::validate::kept;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{age, name, text_or};
+use crate::schema::json::{items_mut, set_default};
+use crate::validate::kept;
 
 const GROUP: &str = "resource.k8s.io";
 

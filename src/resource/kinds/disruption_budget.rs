@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use super::workload::integer_or_zero;
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column, status_subresource, text_column};
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{age, name};
-use crate::resource::validate::workload;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{age, name};
+use crate::validate::workload;
 
 pub(super) const KIND: Kind = Kind {
     group: "policy",

@@ -7,10 +7,10 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column};
-use crate::resource::defaults;
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name, text_or};
-use crate::resource::validate::endpoints;
+use crate::defaults;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{NONE, age, name, text_or};
+use crate::validate::endpoints;
 
 /// The maximum number of addresses or ports that `kubectl get` shows in one table cell.
 const ITEMS_SHOWN_MAX: usize = 3;

@@ -5,10 +5,10 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{NAME_COLUMN, VERBS, selectable_field, text_column, wide_column};
-use crate::resource::kinds::info::{Column, Kind, Rules};
-use crate::resource::kinds::table::{name, since, text_or};
-use crate::resource::request::names;
-use crate::resource::validate::event;
+use crate::kinds::info::{Column, Kind, Rules};
+use crate::kinds::table::{name, since, text_or};
+use crate::request::names;
+use crate::validate::event;
 
 pub(super) const KIND: Kind = Kind {
     group: "",

@@ -4,11 +4,11 @@
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, BASE_KIND, NAME_COLUMN, status_subresource, text_column};
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{age, name};
-use crate::resource::request::names;
-use crate::resource::schema::json::set_default;
-use crate::resource::validate::extension;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{age, name};
+use crate::request::names;
+use crate::schema::json::set_default;
+use crate::validate::extension;
 
 const GROUP: &str = "apiregistration.k8s.io";
 

@@ -4,12 +4,12 @@
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, BASE_KIND, NAME_COLUMN, integer_column, status_subresource, text_column};
-use crate::resource::flow::{EXEMPT, GROUP};
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::rbac::{ADMINS, AUTHENTICATED, MASTERS, UNAUTHENTICATED};
-use crate::resource::schema::json::{ensure_object, set_default};
-use crate::resource::validate::flow_control;
+use crate::flow::{EXEMPT, GROUP};
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{age, name, text_or};
+use crate::rbac::{ADMINS, AUTHENTICATED, MASTERS, UNAUTHENTICATED};
+use crate::schema::json::{ensure_object, set_default};
+use crate::validate::flow_control;
 
 const BASE_RULES: Rules<'static> = Rules {
     has_generation: true,

@@ -7,9 +7,9 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::resource::custom;
-use crate::resource::request::{ResourceName, names};
-use crate::resource::validate::{Causes, Check};
+use crate::custom;
+use crate::request::{ResourceName, names};
+use crate::validate::{Causes, Check};
 
 /// The description of a built-in resource.
 pub type Kind = KindInfo<'static>;

@@ -7,10 +7,10 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, status_subresource, text_column};
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name, text_or};
-use crate::resource::schema::json::{ensure_object, is_non_empty_list, non_empty_str, set_default};
-use crate::resource::validate::ingress;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{NONE, age, name, text_or};
+use crate::schema::json::{ensure_object, is_non_empty_list, non_empty_str, set_default};
+use crate::validate::ingress;
 
 /// The maximum number of hosts that `kubectl get` shows. Further hosts are only counted.
 const HOSTS_SHOWN_MAX: usize = 3;

@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 
 use super::workload::{integer_or_zero, join_container_field, selector_text};
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, status_subresource, text_column, wide_column};
-use crate::resource::defaults::batch as defaults;
-use crate::resource::kinds::info::{Kind, Rules, SelectableField};
-use crate::resource::kinds::table::{age, duration, name};
-use crate::resource::validate::batch as validate;
+use crate::defaults::batch as defaults;
+use crate::kinds::info::{Kind, Rules, SelectableField};
+use crate::kinds::table::{age, duration, name};
+use crate::validate::batch as validate;
 
 pub(super) const KIND: Kind = Kind {
     group: "batch",

@@ -1,9 +1,9 @@
 //! The API definition of Leases. A Lease is a lock that expires unless its holder renews it.
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column};
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::validate::config;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{age, name, text_or};
+use crate::validate::config;
 
 pub(super) const KIND: Kind = Kind {
     group: "coordination.k8s.io",

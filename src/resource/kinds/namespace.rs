@@ -5,10 +5,10 @@
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, selectable_field, status_subresource, text_column};
-use crate::resource::kinds::info::{Kind, Rules, Subresource};
-use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::request::names;
-use crate::resource::schema::json::copy_field;
+use crate::kinds::info::{Kind, Rules, Subresource};
+use crate::kinds::table::{age, name, text_or};
+use crate::request::names;
+use crate::schema::json::copy_field;
 
 pub(super) const KIND: Kind = Kind {
     group: "",

@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column};
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name};
-use crate::resource::schema::json::{ensure_object, is_non_empty_list, items_mut, set_default};
-use crate::resource::selector;
-use crate::resource::validate::network_policy;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{NONE, age, name};
+use crate::schema::json::{ensure_object, is_non_empty_list, items_mut, set_default};
+use crate::selector;
+use crate::validate::network_policy;
 
 pub(super) const KIND: Kind = Kind {
     group: "networking.k8s.io",

@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, status_subresource, text_column, wide_column};
-use crate::resource::kinds::info::{Kind, Rules, SelectableField};
-use crate::resource::kinds::table::{NONE, age, name, text_or};
-use crate::resource::validate::node;
+use crate::kinds::info::{Kind, Rules, SelectableField};
+use crate::kinds::table::{NONE, age, name, text_or};
+use crate::validate::node;
 
 pub(super) const KIND: Kind = Kind {
     group: "",

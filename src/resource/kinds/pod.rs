@@ -6,10 +6,10 @@ use super::{
     AGE_COLUMN, NAME_COLUMN, SUBRESOURCE_VERBS, VERBS, pod_cells, proxy_subresource,
     selectable_field, status_subresource, text_column, wide_column,
 };
-use crate::resource::defaults;
-use crate::resource::kinds::info::{Kind, Rules, SelectableField, Subresource};
-use crate::resource::schema::json::{copy_field, is_non_empty_list};
-use crate::resource::validate::{self, pod_update};
+use crate::defaults;
+use crate::kinds::info::{Kind, Rules, SelectableField, Subresource};
+use crate::schema::json::{copy_field, is_non_empty_list};
+use crate::validate::{self, pod_update};
 
 pub(super) const KIND: Kind = Kind {
     group: "",

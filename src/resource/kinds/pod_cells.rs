@@ -6,8 +6,8 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::resource::kinds::table::{NONE, age, name, since, text_or};
-use crate::resource::schema::json::items;
+use crate::kinds::table::{NONE, age, name, since, text_or};
+use crate::schema::json::items;
 
 pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let summary = summarize(object);

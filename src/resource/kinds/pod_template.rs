@@ -4,10 +4,10 @@ use serde_json::json;
 
 use super::workload::join_template_container_field;
 use super::{BASE_KIND, NAME_COLUMN, text_column};
-use crate::resource::defaults;
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, name};
-use crate::resource::validate::workload;
+use crate::defaults;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{NONE, name};
+use crate::validate::workload;
 
 pub(super) const KIND: Kind = Kind {
     kind: "PodTemplate",

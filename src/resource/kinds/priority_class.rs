@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column};
-use crate::resource::kinds::info::{Column, Kind, Rules};
-use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::schema::json::set_default;
-use crate::resource::validate::priority_class;
+use crate::kinds::info::{Column, Kind, Rules};
+use crate::kinds::table::{age, name, text_or};
+use crate::schema::json::set_default;
+use crate::validate::priority_class;
 
 pub(super) const KIND: Kind = Kind {
     group: "scheduling.k8s.io",

@@ -5,10 +5,10 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, text_column, wide_column};
-use crate::resource::kinds::info::{Column, Kind, Rules};
-use crate::resource::kinds::table::{age, name};
-use crate::resource::request::names;
-use crate::resource::validate::rbac;
+use crate::kinds::info::{Column, Kind, Rules};
+use crate::kinds::table::{age, name};
+use crate::request::names;
+use crate::validate::rbac;
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 const ROLE_COLUMNS: &[Column] = &[

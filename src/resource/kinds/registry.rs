@@ -5,10 +5,11 @@
 //! `kinds/`.
 
 pub use super::info::{Column, Kind, KindInfo, Subresource};
+use kagero_store::View;
+
 use super::unstored::UNSTORED;
-use crate::resource::custom;
-use crate::resource::kinds;
-use crate::store::View;
+use crate::custom;
+use crate::kinds;
 
 /// A resource that a request names: either built-in or custom.
 #[derive(Clone, Debug)]

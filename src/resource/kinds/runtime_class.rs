@@ -2,11 +2,11 @@
 //! `plan/runtime_class.rs`.
 
 use super::{AGE_COLUMN, BASE_KIND, NAME_COLUMN, text_column};
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::request::names;
-use crate::resource::validate::check_name;
-use crate::resource::validate::kept::{check_immutable, check_required};
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{age, name, text_or};
+use crate::request::names;
+use crate::validate::check_name;
+use crate::validate::kept::{check_immutable, check_required};
 
 pub(super) const KIND: Kind = Kind {
     group: "node.k8s.io",

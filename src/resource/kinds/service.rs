@@ -7,12 +7,12 @@ use super::{
     AGE_COLUMN, NAME_COLUMN, VERBS, proxy_subresource, selectable_field, status_subresource,
     text_column, wide_column,
 };
-use crate::resource::defaults;
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name, text_or};
-use crate::resource::request::names;
-use crate::resource::schema::json::non_empty_str;
-use crate::resource::validate::service;
+use crate::defaults;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{NONE, age, name, text_or};
+use crate::request::names;
+use crate::schema::json::non_empty_str;
+use crate::validate::service;
 
 pub(super) const KIND: Kind = Kind {
     group: "",

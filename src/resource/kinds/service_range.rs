@@ -4,10 +4,10 @@
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, selectable_field, status_subresource, text_column};
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name};
-use crate::resource::request::names;
-use crate::resource::validate::service_range;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{NONE, age, name};
+use crate::request::names;
+use crate::validate::service_range;
 
 pub(super) const SERVICE_CIDR: Kind = Kind {
     group: "networking.k8s.io",

@@ -4,11 +4,11 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, Column, NAME_COLUMN, VERBS, status_subresource, text_column, wide_column};
-use crate::resource::cache::storage::{IS_DEFAULT_CLASS, IS_DEFAULT_CLASS_BETA};
-use crate::resource::defaults::storage as defaults;
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::validate::storage;
+use crate::cache::storage::{IS_DEFAULT_CLASS, IS_DEFAULT_CLASS_BETA};
+use crate::defaults::storage as defaults;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{age, name, text_or};
+use crate::validate::storage;
 
 const UNSET: &str = "<unset>";
 

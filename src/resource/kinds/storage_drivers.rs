@@ -4,12 +4,12 @@
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, BASE_KIND, Column, NAME_COLUMN, status_subresource, text_column};
-use crate::resource::kinds::info::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::request::names;
-use crate::resource::schema::json::{ensure_object, set_default};
-use crate::resource::validate::kept::{check_immutable, check_required};
-use crate::resource::validate::storage;
+use crate::kinds::info::{Kind, Rules};
+use crate::kinds::table::{age, name, text_or};
+use crate::request::names;
+use crate::schema::json::{ensure_object, set_default};
+use crate::validate::kept::{check_immutable, check_required};
+use crate::validate::storage;
 
 const GROUP: &str = "storage.k8s.io";
 const MIGRATION_GROUP: &str = "storagemigration.k8s.io";

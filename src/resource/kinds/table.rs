@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
 use super::info::{Column, KindInfo};
-pub use crate::resource::request::time::duration;
-pub(super) use crate::resource::request::time::since;
+pub use crate::request::time::duration;
+pub(super) use crate::request::time::since;
 
 /// The text of an empty cell.
 pub(super) const NONE: &str = "<none>";
@@ -102,7 +102,7 @@ pub(super) fn text_or(value: &Value, fallback: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::kinds::registry::{find, kinds};
+    use crate::kinds::registry::{find, kinds};
 
     #[test]
     fn every_kind_has_as_many_cells_as_columns() {

@@ -5,11 +5,11 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE_COLUMN, NAME_COLUMN, VERBS, integer_column};
-use crate::resource::kinds::info::{Column, Kind, Rules};
-use crate::resource::kinds::table::{age, name};
-use crate::resource::schema::json::{ensure_object, items_mut, set_default};
-use crate::resource::validate::webhook;
-use crate::resource::webhook::GROUP;
+use crate::kinds::info::{Column, Kind, Rules};
+use crate::kinds::table::{age, name};
+use crate::schema::json::{ensure_object, items_mut, set_default};
+use crate::validate::webhook;
+use crate::webhook::GROUP;
 
 const COLUMNS: &[Column] = &[
     NAME_COLUMN,

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use crate::resource::kinds::table::NONE;
-use crate::resource::selector;
+use crate::kinds::table::NONE;
+use crate::selector;
 
 /// Takes `field` (`name` or `image`) from each container of a workload's pod template, and joins the values with
 /// commas.

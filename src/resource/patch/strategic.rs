@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::{PatchError, excerpt};
-use crate::resource::limits::{PATCH_SAME_ELEMENT_MAX, truncated};
-use crate::resource::schema::{Field, Merge, Shape, Type};
+use crate::limits::{PATCH_SAME_ELEMENT_MAX, truncated};
+use crate::schema::{Field, Merge, Shape, Type};
 
 type Object = Map<String, Value>;
 

@@ -5,10 +5,10 @@
 use serde_json::{Value, json};
 
 use super::Context;
-use crate::resource::account_token::MOUNTED_TOKEN_SECONDS;
-use crate::resource::kinds::registry;
-use crate::resource::request::{PlanInputs, names};
-use crate::resource::schema::json::{is_non_empty_list, items_mut, non_empty_str};
+use crate::account_token::MOUNTED_TOKEN_SECONDS;
+use crate::kinds::registry;
+use crate::request::{PlanInputs, names};
+use crate::schema::json::{is_non_empty_list, items_mut, non_empty_str};
 
 /// The ConfigMap in each namespace that holds the CA certificate of the API server.
 pub const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";
@@ -111,8 +111,9 @@ fn mount_token(spec: &mut Value, inputs: &mut PlanInputs<'_>) {
 
 #[cfg(test)]
 mod tests {
+    use crate::world::World;
+
     use super::*;
-    use crate::control::world::World;
 
     const SERVICE_CIDRS: &str = "servicecidrs.networking.k8s.io";
 
@@ -195,7 +196,7 @@ mod tests {
         let mut inputs = PlanInputs {
             now: jiff::Timestamp::UNIX_EPOCH,
             entropy: &mut rand::rngs::StdRng::seed_from_u64(1),
-            pod_security: crate::resource::PodSecurity::default(),
+            pod_security: crate::PodSecurity::default(),
         };
         for (length, is_copied) in [(63, true), (64, false)] {
             let name = format!("{VOLUME_PREFIX:a<length$}");

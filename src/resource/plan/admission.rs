@@ -9,6 +9,7 @@
 use bytes::Bytes;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LimitRange, PersistentVolumeClaim, PodSpec, ResourceQuota};
+use kagero_store::{Compare, Operation, Revision, Transaction, View};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -23,7 +24,6 @@ use super::super::request::{PlanInputs, Request, Status, Verb};
 use super::super::schema::quantity::Quantity;
 use super::super::validate::Causes;
 use super::{Context, codec};
-use crate::store::{Compare, Operation, Revision, Transaction, View};
 
 /// The maximum number of pods that are checked against a namespace's new PodSecurity level, as in Kubernetes.
 const PODS_CHECKED_MAX: usize = 3_000;

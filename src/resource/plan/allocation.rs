@@ -14,6 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use kagero_store::{Compare, Operation, Transaction, View};
+use pool::{Pool, ranges};
 use serde_json::{Value, json};
 
 use super::super::defaults::service::{has_health_check, has_node_ports};
@@ -24,8 +26,6 @@ use super::super::schema::json::{ensure_object, items_mut};
 use super::super::validate::Causes;
 use super::super::validate::service::family_of;
 use super::{Context, codec};
-use crate::store::{Compare, Operation, Transaction, View};
-use pool::{Pool, ranges};
 pub use pool::{SERVICE_RANGE, first_service_address};
 
 /// The store key of an IPAddress is this prefix, followed by the address.

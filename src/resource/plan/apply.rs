@@ -11,7 +11,7 @@ use super::decode::{Decoded, ManagedFieldsSource, schema_mismatch};
 use super::managed_fields::writer;
 use super::update::{check_preconditions, replace};
 use super::{Context, StoredObject, create};
-use crate::resource::rbac::{Access, Policy};
+use crate::rbac::{Access, Policy};
 
 /// Merges the applied configuration (`body`) into the stored object, or creates the object if it does not exist.
 pub(super) fn plan(

@@ -9,7 +9,7 @@ use super::super::kinds::certificates::GROUP;
 use super::super::request::Status;
 use super::super::schema::json::{copy_field, non_empty_str, remove};
 use super::Context;
-use crate::resource::rbac::{Access, Policy};
+use crate::rbac::{Access, Policy};
 
 /// The conditions that the approver of a CertificateSigningRequest sets. The signer sets the only other one, `Failed`.
 const APPROVAL_CONDITIONS: [&str; 2] = ["Approved", "Denied"];

@@ -5,9 +5,8 @@
 //! served, the revision is inserted at the start of the metadata.
 
 use bytes::Bytes;
+use kagero_store::Revision;
 use serde_json::{Map, Value};
-
-use crate::store::Revision;
 
 /// The start of every stored value.
 const STORED_PREFIX: &[u8] = br#"{"metadata":{"#;

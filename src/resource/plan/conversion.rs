@@ -1,13 +1,13 @@
 //! Converts objects of custom resources between their stored API version and the API version of a request.
 
 use bytes::Bytes;
+use kagero_store::View;
 use serde_json::{Value, json};
 
 use super::{Context, codec};
-use crate::resource::custom::Resource;
-use crate::resource::kinds::registry::AnyKind;
-use crate::resource::request::{Request, Status};
-use crate::store::View;
+use crate::custom::Resource;
+use crate::kinds::registry::AnyKind;
+use crate::request::{Request, Status};
 
 /// Chooses the API version for a request that has none. Kagero's own components send such requests. They change only
 /// metadata, so they need no conversion: this function returns `kind` in the version of the stored object. For all

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use kagero_store::{Compare, Operation, Transaction};
 use serde_json::{Value, json};
 
 use super::super::kinds::registry;
@@ -20,7 +21,6 @@ use super::{
     Context, account, admission, allocation, certificates, claims, conversion, definitions,
     pod_range, priority, registration, runtime_class, webhooks,
 };
-use crate::store::{Compare, Operation, Transaction};
 
 /// How many random names are tried for `generateName`, as in Kubernetes. If all are taken, the client must try again.
 const GENERATE_ATTEMPTS_MAX: usize = 8;

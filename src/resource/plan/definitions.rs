@@ -5,6 +5,7 @@
 //! kind is served as soon as the definition is stored.
 
 use jiff::Timestamp;
+use kagero_store::Compare;
 use serde_json::{Value, json};
 
 use super::super::custom;
@@ -12,7 +13,6 @@ use super::super::request::Status;
 use super::super::request::time;
 use super::Context;
 use super::conditions::set_condition;
-use crate::store::Compare;
 
 /// The finalizer that keeps a definition until all objects of its kind are gone, as in Kubernetes.
 pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";

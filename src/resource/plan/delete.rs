@@ -2,6 +2,7 @@
 //! finalizer is removed.
 
 use jiff::{SignedDuration, Timestamp};
+use kagero_store::{Compare, Operation, Revision, Transaction};
 use serde_json::{Value, json};
 
 use super::super::cache::pods;
@@ -22,7 +23,6 @@ use super::conversion;
 use super::definitions;
 use super::update::has_finalizers;
 use super::webhooks;
-use crate::store::{Compare, Operation, Revision, Transaction};
 
 /// The maximum number of objects that one request may delete. Deleting a pod rewrites it with a deletion timestamp, so
 /// 2,000 pods of 3 KB cause 6 MB of writes. A request for more objects is rejected as a whole, and deletes nothing.

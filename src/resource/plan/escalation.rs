@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use kagero_store::View;
 use serde_json::Value;
 
 use super::Context;
-use crate::resource::kinds::registry;
-use crate::resource::rbac::{self, Access, GROUP, Policy, RoleRef, Rule, User};
-use crate::resource::request::Status;
-use crate::resource::schema::json::remove;
-use crate::store::View;
+use crate::kinds::registry;
+use crate::rbac::{self, Access, GROUP, Policy, RoleRef, Rule, User};
+use crate::request::Status;
+use crate::schema::json::remove;
 
 /// Checks a role, a binding or a Service before it is written. `stored` is the stored version of the object, if any.
 pub(super) fn check(
@@ -214,10 +214,10 @@ fn is_garbage_collection_change(object: &Value, stored: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use crate::world::World;
     use serde_json::json;
 
     use super::*;
-    use crate::control::world::World;
 
     #[test]
     fn a_load_balancer_does_not_get_the_ports_of_another_namespace() {

@@ -1,6 +1,7 @@
 //! Evictions, as sent by `kubectl drain`. An eviction deletes a pod if the pod's PodDisruptionBudget allows a
 //! disruption.
 
+use kagero_store::{Compare, Operation};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -10,7 +11,6 @@ use super::super::request::{Deletion, Plan, PlanInputs, Status};
 use super::super::selector::Labels;
 use super::subresource_steps::{admit_posted_object, decode_as_kind, set_created_reply};
 use super::{Context, StoredObject, add_changes, codec, delete};
-use crate::store::{Compare, Operation};
 
 /// How long a client should wait before it repeats a refused eviction.
 const RETRY_AFTER_SECONDS: u32 = 10;

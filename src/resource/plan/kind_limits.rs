@@ -8,17 +8,17 @@
 //! may read all ClusterRoles and their bindings, and all Roles and RoleBindings of one namespace. A node that
 //! starts reads the Roles and RoleBindings of all namespaces.
 
+use kagero_store::View;
 use serde_json::Value;
 
 use super::Context;
-use crate::resource::custom;
-use crate::resource::kinds::registry::{self, KindInfo};
-use crate::resource::rbac;
-use crate::resource::request::{Request, Verb};
-use crate::resource::validate::Causes;
-use crate::resource::webhook::matching::MatchingSize;
-use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP as ADMISSION_GROUP, expressions};
-use crate::store::View;
+use crate::custom;
+use crate::kinds::registry::{self, KindInfo};
+use crate::rbac;
+use crate::request::{Request, Verb};
+use crate::validate::Causes;
+use crate::webhook::matching::MatchingSize;
+use crate::webhook::{CACHED_OBJECTS_MAX, GROUP as ADMISSION_GROUP, expressions};
 
 /// The maximum number of CustomResourceDefinitions. For comparison, a cluster with the operators of all large cloud
 /// providers has about two thousand.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::change::Change;
 use super::{Context, parse, unreadable};
-use crate::resource::request::Status;
+use crate::request::Status;
 
 /// The decoded forms of a request's Namespace. Each is decoded at most once, and is `None` if there is no Namespace.
 #[derive(Default)]

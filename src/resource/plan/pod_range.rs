@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use kagero_store::{Compare, Operation};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -17,7 +18,6 @@ use super::super::cache::nodes::{CONTACT, REGISTRAR};
 use super::super::ip_range::Range;
 use super::super::schema::json::{copy_field, non_empty_str};
 use super::Context;
-use crate::store::{Compare, Operation};
 
 /// The store key of the record that maps ranges to nodes. The record is not an API object.
 const RECORD_KEY: &str = "kagero-pod-ranges/";

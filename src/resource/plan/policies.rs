@@ -7,17 +7,17 @@ use serde_json::{Value, json};
 
 use super::Context;
 use super::change::Change;
-use crate::resource::apply::{ValueType, merge};
-use crate::resource::custom::definitions_in_group;
-use crate::resource::kinds::registry::{AnyKind, KindInfo};
-use crate::resource::patch;
-use crate::resource::request::{PatchType, Status};
-use crate::resource::schema::document;
-use crate::resource::schema::json::{memory_bytes, non_empty_str};
-use crate::resource::selector::Labels;
-use crate::resource::webhook::GROUP;
-use crate::resource::webhook::matching::Matching;
-use crate::resource::webhook::policy::{
+use crate::apply::{ValueType, merge};
+use crate::custom::definitions_in_group;
+use crate::kinds::registry::{AnyKind, KindInfo};
+use crate::patch;
+use crate::request::{PatchType, Status};
+use crate::schema::document;
+use crate::schema::json::{memory_bytes, non_empty_str};
+use crate::selector::Labels;
+use crate::webhook::GROUP;
+use crate::webhook::matching::Matching;
+use crate::webhook::policy::{
     self, Binding, Evaluation, MutationResult, Policy, Violation, Write, bindings, policies,
 };
 

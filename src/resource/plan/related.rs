@@ -5,14 +5,14 @@ use k8s_openapi::api::core::v1::{LimitRange, Namespace, ResourceQuota, ServiceAc
 use k8s_openapi::api::networking::v1::IngressClass;
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use k8s_openapi::api::storage::v1::StorageClass;
+use kagero_store::View;
 
 use super::EXPENSIVE_WORK_BYTES;
 use super::admission::container_count;
-use crate::resource::cache::{Cached, Partial};
-use crate::resource::kinds::registry;
-use crate::resource::request::{Request, Verb};
-use crate::resource::schema::json::non_empty_str;
-use crate::store::View;
+use crate::cache::{Cached, Partial};
+use crate::kinds::registry;
+use crate::request::{Request, Verb};
+use crate::schema::json::non_empty_str;
 
 /// A write counts as expensive if its related objects have at least this many bytes. The threshold is low, because a
 /// controller sends hundreds of writes at once, and each write reads these bytes again.

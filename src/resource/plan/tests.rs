@@ -19,18 +19,18 @@ mod update;
 mod workloads;
 
 use jiff::Timestamp;
+use kagero_store::{Command, Outcome, ProposalId, Store};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 use super::{plan, plan_again};
-use crate::resource::PodSecurity;
-use crate::resource::kinds::registry::{Kind, kinds};
-use crate::resource::plan::codec;
-use crate::resource::request::{
+use crate::PodSecurity;
+use crate::kinds::registry::{Kind, kinds};
+use crate::plan::codec;
+use crate::request::{
     Deletion, Options, PatchType, Plan, PlanInputs, Reply, Request, ResourceName, Status, Verb,
 };
-use crate::store::{Command, Outcome, ProposalId, Store};
 
 const NOW: &str = "2026-01-02T03:04:05.678Z";
 

@@ -12,22 +12,22 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kagero_store::View;
 use serde_json::{Value, json};
 
 use super::change::Change;
 use super::{Context, conversion, policies};
-use crate::resource::external_calls::Question;
-use crate::resource::kinds::registry::{AnyKind, KindInfo};
-use crate::resource::limits::shorten_message;
-use crate::resource::patch;
-use crate::resource::request::{INTERNAL_USER_PREFIX, PatchType, Request, Status, Verb};
-use crate::resource::schema::json::{memory_bytes, non_empty_str};
-use crate::resource::webhook::matching::Target;
-use crate::resource::webhook::{
+use crate::external_calls::Question;
+use crate::kinds::registry::{AnyKind, KindInfo};
+use crate::limits::shorten_message;
+use crate::patch;
+use crate::request::{INTERNAL_USER_PREFIX, PatchType, Request, Status, Verb};
+use crate::schema::json::{memory_bytes, non_empty_str};
+use crate::webhook::matching::Target;
+use crate::webhook::{
     GROUP as ADMISSION_GROUP, Hook, HookKind, Verdict, all_hooks, any_hook_matches, conditions,
     policy,
 };
-use crate::store::View;
 
 /// The error message for a write that was planned without the webhook responses that it needs.
 const NOT_CALLED_YET: &str = "an admission webhook must be asked about this first; try again";

@@ -1,14 +1,14 @@
 //! Estimates how much work it takes to plan a request, without planning it.
 
+use kagero_store::View;
 use serde_json::Value;
 
 use super::{related, webhooks};
-use crate::resource::kinds::registry::AnyKind;
-use crate::resource::rbac;
-use crate::resource::request::{PatchType, Request, Verb};
-use crate::resource::schema::json::min_encoded_bytes;
-use crate::resource::webhook::GROUP as ADMISSION_GROUP;
-use crate::store::View;
+use crate::kinds::registry::AnyKind;
+use crate::rbac;
+use crate::request::{PatchType, Request, Verb};
+use crate::schema::json::min_encoded_bytes;
+use crate::webhook::GROUP as ADMISSION_GROUP;
 
 /// The result of [`work_bytes`] for expensive requests, such as deleting a collection of thousands of objects.
 pub const EXPENSIVE_WORK_BYTES: usize = 1 << 20;

@@ -101,7 +101,7 @@ mod tests {
     use serde::Serialize;
 
     use super::*;
-    use crate::resource::cache::Decode;
+    use crate::cache::Decode;
 
     fn assert_round_trip<T: Decode + Serialize>(object: &Value, pointer: &str) {
         let typed = T::decode(&object.to_string().into()).unwrap();

@@ -4,8 +4,9 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
+use kagero_store::View;
+
 use super::{Access, MASTERS, Policy, User};
-use crate::store::View;
 
 /// Once the checks of one request have read this many bytes of Roles and RoleBindings, they may read no further
 /// namespace. Each request decodes its own copy, which takes up to ten times this size. Two full namespaces fit.
@@ -85,10 +86,10 @@ impl<'a> Authorizer<'a> {
 
 #[cfg(test)]
 mod tests {
+    use crate::world::World;
     use serde_json::json;
 
     use super::*;
-    use crate::control::world::World;
 
     #[test]
     fn the_checks_of_one_request_search_a_limited_amount_of_rules() {

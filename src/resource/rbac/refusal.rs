@@ -6,7 +6,7 @@ use std::fmt::Write;
 use serde_json::json;
 
 use super::{Access, Policy, SERVICE_ACCOUNT_PREFIX, Target, User};
-use crate::resource::Status;
+use crate::Status;
 
 /// The roles that every cluster has, from the fewest permissions to the most. `cluster-admin` is never proposed,
 /// because it grants far more than the request needs.

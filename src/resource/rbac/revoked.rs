@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use kagero_store::View;
 use serde_json::Value;
 
 use super::REVOKED_KEY;
-use crate::store::View;
 
 /// The revoked names. The ConfigMap's entries have one name per line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
 use super::{Annotations, Status};
-use crate::resource::kinds::info::KindInfo;
-use crate::resource::limits;
-use crate::resource::validate::Causes;
+use crate::kinds::info::KindInfo;
+use crate::limits;
+use crate::validate::Causes;
 
 /// The maximum number of conflicts that an error lists. Validation errors have the same limit.
 const CONFLICTS_MAX: usize = 100;
@@ -284,7 +284,7 @@ fn details(kind: &KindInfo<'_>, name: &str) -> Map<String, Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::kinds::registry::find;
+    use crate::kinds::registry::find;
 
     #[test]
     fn an_error_stays_small_whatever_it_quotes() {

@@ -15,7 +15,7 @@ pub fn text(time: Timestamp) -> String {
 }
 
 /// Formats the duration from `time` (RFC 3339) to `now`. Returns `<unknown>` if `time` is not a valid time.
-pub(in crate::resource) fn since(time: &Value, now: Timestamp) -> String {
+pub(crate) fn since(time: &Value, now: Timestamp) -> String {
     let start: Option<Timestamp> = time.as_str().and_then(|text| text.parse().ok());
     start.map_or_else(
         || "<unknown>".to_owned(),

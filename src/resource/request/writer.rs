@@ -7,8 +7,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::{Deletion, Options, PatchType, Precondition, Request, ResourceName, Verb};
-use crate::resource::cache::{Cached, CustomObject, ObjectKey};
-use crate::resource::pod_certificate::carrier;
+use crate::cache::{Cached, CustomObject, ObjectKey};
+use crate::pod_certificate::carrier;
 
 /// Builds requests in the name of one component.
 #[derive(Clone, Copy, Debug)]

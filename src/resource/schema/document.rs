@@ -12,7 +12,7 @@ use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
-use crate::resource::limits::{
+use crate::limits::{
     self, DEPTH_MAX, Exceeded, KEY_BYTES_MAX, Limit, SizeCounter, VALUES_MAX,
     YAML_ALIAS_EVENTS_MIN, YAML_ALIAS_EVENTS_PER_BYTE, YAML_ANCHORS_MAX,
 };

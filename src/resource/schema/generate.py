@@ -9,7 +9,7 @@ Reads two published packages, which it does not install itself:
 Both unpacked, e.g. by `pip download --no-deps` + `unzip`, and by `cargo fetch` of a package that depends on it:
 
   generate.py <unpacked wheel> <k8s-pb directory> > table.txt
-  generate.py --descriptions <unpacked wheel> <k8s-pb directory> > ../../http/descriptions.zz
+  generate.py --descriptions <unpacked wheel> <k8s-pb directory> > ../../http/catalog/descriptions.zz
 
 One thing neither package says is which optional scalars are pointers in Kubernetes' Go types; it matters because
 Go's protobuf writes the zero of every field that is not a pointer. The lists below say it; they were checked

@@ -13,7 +13,7 @@ use super::{Leaf, Shape, Type};
 
 /// Normalises the metadata of an object that has no built-in schema, such as a custom object. Also removes
 /// `managedFields` and `selfLink`. Returns the problems that strict validation found in the metadata.
-pub(in crate::resource) fn normalize_metadata(metadata: &mut Value) -> Vec<Problem> {
+pub(crate) fn normalize_metadata(metadata: &mut Value) -> Vec<Problem> {
     if metadata.is_null() {
         *metadata = json!({});
     }
@@ -48,7 +48,7 @@ fn normalize(value: &mut Value, shape: Shape) {
 }
 
 /// Converts the fields of an object to their normal form. Fields that `ty` does not have stay unchanged.
-pub(in crate::resource) fn normalize_fields(object: &mut Value, ty: &Type) {
+pub(crate) fn normalize_fields(object: &mut Value, ty: &Type) {
     for (name, value) in object.as_object_mut().into_iter().flatten() {
         if let Some(field) = ty.field(name) {
             normalize(value, field.shape);

@@ -17,7 +17,7 @@ use serde_json::{Map, Value};
 
 use super::document::{self, DocumentError};
 use super::{Field, Leaf, Presence, Shape, Type};
-use crate::resource::limits::{Exceeded, Limit, SizeCounter, truncated};
+use crate::limits::{Exceeded, Limit, SizeCounter, truncated};
 use wire::{Reader, WireValue};
 
 /// The start of every body.

@@ -82,7 +82,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::resource::schema;
+    use crate::schema;
 
     #[test]
     fn empty_and_unknown_fields_are_dropped() {

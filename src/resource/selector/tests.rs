@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::resource::kinds::registry::find;
+use crate::kinds::registry::find;
 
 #[test]
 fn label_selectors_match_as_in_kubernetes() {

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::{Causes, check_count, check_name};
-use crate::resource::admission::quota::{
+use crate::admission::quota::{
     OBJECT_COUNT_RESOURCES, POD_RESOURCES, PVC_RESOURCES, SERVICE_RESOURCES, is_countable,
 };
-use crate::resource::request::names;
-use crate::resource::schema::quantity::Quantity;
+use crate::request::names;
+use crate::schema::quantity::Quantity;
 
 /// The maximum number of limits in a ResourceQuota. Whenever the usage changes, the whole ResourceQuota is rewritten,
 /// so it must stay small.

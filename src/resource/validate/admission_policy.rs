@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 use super::Causes;
 use super::fields::{check_one_of, items_with_paths};
 use super::webhook::check_matching;
-use crate::resource::request::names;
-use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
-use crate::resource::selector::Labels;
-use crate::resource::webhook::conditions::{self, AUTHORIZER, check_expression};
+use crate::request::names;
+use crate::schema::json::{is_non_empty_list, non_empty_str};
+use crate::selector::Labels;
+use crate::webhook::conditions::{self, AUTHORIZER, check_expression};
 
 /// The maximum number of audit annotations of one policy, as in Kubernetes.
 const AUDIT_ANNOTATIONS_MAX: usize = 20;

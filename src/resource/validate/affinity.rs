@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use super::fields::{check_one_of, items_with_paths};
 use super::{Causes, check_name};
-use crate::resource::limits::INTER_POD_REQUIREMENTS_MAX;
-use crate::resource::request::names;
-use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
-use crate::resource::selector::Labels;
+use crate::limits::INTER_POD_REQUIREMENTS_MAX;
+use crate::request::names;
+use crate::schema::json::{is_non_empty_list, non_empty_str};
+use crate::selector::Labels;
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";

@@ -3,10 +3,10 @@
 use serde_json::Value;
 
 use super::{Causes, check_count};
-use crate::resource::request::names;
-use crate::resource::schema::json::non_empty_str;
-use crate::resource::schema::quantity::Quantity;
-use crate::resource::selector::Labels;
+use crate::request::names;
+use crate::schema::json::non_empty_str;
+use crate::schema::quantity::Quantity;
+use crate::selector::Labels;
 
 /// The maximum period of a scaling policy, in seconds.
 const PERIOD_SECONDS_MAX: i64 = 1_800;

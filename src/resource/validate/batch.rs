@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use super::fields::{check_one_of, items_with_paths};
 use super::workload::{check_pod_template, check_selector};
 use super::{Causes, check_count, check_non_negative};
-use crate::resource::cron::{Schedule, time_zone};
-use crate::resource::defaults::batch::{CONTROLLER_UID_LABELS, JOB_NAME_LABELS};
-use crate::resource::indexes::Indexes;
-use crate::resource::schema::json::{ensure_object, items_mut, remove};
-use crate::resource::selector::Labels;
+use crate::cron::{Schedule, time_zone};
+use crate::defaults::batch::{CONTROLLER_UID_LABELS, JOB_NAME_LABELS};
+use crate::indexes::Indexes;
+use crate::schema::json::{ensure_object, items_mut, remove};
+use crate::selector::Labels;
 
 /// The limit for both `parallelism` and `maxFailedIndexes` of an Indexed Job, as in Kubernetes.
 const INDEXED_MAX: i64 = 100_000;
@@ -450,7 +450,7 @@ fn check_success_policy(spec: &Value, path: &str, causes: &mut Causes) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::defaults::batch as defaults;
+    use crate::defaults::batch as defaults;
 
     fn job_with(patch: Value) -> Value {
         let mut object = json!({"metadata": {"name": "j", "uid": "u"}, "spec": {

@@ -8,8 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::{Causes, check_name, kept};
-use crate::resource::request::names;
-use crate::resource::schema::json::non_empty_str;
+use crate::request::names;
+use crate::schema::json::non_empty_str;
 
 /// The signer of the client certificates that authenticate users of the API.
 pub const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::Causes;
-use crate::resource::account_token::{ACCOUNT_NAME_ANNOTATION, TOKEN_SECRET_TYPE};
-use crate::resource::request::names;
+use crate::account_token::{ACCOUNT_NAME_ANNOTATION, TOKEN_SECRET_TYPE};
+use crate::request::names;
 
 /// Maximum total size of the values in a ConfigMap or Secret, after base64 decoding, as in Kubernetes.
 const DATA_BYTES_MAX: usize = 1 << 20;
@@ -141,7 +141,7 @@ pub(crate) fn lease(object: &Value, causes: &mut Causes) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::validate::Check;
+    use crate::validate::Check;
 
     fn invalid_fields(check: Check, object: &Value) -> Vec<String> {
         let mut causes = Causes::default();

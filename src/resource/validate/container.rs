@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::fields::{check_one_of, items_with_paths};
 use super::probe::check_probes_and_hooks;
 use super::{Causes, check_name};
-use crate::resource::request::names;
-use crate::resource::schema::quantity::Quantity;
+use crate::request::names;
+use crate::schema::quantity::Quantity;
 
 /// The names of a pod's volumes.
 pub(super) type VolumeNames = BTreeSet<String>;
@@ -325,7 +325,7 @@ pub(super) fn check_port_number_or_name(port: &Value, path: &str, causes: &mut C
 mod tests {
     use super::super::probe::HTTP_PATH_BYTES_MAX;
     use super::*;
-    use crate::resource::urls::HOST_BYTES_MAX;
+    use crate::urls::HOST_BYTES_MAX;
 
     /// Sets `field` of a valid container to `value`, and returns the validation errors.
     fn errors_with(field: &str, value: Value) -> String {

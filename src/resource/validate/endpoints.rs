@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::container::check_port_number;
 use super::fields::{check_one_of, items_with_paths};
 use super::{Causes, address, check_count, check_name};
-use crate::resource::request::names;
-use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
+use crate::request::names;
+use crate::schema::json::{is_non_empty_list, non_empty_str};
 
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 /// The maximum number of endpoints in a slice, as in Kubernetes.
@@ -119,7 +119,7 @@ fn check_ports(object: &Value, path: &str, causes: &mut Causes) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::validate::Check;
+    use crate::validate::Check;
 
     #[test]
     fn each_error_names_the_invalid_field() {

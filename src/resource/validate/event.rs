@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 
 use super::{Causes, check_name, kept};
-use crate::resource::request::names;
-use crate::resource::schema::json::non_empty_str;
+use crate::request::names;
+use crate::schema::json::non_empty_str;
 
 /// The size limits for text fields in `events.k8s.io`, in bytes.
 const FIELD_BYTES_MAX: [(&str, usize); 4] = [

@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 
 use super::container::check_port_number;
 use super::{Causes, check_name};
-use crate::resource::discovery::extensions::is_built_in;
-use crate::resource::external_calls::decode_base64;
-use crate::resource::request::names;
-use crate::resource::schema::json::non_empty_str;
+use crate::discovery::extensions::is_built_in;
+use crate::external_calls::decode_base64;
+use crate::request::names;
+use crate::schema::json::non_empty_str;
 
 const PEM_HEADER: &str = "-----BEGIN CERTIFICATE-----";
 

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::{check_one_of, items_with_paths};
 use super::{Causes, kept};
-use crate::resource::schema::json::is_non_empty_list;
+use crate::schema::json::is_non_empty_list;
 
 const INT32_MAX: i64 = i32::MAX as i64;
 /// The maximum number of queues of a priority level, as in Kubernetes.

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{Causes, check_name};
-use crate::resource::request::names;
-use crate::resource::schema::json::{items, non_empty_str};
+use crate::request::names;
+use crate::schema::json::{items, non_empty_str};
 
 /// The annotations of ingress-nginx that Kagero supports, without the prefix [`NGINX_PREFIX`]. They are implemented in
 /// `actors/ingress/annotations.rs`.

@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use super::Causes;
 use super::fields::items_with_paths;
-use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
-use crate::resource::schema::{self, Leaf, Presence, Shape, Type};
+use crate::schema::json::{is_non_empty_list, non_empty_str};
+use crate::schema::{self, Leaf, Presence, Shape, Type};
 
 /// Adds an error for each required field that is absent or empty. The object's `metadata` and `status` are not checked.
 pub(crate) fn check_required(object: &Value, causes: &mut Causes) {

@@ -7,8 +7,8 @@ use serde_json::Value;
 use super::container::check_port_number_or_name;
 use super::fields::{check_one_of, items_with_paths};
 use super::{Causes, address};
-use crate::resource::schema::json::non_empty_str;
-use crate::resource::selector::Labels;
+use crate::schema::json::non_empty_str;
+use crate::selector::Labels;
 
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 

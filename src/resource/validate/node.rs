@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::pod_counts::TOLERATIONS_MAX;
 use super::{Causes, check_count};
-use crate::resource::cache::taints::MANAGED_TAINT_KEYS;
-use crate::resource::request::names;
-use crate::resource::schema::quantity::Quantity;
+use crate::cache::taints::MANAGED_TAINT_KEYS;
+use crate::request::names;
+use crate::schema::quantity::Quantity;
 
 /// Effects that a taint may have.
 pub(super) const TAINT_EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];

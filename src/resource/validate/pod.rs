@@ -19,7 +19,7 @@ use super::pod_resources;
 use super::storage::check_pvc_spec;
 use super::volume;
 use super::{Causes, check_labels, check_name, check_non_negative};
-use crate::resource::request::names;
+use crate::request::names;
 
 /// The largest `activeDeadlineSeconds`, as in Kubernetes.
 const DEADLINE_SECONDS_MAX: i64 = i32::MAX as i64;
@@ -346,7 +346,7 @@ fn check_tolerations(spec: &Value, path: &str, causes: &mut Causes) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::defaults::pod;
+    use crate::defaults::pod;
 
     /// Sets `field` of a valid pod spec to `value`, and returns the validation errors.
     fn errors_with(field: &str, value: Value) -> String {

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::fields::{check_one_of, items_with_paths};
 use super::{Causes, certificates, check_annotations, check_count};
-use crate::resource::pod_certificate::carrier::PLACEHOLDER_PREFIX;
-use crate::resource::schema::json::non_empty_str;
+use crate::pod_certificate::carrier::PLACEHOLDER_PREFIX;
+use crate::schema::json::non_empty_str;
 
 /// The key types that nodes can generate.
 const KEY_TYPES: [&str; 3] = ["ECDSAP256", "ECDSAP384", "ED25519"];

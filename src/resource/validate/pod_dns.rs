@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::fields::items_with_paths;
 use super::{Causes, address, check_name};
-use crate::resource::request::names;
+use crate::request::names;
 
 /// The maximum number of name servers. The C library uses only the first three.
 const NAME_SERVERS_MAX: usize = 3;

@@ -6,10 +6,10 @@ use serde_json::Value;
 use super::Causes;
 use super::container;
 use super::fields::items_with_paths;
-use crate::resource::admission::quota;
-use crate::resource::cache::pods::{AmountKind, is_pod_level_resource};
-use crate::resource::defaults::pod_resources::container_totals;
-use crate::resource::schema::quantity::Quantity;
+use crate::admission::quota;
+use crate::cache::pods::{AmountKind, is_pod_level_resource};
+use crate::defaults::pod_resources::container_totals;
+use crate::schema::quantity::Quantity;
 
 /// Validates the pod-level resources in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {

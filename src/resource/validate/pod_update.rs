@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::{Causes, address, check_count};
-use crate::resource::schema::json::{is_non_empty_list, items_mut, non_empty_str};
+use crate::schema::json::{is_non_empty_list, items_mut, non_empty_str};
 
 const IMMUTABLE_SPEC_ERROR: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \

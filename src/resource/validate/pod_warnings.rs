@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::resource::schema::json::non_empty_str;
-use crate::resource::schema::quantity::Quantity;
+use crate::schema::json::non_empty_str;
+use crate::schema::quantity::Quantity;
 
 /// Resources that are measured in bytes. A fraction is probably a mistake: `300m` means 0.3 bytes, not 300 megabytes.
 const RESOURCES_IN_BYTES: [&str; 2] = ["memory", "ephemeral-storage"];

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::container::check_port_number_or_name;
 use super::{Causes, check_non_negative};
-use crate::resource::urls::HOST_BYTES_MAX;
+use crate::urls::HOST_BYTES_MAX;
 
 /// The longest path of an HTTP probe or hook, in bytes. Most web servers accept no longer one.
 pub(super) const HTTP_PATH_BYTES_MAX: usize = 8 << 10;

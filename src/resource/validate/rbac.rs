@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::Causes;
-use crate::resource::request::names;
-use crate::resource::schema::json::{items_mut, non_empty_str};
+use crate::request::names;
+use crate::schema::json::{items_mut, non_empty_str};
 
 const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
 /// The maximum size of an `aggregationRule`, in bytes of JSON. The limit is needed because, after each change of a
@@ -138,7 +138,7 @@ pub(crate) fn binding_update(new: &Value, current: &Value, causes: &mut Causes) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::validate::Check;
+    use crate::validate::Check;
 
     fn invalid_fields(check: Check, mut object: Value) -> Vec<String> {
         set_binding_defaults(&mut object);

@@ -11,10 +11,10 @@ use serde_json::{Map, Value, json};
 use super::container::{check_port_number, check_port_number_or_name};
 use super::fields::{check_one_of, items_with_paths};
 use super::{Causes, address, check_count, check_labels, check_name};
-use crate::resource::defaults::service::{has_health_check, is_externally_accessible};
-use crate::resource::limits::SELECTOR_REQUIREMENTS_MAX;
-use crate::resource::request::names;
-use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
+use crate::defaults::service::{has_health_check, is_externally_accessible};
+use crate::limits::SELECTOR_REQUIREMENTS_MAX;
+use crate::request::names;
+use crate::schema::json::{is_non_empty_list, non_empty_str};
 
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 /// The maximum timeout of session affinity, in seconds.
@@ -327,7 +327,7 @@ fn check_load_balancer(object: &Value, causes: &mut Causes) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::defaults;
+    use crate::defaults;
 
     fn service_with_defaults(spec: &Value) -> Value {
         let mut object = json!({ "spec": spec });

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::{Causes, address};
-use crate::resource::schema::json::non_empty_str;
+use crate::schema::json::non_empty_str;
 
 /// Validates a `networking.k8s.io/v1 ServiceCIDR`. It must have one range, or one IPv4 range and one IPv6 range.
 pub(crate) fn service_cidr(object: &Value, causes: &mut Causes) {
@@ -70,7 +70,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::resource::validate::Check;
+    use crate::validate::Check;
 
     #[test]
     fn errors_name_the_invalid_field() {

@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 use super::fields::{check_one_of, items_with_paths};
 use super::pod_counts::{AFFINITY_VALUES_MAX, check_value_count};
 use super::{Causes, check_count, check_name};
-use crate::resource::cache::storage::{
+use crate::cache::storage::{
     FOLLOW_PODS, LOCAL_PATH, NODE_LOST_POLICY, RECREATE_EMPTY, SIZE_ENFORCED, SIZE_POLICY, WAIT,
 };
-use crate::resource::request::names::qualified_name_error;
-use crate::resource::schema::json::{non_empty_str, remove};
-use crate::resource::schema::quantity::Quantity;
+use crate::request::names::qualified_name_error;
+use crate::schema::json::{non_empty_str, remove};
+use crate::schema::quantity::Quantity;
 
 const ACCESS_MODES: [&str; 4] = [
     "ReadOnlyMany",
@@ -417,7 +417,7 @@ mod tests {
     fn the_parameters_of_a_local_path_class_are_validated() {
         let class_errors = |parameters: Value| {
             let mut object = json!({"provisioner": LOCAL_PATH, "parameters": parameters, "allowVolumeExpansion": true});
-            crate::resource::defaults::storage::class(&mut object);
+            crate::defaults::storage::class(&mut object);
             errors_from(|causes| super::class(&object, causes))
         };
         assert_eq!(class_errors(json!({NODE_LOST_POLICY: RECREATE_EMPTY})), "");

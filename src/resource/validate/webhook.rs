@@ -8,12 +8,12 @@ use url::Url;
 use super::Causes;
 use super::container::check_port_number;
 use super::fields::{check_one_of, items_with_paths};
-use crate::resource::external_calls::decode_base64;
-use crate::resource::request::names;
-use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
-use crate::resource::selector::Labels;
-use crate::resource::urls;
-use crate::resource::webhook::conditions::{self, AUTHORIZER};
+use crate::external_calls::decode_base64;
+use crate::request::names;
+use crate::schema::json::{is_non_empty_list, non_empty_str};
+use crate::selector::Labels;
+use crate::urls;
+use crate::webhook::conditions::{self, AUTHORIZER};
 
 const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 /// The maximum timeout of a webhook, as in Kubernetes.
@@ -139,7 +139,7 @@ fn check_rule(rule: &Value, path: &str, causes: &mut Causes) {
 const ADDRESS_BYTES_MAX: usize = 2 << 10;
 
 /// Validates a `clientConfig`, which gives the address of a webhook's server as either a URL or a Service.
-pub(in crate::resource) fn check_client_config(config: &Value, path: &str, causes: &mut Causes) {
+pub(crate) fn check_client_config(config: &Value, path: &str, causes: &mut Causes) {
     let (url, service) = (&config["url"], &config["service"]);
     for pointer in [
         "/url",

@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use super::fields::{check_one_of, items_with_paths};
 use super::pod;
 use super::{Causes, check_annotations, check_labels, check_name, check_non_negative};
-use crate::resource::cache::templates::{HASH_LABEL, REVISION_LABEL};
-use crate::resource::request::names;
-use crate::resource::selector::Labels;
+use crate::cache::templates::{HASH_LABEL, REVISION_LABEL};
+use crate::request::names;
+use crate::selector::Labels;
 
 /// Validates an `apps/v1 Deployment`.
 pub(crate) fn deployment(object: &Value, causes: &mut Causes) {
@@ -430,7 +430,7 @@ fn parse_count_or_percent(value: &Value) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::defaults;
+    use crate::defaults;
 
     fn valid_deployment() -> Value {
         let mut object = json!({"metadata": {"name": "web"}, "spec": {

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::lazy_program::LazyProgram;
-use crate::resource::cel::{self, CompileError, Program, Val};
-use crate::resource::rbac::Authorizer;
-use crate::resource::request::names;
-use crate::resource::schema::json::non_empty_str;
-use crate::resource::validate::Causes;
+use crate::cel::{self, CompileError, Program, Val};
+use crate::rbac::Authorizer;
+use crate::request::names;
+use crate::schema::json::non_empty_str;
+use crate::validate::Causes;
 
 /// The maximum number of conditions of one webhook or policy, as in Kubernetes.
 const CONDITIONS_MAX: usize = 64;
@@ -178,9 +178,10 @@ fn compile(text: &str, extra_variables: &[&str]) -> Result<Program, CompileError
 
 #[cfg(test)]
 mod tests {
+    use kagero_store::View;
+
     use super::*;
-    use crate::resource::rbac::User;
-    use crate::store::View;
+    use crate::rbac::User;
 
     /// Regression test: a large object could skip a policy with `failurePolicy: Ignore`, and the client got no warning.
     #[test]

@@ -3,11 +3,11 @@
 //! The length of an expression is a poor estimate. An expression may contain a regular expression of 12 bytes that
 //! takes 256 KiB when compiled.
 
+use kagero_store::View;
 use serde_json::Value;
 
 use super::parse_cache::ParseCache;
-use crate::resource::cel::{Patterns, Program};
-use crate::store::View;
+use crate::cel::{Patterns, Program};
 
 /// The maximum memory of the parsed expressions of all objects of one kind, in bytes. Each node keeps the parsed
 /// expressions in memory. The expressions of a typical policy take 30 KB.

@@ -8,8 +8,8 @@ use std::sync::OnceLock;
 
 use serde_json::Value;
 
-use crate::resource::cel::{CompileError, Program, Val};
-use crate::resource::schema::json::non_empty_str;
+use crate::cel::{CompileError, Program, Val};
+use crate::schema::json::non_empty_str;
 
 #[derive(Debug)]
 pub(super) struct LazyProgram {

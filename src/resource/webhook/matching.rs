@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use kagero_store::View;
 use serde_json::{Map, Value};
 
 use super::parse_cache::ParseCache;
-use crate::resource::kinds::registry::{KindInfo, kinds};
-use crate::resource::schema::json::items;
-use crate::resource::selector::Labels;
-use crate::store::View;
+use crate::kinds::registry::{KindInfo, kinds};
+use crate::schema::json::items;
+use crate::selector::Labels;
 
 /// The [`MatchingSize`] of each stored object.
 static SIZE_CACHE: ParseCache<MatchingSize> = ParseCache::new();
@@ -253,7 +253,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::resource::kinds::registry::find;
+    use crate::kinds::registry::find;
 
     fn rule_matches(rule: &Value, operation: &str, plural: &str, subresource: &str) -> bool {
         let kind = kinds().iter().find(|kind| kind.plural == plural).unwrap();

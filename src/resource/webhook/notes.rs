@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::resource::limits::without_middle;
+use crate::limits::without_middle;
 
 /// The annotation key for failed validations, as in Kubernetes.
 const FAILURES_KEY: &str = "validation.policy.admission.k8s.io/validation_failure";

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use kagero_store::View;
 use serde_json::Value;
-
-use crate::store::View;
 
 /// The maximum number of objects of each cached kind, such as webhook configurations. The cache does not check this
 /// limit itself: `plan/kind_limits.rs` refuses to create more objects. Even a cluster with many operators has only

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use kagero_store::View;
 use serde_json::Value;
 
 use super::conditions::{self, Condition, StepBudget};
@@ -14,11 +15,10 @@ use super::lazy_program::LazyProgram;
 use super::matching::{Matching, Target};
 use super::parse_cache::ParseCache;
 use super::rule_index::any_rule_matches;
-use crate::resource::cel::{self, Text, Val};
-use crate::resource::limits::DEPTH_MAX;
-use crate::resource::rbac::Authorizer;
-use crate::resource::schema::json::{min_encoded_bytes, non_empty_str};
-use crate::store::View;
+use crate::cel::{self, Text, Val};
+use crate::limits::DEPTH_MAX;
+use crate::rbac::Authorizer;
+use crate::schema::json::{min_encoded_bytes, non_empty_str};
 
 /// The maximum number of CEL evaluation steps for one policy in one write. This many steps take about 0.1 s.
 const STEPS_MAX: usize = 2_000_000;
@@ -446,7 +446,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::resource::rbac::User;
+    use crate::rbac::User;
 
     /// Calls `body` with a write by a user who has no permissions.
     fn with_write<T>(object: &Value, steps: &StepBudget, body: impl FnOnce(Write<'_>) -> T) -> T {

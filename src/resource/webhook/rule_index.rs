@@ -3,12 +3,12 @@
 //! The node's thread asks this for each write. To decode whole policies there could take half a second and cause an
 //! election. So this file decodes only the rules, which `plan/kind_limits.rs` keeps small, and skips the other fields.
 
+use kagero_store::View;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::matching::{Matching, Target};
 use super::parse_cache::ParseCache;
-use crate::store::View;
 
 /// The result of [`read_rules`] for each stored object.
 static RULES_CACHE: ParseCache<Vec<Matching>> = ParseCache::new();
@@ -71,7 +71,7 @@ pub(super) fn any_rule_matches(view: &View, prefix: &str, target: &Target<'_>) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::kinds::registry::find;
+    use crate::kinds::registry::find;
 
     fn rules_for(plural: &str) -> Value {
         json!([{"operations": ["*"], "apiGroups": [""], "apiVersions": ["v1"], "resources": [plural]}])

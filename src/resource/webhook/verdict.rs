@@ -3,10 +3,10 @@
 use serde_json::Value;
 
 use super::Hook;
-use crate::resource::external_calls::{Answer, decode_base64};
-use crate::resource::request::Status;
-use crate::resource::schema::document;
-use crate::resource::schema::json::non_empty_str;
+use crate::external_calls::{Answer, decode_base64};
+use crate::request::Status;
+use crate::schema::document;
+use crate::schema::json::non_empty_str;
 
 /// What a webhook has decided.
 #[derive(Debug, PartialEq)]

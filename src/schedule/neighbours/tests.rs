@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::{Cache, ObjectKey};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
-use crate::resource::{Cache, ObjectKey};
-use crate::schedule::tests::{cache, node, patched};
-use crate::schedule::{Cluster, Plan, plan};
+use crate::tests::{cache, node, patched};
+use crate::{Cluster, Plan, plan};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";

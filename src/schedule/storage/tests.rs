@@ -1,5 +1,6 @@
 //! Tests the placement of pods that use PersistentVolumeClaims, and the messages for pods that must wait.
 
+use kagero_resource::cache::storage::LOCAL_PATH;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -8,7 +9,6 @@ use super::super::placing::SELECTED_CLAIMS_MAX;
 use super::super::tests::{cache, node};
 use super::super::{Cluster, Plan, needs_scheduling, plan};
 use super::*;
-use crate::resource::cache::storage::LOCAL_PATH;
 
 const CLASS_NAME: &str = "local-path";
 

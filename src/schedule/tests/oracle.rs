@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::ObjectKey;
 use proptest::prelude::*;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -13,8 +14,7 @@ use serde_json::{Value, json};
 
 use super::super::plan::plan_comparing_at_least;
 use super::{cache, patched};
-use crate::resource::ObjectKey;
-use crate::schedule::{Cluster, Plan};
+use crate::{Cluster, Plan};
 
 /// The topology labels. A node may have any subset of them.
 const TOPOLOGY_KEYS: [&str; 3] = ["host", "rack", "zone"];

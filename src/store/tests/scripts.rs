@@ -10,7 +10,7 @@ use super::super::*;
 
 #[test]
 fn scripts() {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../store/testscripts");
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/testscripts");
     let entries = std::fs::read_dir(directory).unwrap();
     let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     paths.sort();

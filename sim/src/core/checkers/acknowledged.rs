@@ -2,8 +2,8 @@
 //! and its effect must stay in the store. Applying the proposal again must change nothing.
 
 use bytes::Bytes;
-use kagero::raft::{Index, Payload, Term};
-use kagero::store::{Command, ProposalId, Store};
+use kagero_raft::{Index, Payload, Term};
+use kagero_store::{Command, ProposalId, Store};
 
 use super::model::Model;
 use super::{Verdict, ensure};
@@ -83,11 +83,11 @@ impl Acknowledged {
 
 #[cfg(test)]
 mod tests {
-    use kagero::store::{Operation, Transaction};
+    use kagero_raft::Entry;
+    use kagero_store::{Operation, Transaction};
 
     use super::super::fixtures::{history_with, violation_text};
     use super::*;
-    use kagero::raft::Entry;
 
     const ID: ProposalId = ProposalId {
         origin: 1,

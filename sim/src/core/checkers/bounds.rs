@@ -3,7 +3,7 @@
 //!
 //! The limits come from the Raft `Config`. The constants below add some margin to them.
 
-use kagero::raft::Role;
+use kagero_raft::Role;
 
 use super::{CauseKind, Step, Verdict, ensure};
 
@@ -74,7 +74,7 @@ pub fn check(step: &Step<'_>) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use kagero::raft::Message;
+    use kagero_raft::Message;
 
     use super::super::fixtures::{TestStep, entry, follower, violation_text};
     use super::*;

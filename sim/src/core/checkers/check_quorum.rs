@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kagero::raft::{Index, Message, PeerId, Role, Term};
+use kagero_raft::{Index, Message, PeerId, Role, Term};
 
 use super::{CauseKind, Step, Verdict, ensure, is_quorum};
 

@@ -2,7 +2,7 @@
 //! that the leader commits must be of its own term (Ongaro's Raft dissertation, sections 3.6.2 and 4.3). For a dead
 //! peer, the checker uses the log that the peer had when it died.
 
-use kagero::raft::{Configuration, Index, Role, Term};
+use kagero_raft::{Configuration, Index, Role, Term};
 
 use super::{Step, Verdict, ensure, is_quorum};
 use crate::core::history::History;
@@ -77,8 +77,8 @@ fn check_quorum_has_entry(
 
 #[cfg(test)]
 mod tests {
-    use kagero::raft::Message;
-    use kagero::raft::{BOOTSTRAP_INDEX, Raft};
+    use kagero_raft::Message;
+    use kagero_raft::{BOOTSTRAP_INDEX, Raft};
 
     use super::super::fixtures::{
         TestStep, deliver, entry, follower, history_with, leader, violation_text,

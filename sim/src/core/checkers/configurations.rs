@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kagero::raft::{Configuration, Index, PeerId, Role};
+use kagero_raft::{Configuration, Index, PeerId, Role};
 
 use super::{CauseKind, Step, Verdict, ensure, is_quorum};
 use crate::core::history::History;
@@ -129,9 +129,10 @@ fn quorums_overlap(old: &Configuration, new: &Configuration) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use kagero_raft::{Change, Input};
+
     use super::super::fixtures::{TestStep, history_with, leader, violation_text, voters};
     use super::*;
-    use kagero::raft::{Change, Input};
 
     /// n1, the only voter, has just added n2 as a learner.
     fn step_adding_learner() -> TestStep {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use kagero::raft::{PeerId, Term};
+use kagero_raft::{PeerId, Term};
 
 use super::{Step, Verdict, ensure, is_quorum};
 use crate::core::history::History;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kagero::raft::{
+use kagero_raft::{
     BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId, Config, Configuration, Entry, Envelope, Index,
     Input, Message, Payload, PeerId, Raft, Ready, Role, Start, Term,
 };

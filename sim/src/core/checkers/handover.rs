@@ -2,7 +2,7 @@
 //! section 3.10). A peer that lacks entries could not win the election, and the cluster would needlessly be without a
 //! leader.
 
-use kagero::raft::{Message, Role};
+use kagero_raft::{Message, Role};
 
 use super::{Step, Verdict, ensure};
 use crate::core::history::History;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use kagero::raft::{Entry, Index, PeerId, Raft, Term};
+use kagero_raft::{Entry, Index, PeerId, Raft, Term};
 
 use super::{Step, Verdict, ensure};
 

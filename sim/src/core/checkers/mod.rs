@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kagero::raft::{Config, Configuration, Index, PeerId, Raft, Ready, Role, Term};
+use kagero_raft::{Config, Configuration, Index, PeerId, Raft, Ready, Role, Term};
 
 use super::history::{History, LogChanges};
 

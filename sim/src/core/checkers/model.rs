@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kagero::store::{Command, Operation, Outcome, ProposalId, Revision, Transaction};
+use kagero_store::{Command, Operation, Outcome, ProposalId, Revision, Transaction};
 
 /// What the model stores for one key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kagero::raft::{Message, PeerId, Role, Term};
+use kagero_raft::{Message, PeerId, Role, Term};
 
 use super::{CauseKind, Step, Verdict, ensure, is_quorum};
 use crate::core::history::History;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use kagero::raft::{Index, PeerId, Tag};
-use kagero::store::Revision;
+use kagero_raft::{Index, PeerId, Tag};
+use kagero_store::Revision;
 
 use super::{Verdict, ensure};
 

@@ -2,8 +2,8 @@
 //! state as a simple model. A snapshot contains exactly the state at its index (Ongaro's Raft dissertation, section
 //! 3.6.3).
 
-use kagero::raft::{BOOTSTRAP_INDEX, Entry, Index, Payload, PeerId, Snapshot};
-use kagero::store::{Applied, Command, Event, HistoryBounds, Outcome, Record, Store};
+use kagero_raft::{BOOTSTRAP_INDEX, Entry, Index, Payload, PeerId, Snapshot};
+use kagero_store::{Applied, Command, Event, HistoryBounds, Outcome, Record, Store};
 
 use super::model::{Change, Model, Row};
 use super::{Verdict, ensure};
@@ -247,7 +247,7 @@ pub fn event_equals_change((event, change): (&Event, &Change)) -> bool {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use kagero::store::{Operation, ProposalId, Transaction};
+    use kagero_store::{Operation, ProposalId, Transaction};
 
     use super::super::fixtures::{entry, history_with, violation_text};
     use super::*;

@@ -1,7 +1,7 @@
 //! A peer must ignore foreign messages: it must not change its state or answer. A message is foreign if it comes from
 //! another cluster or from another epoch (a generation of the cluster), or if it is addressed to another peer.
 
-use kagero::raft::Role;
+use kagero_raft::Role;
 
 use super::{CauseKind, Step, Verdict, ensure};
 
@@ -27,7 +27,7 @@ pub fn check(step: &Step<'_>) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use kagero::raft::Message;
+    use kagero_raft::Message;
 
     use super::super::fixtures::{TestStep, new_voter, violation_text};
     use super::*;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use kagero::raft::{Index, Message, PeerId, Term};
+use kagero_raft::{Index, Message, PeerId, Term};
 
 use super::{Step, Verdict, ensure};
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use kagero::raft::{Message, PeerId, Role, Term};
+use kagero_raft::{Message, PeerId, Role, Term};
 
 use super::{Step, Verdict, ensure};
 

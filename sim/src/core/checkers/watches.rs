@@ -2,8 +2,8 @@
 //! order, and in whole transactions. The store may refuse the watch as "compacted" in only two cases: the changes
 //! exceed the size limits of the history, or they are older than the snapshot with which the history began.
 
-use kagero::raft::PeerId;
-use kagero::store::{Compacted, Event, HistoryBounds, Revision};
+use kagero_raft::PeerId;
+use kagero_store::{Compacted, Event, HistoryBounds, Revision};
 
 use super::ensure;
 use super::model::{Change, Row};
@@ -97,7 +97,7 @@ fn size_in_bytes(change: &Change) -> usize {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use kagero::store::{Command, Operation, ProposalId, Store, Transaction};
+    use kagero_store::{Command, Operation, ProposalId, Store, Transaction};
 
     use super::super::model::Model;
     use super::*;

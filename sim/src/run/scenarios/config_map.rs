@@ -1,8 +1,8 @@
 //! A ConfigMap and a Secret reach a pod as environment variables and files. A change is pushed to the running pod, also
 //! when the leader vanishes right after the change.
 
-use kagero::agent::{File, VolumeContent};
-use kagero::cli::client::{Client, Patch};
+use kagero_agent::{File, VolumeContent};
+use kagero_client::client::{Client, Patch};
 use serde_json::{Value, json};
 
 use super::steps::{PODS, is_running, leader, wait_for_cluster};

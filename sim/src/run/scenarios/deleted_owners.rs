@@ -2,7 +2,7 @@
 //! and one with `Foreground`. Each is deleted shortly after its rollout has begun. At the end their ReplicaSets, pods
 //! and containers must be gone. A third Deployment stays: it must keep its ReplicaSet, and all its pods must run.
 
-use kagero::cli::client::{Client, Patch};
+use kagero_client::client::{Client, Patch};
 use serde_json::{Value, json};
 
 use super::steps::{

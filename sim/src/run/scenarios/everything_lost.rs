@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kagero::actors::archive::{Header, decode};
-use kagero::actors::leader::manifests::Manifest;
-use kagero::store::Revision;
+use kagero_actors::archive::{Header, decode};
+use kagero_actors::leader::manifests::Manifest;
+use kagero_store::Revision;
 use serde_json::{Value, json};
 
 use super::steps::{all_running, deploy, leader, list_items, wait_for_cluster};

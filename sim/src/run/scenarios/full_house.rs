@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use kagero::cli::client::{Client, Patch};
+use kagero_client::client::{Client, Patch};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 

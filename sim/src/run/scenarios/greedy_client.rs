@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use kagero::cli::client::{Client, ClientError, Patch, WatchStream};
-use kagero::resource::limits::{DEPTH_MAX, SELECTOR_REQUIREMENTS_MAX};
+use kagero_client::client::{Client, ClientError, Patch, WatchStream};
+use kagero_resource::limits::{DEPTH_MAX, SELECTOR_REQUIREMENTS_MAX};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use kagero::store::Revision;
+use kagero_store::Revision;
 
 use super::everything_lost::{newest_snapshot, wait_for_restore};
 use super::steps::{recover_as_operator, wait_for_cluster};

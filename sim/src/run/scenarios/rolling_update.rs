@@ -2,7 +2,7 @@
 //! that are not ready may not exceed `maxUnavailable` plus the pods of the lost machine. The number of extra pods may
 //! not exceed `maxSurge`.
 
-use kagero::cli::client::{Client, Patch};
+use kagero_client::client::{Client, Patch};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 

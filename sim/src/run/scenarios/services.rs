@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use kagero::cli::client::{Client, Patch};
+use kagero_client::client::{Client, Patch};
 use serde_json::json;
 use tokio::time::sleep;
 

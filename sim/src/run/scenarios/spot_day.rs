@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use kagero::control::machines::{MachineOptions, PoolSize};
+use kagero_control::machines::{MachineOptions, PoolSize};
 use tokio::time::{Instant, sleep};
 
 use super::steps::{deploy, leader, living_voters, wait_for_cluster};

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use kagero::raft::Config;
-use kagero::store::HistoryBounds;
+use kagero_raft::Config;
+use kagero_store::HistoryBounds;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 

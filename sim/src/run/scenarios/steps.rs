@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kagero::cli::client::{Client, ClientError};
+use kagero_client::client::{Client, ClientError};
 use serde_json::{Value, json};
 
 use super::wait_until;

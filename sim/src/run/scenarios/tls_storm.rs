@@ -9,7 +9,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero::cli::client::{Client, ClientError, Patch, WatchStream};
+use kagero_client::client::{Client, ClientError, Patch, WatchStream};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -162,7 +162,7 @@ async fn revoke_worker(world: &World, api: &Client) -> turmoil::Result {
 
 /// Checks each new state of the leader for forged data.
 async fn check_for_forgeries(world: World) {
-    let mut previous_view = kagero::store::Store::new().view();
+    let mut previous_view = kagero_store::Store::new().view();
     loop {
         if let Some(leader_state) =
             leader(&world).and_then(|name| world.cluster_views().remove(&name))

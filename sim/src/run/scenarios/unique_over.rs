@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use kagero::store::Revision;
+use kagero_store::Revision;
 
 use super::everything_lost::{newest_snapshot, wait_for_restore};
 use super::stateful::{create_stateful_set, delete_random_pod, wait_for_all_pods};

@@ -13,9 +13,9 @@ use bytes::Bytes;
 use fake_clouds::{Answer, Power, State, is_metadata, refuse};
 use hyper::Request;
 use jiff::Timestamp;
-use kagero::env::cloud::detect::{self, CloudAndMachineId, Provider};
-use kagero::env::cloud::{CloudError, Web};
-use kagero::env::entropy::Entropy;
+use kagero_env::cloud::detect::{self, CloudAndMachineId, Provider};
+use kagero_env::cloud::{CloudError, Web};
+use kagero_env::entropy::Entropy;
 use rand::Rng;
 use tokio::time::sleep;
 

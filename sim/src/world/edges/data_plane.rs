@@ -7,7 +7,7 @@
 use std::cell::Cell;
 
 use async_trait::async_trait;
-use kagero::env::data_plane::{
+use kagero_env::data_plane::{
     DataPlane, MachineRoutes, NameChanges, PodPolicies, Problems, ServiceChanges,
 };
 use tokio::sync::watch;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kagero::agent::{HttpCheck, Verdict};
-use kagero::env::probe::Prober;
+use kagero_agent::{HttpCheck, Verdict};
+use kagero_env::probe::Prober;
 
 /// A prober for which all containers are healthy.
 pub struct SimProber;

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use kagero::agent::{
+use kagero_agent::{
     ContainerRecord, ContainerSpec, ContainerState, Inventory, Limits, PodRef, PodUsage,
     SandboxRecord, SandboxSpec, Volume,
 };
-use kagero::env::clock::Clock;
-use kagero::env::entropy::Entropy;
-use kagero::env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
-use kagero::env::runtime::{
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
+use kagero_env::runtime::{
     ContainerRuntime, Gateway, ListError, LogError, LogPieces, LogQuery, NetworkError, PullError,
     RemoveError, ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer,
     StartedSandbox, StopError, VersionError, VolumeError,
@@ -323,11 +323,11 @@ mod tests {
             host_pid: false,
             host_ipc: false,
             share_processes: false,
-            users: kagero::agent::UserNamespaceMode::Host,
+            users: kagero_agent::UserNamespaceMode::Host,
             ports: Vec::new(),
             host_aliases: Vec::new(),
             domain: String::new(),
-            resolver: kagero::agent::Resolver::default(),
+            resolver: kagero_agent::Resolver::default(),
             sysctls: std::collections::BTreeMap::new(),
             metadata_access: false,
             grace_seconds: 30,

@@ -27,7 +27,7 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(8);
 const FAULT_GAP_MIN: Duration = Duration::from_secs(10);
 
 /// Minimum time between the end of a machine's fault and a pause. Without it, two pauses in a row could stop a node for
-/// longer than 11 s. The guarantee that a StatefulSet's pod never runs twice assumes that limit (`deploy/README.md`).
+/// longer than 11 s. The guarantee that a StatefulSet's pod never runs twice assumes that limit (`deploy/docs/guides/workloads.md`).
 const PAUSE_GAP_MIN: Duration = Duration::from_secs(1);
 
 /// A *notice* is the cloud's warning that it will terminate a machine. Once the notice period is over, the injector

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeSet;
 
-use kagero::actors::raft::peer::SoftState;
-use kagero::raft::{Configuration, PeerId, Term};
+use kagero_actors::raft::peer::SoftState;
+use kagero_raft::{Configuration, PeerId, Term};
 
 use crate::world::World;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kagero::raft::{Configuration, PeerId};
+use kagero_raft::{Configuration, PeerId};
 
 use super::Target;
 use crate::run::scenarios::steps::leader;

@@ -10,8 +10,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use kagero::raft::PeerId;
-use kagero::resource::cache::nodes::INCARNATION;
+use kagero_raft::PeerId;
+use kagero_resource::cache::nodes::INCARNATION;
 use serde_json::Value;
 
 use super::roles::{Role, role};

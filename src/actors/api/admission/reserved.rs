@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::env::reservation::Reservation;
-use crate::env::worker_threads::WorkerThreads;
-use crate::resource::Status;
+use kagero_env::reservation::Reservation;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_resource::Status;
 
 /// Values that take at least this many bytes are freed on a worker thread.
 const LARGE_BYTES_MIN: usize = 1 << 20;
@@ -47,7 +47,7 @@ impl<T: Send + Sync + 'static> Drop for Reserved<T> {
         }
         let (value, workers) = (self.value.clone(), self.workers.clone());
         let reservation = self.reservation.take();
-        tokio::task::spawn_local(async move {
+        kagero_env::task::spawn(async move {
             // The planner may still hold the answers of a cancelled write. The last reference frees the value.
             while Arc::strong_count(&value) > 1 {
                 tokio::time::sleep(CHECK_INTERVAL).await;
@@ -66,9 +66,10 @@ mod tests {
     use std::sync::mpsc::{Sender, channel};
     use std::thread::{self, ThreadId};
 
+    use kagero_env::memory_shortage::MemoryShortage;
+
     use super::super::MEMORY_LIMIT;
     use super::*;
-    use crate::env::memory_shortage::MemoryShortage;
 
     /// Reports the thread on which it is dropped.
     struct DropReporter(Sender<ThreadId>);

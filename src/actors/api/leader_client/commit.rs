@@ -17,18 +17,18 @@ use std::cell::Cell;
 use std::mem::take;
 use std::rc::Rc;
 
+use kagero_raft::{PeerId, Rejected};
+use kagero_resource::Status;
+use kagero_store::{Operation, Outcome, ProposalId, Revision, Transaction};
 use tokio::time::{Instant, timeout_at};
 
 use super::write::Committer;
 use super::{Attempt, LeaderClient, LeaderLocation, deadline_in, unexpected_answer};
-use crate::actors::protocol::commit::{Commit, ProposeError};
-use crate::actors::protocol::errors::{is_outcome_unknown, no_leader, outcome_unknown};
-use crate::actors::protocol::wire::{Answer, Call};
-use crate::actors::raft::peer::Propose;
-use crate::actors::raft::state_quota::WriteOrigin;
-use crate::raft::{PeerId, Rejected};
-use crate::resource::Status;
-use crate::store::{Operation, Outcome, ProposalId, Revision, Transaction};
+use crate::protocol::commit::{Commit, ProposeError};
+use crate::protocol::errors::{is_outcome_unknown, no_leader, outcome_unknown};
+use crate::protocol::wire::{Answer, Call};
+use crate::raft::peer::Propose;
+use crate::raft::state_quota::WriteOrigin;
 
 /// The first sequence number in the ids of the transactions that a node sends to the leader. The Raft peer numbers its
 /// own proposals from 1, so the two ranges do not overlap.
@@ -45,14 +45,14 @@ pub(super) type Outcomes = Vec<Result<Outcome, ProposeError>>;
 
 /// Generates a unique id for each transaction that this process plans. Clones share one counter.
 #[derive(Clone, Debug)]
-pub(in crate::actors) struct ProposalIds {
+pub(crate) struct ProposalIds {
     origin: PeerId,
     next: Rc<Cell<u64>>,
 }
 
 impl ProposalIds {
     /// Creates the id generator of the process whose Raft id is `origin`. Each process must have only one generator.
-    pub(in crate::actors) fn new(origin: PeerId) -> Self {
+    pub(crate) fn new(origin: PeerId) -> Self {
         let next = Rc::new(Cell::new(FIRST_SEQUENCE_NUMBER));
         Self { origin, next }
     }
@@ -67,7 +67,7 @@ impl ProposalIds {
 
 impl Propose {
     /// The proposal of the transactions of a [`Commit`].
-    pub(in crate::actors) fn of(commit: Commit, origin: WriteOrigin) -> Self {
+    pub(crate) fn of(commit: Commit, origin: WriteOrigin) -> Self {
         let transactions = commit.transactions.into_iter();
         Self {
             time_ms: commit.time_ms,

@@ -10,13 +10,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kagero_env::weak_map::WeakMap;
+use kagero_resource::{Request, Status};
+use kagero_store::{Operation, Transaction};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use super::commit::transaction_bytes;
-use crate::env::weak_map::WeakMap;
-use crate::resource::{Request, Status};
-use crate::store::{Operation, Transaction};
 
 /// Pairs of a write's smallest size, and the limit for all such writes, in [`window_bytes`]. With separate limits, small
 /// writes never wait here for large ones. If a commit takes 50 ms, 2 MiB allow 40 MiB a second. A write above its limit is sent alone.
@@ -48,14 +48,14 @@ pub(super) fn window_bytes(transaction: &Transaction) -> usize {
 
 /// A small hash of a write's verb and resource. Many programs may share one user. With a queue for each topic, a flood
 /// of one kind of write does not delay most other kinds.
-pub(in crate::actors) fn topic_of(request: &Request) -> u64 {
+pub(crate) fn topic_of(request: &Request) -> u64 {
     let operation = (discriminant(&request.verb), &request.resource);
     BuildHasherDefault::<DefaultHasher>::new().hash_one(operation) % TOPICS
 }
 
 /// The bytes that may still be sent, as permits. Clones share them.
 #[derive(Clone)]
-pub(in crate::actors) struct CommitWindow {
+pub(crate) struct CommitWindow {
     semaphores: [Arc<Semaphore>; WINDOWS.len()],
     /// A write waits in the queue of its user, topic and size (a power of two), then in that of its size, then for
     /// permits. The writes of the first window skip the second queue.

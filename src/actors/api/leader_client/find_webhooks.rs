@@ -1,15 +1,16 @@
 //! Finds out which webhooks must be called for a write. To do so, it plans the write (computes its changes to the
 //! store), but commits nothing.
 
+use kagero_resource::external_calls::Question;
+use kagero_resource::plan::{questions, work_bytes};
+use kagero_resource::{PlanInputs, Status};
+
 use super::LeaderClient;
-use crate::actors::protocol::messages::{Consistency, GetWebhookCalls};
-use crate::resource::external_calls::Question;
-use crate::resource::plan::{questions, work_bytes};
-use crate::resource::{PlanInputs, Status};
+use crate::protocol::messages::{Consistency, GetWebhookCalls};
 
 impl LeaderClient {
     /// Returns the webhook calls (questions) that the write still needs.
-    pub(in crate::actors) async fn find_webhook_calls(
+    pub(crate) async fn find_webhook_calls(
         self,
         GetWebhookCalls(request, consistency): GetWebhookCalls,
     ) -> Result<Vec<Question>, Status> {

@@ -10,14 +10,14 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::reservation::{Limit, Reservation};
+use kagero_resource::{Plan, PlannedReply, Request, Status, Verb};
+use kagero_store::{Operation, View};
 use tokio::time::timeout;
 
 use super::LeaderClient;
 use super::write::node_busy_error;
-use crate::env::memory_shortage::MemoryShortage;
-use crate::env::reservation::{Limit, Reservation};
-use crate::resource::{Plan, PlannedReply, Request, Status, Verb};
-use crate::store::{Operation, View};
 
 /// It fits 42 objects of the largest size. The uncounted bytes of all connections add up to 128 MiB.
 const LIMIT: Limit = Limit {
@@ -32,13 +32,13 @@ const VIEW_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Counts the bytes of all planned objects. Clones share the count.
 #[derive(Clone, Default)]
-pub(in crate::actors) struct PlanMemory {
+pub(crate) struct PlanMemory {
     total: Rc<Cell<usize>>,
     shortage: MemoryShortage,
 }
 
 impl PlanMemory {
-    pub(in crate::actors) fn new(shortage: MemoryShortage) -> Self {
+    pub(crate) fn new(shortage: MemoryShortage) -> Self {
         Self {
             shortage,
             ..Self::default()
@@ -67,7 +67,7 @@ impl PlanMemory {
 
 impl LeaderClient {
     /// Waits for a computation that uses `view`. Gives up with 429 if the view keeps too much old state in memory.
-    pub(in crate::actors::api) async fn unless_outdated<T>(
+    pub(in crate::api) async fn unless_outdated<T>(
         &self,
         view: &View,
         computation: impl Future<Output = T>,

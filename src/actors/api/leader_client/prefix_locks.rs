@@ -20,17 +20,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ResourceQuota;
+use kagero_env::weak_map::WeakMap;
+use kagero_resource::cache::Cached;
+use kagero_resource::plan::charged_namespace;
+use kagero_resource::plan::kind_limits::limited_prefix;
+use kagero_resource::{Request, ResourceName, Verb};
+use kagero_store::{Outcome, Revision};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, timeout_at};
 
 use super::LeaderClient;
 use super::commit::Outcomes;
-use crate::env::weak_map::WeakMap;
-use crate::resource::cache::Cached;
-use crate::resource::plan::charged_namespace;
-use crate::resource::plan::kind_limits::limited_prefix;
-use crate::resource::{Request, ResourceName, Verb};
-use crate::store::{Outcome, Revision};
 
 /// A held lock.
 pub(super) struct Lock {
@@ -42,7 +42,7 @@ pub(super) struct Lock {
 
 /// The locks that writes hold or wait for. Clones share the locks.
 #[derive(Clone, Default)]
-pub(in crate::actors) struct PrefixLocks {
+pub(crate) struct PrefixLocks {
     by_prefix: Rc<WeakMap<Mutex<Revision>>>,
     queues: Rc<WeakMap<Mutex<()>>>,
 }
@@ -146,10 +146,10 @@ pub(super) fn object_to_lock(requests: &[Request]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use kagero_resource::Options;
 
     use super::super::deadline_in;
     use super::*;
-    use crate::resource::Options;
 
     fn request(user: &str) -> Request {
         Request {

@@ -13,22 +13,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kagero_env::reservation::Reservation;
+use kagero_env::worker_threads::{LONG_BYTES_MIN, TIME_PER_BYTE, catch_panic};
+use kagero_raft::{Rejected, Term};
+use kagero_resource::plan::{charged_namespace, plan_again, work_bytes};
+use kagero_resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
+use kagero_store::{Outcome, Revision, View};
 use tokio::time::{Instant, timeout_at};
 
 use super::commit_window::{replication_busy_error, window_bytes};
 use super::plan_memory::{plan_bytes, reply_bytes};
 use super::prefix_locks::{Lock, object_to_lock};
 use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in};
-use crate::actors::cancellation::finish_if_dropped;
-use crate::actors::protocol::commit::ProposeError;
-use crate::actors::protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
-use crate::actors::raft::cluster_view::ClusterView;
-use crate::env::reservation::Reservation;
-use crate::env::worker_threads::{LONG_BYTES_MIN, TIME_PER_BYTE, catch_panic};
-use crate::raft::{Rejected, Term};
-use crate::resource::plan::{charged_namespace, plan_again, work_bytes};
-use crate::resource::{Plan, PlanInputs, PlannedReply, Reply, Request, Status, Verb};
-use crate::store::{Outcome, Revision, View};
+use crate::cancellation::finish_if_dropped;
+use crate::protocol::commit::ProposeError;
+use crate::protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
+use crate::raft::cluster_view::ClusterView;
 
 /// The maximum number of consecutive planning rounds in which no request is written because all transactions conflict
 /// with other writes. The cluster as a whole still makes progress in such a round, because each conflict means that a
@@ -87,10 +87,7 @@ impl PlannedRequests {
 
 impl LeaderClient {
     /// Plans the requests here, and commits them through the leader. The replies are in the order of the requests.
-    pub(in crate::actors) async fn submit(
-        mut self,
-        requests: Vec<Request>,
-    ) -> Vec<Result<Reply, Status>> {
+    pub(crate) async fn submit(mut self, requests: Vec<Request>) -> Vec<Result<Reply, Status>> {
         let requests: Arc<[Request]> = requests.into();
         let mut lock = None;
         if let Some(prefix) = self.prefix_to_lock(&requests).await {
@@ -109,7 +106,7 @@ impl LeaderClient {
 
     /// Estimates how long this thread will plan the first request. A large request is planned on another thread, so its
     /// estimate is a small constant for handling the resulting transaction.
-    pub(in crate::actors) fn estimate_planning_time(&self, requests: &[Request]) -> Duration {
+    pub(crate) fn estimate_planning_time(&self, requests: &[Request]) -> Duration {
         let cluster_view = self.cluster_view.borrow();
         let first = cluster_view.as_ref().zip(requests.first());
         let bytes = match first.map_or(0, |(state, request)| work_bytes(&state.view, request)) {
@@ -121,7 +118,7 @@ impl LeaderClient {
 
     /// Plans and commits the writes of the leader's own actors. The reply is `NotLeader` for a write that this node
     /// cannot commit in its current term as the leader.
-    pub(in crate::actors) async fn submit_if_leading(
+    pub(crate) async fn submit_if_leading(
         mut self,
         requests: Vec<Request>,
     ) -> Vec<Result<Reply, Status>> {

@@ -1,10 +1,11 @@
 //! Tests of streaming a container's log from the pod's node (the *writer*) to the node that requested it (the
 //! *reader*). The reader pauses or disconnects.
 
+use kagero_env::frames;
+use kagero_env::testing::network::TestNet;
+
 use super::*;
-use crate::actors::protocol::messages::LogOptions;
-use crate::actors::testing::network::TestNet;
-use crate::env::frames;
+use crate::protocol::messages::LogOptions;
 
 /// The connection's end on the node that requested the log.
 type ReaderEnd = (Outbox<FromDialler>, Inbox<FromListener>);

@@ -7,22 +7,22 @@ mod window;
 
 use std::time::Duration;
 
+use kagero_env::memory_shortage::OLD_BYTES_MAX;
+use kagero_env::network::Listener;
+use kagero_env::testing::network::TestNet;
+use kagero_raft::{ClusterId, Configuration, PeerId, Role};
+use kagero_resource::{Deletion, Options, ResourceName, Verb};
+use kagero_store::{Command, Operation, Outcome, ProposalId, Record, Store, Transaction};
 use tokio::time::{Instant, timeout};
 
 use super::*;
-use crate::actors::api::leader_only::LeaderOnly;
-use crate::actors::protocol::dial::{AcceptedConnection, receive_hello};
-use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
-use crate::actors::raft::peer::{SoftState, StartRaft};
-use crate::actors::testing::host::{contact, env, peer_address};
-use crate::actors::testing::network::TestNet;
-use crate::actors::testing::peer::{recorded_peer, silent_peer};
-use crate::actors::testing::seed::serve_identity;
-use crate::env::memory_shortage::OLD_BYTES_MAX;
-use crate::env::network::Listener;
-use crate::raft::{ClusterId, Configuration, PeerId, Role};
-use crate::resource::{Deletion, Options, ResourceName, Verb};
-use crate::store::{Command, Operation, Outcome, ProposalId, Record, Store, Transaction};
+use crate::api::leader_only::LeaderOnly;
+use crate::protocol::dial::{AcceptedConnection, receive_hello};
+use crate::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
+use crate::raft::peer::{SoftState, StartRaft};
+use crate::testing::host::{contact, env, peer_address};
+use crate::testing::peer::{recorded_peer, silent_peer};
+use crate::testing::seed::serve_identity;
 
 fn service(net: &TestNet) -> (Addr<StoreService>, watch::Receiver<Option<ClusterView>>) {
     start_service_with_peer(net, silent_peer())
@@ -401,7 +401,7 @@ async fn a_write_fails_with_the_leaders_name_if_the_leader_runs_an_older_version
     tokio::time::pause();
     let (service, _) = service(&TestNet::default());
     let mut publication = published(&[1, 2], Some(2));
-    let old_version_contact = crate::actors::protocol::wire::Contact {
+    let old_version_contact = crate::protocol::wire::Contact {
         supports_commit: false,
         ..contact(2)
     };

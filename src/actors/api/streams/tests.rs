@@ -1,8 +1,9 @@
 //! Tests of a stream between a client and a command on another node: slow readers, disconnects and the end of input.
 
+use kagero_env::frames;
+use kagero_env::testing::network::TestNet;
+
 use super::*;
-use crate::actors::testing::network::TestNet;
-use crate::env::frames;
 
 /// The command's ends of the channels.
 struct Command {

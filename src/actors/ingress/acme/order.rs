@@ -9,16 +9,16 @@ use instant_acme::{
     NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use k8s_openapi::ByteString;
+use kagero_env::acme_http::AcmeHttp;
+use kagero_env::own_thread::run_on_own_thread;
+use kagero_resource::{ObjectKey, ResourceName, Status};
+use kagero_store::View;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
 use super::{ACCOUNT_SECRET, AcmeOptions, CHALLENGES_CONFIG_MAP, NAMESPACE, WRITER, patch, write};
-use crate::actors::protocol::messages::Submit;
-use crate::env::acme_http::AcmeHttp;
-use crate::env::own_thread::run_on_own_thread;
-use crate::resource::{ObjectKey, ResourceName, Status};
-use crate::store::View;
+use crate::protocol::messages::Submit;
 
 /// The ACME server checks a host by sending a token to any node, which must know the matching response. This is how
 /// long to wait for the responses to reach all nodes. They normally need only milliseconds.

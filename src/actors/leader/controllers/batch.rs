@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use kagero_control::Outcome;
+use kagero_control::replica_set::failure_condition_patch;
+use kagero_resource::{Cache, Reply, Request, Status, Verb};
+
 use super::pace::KeyWork;
-use crate::actors::protocol::messages::SUBMIT_REQUESTS_MAX;
-use crate::control::Outcome;
-use crate::control::replica_set::failure_condition_patch;
-use crate::resource::{Cache, Reply, Request, Status, Verb};
+use crate::protocol::messages::SUBMIT_REQUESTS_MAX;
 
 /// Describes the writes of one reconciliation of one key. The requests themselves are in [`Batch::requests`].
 pub(super) struct KeyWrites {

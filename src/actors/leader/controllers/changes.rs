@@ -17,13 +17,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Message;
+use kagero_control::{Controller, DEPENDENTS_MAX, WorkQueue};
+use kagero_env::worker_threads::catch_panic;
+use kagero_resource::cache::Change;
+use kagero_resource::{Cache, ObjectKey};
 use tokio::time::Instant;
 
 use super::MAPPING_BUDGET;
-use crate::control::{Controller, DEPENDENTS_MAX, WorkQueue};
-use crate::env::worker_threads::catch_panic;
-use crate::resource::cache::Change;
-use crate::resource::{Cache, ObjectKey};
 
 /// The queue of each controller, in the order of the controllers.
 type Queues = [WorkQueue<ObjectKey>];

@@ -11,11 +11,10 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
-
-use crate::control::{Outcome, Write, replica_set};
-use crate::resource::cache::pods::{is_active, phase};
-use crate::resource::cache::{Cached, Change};
-use crate::resource::{Cache, ObjectKey, Verb};
+use kagero_control::{Outcome, Write, replica_set};
+use kagero_resource::cache::pods::{is_active, phase};
+use kagero_resource::cache::{Cached, Change};
+use kagero_resource::{Cache, ObjectKey, Verb};
 
 /// A pod that is deleted or fails within this time after its creation counts as *lost*. An owner whose pods live longer
 /// may always replace them at once.
@@ -181,11 +180,11 @@ fn owner_of_new_pod(write: &Write) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use kagero_control::world::World;
+    use kagero_resource::cache::Owner;
     use serde_json::json;
 
     use super::*;
-    use crate::control::world::World;
-    use crate::resource::cache::Owner;
 
     const fn ms(n: u64) -> Duration {
         Duration::from_millis(n)

@@ -1,4 +1,4 @@
-//! Deletes expired Events. One pass that deletes them is called a *sweep*. [`EventTtl`](crate::control::EventTtl)
+//! Deletes expired Events. One pass that deletes them is called a *sweep*. [`EventTtl`](kagero_control::EventTtl)
 //! decides which Events have expired.
 
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix::prelude::*;
 
 use super::ControllerHost;
-use crate::actors::protocol::messages::Submit;
+use crate::protocol::messages::Submit;
 
 /// The usual time between two sweeps. Events expire after an hour.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(60);

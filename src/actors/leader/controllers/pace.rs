@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::resource::ObjectKey;
+use kagero_resource::ObjectKey;
 
 /// The pause of a key is its reconcile time multiplied by this factor, so one key uses at most a tenth of the thread's
 /// time. A ReplicaSet with ten thousand pods needs this limit: each change of a pod costs a few milliseconds.

@@ -12,13 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Message;
+use kagero_control::{Controller, Outcome};
+use kagero_env::worker_threads::catch_panic;
+use kagero_resource::{Cache, ObjectKey};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
-
-use crate::control::{Controller, Outcome};
-use crate::env::worker_threads::catch_panic;
-use crate::resource::{Cache, ObjectKey};
 
 /// The time after which a round starts no further key, so that the writes for the earlier keys are not delayed.
 const ROUND_BUDGET: Duration = Duration::from_millis(5);
@@ -59,7 +58,7 @@ pub(super) struct RoundEnded {
 }
 
 /// Estimates the cost of scanning the cache for the keys that a change affects. The result is in bytes, because
-/// [`WorkerThreads::run`](crate::env::worker_threads::WorkerThreads::run) measures work in bytes to parse.
+/// [`WorkerThreads::run`](kagero_env::worker_threads::WorkerThreads::run) measures work in bytes to parse.
 pub(super) fn scan_cost_bytes(cache: &Cache) -> usize {
     cache.len() * BYTES_PER_OBJECT
 }

@@ -10,21 +10,21 @@ use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_control::{
+    Bootstrap, Controller, DEPENDENTS_MAX, Outcome, ReconcileError, ReplicaSets,
+    ReplicationControllers, controllers,
+};
+use kagero_env::clock::{Clock, SystemClock};
+use kagero_env::entropy::Entropy;
+use kagero_env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
+use kagero_resource::cache::Change;
+use kagero_resource::{Cache, ObjectKey};
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::ControllerHost;
 use super::reconciling::BYTES_PER_OBJECT;
-use crate::actors::test_leader::LeaderHandle;
-use crate::control::{
-    Bootstrap, Controller, DEPENDENTS_MAX, Outcome, ReconcileError, ReplicaSets,
-    ReplicationControllers, controllers,
-};
-use crate::env::clock::{Clock, SystemClock};
-use crate::env::entropy::Entropy;
-use crate::env::worker_threads::{LONG_BYTES_MIN, WorkerThreads};
-use crate::resource::cache::Change;
-use crate::resource::{Cache, ObjectKey};
+use crate::test_leader::LeaderHandle;
 
 fn start_host(
     leader: &LeaderHandle,

@@ -10,19 +10,19 @@ use std::mem::{Discriminant, discriminant};
 
 use actix::prelude::*;
 use futures::stream::{self, StreamExt};
+use kagero_resource::plan::may_need_webhooks;
+use kagero_resource::schema::json::memory_bytes;
+use kagero_resource::{Reply, Request, ResourceName, Status, Verb};
+use kagero_store::View;
 use tokio::sync::watch;
 
 use super::batch::{Batch, KeyWrites};
 use super::reconciling::RoundEnded;
 use super::{ControllerHost, Duration};
-use crate::actors::api::admission::Admission;
-use crate::actors::protocol::errors::stopping;
-use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::actors::raft::cluster_view::ClusterView;
-use crate::resource::plan::may_need_webhooks;
-use crate::resource::schema::json::memory_bytes;
-use crate::resource::{Reply, Request, ResourceName, Status, Verb};
-use crate::store::View;
+use crate::api::admission::Admission;
+use crate::protocol::errors::stopping;
+use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
+use crate::raft::cluster_view::ClusterView;
 
 /// The maximum number of keys that wait for webhooks at once. Further keys are retried after [`RETRY_DELAY`].
 const BACKLOG_KEYS_MAX: usize = 256;
@@ -334,10 +334,10 @@ impl Handler<Admitted> for ControllerHost {
 
 #[cfg(test)]
 mod tests {
+    use kagero_resource::{Options, Writer};
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::resource::{Options, Writer};
 
     #[test]
     fn the_writes_that_wait_for_webhooks_take_limited_memory() {

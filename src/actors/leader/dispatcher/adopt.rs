@@ -1,15 +1,15 @@
 //! Adopts the pods that a node runs but the store has lost: writes them back, and reports the result in Events.
 
 use actix::prelude::*;
+use kagero_control::{EventSource, Level, event};
+use kagero_resource::request::time;
 
 use super::{AdoptionFinished, Dispatcher};
-use crate::actors::leader::adoption::{Adoption, adoptions, missing_namespace_writes};
-use crate::actors::leader::session::notifications::SessionReady;
-use crate::actors::protocol::messages::Submit;
-use crate::actors::raft::peer::Propose;
-use crate::actors::raft::state_quota::WriteOrigin;
-use crate::control::{EventSource, Level, event};
-use crate::resource::request::time;
+use crate::leader::adoption::{Adoption, adoptions, missing_namespace_writes};
+use crate::leader::session::notifications::SessionReady;
+use crate::protocol::messages::Submit;
+use crate::raft::peer::Propose;
+use crate::raft::state_quota::WriteOrigin;
 
 impl Dispatcher {
     /// Writes the pods that a node has but the store does not, and then sends the node all its pods.

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
+use kagero_resource::cache::PodSummary;
+use kagero_resource::cache::nodes::is_ready;
+use kagero_resource::{Cache, ObjectKey};
 
 use super::Dispatcher;
-use crate::resource::cache::PodSummary;
-use crate::resource::cache::nodes::is_ready;
-use crate::resource::{Cache, ObjectKey};
 
 /// How often a batch of pods is counted. With more than [`PODS_PER_BATCH_MAX`] pods, a count needs several batches.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);

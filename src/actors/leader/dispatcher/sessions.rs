@@ -7,19 +7,17 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::Node;
+use kagero_raft::PeerId;
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::nodes::termination_notice_of;
 
 use super::readers::SentObjects;
 use super::{Dispatcher, is_stored_as_ready};
-use crate::actors::leader::node_status::Machine;
-use crate::actors::leader::session::readiness::StoredReadinessChanged;
-use crate::actors::leader::session::{
-    CloseSession, NodeSession, SessionDependencies, SessionTarget,
-};
-use crate::actors::protocol::registration::read_registration;
-use crate::actors::protocol::wire::Contact;
-use crate::raft::PeerId;
-use crate::resource::ObjectKey;
-use crate::resource::cache::nodes::termination_notice_of;
+use crate::leader::node_status::Machine;
+use crate::leader::session::readiness::StoredReadinessChanged;
+use crate::leader::session::{CloseSession, NodeSession, SessionDependencies, SessionTarget};
+use crate::protocol::registration::read_registration;
+use crate::protocol::wire::Contact;
 
 /// The maximum number of nodes checked in one batch. Opening connections to all of them takes a few milliseconds.
 const NODES_PER_BATCH_MAX: usize = 50;

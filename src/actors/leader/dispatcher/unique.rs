@@ -12,17 +12,17 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_raft::Term;
+use kagero_resource::cache::pods::{is_unique, node_name};
+use kagero_resource::{Cache, ObjectKey, Reply, Request, Status, Verb};
 
 use super::{Dispatcher, LeaderState};
-use crate::actors::leader::session::notifications::NodeReplied;
-use crate::actors::leader::session::{Assign, GrantLease};
-use crate::actors::protocol::errors::{stopping, too_early_to_delete};
-use crate::actors::protocol::messages::Submit;
-use crate::actors::protocol::node_messages::{WireMap, WirePod};
-use crate::actors::raft::peer::ReadIndex;
-use crate::raft::Term;
-use crate::resource::cache::pods::{is_unique, node_name};
-use crate::resource::{Cache, ObjectKey, Reply, Request, Status, Verb};
+use crate::leader::session::notifications::NodeReplied;
+use crate::leader::session::{Assign, GrantLease};
+use crate::protocol::errors::{stopping, too_early_to_delete};
+use crate::protocol::messages::Submit;
+use crate::protocol::node_messages::{WireMap, WirePod};
+use crate::raft::peer::ReadIndex;
 
 /// Time limit for a quorum to confirm that this node leads. Nodes send a new reply every two seconds.
 const CONFIRM_TIMEOUT_MS: u64 = 1_000;

@@ -14,10 +14,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use kagero_resource::limits::VALUES_MAX;
+use kagero_store::{Event, Revision};
 use tokio::time::Instant;
-
-use crate::resource::limits::VALUES_MAX;
-use crate::store::{Event, Revision};
 
 /// The informer yields after changes with this [`cost_bytes`]. Replacing so many bytes takes about 60 ms for the slowest
 /// pods.
@@ -193,11 +192,11 @@ fn object_count(json: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use kagero_store::Store;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::actors::testing::store;
-    use crate::store::Store;
+    use crate::testing::store;
 
     fn change(revision: Revision, old: Option<&Value>, new: &Value) -> Event {
         let record = |object: &Value| {

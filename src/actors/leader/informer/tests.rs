@@ -4,14 +4,14 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
+use kagero_env::machine::FakeMachine;
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::Partial;
+use kagero_store::{Command, Operation, ProposalId, Store, Transaction};
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::env::machine::FakeMachine;
-use crate::resource::ObjectKey;
-use crate::resource::cache::Partial;
-use crate::store::{Command, Operation, ProposalId, Store, Transaction};
 
 /// A message that a reader has received. Each `usize` is the number of changes in the message.
 #[derive(Debug)]

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::ObjectKey;
+use kagero_schedule::needs_scheduling;
+use kagero_store::Revision;
 
 use super::Scheduler;
-use crate::resource::ObjectKey;
-use crate::schedule::needs_scheduling;
-use crate::store::Revision;
 
 impl Scheduler {
     /// Handles the result of a binding. `revision` is the revision of the commit, or `None` if the binding failed.

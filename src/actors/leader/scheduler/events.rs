@@ -1,11 +1,10 @@
 //! The scheduler's Events, with the same wording as in Kubernetes.
 
 use k8s_openapi::api::core::v1::Pod;
-
-use crate::control::{EventSource, Level, event};
-use crate::env::entropy::Entropy;
-use crate::resource::{ObjectKey, Request};
-use crate::schedule::Binding;
+use kagero_control::{EventSource, Level, event};
+use kagero_env::entropy::Entropy;
+use kagero_resource::{ObjectKey, Request};
+use kagero_schedule::Binding;
 
 /// The Event for a pod that was bound to a node.
 pub(super) fn scheduled(

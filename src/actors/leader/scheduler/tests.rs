@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_env::clock::SystemClock;
+use kagero_env::entropy::Entropy;
+use kagero_resource::cache::storage::LOCAL_PATH;
+use kagero_resource::{ObjectKey, Writer};
 use serde_json::{Value, json};
 
 use super::{Preemption, SUBMITS_IN_FLIGHT_MAX, Scheduler, VICTIMS_PER_PLAN_MAX, first_victims};
-use crate::actors::protocol::messages::Submit;
-use crate::actors::test_leader::LeaderHandle;
-use crate::env::clock::SystemClock;
-use crate::env::entropy::Entropy;
-use crate::resource::cache::storage::LOCAL_PATH;
-use crate::resource::{ObjectKey, Writer};
+use crate::protocol::messages::Submit;
+use crate::test_leader::LeaderHandle;
 
 fn start_scheduler(leader: &LeaderHandle) -> Addr<Scheduler> {
     let submit = leader.0.clone().recipient();

@@ -4,30 +4,30 @@
 use actix::prelude::*;
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::Pod;
+use kagero_env::pace::Pace;
+use kagero_resource::cache::pods::has_finished_without_containers;
+use kagero_resource::{Cache, ObjectKey};
 use tokio::time::Instant;
 
 use super::{Assign, NodeSession};
-use crate::actors::protocol::node_messages::{WireMap, WirePod};
-use crate::env::pace::Pace;
-use crate::resource::cache::pods::has_finished_without_containers;
-use crate::resource::{Cache, ObjectKey};
+use crate::protocol::node_messages::{WireMap, WirePod};
 
 /// Sends the node all its pods, like an [`Assign`] with `full`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(in crate::actors::leader) struct AssignAll {
+pub(in crate::leader) struct AssignAll {
     /// The cache that contains the pods.
-    pub(in crate::actors::leader) cache: Cache,
+    pub(in crate::leader) cache: Cache,
     /// Each pod's key, and whether it is certain that no node has run the pod.
-    pub(in crate::actors::leader) pods: Vec<(ObjectKey, bool)>,
+    pub(in crate::leader) pods: Vec<(ObjectKey, bool)>,
     /// The objects that the pods read, such as ConfigMaps and Secrets.
-    pub(in crate::actors::leader) maps: Vec<WireMap>,
+    pub(in crate::leader) maps: Vec<WireMap>,
     /// Whether to poll the node at once, because pods wait for a lease.
-    pub(in crate::actors::leader) poll: bool,
+    pub(in crate::leader) poll: bool,
 }
 
 /// Encodes a pod for its node. `never_ran` means that it is certain that no node has run the pod.
-pub(in crate::actors::leader) fn encode_pod(pod: &Pod, never_ran: bool) -> WirePod {
+pub(in crate::leader) fn encode_pod(pod: &Pod, never_ran: bool) -> WirePod {
     let json = serde_json::to_vec(pod).expect("API objects have only string keys");
     WirePod {
         uid: pod.metadata.uid.clone().unwrap_or_default(),

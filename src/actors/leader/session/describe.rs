@@ -5,8 +5,8 @@ use actix::prelude::*;
 use serde_json::json;
 
 use super::NodeSession;
-use crate::actors::leader::node_status::{node_status, set_condition_times};
-use crate::actors::protocol::node_messages::NodeDescription;
+use crate::leader::node_status::{node_status, set_condition_times};
+use crate::protocol::node_messages::NodeDescription;
 
 impl NodeSession {
     /// Writes the node's description to the store, if it has changed.

@@ -1,11 +1,11 @@
 //! Turns the leader's messages to a node into frames. An *assignment* (the pods that the node must run, and the objects
 //! that they read) is split into parts of a bounded size.
 
+use kagero_env::frames::{Outbox, SendError};
 use tokio::sync::mpsc;
 
-use crate::actors::protocol::node_messages::{WireMap, WirePod};
-use crate::actors::protocol::wire::{FromDialler, ToNode};
-use crate::env::frames::{Outbox, SendError};
+use crate::protocol::node_messages::{WireMap, WirePod};
+use crate::protocol::wire::{FromDialler, ToNode};
 
 /// The size of one part of an assignment, in bytes. This is far below the size limit of a frame, so that heartbeats
 /// never wait long behind a part.

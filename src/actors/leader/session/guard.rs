@@ -5,16 +5,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use kagero_env::network::{Network, PeerRole};
+use kagero_resource::ObjectKey;
 use kagero_trust::Seals;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::SessionTarget;
 use super::addresses::AddressFilter;
-use crate::actors::protocol::node_messages::{HeldPod, NodeDescription, WirePod};
-use crate::actors::protocol::wire::ToLeader;
-use crate::env::network::{Network, PeerRole};
-use crate::resource::ObjectKey;
+use crate::protocol::node_messages::{HeldPod, NodeDescription, WirePod};
+use crate::protocol::wire::ToLeader;
 
 /// The size limit of a pod's status. A pod with the maximum of 256 containers needs about 200 KB.
 const STATUS_BYTES_MAX: usize = 256 << 10;
@@ -285,7 +285,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::actors::protocol::node_messages::{PodEvent, PodReport};
+    use crate::protocol::node_messages::{PodEvent, PodReport};
 
     fn guard(node: &str) -> WorkerGuard {
         let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();

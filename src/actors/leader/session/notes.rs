@@ -2,11 +2,11 @@
 //! written. The loss is acceptable, because an Event is only a hint for people.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_control::{EventSource, Level, event};
 
 use super::NodeSession;
-use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::actors::protocol::node_messages::PodEvent;
-use crate::control::{EventSource, Level, event};
+use crate::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
+use crate::protocol::node_messages::PodEvent;
 
 impl NodeSession {
     /// Writes the Events. They are rate-limited for each pod, and Events above the limit are dropped.

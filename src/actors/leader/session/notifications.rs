@@ -2,33 +2,33 @@
 //! pods to run.
 
 use actix::prelude::*;
+use kagero_raft::PeerId;
 
-use crate::actors::protocol::node_messages::HeldPod;
-use crate::raft::PeerId;
+use crate::protocol::node_messages::HeldPod;
 
 /// A session has opened, so its node must receive all its pods.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(in crate::actors) struct SessionReady {
+pub(crate) struct SessionReady {
     /// The node's name.
-    pub(in crate::actors) name: String,
+    pub(crate) name: String,
     /// The id of the node's current process (its incarnation).
-    pub(in crate::actors) id: PeerId,
+    pub(crate) id: PeerId,
     /// The pods that the node still has from an earlier epoch (the time before the cluster was recovered or restored).
-    pub(in crate::actors) held: Vec<HeldPod>,
+    pub(crate) held: Vec<HeldPod>,
 }
 
 /// A node has sent its description, in reply to a poll or to the opening of the session.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(in crate::actors) struct NodeReplied {
+pub(crate) struct NodeReplied {
     /// The node's name.
-    pub(in crate::actors) name: String,
+    pub(crate) name: String,
     /// The id of the node's current process (its incarnation).
-    pub(in crate::actors) id: PeerId,
+    pub(crate) id: PeerId,
     /// Identifies where the process runs, by the machine's boot id and the node's address. A restarted process can find
     /// the containers of the previous process only if both processes have the same `location`.
-    pub(in crate::actors) location: String,
+    pub(crate) location: String,
     /// The sequence number that the node gave the reply.
-    pub(in crate::actors) number: u64,
+    pub(crate) number: u64,
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use jiff::{SignedDuration, Timestamp};
+use kagero_resource::Request;
+use kagero_resource::cache::nodes::TerminationNotice;
 
 use super::{NodeSession, RETRY_DELAY_MS, is_retryable};
-use crate::actors::protocol::messages::Submit;
-use crate::actors::protocol::registration::announce_termination;
-use crate::resource::Request;
-use crate::resource::cache::nodes::TerminationNotice;
+use crate::protocol::messages::Submit;
+use crate::protocol::registration::announce_termination;
 
 /// Two deadlines count as equal if they differ by less than this tolerance. A node reports only the remaining time, so
 /// the computed deadline varies with the delay of the message.

@@ -1,21 +1,21 @@
 //! Tests of the leader's session with a node. The tests act as the node.
 
 use bytes::Bytes;
+use kagero_control::{Controller, NodeLifecycle};
+use kagero_env::clock::SystemClock;
+use kagero_env::frames::FRAME_BYTES_MAX;
+use kagero_env::network::Listener;
+use kagero_env::testing::network::TestNet;
+use kagero_resource::cache::reads::ReadTarget;
 use prometheus::Registry;
 
 use super::frames::FRAMES_BETWEEN_POLLS;
 use super::*;
-use crate::actors::leader::controllers::ControllerHost;
-use crate::actors::protocol::dial::{AcceptedConnection, receive_hello};
-use crate::actors::protocol::node_messages::NodeDescription;
-use crate::actors::protocol::wire::{FromDialler, FromListener};
-use crate::actors::test_leader::LeaderHandle;
-use crate::actors::testing::network::TestNet;
-use crate::control::{Controller, NodeLifecycle};
-use crate::env::clock::SystemClock;
-use crate::env::frames::FRAME_BYTES_MAX;
-use crate::env::network::Listener;
-use crate::resource::cache::reads::ReadTarget;
+use crate::leader::controllers::ControllerHost;
+use crate::protocol::dial::{AcceptedConnection, receive_hello};
+use crate::protocol::node_messages::NodeDescription;
+use crate::protocol::wire::{FromDialler, FromListener};
+use crate::test_leader::LeaderHandle;
 
 const ADDRESS: &str = "[fd00::1]:7443";
 
@@ -308,7 +308,7 @@ async fn a_termination_notice_is_written_once_and_can_be_withdrawn() {
     receive(&mut node).await;
     let notice_of = |node: &Value| {
         let node: k8s_openapi::api::core::v1::Node = serde_json::from_value(node.clone()).unwrap();
-        crate::resource::cache::nodes::termination_notice_of(&node)
+        kagero_resource::cache::nodes::termination_notice_of(&node)
     };
     send(&node, ToLeader::TerminationNotice(Some(30_000))).await;
     let stored_nodes = leader

@@ -13,7 +13,7 @@ use futures::stream::FuturesUnordered;
 
 use super::super::formation::ask_identity;
 use super::Joiner;
-use crate::actors::protocol::wire::Identity;
+use crate::protocol::wire::Identity;
 
 /// Returns the replicas' API addresses, taken from the first node that knows any. This node's own address is left out.
 #[derive(Message)]

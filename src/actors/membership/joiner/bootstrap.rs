@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use actix::prelude::*;
+use kagero_raft::{ClusterId, Configuration, PeerId};
 use rand::RngCore;
 use tokio::time::Instant;
 
@@ -13,8 +14,7 @@ use super::super::formation::{
     BootstrapReplies, all_have_answered, ask_to_join_new_cluster, first_configuration, majority,
 };
 use super::{Joiner, request_exit};
-use crate::actors::protocol::wire::Identity;
-use crate::raft::{ClusterId, Configuration, PeerId};
+use crate::protocol::wire::Identity;
 
 /// An attempt to bootstrap ended.
 #[derive(Message)]

@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_raft::ClusterId;
 use tokio::time::Instant;
 
 use super::{Joiner, request_exit};
-use crate::actors::protocol::client::{RpcError, RpcRequest};
-use crate::actors::protocol::errors::is_superseded;
-use crate::actors::protocol::wire::{Answer, Call, Contact};
-use crate::raft::ClusterId;
+use crate::protocol::client::{RpcError, RpcRequest};
+use crate::protocol::errors::is_superseded;
+use crate::protocol::wire::{Answer, Call, Contact};
 
 /// Timeout for admission. Admission writes a Node object through Raft, so it may have to wait for an election.
 const ADMIT_TIMEOUT_MS: u64 = 5_000;

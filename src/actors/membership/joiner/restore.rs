@@ -18,15 +18,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_env::clock::Clock;
+use kagero_raft::ClusterId;
 use tokio::time::Instant;
 
 use super::restore_plan::{LoadedArchive, NewEpoch, RestorePlanError, RestorePlanner};
 use super::{Action, Joiner};
-use crate::actors::archive::Archive;
-use crate::actors::protocol::wire::Identity;
-use crate::actors::raft::start_epoch::StartEpoch;
-use crate::env::clock::Clock;
-use crate::raft::ClusterId;
+use crate::archive::Archive;
+use crate::protocol::wire::Identity;
+use crate::raft::start_epoch::StartEpoch;
 
 /// The delay before retrying the archive after a failure. The delay must exceed a second, because two claims of the
 /// same process differ only in their timestamps, which are whole seconds.

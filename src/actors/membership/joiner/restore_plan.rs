@@ -12,23 +12,23 @@ use std::rc::Rc;
 
 use actix::prelude::*;
 use futures::future::join_all;
+use kagero_env::clock::Clock;
+use kagero_env::entropy::Entropy;
+use kagero_raft::{BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId};
+use kagero_resource::request::time;
+use kagero_store::Store;
 use rand::RngCore;
 
 use super::super::formation::{ask_identity, first_configuration};
 use super::JoinerConfig;
 use super::survivors::find_survivor;
-use crate::actors::archive::{
+use crate::archive::{
     Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, Purpose, SnapshotName, listed_nodes,
     restore_record,
 };
-use crate::actors::protocol::client::RpcClient;
-use crate::actors::protocol::wire::Identity;
-use crate::actors::raft::start_epoch::StartEpoch;
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::raft::{BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId};
-use crate::resource::request::time;
-use crate::store::Store;
+use crate::protocol::client::RpcClient;
+use crate::protocol::wire::Identity;
+use crate::raft::start_epoch::StartEpoch;
 
 /// The epoch that this node starts after a successful claim.
 #[derive(Debug)]
@@ -250,12 +250,13 @@ impl RestorePlanner {
 
 #[cfg(test)]
 mod tests {
+    use kagero_env::clock::SystemClock;
+    use kagero_env::testing::network::TestNet;
+    use kagero_env::testing::objects::MemoryObjectStore;
+    use kagero_raft::PeerId;
+
     use super::*;
-    use crate::actors::testing::host::contact;
-    use crate::actors::testing::network::TestNet;
-    use crate::actors::testing::objects::MemoryObjectStore;
-    use crate::env::clock::SystemClock;
-    use crate::raft::PeerId;
+    use crate::testing::host::contact;
 
     fn planner(bucket: &MemoryObjectStore) -> RestorePlanner {
         let config = JoinerConfig {

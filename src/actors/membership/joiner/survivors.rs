@@ -11,12 +11,12 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures::StreamExt;
 use futures::stream;
+use kagero_raft::PeerId;
 use tokio::time::Instant;
 
-use crate::actors::archive::ListedNode;
-use crate::actors::protocol::client::{RpcClient, RpcRequest};
-use crate::actors::protocol::wire::{Answer, Call};
-use crate::raft::PeerId;
+use crate::archive::ListedNode;
+use crate::protocol::client::{RpcClient, RpcRequest};
+use crate::protocol::wire::{Answer, Call};
 
 /// The timeout for one node's answer. A request to a machine that is gone uses up the whole timeout.
 const REQUEST_TIMEOUT_MS: u64 = 2_000;

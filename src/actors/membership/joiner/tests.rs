@@ -6,15 +6,15 @@ mod next_action;
 use std::collections::BTreeMap;
 
 use actix::prelude::*;
+use kagero_env::testing::network::TestNet;
 
 use super::apis::FindApiAddresses;
 use super::*;
-use crate::actors::membership::formation::first_configuration;
-use crate::actors::protocol::recovery::{MakePromise, Promise};
-use crate::actors::testing::host::contact;
-use crate::actors::testing::network::TestNet;
-use crate::actors::testing::peer::silent_peer;
-use crate::actors::testing::seed::serve_identity;
+use crate::membership::formation::first_configuration;
+use crate::protocol::recovery::{MakePromise, Promise};
+use crate::testing::host::contact;
+use crate::testing::peer::silent_peer;
+use crate::testing::seed::serve_identity;
 
 const OUR_CLUSTER: u64 = 1;
 const OTHER_CLUSTER: u64 = 2;

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use kagero_raft::{MemberCandidate, PeerId};
+use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
+use kagero_store::{Record, Revision, View};
+
 use super::healthy_candidate;
-use crate::actors::protocol::registration;
-use crate::actors::protocol::wire::Contact;
-use crate::raft::{MemberCandidate, PeerId};
-use crate::resource::cache::nodes::{is_ready, termination_notice_of};
-use crate::store::{Record, Revision, View};
+use crate::protocol::registration;
+use crate::protocol::wire::Contact;
 
 const NODES_PREFIX: &str = "nodes/";
 /// The maximum number of Nodes that one call of `refresh` decodes. Decoding this many takes a few milliseconds. A new
@@ -81,11 +82,11 @@ fn decode_node(record: &Record) -> Option<KnownNode> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use kagero_resource::Verb;
+    use kagero_store::{Operation, Store};
 
     use super::*;
-    use crate::actors::protocol::registration::register;
-    use crate::resource::Verb;
-    use crate::store::{Operation, Store};
+    use crate::protocol::registration::register;
 
     fn put_node(name: &str, id: u64) -> Operation {
         let contact = Contact {
@@ -104,7 +105,7 @@ mod tests {
             token: None,
             process: None,
             api_at_gateway: false,
-            pod_network: crate::env::data_plane::mode::PodNetworkInfo::default(),
+            pod_network: kagero_env::data_plane::mode::PodNetworkInfo::default(),
         };
         let Verb::Create(object) = register(None, PeerId(id), &contact).verb else {
             panic!("expected a create request");

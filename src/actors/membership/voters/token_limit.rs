@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use kagero_resource::Status;
+use kagero_store::View;
+
 use super::known_nodes::KnownNodes;
-use crate::actors::protocol::wire::Contact;
-use crate::resource::Status;
-use crate::store::View;
+use crate::protocol::wire::Contact;
 
 /// The maximum number of Nodes per token. A larger cluster uses several tokens.
 const NODES_MAX: usize = 500;
@@ -60,13 +61,14 @@ impl TokenLimit {
 
 #[cfg(test)]
 mod tests {
+    use kagero_raft::PeerId;
+    use kagero_resource::Verb;
+    use kagero_store::Store;
+
     use super::*;
-    use crate::actors::protocol::registration::register;
-    use crate::actors::testing::host::contact;
-    use crate::actors::testing::store::write;
-    use crate::raft::PeerId;
-    use crate::resource::Verb;
-    use crate::store::Store;
+    use crate::protocol::registration::register;
+    use crate::testing::host::contact;
+    use crate::testing::store::write;
 
     fn worker(name: &str, token: &str) -> Contact {
         Contact {

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 use bytes::Bytes;
+use kagero_raft::{ClusterId, Index, Input, PeerId, Term};
+use kagero_store::Snapshot;
 
 use super::super::member::Member;
 use super::super::start_epoch::StartEpoch;
 use super::RaftPeer;
-use crate::raft::{ClusterId, Index, Input, PeerId, Term};
-use crate::store::Snapshot;
 
 /// Get the applied state. Returns `None` unless this peer is the leader and has applied an entry of its own term.
 #[derive(Message, Clone, Copy, Debug)]

@@ -6,12 +6,12 @@
 
 use actix::prelude::*;
 use bytes::Bytes;
+use kagero_raft::{Input, Ready};
+use kagero_store::Outcome;
 use tokio::sync::oneshot;
 
 use super::super::member::PendingRequest;
 use super::{ProposeError, RaftPeer};
-use crate::raft::{Input, Ready};
-use crate::store::Outcome;
 
 /// The maximum size of a batch of proposals, in bytes. One append message can carry this many bytes.
 const PROPOSED_BYTES_MAX: usize = 256 << 10;

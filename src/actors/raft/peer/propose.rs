@@ -3,15 +3,15 @@
 //! Nothing is retried here. The caller decides about retries, and gives an id to each transaction that it may retry.
 
 use actix::prelude::*;
+use kagero_raft::{Rejected, Term};
+use kagero_store::{Command, Outcome, ProposalId, RecallResult, Revision, Transaction};
 use tokio::sync::oneshot;
 
 use super::super::pending::NoOutcome;
 use super::RaftPeer;
 use super::batch::Proposals;
-use crate::actors::protocol::commit::ProposeError;
-use crate::actors::raft::state_quota::WriteOrigin;
-use crate::raft::{Rejected, Term};
-use crate::store::{Command, Outcome, ProposalId, RecallResult, Revision, Transaction};
+use crate::protocol::commit::ProposeError;
+use crate::raft::state_quota::WriteOrigin;
 
 /// While a member lags far behind, the leader refuses transactions of at least this many bytes. Otherwise the member
 /// would need a snapshot, and its clients would wait for seconds. Smaller transactions are nearly all of a cluster's

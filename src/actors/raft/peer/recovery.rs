@@ -5,7 +5,7 @@
 //! A [`Member`] holds the peer's Raft core and store for one epoch. `self.member` is for the current epoch, and
 //! `self.previous` is for an epoch that the peer has left.
 //!
-//! `crate::raft::recovery` defines the protocol and says why it is safe. The coordinator (`actors/recovery.rs`) decides
+//! `kagero_raft::recovery` defines the protocol and says why it is safe. The coordinator (`actors/recovery.rs`) decides
 //! whether to recover.
 
 use std::collections::BTreeMap;
@@ -13,16 +13,14 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 use bytes::Bytes;
+use kagero_raft::{ClusterId, Configuration, Input, PeerId, Position, RaftSummary, Role};
+use kagero_store::Revision;
 
 use super::super::member::{Member, RecoveredEpoch};
 use super::{Published, RaftPeer, SoftState};
-use crate::actors::epoch::initial_state;
-use crate::actors::protocol::messages::LostLeadership;
-use crate::actors::protocol::recovery::{
-    BeginEpoch, BeginRefused, MakePromise, Promise, PromiseRefused,
-};
-use crate::raft::{ClusterId, Configuration, Input, PeerId, Position, RaftSummary, Role};
-use crate::store::Revision;
+use crate::epoch::initial_state;
+use crate::protocol::messages::LostLeadership;
+use crate::protocol::recovery::{BeginEpoch, BeginRefused, MakePromise, Promise, PromiseRefused};
 
 /// Get this peer's state in Raft; `None` outside of a cluster.
 #[derive(Message, Debug)]

@@ -3,9 +3,9 @@
 //! The peer still answers other peers. It only stops starting elections.
 
 use actix::prelude::*;
+use kagero_raft::ClusterId;
 
 use super::RaftPeer;
-use crate::raft::ClusterId;
 
 /// Stop standing for election, because the leader's configuration no longer contains this peer. The message is ignored
 /// unless the peer is in this cluster and epoch (a generation of the cluster).
@@ -36,12 +36,12 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
+    use kagero_raft::{BOOTSTRAP_INDEX, BOOTSTRAP_TERM, Configuration, Envelope, Message, PeerId};
     use tokio::time::sleep;
 
     use super::super::{EnvelopesReceived, StartRaft};
     use super::*;
-    use crate::actors::testing::peer::recorded_peer;
-    use crate::raft::{BOOTSTRAP_INDEX, BOOTSTRAP_TERM, Configuration, Envelope, Message, PeerId};
+    use crate::testing::peer::recorded_peer;
 
     const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 0 };
 

@@ -9,11 +9,11 @@
 
 use actix::prelude::*;
 use bytes::Bytes;
+use kagero_raft::{ClusterId, Index, Input};
+use kagero_store::Snapshot;
 
 use super::super::member::Member;
 use super::RaftPeer;
-use crate::raft::{ClusterId, Index, Input};
-use crate::store::Snapshot;
 
 /// The number of bytes encoded between two yields. One chunk takes a few milliseconds at about 100 MB/s.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -90,12 +90,13 @@ impl Handler<SnapshotEncoded> for RaftPeer {
 
 #[cfg(test)]
 mod tests {
+    use kagero_raft::{Change, Configuration, Envelope, Message as RaftMessage, PeerId, Status};
+    use kagero_store::{Operation, Transaction};
+
     use super::super::{EnvelopesReceived, GetStatus, Propose, Reconfigure, StartRaft};
     use super::*;
-    use crate::actors::raft::state_quota::WriteOrigin;
-    use crate::actors::testing::peer::silent_peer;
-    use crate::raft::{Change, Configuration, Envelope, Message as RaftMessage, PeerId, Status};
-    use crate::store::{Operation, Transaction};
+    use crate::raft::state_quota::WriteOrigin;
+    use crate::testing::peer::silent_peer;
 
     const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 0 };
     const LEADER: PeerId = PeerId(1);

@@ -4,16 +4,16 @@
 use std::time::Duration;
 
 use actix::Addr;
+use kagero_raft::{ClusterId, Configuration, Envelope, Message, PeerId, Rejected};
+use kagero_store::{Operation, Transaction};
 use tokio::time::sleep;
 
 use super::{EnvelopesReceived, GetStatus, Propose, RaftPeer, StartRaft};
-use crate::actors::protocol::commit::ProposeError;
-use crate::actors::protocol::wire::Contact;
-use crate::actors::raft::state_quota::WriteOrigin;
-use crate::actors::testing::host::contact;
-use crate::actors::testing::peer::recorded_peer;
-use crate::raft::{ClusterId, Configuration, Envelope, Message, PeerId, Rejected};
-use crate::store::{Operation, Transaction};
+use crate::protocol::commit::ProposeError;
+use crate::protocol::wire::Contact;
+use crate::raft::state_quota::WriteOrigin;
+use crate::testing::host::contact;
+use crate::testing::peer::recorded_peer;
 
 const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 0 };
 const LEADER: PeerId = PeerId(1);

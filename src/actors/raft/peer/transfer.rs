@@ -3,9 +3,9 @@
 //! The message has no reply. The caller sees the result when the peer publishes its new role.
 
 use actix::prelude::*;
+use kagero_raft::{Input, PeerId};
 
 use super::RaftPeer;
-use crate::raft::{Input, PeerId};
 
 /// Transfer leadership to this voter. A peer that is not the leader ignores this message.
 #[derive(Message, Clone, Copy, Debug)]

@@ -7,8 +7,9 @@
 //! Checking the leader is enough. Other nodes decode only the objects of their own pods. The next leader will decode
 //! the same objects as this leader, and so will need the same amount of memory.
 
-use crate::actors::protocol::commit::Refused;
-use crate::env::memory_shortage::{MemoryShortage, MemoryUsage};
+use kagero_env::memory_shortage::{MemoryShortage, MemoryUsage};
+
+use crate::protocol::commit::Refused;
 
 /// Above this percentage of its memory limit, the process rejects writes that make the state larger. The remaining
 /// memory is needed for work in progress, and for one encoded snapshot of the state. Also, another node may become the
@@ -65,8 +66,9 @@ impl MemoryMonitor {
 mod tests {
     use std::rc::Rc;
 
+    use kagero_env::machine::FakeMachine;
+
     use super::*;
-    use crate::env::machine::FakeMachine;
 
     #[tokio::test(start_paused = true)]
     async fn writes_are_refused_while_memory_usage_is_high() {

@@ -3,11 +3,11 @@
 
 use std::rc::Rc;
 
+use kagero_env::machine::FakeMachine;
+use kagero_store::{Command, ProposalId, Store};
 use serde_json::json;
 
 use super::*;
-use crate::env::machine::FakeMachine;
-use crate::store::{Command, ProposalId, Store};
 
 /// A quota of 16 MiB, with a reserve of 1 MiB.
 const QUOTA: u64 = QUOTA_BYTES_MIN;

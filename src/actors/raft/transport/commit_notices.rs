@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::raft::{Envelope, Index, Message, PeerId};
+use kagero_raft::{Envelope, Index, Message, PeerId};
 
 /// How long a notice is delayed. With the rounding of timers, the real delay is at most 2 ms. Watches on a follower see
 /// changes that much later.
@@ -68,8 +68,9 @@ fn makes_notice_redundant(envelope: &Envelope, notice: &Envelope) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use kagero_raft::{ClusterId, Term};
+
     use super::*;
-    use crate::raft::{ClusterId, Term};
 
     const PEER: PeerId = PeerId(2);
 

@@ -5,22 +5,22 @@ use std::rc::Rc;
 
 use actix::prelude::*;
 use async_trait::async_trait;
+use kagero_env::data_plane::{
+    DataPlane, MachineRoutes, NameChanges, NoDataPlane, PodPolicies, Problems, ServiceChanges,
+};
+use kagero_env::testing::network::TestNet;
+use kagero_raft::{PeerId, Role};
+use kagero_store::Store;
 use tokio::sync::{mpsc, watch};
 
 use super::*;
-use crate::actors::replica::Replica;
-use crate::actors::services::table::UNUSED_MEMORY_TICKS;
-use crate::actors::services::{Dependencies, ServiceProxy};
-use crate::actors::testing::host::{env, eventually};
-use crate::actors::testing::network::TestNet;
-use crate::actors::testing::secured::WriteRecorder;
-use crate::actors::testing::store::{published, write};
-use crate::actors::worker::agent::ServicesChanged;
-use crate::env::data_plane::{
-    DataPlane, MachineRoutes, NameChanges, NoDataPlane, PodPolicies, Problems, ServiceChanges,
-};
-use crate::raft::{PeerId, Role};
-use crate::store::Store;
+use crate::replica::Replica;
+use crate::services::table::UNUSED_MEMORY_TICKS;
+use crate::services::{Dependencies, ServiceProxy};
+use crate::testing::host::{env, eventually};
+use crate::testing::secured::WriteRecorder;
+use crate::testing::store::{published, write};
+use crate::worker::agent::ServicesChanged;
 
 /// Services may take 1 MiB of this. A binding with 20 endpoints takes 19 KB.
 const PROCESS_MEMORY_BYTES: u64 = 8 << 20;

@@ -5,14 +5,14 @@
 //! `worker/renewal.rs` decides when to ask.
 
 use actix::prelude::*;
+use kagero_agent::{Desired, Input, Uid};
+use kagero_resource::pod_certificate::Verdict;
 
 use super::NodeAgent;
 use super::tokens::ask_leader;
-use crate::actors::protocol::node_messages::{PodEvent, WritePodEvents};
-use crate::actors::protocol::wire::{Answer, Call};
-use crate::actors::protocol::workers::{PodCertificateCall, PodName};
-use crate::agent::{Desired, Input, Uid};
-use crate::resource::pod_certificate::Verdict;
+use crate::protocol::node_messages::{PodEvent, WritePodEvents};
+use crate::protocol::wire::{Answer, Call};
+use crate::protocol::workers::{PodCertificateCall, PodName};
 
 /// The maximum number of requests per call of `ask_for_certificates`. A request may need a new key. Generating a key
 /// blocks the thread for a millisecond, and the same thread runs Raft.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, Secret};
+use kagero_agent::{Data, DefinitionRoom, DesiredPod, Uid};
+use kagero_resource::cache::reads::ReadTarget;
 use serde::de::DeserializeOwned;
 use tracing::error;
 
-use crate::actors::protocol::node_messages::{WireMap, WirePod};
-use crate::agent::{Data, DefinitionRoom, DesiredPod, Uid};
-use crate::resource::cache::reads::ReadTarget;
+use crate::protocol::node_messages::{WireMap, WirePod};
 
 /// A decoded assignment.
 #[derive(Default)]

@@ -7,7 +7,7 @@ use actix::prelude::*;
 use futures::future::OptionFuture;
 
 use super::{NodeAgent, USAGE_TIMEOUT};
-use crate::actors::protocol::node_messages::{DescribeNode, NodeDescription};
+use crate::protocol::node_messages::{DescribeNode, NodeDescription};
 
 /// The time limit for the container engine to report its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);

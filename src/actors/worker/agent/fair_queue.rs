@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use kagero_agent::{Operation, Uid};
+
 use super::QueuedOperation;
-use crate::agent::{Operation, Uid};
 
 /// The queue. Invariants: `order` contains each key of `queued` exactly once, and no queue in `queued` is empty.
 #[derive(Default)]

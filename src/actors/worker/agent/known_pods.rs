@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kagero_agent::Uid;
 
-use crate::actors::protocol::node_messages::{AssignPods, WirePod};
-use crate::agent::Uid;
+use crate::protocol::node_messages::{AssignPods, WirePod};
 
 /// The pods as they were last assigned. The JSON is shared with the session.
 #[derive(Default)]

@@ -10,13 +10,13 @@
 use std::rc::Rc;
 
 use actix::prelude::*;
+use kagero_agent::{Input, LeaderTerm, LeaseGrant, Leases};
+use kagero_env::checkpoint::{Checkpoint, NoCheckpoint};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use super::NodeAgent;
-use crate::actors::protocol::node_messages::LeasePods;
-use crate::agent::{Input, LeaderTerm, LeaseGrant, Leases};
-use crate::env::checkpoint::{Checkpoint, NoCheckpoint};
+use crate::protocol::node_messages::LeasePods;
 
 /// Saves the leases to a [`Checkpoint`], which outlives this process, and remembers the last saved value.
 pub struct LeaseStore {
@@ -127,8 +127,9 @@ impl Handler<LeasePods> for NodeAgent {
 mod tests {
     use std::time::Duration;
 
+    use kagero_env::checkpoint::MemoryCheckpoint;
+
     use super::*;
-    use crate::env::checkpoint::MemoryCheckpoint;
 
     #[test]
     fn saved_leases_survive_a_process_restart_but_not_a_reboot() {

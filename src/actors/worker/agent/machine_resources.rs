@@ -4,9 +4,9 @@
 use std::rc::Rc;
 
 use actix::prelude::*;
+use kagero_agent::{Input, MEASURE_INTERVAL, Measurement, Resource};
 
 use super::{NodeAgent, USAGE_TIMEOUT};
-use crate::agent::{Input, MEASURE_INTERVAL, Measurement, Resource};
 
 #[derive(Message)]
 #[rtype(result = "()")]

@@ -7,11 +7,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_agent::{Failure, Input, Operation, Outcome};
+use kagero_env::data_plane::DataPlane;
 use tokio::time::timeout;
 
 use super::{NodeAgent, QueuedOperation};
-use crate::agent::{Failure, Input, Operation, Outcome};
-use crate::env::data_plane::DataPlane;
 
 /// Each time this timeout passes, all held starts are reported as failed. This lets the pods' statuses show why the
 /// pods wait, and lets a pod be deleted in the meantime. The agent retries the failed starts.

@@ -5,14 +5,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_agent::{Check, EventContent, Input, PlannedProbe, Verdict};
+use kagero_env::weak_map::WeakMap;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::NodeAgent;
-use crate::actors::protocol::node_messages::PodEvent;
-use crate::actors::worker::checks::check;
-use crate::agent::{Check, EventContent, Input, PlannedProbe, Verdict};
-use crate::env::weak_map::WeakMap;
+use crate::protocol::node_messages::PodEvent;
+use crate::worker::checks::check;
 
 /// The maximum number of concurrent probe commands. Each command takes a few milliseconds of CPU. If a hundred commands
 /// started together, they would all time out, and healthy containers would be restarted.
@@ -74,7 +74,7 @@ impl NodeAgent {
         let (limits, me) = (Rc::clone(&self.probe_limits), ctx.address());
         // Thousands of probes may be due together, and each may need a TLS handshake.
         let turn = self.turns.enter_as("probe");
-        tokio::task::spawn_local(async move {
+        kagero_env::task::spawn(async move {
             tokio::time::sleep(delay).await;
             let is_command = matches!(probe.check, Check::Exec(_));
             let running_check = check(&*runtime, &*prober, &probe.id, &probe.check, probe.timeout);

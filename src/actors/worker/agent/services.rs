@@ -2,9 +2,9 @@
 //! the container's environment variables.
 
 use actix::prelude::*;
+use kagero_agent::ServiceLinks;
 
 use super::NodeAgent;
-use crate::agent::ServiceLinks;
 
 /// The Services have changed. The message contains all Services that have a cluster IP.
 #[derive(Message)]

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use kagero_agent::{Operation, Uid};
+
 use super::QueuedOperation;
-use crate::agent::{Operation, Uid};
 
 /// While this many operations run, only a pod without a running operation may start one. The limit is higher than the
 /// number of pods on a node.

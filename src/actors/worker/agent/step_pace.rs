@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use actix::{AsyncContext, Context};
+use kagero_agent::Input;
 
 use super::NodeAgent;
-use crate::agent::Input;
 
 /// The shortest pause before an extra tick. Other tasks on the thread run during the pause.
 const PAUSE_MIN: Duration = Duration::from_millis(20);

@@ -4,15 +4,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
+use kagero_env::runtime::{LOG_PIECES_MAX, LogPieces, LogQuery};
+use kagero_resource::Status;
 
 use super::NodeAgent;
-use crate::actors::cancellation::Cancellable;
-use crate::actors::protocol::messages::{LogOptions, LogStream};
-use crate::actors::protocol::node_messages::ReadLog;
-use crate::actors::protocol::streams::{ConnectStream, StreamTarget};
-use crate::env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
-use crate::env::runtime::{LOG_PIECES_MAX, LogPieces, LogQuery};
-use crate::resource::Status;
+use crate::cancellation::Cancellable;
+use crate::protocol::messages::{LogOptions, LogStream};
+use crate::protocol::node_messages::ReadLog;
+use crate::protocol::streams::{ConnectStream, StreamTarget};
 
 /// The timeout for opening a log. It is shorter than the caller's timeout, so that the caller receives a precise error.
 const OPEN_LOG_TIMEOUT: Duration = Duration::from_secs(8);
@@ -148,7 +148,7 @@ fn bad_request(message: String) -> Status {
 fn forward_log(mut pieces: LogPieces, options: &LogOptions) -> LogStream {
     let (sender, receiver) = tokio::sync::mpsc::channel(LOG_PIECES_MAX);
     let mut bytes_left = options.limit_bytes.unwrap_or(u64::MAX);
-    actix_rt::spawn(async move {
+    kagero_env::task::spawn(async move {
         // End the stream when the client disconnects, even while nothing is logged.
         while bytes_left > 0 {
             let piece = tokio::select! {

@@ -4,14 +4,14 @@
 
 use std::cell::Cell;
 
+use kagero_agent::{ContainerRecord, ContainerState, Exit, PodRef, SandboxRecord};
+use kagero_env::clock::SystemClock;
+use kagero_env::testing::runtime::IdleRuntime;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::actors::protocol::lease::LEASE;
-use crate::actors::protocol::node_messages::{DescribeNode, LeasePods, WirePod};
-use crate::actors::testing::runtime::IdleRuntime;
-use crate::agent::{ContainerRecord, ContainerState, Exit, PodRef, SandboxRecord};
-use crate::env::clock::SystemClock;
+use crate::protocol::lease::LEASE;
+use crate::protocol::node_messages::{DescribeNode, LeasePods, WirePod};
 
 /// Ignores reports.
 struct ReportSink;
@@ -39,7 +39,7 @@ fn start_agent_with_runtime(runtime: IdleRuntime) -> Addr<NodeAgent> {
         memory_bytes: 1,
         pods_max: 110,
         runtime: "idle",
-        services: crate::agent::ServiceLinks::default(),
+        services: kagero_agent::ServiceLinks::default(),
     };
     let runtime = Rc::new(runtime);
     let clock = Rc::new(SystemClock::new());

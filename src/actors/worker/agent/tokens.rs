@@ -14,26 +14,26 @@ use actix::prelude::*;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use kagero_agent::{Data, Desired, Input, LeaderTerm, Uid};
+use kagero_env::entropy::Entropy;
+use kagero_env::signer::Signer;
+use kagero_resource::ObjectKey;
+use kagero_resource::account_token::PodTokens;
+use kagero_resource::cache::pods::is_terminated;
+use kagero_resource::cache::reads::ReadTarget;
+use kagero_resource::node_reads::{ClusterScopedObjects, PodClusterRefs};
+use kagero_resource::pod_certificate::carrier;
+use kagero_store::View;
 use kagero_trust::signer_fingerprint;
 use tokio::sync::watch;
 
 use super::NodeAgent;
-use crate::actors::protocol::client::{RpcClient, RpcRequest};
-use crate::actors::protocol::wire::{Answer, Call};
-use crate::actors::protocol::workers::PodName;
-use crate::actors::raft::cluster_view::ClusterView;
-use crate::actors::worker::current_leader::{CurrentLeader, GetCurrentLeader};
-use crate::actors::worker::renewal::Renewal;
-use crate::agent::{Data, Desired, Input, LeaderTerm, Uid};
-use crate::env::entropy::Entropy;
-use crate::env::signer::Signer;
-use crate::resource::ObjectKey;
-use crate::resource::account_token::PodTokens;
-use crate::resource::cache::pods::is_terminated;
-use crate::resource::cache::reads::ReadTarget;
-use crate::resource::node_reads::{ClusterScopedObjects, PodClusterRefs};
-use crate::resource::pod_certificate::carrier;
-use crate::store::View;
+use crate::protocol::client::{RpcClient, RpcRequest};
+use crate::protocol::wire::{Answer, Call};
+use crate::protocol::workers::PodName;
+use crate::raft::cluster_view::ClusterView;
+use crate::worker::current_leader::{CurrentLeader, GetCurrentLeader};
+use crate::worker::renewal::Renewal;
 
 /// How often to check whether tokens must be created or renewed. A new pod gets its first tokens at the first check
 /// after this node has received the pod's service account.
@@ -479,10 +479,10 @@ impl Handler<TokensAnswered> for NodeAgent {
 
 #[cfg(test)]
 mod tests {
+    use kagero_agent::DesiredPod;
     use serde_json::json;
 
     use super::*;
-    use crate::agent::DesiredPod;
 
     /// A token may have a lifetime of a year, but it becomes invalid as soon as the secret that signed it is removed.
     #[test]

@@ -4,10 +4,10 @@
 use actix::prelude::*;
 
 use super::{LeaderSession, ReceivedFromLeader, SessionId};
-use crate::actors::protocol::node_messages::{
+use crate::protocol::node_messages::{
     AssignPods, AssignRefused, PodEvent, PodReport, WritePodEvents,
 };
-use crate::actors::protocol::wire::ToLeader;
+use crate::protocol::wire::ToLeader;
 
 /// The maximum number of reports in one frame. A usual report has a few KB.
 const REPORTS_MAX: usize = 256;

@@ -7,21 +7,22 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use kagero_agent::NodeInfo;
+use kagero_env::checkpoint::{Checkpoint, MemoryCheckpoint, NoCheckpoint};
+use kagero_env::clock::SystemClock;
+use kagero_env::entropy::Entropy;
+use kagero_env::testing::network::TestNet;
+use kagero_env::testing::runtime::IdleRuntime;
+use kagero_env::worker_threads::WorkerThreads;
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::reads::ReadTarget;
+
 use super::*;
-use crate::actors::membership::joiner::JoinerConfig;
-use crate::actors::protocol::client::RpcClient;
-use crate::actors::testing::host::contact;
-use crate::actors::testing::network::TestNet;
-use crate::actors::testing::peer::silent_peer;
-use crate::actors::testing::runtime::IdleRuntime;
-use crate::actors::worker::agent::LeaseStore;
-use crate::agent::NodeInfo;
-use crate::env::checkpoint::{Checkpoint, MemoryCheckpoint, NoCheckpoint};
-use crate::env::clock::SystemClock;
-use crate::env::entropy::Entropy;
-use crate::env::worker_threads::WorkerThreads;
-use crate::resource::ObjectKey;
-use crate::resource::cache::reads::ReadTarget;
+use crate::membership::joiner::JoinerConfig;
+use crate::protocol::client::RpcClient;
+use crate::testing::host::contact;
+use crate::testing::peer::silent_peer;
+use crate::worker::agent::LeaseStore;
 
 const OWN_ID: PeerId = PeerId(1);
 
@@ -64,7 +65,7 @@ fn session_with_threads(
         memory_bytes: 1,
         pods_max: 110,
         runtime: "idle",
-        services: crate::agent::ServiceLinks::default(),
+        services: kagero_agent::ServiceLinks::default(),
     };
     let runtime = Rc::new(IdleRuntime::new(delay.clone()));
     let mut started_agent = None;

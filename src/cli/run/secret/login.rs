@@ -7,10 +7,9 @@ use std::rc::Rc;
 
 use anyhow::Context;
 use clap::Args;
-
-use crate::env::clock::SystemClock;
-use crate::env::issuer::Issuer;
-use crate::http::{Login, LoginRules};
+use kagero_env::clock::SystemClock;
+use kagero_env::issuer::Issuer;
+use kagero_http::{Login, LoginRules};
 
 /// The options for OpenID Connect.
 #[derive(Args, Clone, Debug)]

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
 use serde_json::{Value, json};
 
-use crate::control::world::{World, template};
-use crate::control::{Controller, NodeLifecycle, ReplicaSets};
-use crate::resource::ObjectKey;
-use crate::resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
+use crate::world::{World, template};
+use crate::{Controller, NodeLifecycle, ReplicaSets};
 
 const CONTROLLERS: [&dyn Controller; 2] = [&NodeLifecycle, &ReplicaSets];
 

@@ -8,8 +8,8 @@ use reqwest::StatusCode;
 use serde::Deserialize;
 
 use super::{Aws, PAGES_MAX, parse_xml};
-use crate::env::cloud::scale_set::ScaleSet;
-use crate::env::cloud::{CloudError, Machine, POOL_TAG, StartAnswer};
+use crate::cloud::scale_set::ScaleSet;
+use crate::cloud::{CloudError, Machine, POOL_TAG, StartAnswer};
 
 /// The name and version of the Auto Scaling API.
 const SCALING_API: (&str, &str) = ("autoscaling", "2011-01-01");

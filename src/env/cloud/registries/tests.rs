@@ -7,8 +7,8 @@ use fake_clouds::State;
 use hyper::{Request, Response};
 
 use super::*;
-use crate::env::clock::SystemClock;
-use crate::env::cloud::{Web, aws, azure, gcp};
+use crate::clock::SystemClock;
+use crate::cloud::{Web, aws, azure, gcp};
 
 /// Answers the requests for registry tokens. Passes all other requests to the fake clouds, as if the machine `n1` had
 /// sent them.

@@ -1,7 +1,7 @@
 //! Tests the handshake over in-memory pipes.
 
 use super::*;
-use crate::env::network::BoxStream;
+use crate::network::BoxStream;
 
 fn connected_streams() -> (BoxStream, DuplexStream) {
     let (local, peer) = duplex(PIPE_BYTES);

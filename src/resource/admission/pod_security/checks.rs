@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::Level;
-use crate::resource::cache::pods::METADATA_SERVICE_ANNOTATION;
-use crate::resource::version::KUBERNETES_MINOR;
+use crate::cache::pods::METADATA_SERVICE_ANNOTATION;
+use crate::version::KUBERNETES_MINOR;
 
 // Update the rules when Kagero moves to a later Kubernetes version: 1.34 forbids the field `host` in probes, 1.35
 // relaxes some rules for pods with `hostUsers: false`, and 1.37 allows more sysctls.

@@ -3,8 +3,8 @@
 use jiff::tz::{Offset, TimeZone};
 use jiff::{Timestamp, Zoned};
 
-use crate::resource::cron;
-use crate::resource::limits::truncated;
+use crate::cron;
+use crate::limits::truncated;
 
 /// Calls the getter `name` (such as `getHours`) on a time. The time zone is `zone`, or UTC by default. Returns `None`
 /// if there is no such getter.

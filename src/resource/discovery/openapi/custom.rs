@@ -6,9 +6,9 @@ use serde_json::{Map, Value, json};
 
 use super::parts::{self, DOCUMENT_BYTES_MAX};
 use super::{FORMAT_VERSION, Served, component_name, document_of, reference};
-use crate::resource::custom::Resource;
-use crate::resource::fnv;
-use crate::resource::schema;
+use crate::custom::Resource;
+use crate::fnv;
+use crate::schema;
 
 /// The entries of `/openapi/v3` for the groups of custom resources, to be added to the `paths` of [`super::index`].
 pub fn index_entries(resources: &[Resource]) -> Map<String, Value> {
@@ -87,8 +87,9 @@ fn full_schema(mut root_schema: Value, kind: &Served<'_>) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use crate::world::World;
+
     use super::*;
-    use crate::control::world::World;
 
     #[test]
     fn each_version_has_its_own_schema_and_is_counted_if_left_out() {
@@ -102,7 +103,7 @@ mod tests {
             let definition = json!({"metadata": {"name": format!("things.{group}")}, "spec": spec});
             world.create("customresourcedefinitions.apiextensions.k8s.io", definition);
         }
-        let resources = crate::resource::custom::all(&world.view(), None);
+        let resources = crate::custom::all(&world.view(), None);
         assert_eq!(document(&resources).matches("v2 of b.test").count(), 1);
         let (_, _, info) = parts::to_json(parts::from_documents(resource_documents(&resources)), 1);
         assert!(info.to_string().contains("left out: 3."), "{info}");

@@ -7,7 +7,7 @@
 use serde_json::{Map, Value, json};
 
 use super::{Served, component_name, reference};
-use crate::resource::kinds::info::Subresource;
+use crate::kinds::info::Subresource;
 
 const JSON: &str = "application/json";
 const STATUS_TYPE: &str = "apimachinery.pkg.apis.meta.v1.Status";

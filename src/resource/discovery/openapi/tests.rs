@@ -148,7 +148,7 @@ fn an_unknown_group_or_version_has_no_document() {
 }
 
 fn built_in_document(group: &str) -> Value {
-    let kinds = crate::resource::kinds::registry::served();
+    let kinds = crate::kinds::registry::served();
     let kinds: Vec<_> = kinds.map(Served::of).collect();
     document(&kinds, group, "v1").unwrap()
 }

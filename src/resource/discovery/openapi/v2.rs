@@ -9,8 +9,8 @@ use serde_json::{Map, Value, json};
 
 use super::parts::{self, DOCUMENT_BYTES_MAX, Part, members};
 use super::{Served, custom, document_of};
-use crate::resource::custom::Resource;
-use crate::resource::fnv;
+use crate::custom::Resource;
+use crate::fnv;
 
 /// The length, in bytes, of the hash that [`document_with_hash_prefix`] puts before the document.
 pub const HASH_BYTES: usize = 16;

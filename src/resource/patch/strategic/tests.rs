@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
-use crate::resource::schema;
+use crate::schema;
 
 fn deployment_with_pod_spec(spec: Value) -> Value {
     json!({"spec": {"template": {"spec": spec}}})

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops;
 
+use kagero_store::View;
 use rand::RngCore;
 use serde_json::Value;
 
 use super::super::super::ip_range::Range;
 use super::super::super::validate::service::family_of;
 use super::{address_key, port_key};
-use crate::store::View;
 
 /// The range of Service addresses in a cluster that has no ServiceCIDR yet. k3s uses the same range.
 pub const SERVICE_RANGE: &str = "10.43.0.0/16";

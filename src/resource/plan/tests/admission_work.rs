@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::resource::external_calls::Answers;
-use crate::resource::plan::{EXPENSIVE_WORK_BYTES, questions, work_bytes};
-use crate::resource::webhook::policy::policies;
+use crate::external_calls::Answers;
+use crate::plan::{EXPENSIVE_WORK_BYTES, questions, work_bytes};
+use crate::webhook::policy::policies;
 
 const CONFIGURATIONS: &str = "validatingwebhookconfigurations";
 

@@ -1,7 +1,7 @@
 //! Tests POST requests.
 
 use super::*;
-use crate::resource::kinds::registry::{Kind, kinds};
+use crate::kinds::registry::{Kind, kinds};
 
 #[test]
 fn a_created_object_gets_metadata_and_defaults_and_is_returned_as_stored() {
@@ -56,7 +56,7 @@ fn the_cache_can_deserialize_created_objects_of_each_kind() {
     ] {
         cluster.create(plural, object);
     }
-    let (cache, unreadable) = crate::resource::Cache::fill(&cluster.store.view());
+    let (cache, unreadable) = crate::Cache::fill(&cluster.store.view());
     assert!(unreadable.is_empty(), "{unreadable:?}");
     assert_eq!(cache.list::<k8s_openapi::api::core::v1::Pod>().count(), 1);
 }
@@ -366,8 +366,7 @@ fn an_oversized_object_is_refused_before_it_is_validated() {
 fn an_object_has_a_size_limit() {
     let mut cluster = Cluster::new();
     let mut object = pod("p");
-    object["spec"]["containers"][0]["args"] =
-        json!(["x".repeat(crate::resource::plan::OBJECT_BYTES_MAX)]);
+    object["spec"]["containers"][0]["args"] = json!(["x".repeat(crate::plan::OBJECT_BYTES_MAX)]);
     assert_eq!(
         cluster
             .send(&post("pods", object))
@@ -459,7 +458,7 @@ fn objects_sent_by_kubectl_pass_strict_validation() {
         };
         let mut request = post(kind.plural, object.clone());
         request.options.field_validation = "Strict".to_owned();
-        let mut body = crate::resource::schema::protobuf::decode(&decode_hex(body_hex)).unwrap();
+        let mut body = crate::schema::protobuf::decode(&decode_hex(body_hex)).unwrap();
         // One fixture has a negative group id to test the protobuf decoder. No API server would accept that id.
         if let Some(groups) = body.pointer_mut("/spec/securityContext/supplementalGroups") {
             *groups = json!([1_000]);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::{Cluster, body, merge, post};
-use crate::resource::custom;
-use crate::resource::external_calls::Answers;
-use crate::resource::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
-use crate::resource::request::{Request, ResourceName, Status};
+use crate::custom;
+use crate::external_calls::Answers;
+use crate::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
+use crate::request::{Request, ResourceName, Status};
 
 const GROUP: &str = "example.com";
 

@@ -405,7 +405,7 @@ fn deleting_a_collection_gives_bound_pods_their_grace_period() {
 #[test]
 fn deleting_too_many_objects_at_once_is_refused() {
     let mut cluster = Cluster::new();
-    for index in 0..=crate::resource::plan::delete::DELETE_COLLECTION_OBJECTS_MAX {
+    for index in 0..=crate::plan::delete::DELETE_COLLECTION_OBJECTS_MAX {
         cluster.create(
             "configmaps",
             json!({"metadata": {"name": format!("c{index}")}}),

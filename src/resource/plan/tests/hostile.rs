@@ -4,11 +4,11 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::resource::kinds::registry;
-use crate::resource::kinds::table::{IncludeObject, row};
-use crate::resource::limits::ITEMS_MAX;
-use crate::resource::plan::work_bytes;
-use crate::resource::{Cache, schema};
+use crate::kinds::registry;
+use crate::kinds::table::{IncludeObject, row};
+use crate::limits::ITEMS_MAX;
+use crate::plan::work_bytes;
+use crate::{Cache, schema};
 
 /// Generates JSON values that code often handles wrongly.
 fn odd_value() -> impl Strategy<Value = Value> {
@@ -210,7 +210,7 @@ fn the_total_size_of_admission_policies_is_limited() {
 
 #[test]
 fn the_terms_of_affinity_and_topology_spread_are_limited() {
-    use crate::resource::limits::INTER_POD_REQUIREMENTS_MAX;
+    use crate::limits::INTER_POD_REQUIREMENTS_MAX;
     let create = |namespace_count: usize| {
         let namespaces: Vec<_> = (0..namespace_count).map(|n| format!("n{n}")).collect();
         let term = json!({"topologyKey": "a", "namespaces": namespaces});
@@ -359,7 +359,7 @@ fn each_connection_tier_has_its_own_queue() {
         let mut request = post("pods", pod("p"));
         request.options.impersonator = impersonator;
         let names = (0..4_096).map(|others| {
-            request.options.connection_tier = crate::resource::ConnectionTier::after(others);
+            request.options.connection_tier = crate::ConnectionTier::after(others);
             request.queue_name()
         });
         assert_eq!(names.collect::<std::collections::BTreeSet<_>>().len(), 3);

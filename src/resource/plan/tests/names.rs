@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::resource::kinds::registry::kinds;
+use crate::kinds::registry::kinds;
 
 /// An object of the given kind with the given name. Everything except the name is known to be valid.
 fn object_with_name(plural: &str, name: &str) -> Value {

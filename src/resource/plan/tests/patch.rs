@@ -178,7 +178,7 @@ fn a_patch_can_add_string_data_to_a_secret() {
 /// elements once blocked the node's thread for 10 ms.
 #[test]
 fn a_patch_that_shifts_many_list_elements_has_a_high_work_estimate() {
-    use crate::resource::plan::work_bytes;
+    use crate::plan::work_bytes;
     let cluster = Cluster::new();
     let view = cluster.store.view();
     let estimated_work = |path: &str| {
@@ -196,7 +196,7 @@ fn a_patch_that_shifts_many_list_elements_has_a_high_work_estimate() {
 /// block the node's thread.
 #[test]
 fn a_patch_with_a_copy_operation_has_a_high_work_estimate() {
-    use crate::resource::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
+    use crate::plan::{EXPENSIVE_WORK_BYTES, work_bytes};
     let mut cluster = Cluster::new();
     cluster.create("configmaps", json!({"metadata": {"name": "a"}}));
     let view = cluster.store.view();

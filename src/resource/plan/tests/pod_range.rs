@@ -1,7 +1,7 @@
 //! Tests pod address ranges: no two Nodes have the same range, and a node that returns gets its old range.
 
 use super::*;
-use crate::resource::cache::nodes::{CONTACT, REGISTRAR};
+use crate::cache::nodes::{CONTACT, REGISTRAR};
 
 /// A Node as its Kagero process registers it. The annotation [`CONTACT`] holds the pod range of the whole cluster.
 fn node(name: &str, cluster_cidr: &str) -> Value {

@@ -2,8 +2,8 @@
 //! process, and `CONTACT` says how to reach the process. Only the internal user `REGISTRAR` may write them.
 
 use super::*;
-use crate::resource::cache::nodes::{CONTACT, INCARNATION, REGISTRAR};
-use crate::resource::limits::ITEMS_MAX;
+use crate::cache::nodes::{CONTACT, INCARNATION, REGISTRAR};
+use crate::limits::ITEMS_MAX;
 
 #[test]
 fn only_the_control_plane_sets_the_process_annotations_of_a_node() {

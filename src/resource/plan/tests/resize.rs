@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{Cluster, PatchType, Verb, body, pod, request};
 
-fn resize(container: &Value) -> crate::resource::Request {
+fn resize(container: &Value) -> crate::Request {
     let patch = json!({"spec": {"containers": [container]}});
     let verb = Verb::Patch(PatchType::StrategicMerge, patch);
     request("pods", Some("p/resize"), verb)

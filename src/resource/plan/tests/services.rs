@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::resource::plan::allocation::{
-    ADDRESS_KEY_PREFIX, NODE_PORT_KEY_PREFIX, allocated_keys, port_key,
-};
+use crate::plan::allocation::{ADDRESS_KEY_PREFIX, NODE_PORT_KEY_PREFIX, allocated_keys, port_key};
 
 const SERVICE_CIDRS: &str = "servicecidrs";
 

@@ -67,7 +67,7 @@ fn a_client_cannot_set_a_loopback_or_link_local_pod_address() {
     }
     // A node may report such an address. A client's later write is accepted if it leaves the address unchanged.
     let from_node = Request {
-        user: crate::resource::cache::nodes::REGISTRAR.to_owned(),
+        user: crate::cache::nodes::REGISTRAR.to_owned(),
         ..set_status(json!({"podIP": "127.0.0.1"}))
     };
     cluster.send(&from_node).unwrap();
@@ -107,8 +107,8 @@ fn a_status_write_with_a_wrong_uid_or_a_wrong_field_type_is_refused() {
 fn the_scale_subresource_reads_and_writes_the_replica_count() {
     let mut cluster = Cluster::new();
     let created = cluster.create("deployments", deployment("web"));
-    let kind = crate::resource::kinds::registry::find("apps", "v1", "deployments").unwrap();
-    let scale = crate::resource::scale_of(kind, &created);
+    let kind = crate::kinds::registry::find("apps", "v1", "deployments").unwrap();
+    let scale = crate::scale_of(kind, &created);
     assert_eq!(scale["spec"]["replicas"], 1);
     assert_eq!(scale["status"]["selector"], "app=web");
     assert_eq!(

@@ -1,7 +1,7 @@
 //! Tests PUT requests.
 
 use super::*;
-use crate::resource::plan::{OBJECT_BYTES_MAX, STATUS_RESERVE_BYTES};
+use crate::plan::{OBJECT_BYTES_MAX, STATUS_RESERVE_BYTES};
 
 #[test]
 fn a_spec_change_increases_the_generation_and_keeps_uid_creation_time_and_status() {

@@ -68,8 +68,8 @@ fn check_scale(plural: &str) {
     let mut cluster = Cluster::new();
     let created = cluster.create(plural, object(plural, "x"));
     let resource = resource_name(plural);
-    let kind = crate::resource::kinds::registry::find(&resource.group, "v1", plural).unwrap();
-    let mut scale = crate::resource::scale_of(kind, &created);
+    let kind = crate::kinds::registry::find(&resource.group, "v1", plural).unwrap();
+    let mut scale = crate::scale_of(kind, &created);
     assert_eq!(scale["spec"]["replicas"], 1);
     assert_eq!(scale["status"]["selector"], "app=x");
     scale["spec"]["replicas"] = json!(2);

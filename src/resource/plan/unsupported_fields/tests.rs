@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use super::walk::look_up_type;
 use super::*;
-use crate::resource::kinds::registry::{Kind, Subresource, find, kinds};
-use crate::resource::schema::{self, Type};
-use crate::resource::validate::Causes;
+use crate::kinds::registry::{Kind, Subresource, find, kinds};
+use crate::schema::{self, Type};
+use crate::validate::Causes;
 
 fn warnings(kind: &Kind, object: &Value, before: Option<&Value>) -> Vec<String> {
     let mut causes = Causes::default();

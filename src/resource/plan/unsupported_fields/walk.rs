@@ -6,11 +6,11 @@ use std::sync::LazyLock;
 use serde_json::Value;
 
 use super::{FieldRow, Handling, TYPES, TypeEntry, When};
-use crate::resource::kinds::registry;
-use crate::resource::schema::json::non_empty_str;
-use crate::resource::schema::{self, Shape, Type};
-use crate::resource::validate::Causes;
-use crate::resource::validate::pod_warnings;
+use crate::kinds::registry;
+use crate::schema::json::non_empty_str;
+use crate::schema::{self, Shape, Type};
+use crate::validate::Causes;
+use crate::validate::pod_warnings;
 
 /// The maximum number of warnings for one object. The HTTP layer sends even fewer to the client. To see further
 /// warnings, a client can fix the reported fields and send the object again.
@@ -66,7 +66,7 @@ pub(super) fn look_up_type(ty: &Type) -> (&'static str, &'static [FieldRow]) {
 ///
 /// `before` is the stored object, if this is an update. Unchanged values are not checked again. For example, scaling a
 /// Deployment gives no warnings about its template. And an object that an older Kagero accepted can still be updated.
-pub(in crate::resource) fn check(
+pub(crate) fn check(
     kind: &registry::KindInfo<'_>,
     object: &Value,
     before: Option<&Value>,

@@ -55,16 +55,12 @@ fn objects_sent_by_kubectl_pass_strict_validation() {
         command, object, ..
     } in recordings()
     {
-        let ty = crate::resource::schema::root(
+        let ty = crate::schema::root(
             object["apiVersion"].as_str().unwrap(),
             object["kind"].as_str().unwrap(),
         )
         .unwrap();
-        assert_eq!(
-            crate::resource::schema::strict::check(&object, ty),
-            [],
-            "{command}"
-        );
+        assert_eq!(crate::schema::strict::check(&object, ty), [], "{command}");
     }
 }
 
@@ -249,7 +245,7 @@ proptest! {
 
     #[test]
     fn random_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), root_index in 0..1000_usize) {
-        let root = &crate::resource::schema::roots()[root_index % crate::resource::schema::roots().len()];
+        let root = &crate::schema::roots()[root_index % crate::schema::roots().len()];
         let _ = decode(&bytes);
         let raw = &bytes[..bytes.len().min(120)];
         let _ = decode(&envelope(root.api_version(), root.kind, raw));

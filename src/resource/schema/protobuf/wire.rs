@@ -5,7 +5,7 @@
 use serde_json::{Number, Value};
 
 use super::DecodeError;
-use crate::resource::limits::SizeCounter;
+use crate::limits::SizeCounter;
 
 /// Maximum length of a varint, in bytes: each byte holds 7 of the 64 bits.
 const MAX_VARINT_BYTES: usize = 10;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::resource::schema;
+use crate::schema;
 
 /// The path and the message of each problem in `object`.
 fn problems(api_version: &str, kind: &str, object: &Value) -> Vec<(String, String)> {

@@ -1,7 +1,8 @@
 //! Tests of the writes that the [`StoreService`] runs one at a time.
 
+use kagero_resource::PatchType;
+
 use super::*;
-use crate::resource::PatchType;
 
 /// All PriorityClasses share one limit. Two writes that are checked on the same state could together exceed it.
 #[actix::test]

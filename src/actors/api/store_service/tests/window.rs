@@ -1,7 +1,8 @@
 //! Tests of the limit on the bytes that wait for the leader (`commit_window.rs`).
 
+use kagero_resource::request::INTERNAL_USER_PREFIX;
+
 use super::*;
-use crate::resource::request::INTERNAL_USER_PREFIX;
 
 /// Eight writes of this size fill the window for large writes.
 pub(super) const LARGE_BYTES: usize = 260_000;

@@ -4,25 +4,25 @@
 use std::rc::Rc;
 
 use k8s_openapi::api::core::v1::ConfigMap;
+use kagero_control::PodCleanup;
+use kagero_env::clock::SystemClock;
+use kagero_env::entropy::Entropy;
+use kagero_env::testing::network::TestNet;
+use kagero_resource::cache::{Cached, Partial, PodRelease};
+use kagero_resource::{Deletion, Options, ResourceName};
 use prometheus::Registry;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::actors::epoch::initial_state::InitialState;
-use crate::actors::leader::controllers::ControllerHost;
-use crate::actors::membership::last_contact::NodeContact;
-use crate::actors::metrics::ClusterMetrics;
-use crate::actors::protocol::lease::DELETION_DELAY;
-use crate::actors::test_leader::LeaderHandle;
-use crate::actors::testing::host::env;
-use crate::actors::testing::network::TestNet;
-use crate::actors::testing::peer::silent_peer;
-use crate::control::PodCleanup;
-use crate::env::clock::SystemClock;
-use crate::env::entropy::Entropy;
-use crate::resource::cache::{Cached, Partial, PodRelease};
-use crate::resource::{Deletion, Options, ResourceName};
+use crate::epoch::initial_state::InitialState;
+use crate::leader::controllers::ControllerHost;
+use crate::membership::last_contact::NodeContact;
+use crate::metrics::ClusterMetrics;
+use crate::protocol::lease::DELETION_DELAY;
+use crate::test_leader::LeaderHandle;
+use crate::testing::host::env;
+use crate::testing::peer::silent_peer;
 
 /// A pod that is bound to the node `gone`, which does not exist.
 fn pod(name: &str, owners: &Value) -> Value {
@@ -64,7 +64,7 @@ async fn start_dispatcher_and_cleanup(leader: &LeaderHandle) -> Addr<Dispatcher>
     )
     .start();
     let (via_dispatcher, clock) = (dispatcher.clone().recipient(), Rc::new(SystemClock::new()));
-    let cleanup = vec![Box::new(PodCleanup) as Box<dyn crate::control::Controller>];
+    let cleanup = vec![Box::new(PodCleanup) as Box<dyn kagero_control::Controller>];
     let host = ControllerHost::new(cleanup, via_dispatcher, clock, Entropy::from_seed(1)).start();
     leader.connect(&dispatcher).await;
     leader.connect(&host).await;
@@ -111,7 +111,7 @@ fn only_forced_deletions_of_unique_pods_are_delayed() {
         user: "test".to_owned(),
         groups: Vec::new(),
     };
-    let mut world = crate::control::world::World::new();
+    let mut world = kagero_control::world::World::new();
     for pod in [unique_pod("db-0"), pod("web", &json!([]))] {
         world.create("pods", pod);
     }
@@ -133,7 +133,7 @@ fn only_forced_deletions_of_unique_pods_are_delayed() {
 
 #[test]
 fn checking_a_node_for_unique_pods_decodes_no_pod() {
-    let mut world = crate::control::world::World::new();
+    let mut world = kagero_control::world::World::new();
     for index in 0..501 {
         world.create("pods", pod(&format!("web-{index}"), &json!([])));
     }

@@ -1,12 +1,13 @@
 //! Tests of a peer in a recovery from a lost majority. A recovery begins a new *epoch* (generation) of the cluster.
 //! Each survivor first promises that only one chosen peer, the *winner*, may begin that epoch.
 
+use kagero_raft::{Envelope, Message};
+
 use super::super::{EnvelopesReceived, PeerIntroduced, Propose, ProposeError, StartRaft};
 use super::*;
-use crate::actors::protocol::dial::PeerIntroduction;
-use crate::actors::raft::state_quota::WriteOrigin;
-use crate::actors::testing::peer::{recorded_peer, silent_peer};
-use crate::raft::{Envelope, Message};
+use crate::protocol::dial::PeerIntroduction;
+use crate::raft::state_quota::WriteOrigin;
+use crate::testing::peer::{recorded_peer, silent_peer};
 
 const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 0 };
 /// The peer under test.
@@ -249,7 +250,7 @@ async fn a_peer_begins_only_the_epoch_promised_to_it_and_only_once() {
         term: None,
         retry_planned_at: None,
         origin: WriteOrigin::Leader,
-        transactions: vec![(None, crate::store::Transaction::default())],
+        transactions: vec![(None, kagero_store::Transaction::default())],
     };
     assert!(peer.send(proposal).await.unwrap()[0].is_ok());
 }

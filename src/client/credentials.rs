@@ -1,0 +1,91 @@
+//! [`Credentials`]: the certificates with which a command and the API authenticate each other.
+
+use std::rc::Rc;
+use std::time::{Duration, SystemTime};
+
+use anyhow::Context;
+use kagero_env::clock::{Clock, SystemClock};
+use kagero_env::entropy::Entropy;
+use kagero_env::network::Network;
+use kagero_env::tcp::Tcp;
+use kagero_env::tls::TlsClient;
+use kagero_trust::{
+    ADMINS, Authorities, CertificateUsage, ClusterSecret, LeafSpec, Realm, SERVER_NAME,
+    certificate_pem, key_pem,
+};
+
+/// How far in the past the validity of a new certificate begins. A node's clock may be a day behind.
+const BACKDATE_PERIOD: Duration = Duration::from_secs(2 * 24 * 3_600);
+/// The validity of the administrator certificate that a command creates for its own use. It is two days, because a
+/// node's clock may be a day ahead. The certificate is never shown to the user.
+const ADMIN_CERTIFICATE_VALIDITY: Duration = Duration::from_secs(2 * 24 * 3_600);
+
+/// A user's client certificate, and the data to verify the API's certificate, all in PEM.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Credentials {
+    /// The certificate authorities that may sign the API's certificate.
+    pub authorities: String,
+    /// The name that the API's certificate must have. If absent, the host in the API's address is used.
+    pub server_name: Option<String>,
+    /// The user's certificate and private key, if there are any.
+    pub user: Option<(String, String)>,
+}
+
+impl Credentials {
+    /// Issues a client certificate for `user`. No node is contacted, because the keys of the certificate authorities
+    /// are derived from the cluster's secret.
+    pub fn issue(
+        secret: &ClusterSecret,
+        user: &str,
+        groups: &[String],
+        validity: Duration,
+    ) -> anyhow::Result<Self> {
+        let authorities = Authorities::new(secret, Realm::Api);
+        let now = SystemTime::from(SystemClock::new().wall_time());
+        let leaf = LeafSpec {
+            user,
+            groups,
+            names: &[],
+            addresses: &[],
+            usage: CertificateUsage::Client,
+            validity_period: Some((now - BACKDATE_PERIOD, now + validity)),
+        };
+        let certificate = authorities.issue(&leaf, Entropy::from_system().bytes());
+        let certificate =
+            certificate.with_context(|| format!("making a certificate for {user}"))?;
+        Ok(Self {
+            authorities: authorities.roots().map(certificate_pem).collect(),
+            server_name: Some(SERVER_NAME.to_owned()),
+            user: Some((
+                certificate
+                    .chain
+                    .iter()
+                    .map(|der| certificate_pem(der))
+                    .collect(),
+                key_pem(&certificate.key),
+            )),
+        })
+    }
+
+    /// Creates an administrator's credentials, for a command or a local cluster.
+    pub fn administrator(secret: &ClusterSecret) -> anyhow::Result<Self> {
+        Self::issue(
+            secret,
+            "admin",
+            &[ADMINS.to_owned()],
+            ADMIN_CERTIFICATE_VALIDITY,
+        )
+    }
+
+    /// A network that connects to the API at `address` over TLS, with these credentials.
+    pub fn network(&self, address: &str) -> anyhow::Result<Rc<dyn Network>> {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let server_name = self.server_name.as_deref().unwrap_or(host);
+        let identity = self.user.as_ref();
+        let identity = identity.map(|(certificate, key)| (certificate.as_bytes(), key.as_bytes()));
+        let authorities = self.authorities.as_bytes();
+        let tls_network = TlsClient::new(Rc::new(Tcp), authorities, identity, server_name);
+        Ok(Rc::new(tls_network?))
+    }
+}

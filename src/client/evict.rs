@@ -1,0 +1,120 @@
+//! `kagero evict`: announces that a node's machine will be taken away soon.
+//!
+//! After the announcement, the node hands over its leadership and its Raft vote, and its pods are replaced on other
+//! nodes. The command does not wait for these steps. `kubectl get nodes,pods -w` shows their progress.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::Args;
+use jiff::SignedDuration;
+use kagero_actors::protocol::messages::{EVICT_MS_MAX, Evict, Evicted};
+
+use super::access::Access;
+use super::client::ClientError;
+use super::output::OutputFormat;
+use super::secret_source::SecretSource;
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  kagero evict n2 --in 30s                             n2's machine goes away in 30 seconds
+  kagero evict n2 --in 2m --api 10.0.0.1:6443          through any node's API
+  kagero evict n2 --in 0s -o json | jq -r .deadline
+
+The node hands over leadership and its vote if others can take them, and takes no new pods (cordon, taint
+kagero.dev/evicting). Its pods are replaced on other nodes before they are stopped, 2 seconds before the deadline at the
+latest. A process that starts on the node later is not affected. To cancel: kubectl annotate node n2 kagero.dev/eviction-
+
+Exit codes: 0 announced, 1 failed (no such node, no answer), 2 bad usage.";
+
+/// The API path to which the announcement is sent.
+pub const PATH: &str = "/kagero/v1/evictions";
+
+/// Arguments of `kagero evict`.
+#[derive(Args, Debug)]
+pub struct EvictArgs {
+    /// The node's name
+    #[arg(value_name = "NODE")]
+    pub node: String,
+    /// Time until the machine is removed, e.g. 30s, 2m or 1m30s
+    #[arg(long = "in", value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    pub within: Duration,
+    /// API of any node, HOST:PORT
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = crate::addresses::parse_address)]
+    pub api: String,
+    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
+    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
+    pub secret: Option<SecretSource>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "table")]
+    pub output: OutputFormat,
+}
+
+impl EvictArgs {
+    /// Sends the announcement.
+    pub(crate) async fn execute(self) -> anyhow::Result<()> {
+        let client = Access::for_address(&self.api, self.secret.as_ref())
+            .await?
+            .client()?;
+        let request = serde_json::to_value(Evict {
+            node: self.node.clone(),
+            in_ms: u64::try_from(self.within.as_millis()).context("--in")?,
+        })?;
+        let answer = match client.post(PATH, &request).await {
+            Err(ClientError::Refused {
+                code: 404, reason, ..
+            }) if reason == "NotFound" => anyhow::bail!(
+                "no node {:?} in the cluster of {}: `kagero status` lists them",
+                self.node,
+                self.api
+            ),
+            answer => answer.with_context(|| format!("asking {}", self.api))?,
+        };
+        let eviction: Evicted = serde_json::from_value(answer).context("not a kagero API")?;
+        crate::output::print(match self.output {
+            OutputFormat::Json => serde_json::to_string_pretty(&eviction)? + "\n",
+            OutputFormat::Table => format!(
+                "node {} (incarnation {}) goes away at {}\n",
+                eviction.node, eviction.incarnation, eviction.deadline
+            ),
+        });
+        Ok(())
+    }
+}
+
+/// Parses a duration such as `1m30s`.
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    let hint = "expected a duration such as 30s, 2m or 1m30s";
+    let signed_duration: SignedDuration = text.parse().map_err(|_| hint.to_owned())?;
+    let duration =
+        Duration::try_from(signed_duration).map_err(|_| format!("{hint}, not a negative one"))?;
+    if duration > Duration::from_millis(EVICT_MS_MAX) {
+        return Err("expected no more than a day".to_owned());
+    }
+    Ok(duration)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_needs_a_unit_and_is_between_zero_and_a_day() {
+        for (text, seconds) in [
+            ("0s", 0),
+            ("30s", 30),
+            ("2m", 120),
+            ("1m30s", 90),
+            ("24h", 86_400),
+        ] {
+            assert_eq!(
+                parse_duration(text),
+                Ok(Duration::from_secs(seconds)),
+                "{text}"
+            );
+        }
+        assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
+        for text in ["", "30", "soon", "-5s", "25h", "30 s ago", "9999999999999h"] {
+            assert!(parse_duration(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! The command-line client: how a command finds a cluster and talks to its API, and the commands that need nothing else.
+//!
+//! Commands that start nodes or change this machine are in the crate `kagero`, which also parses the command line.
+
+pub mod access;
+pub mod addresses;
+pub mod client;
+mod cost;
+mod credentials;
+pub mod evict;
+pub mod kubeconfig;
+pub mod output;
+pub mod recover;
+pub mod revoke;
+pub mod roll;
+pub mod rotate;
+pub mod secret_source;
+pub mod status;
+pub mod yaml;

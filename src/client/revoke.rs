@@ -1,0 +1,252 @@
+//! `kagero revoke`: revokes credentials before they expire.
+//!
+//! Credentials belong to a user, a join token or a worker. A worker is a node that joined with a join token and does
+//! not have the cluster's secret. The command writes the name of the user, token or worker into a ConfigMap that every
+//! node watches. The leader then deletes the revoked Nodes, so that their pods are replaced elsewhere
+//! (`control/revoked_nodes.rs`). The revoked machines may still have the Secrets of their pods, so the command lists
+//! these Secrets.
+
+use std::collections::BTreeSet;
+use std::str::FromStr;
+
+use anyhow::{Context, bail};
+use clap::Args;
+use kagero_actors::protocol::registration::read_registration;
+use kagero_resource::cache::reads::{ReadTarget, objects_read_by};
+use serde_json::{Value, json};
+
+use super::access::Access;
+use super::client::{Client, ClientError, Patch};
+use super::secret_source::SecretSource;
+use super::status::items;
+use crate::output::print_stderr;
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  kagero revoke user/alice          her kubeconfigs; ServiceAccounts and their tokens are deleted with kubectl
+  kagero revoke node/spot-7         a possibly compromised worker: it is disconnected, and its pods move
+  kagero revoke token/spot          a join token, and all nodes that joined with it
+
+Takes effect within 5 seconds, on open connections too. Nodes with the cluster's secret cannot be revoked: replace the secret
+(`kagero secret --help`). To undo: kubectl edit configmap kagero-revoked -n kube-system
+
+Exit codes: 0 done, 1 failed, 2 bad usage.";
+
+const CONFIG_MAPS_PATH: &str = "/api/v1/namespaces/kube-system/configmaps";
+const CONFIG_MAP_NAME: &str = "kagero-revoked";
+/// The maximum number of attempts to write the ConfigMap. An attempt fails if another client writes at the same time.
+const ATTEMPTS_MAX: usize = 5;
+
+/// The user, token or node whose credentials are revoked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subject {
+    /// The key in the ConfigMap's `data`: `users`, `tokens` or `nodes`.
+    data_key: &'static str,
+    name: String,
+}
+
+impl FromStr for Subject {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let invalid = || format!("`{text}`: expected user/NAME, token/NAME or node/NAME");
+        let (kind, name) = text.split_once('/').ok_or_else(invalid)?;
+        let data_key = match kind {
+            "user" => "users",
+            "token" => "tokens",
+            "node" => "nodes",
+            _ => return Err(invalid()),
+        };
+        let is_valid_name = !name.trim().is_empty() && !name.contains(['\n', '\r']);
+        let name = name.trim().to_owned();
+        is_valid_name
+            .then_some(Self { data_key, name })
+            .ok_or_else(invalid)
+    }
+}
+
+/// Arguments of `kagero revoke`.
+#[derive(Args, Debug)]
+pub struct RevokeArgs {
+    /// Subject to revoke: user/NAME, token/NAME or node/NAME
+    #[arg(value_name = "SUBJECT")]
+    pub whose: Subject,
+    /// API of any node, HOST:PORT [default: the kubeconfig's; with --secret or without a kubeconfig, this machine's]
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", value_parser = crate::addresses::parse_address)]
+    pub api: Option<String>,
+    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
+    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
+    pub secret: Option<SecretSource>,
+}
+
+impl RevokeArgs {
+    /// Writes the name into the ConfigMap, and prints the consequences.
+    pub(crate) async fn execute(self) -> anyhow::Result<()> {
+        let secret = self.secret.as_ref();
+        let access = match &self.api {
+            Some(address) => Access::for_address(address, secret).await?,
+            None => Access::for_default_address(secret).await?,
+        };
+        let client = access.client()?;
+        let subject = &self.whose;
+        let Subject { data_key, name } = subject;
+        let nodes = client.get("/api/v1/nodes").await;
+        let nodes = nodes.with_context(|| format!("asking {}", access.address))?;
+        let affected_nodes = affected_nodes(items(&nodes), subject)?;
+        let mut secrets = BTreeSet::new();
+        for (node, _) in &affected_nodes {
+            let pods_path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
+            secrets.extend(secrets_read_by(&client.get(&pods_path).await?));
+        }
+        add_revocation(&client, data_key, name).await?;
+        crate::output::print(format_args!("revoked {name}\n"));
+        for (node, token) in &affected_nodes {
+            crate::output::print(format_args!(
+                "node {node} is cut off; its pods are replaced elsewhere\n"
+            ));
+            if *data_key == "nodes" {
+                print_stderr(format_args!(
+                    "Its machine still has the join token, which may allow other names. If somebody has read it, give the other \
+                     nodes a new token, then: kagero revoke token/{token}"
+                ));
+            }
+        }
+        if !secrets.is_empty() {
+            print_stderr(
+                "These Secrets were on the nodes, so whoever has a machine knows them. Replace them:",
+            );
+            secrets.iter().for_each(print_stderr);
+        }
+        Ok(())
+    }
+}
+
+/// The nodes that lose their rights. Each item is a node's name and the name of the token with which the node joined.
+fn affected_nodes(nodes: &[Value], subject: &Subject) -> anyhow::Result<Vec<(String, String)>> {
+    let mut affected = Vec::new();
+    for node in nodes {
+        let node = serde_json::from_value(node.clone()).context("reading the Nodes")?;
+        let Some((_, contact)) = read_registration(&node) else {
+            continue;
+        };
+        match (subject.data_key, contact.token) {
+            ("nodes", None) if contact.name == subject.name => bail!(
+                "node {} has the cluster's secret, so only another secret takes its rights away: `kagero secret --help`",
+                subject.name
+            ),
+            ("nodes", Some(token)) if contact.name == subject.name => {
+                affected.push((contact.name, token));
+            }
+            ("tokens", Some(token)) if token == subject.name => {
+                affected.push((contact.name, token));
+            }
+            _ => {}
+        }
+    }
+    Ok(affected)
+}
+
+/// The Secrets that these pods read. Each Secret is returned as `namespace/name`, indented for printing.
+fn secrets_read_by(pods: &Value) -> BTreeSet<String> {
+    let pods = items(pods).iter();
+    let pods = pods.filter_map(|pod| serde_json::from_value(pod.clone()).ok());
+    let read_targets = pods.flat_map(|pod| objects_read_by(&pod));
+    read_targets
+        .filter_map(|target| match target {
+            ReadTarget::Secret(key) => Some(format!("  {key}")),
+            _ => None,
+        })
+        .collect()
+}
+
+/// Adds `name` as a new line to the ConfigMap's value for `data_key`.
+async fn add_revocation(client: &Client, data_key: &str, name: &str) -> anyhow::Result<()> {
+    let path = format!("{CONFIG_MAPS_PATH}/{CONFIG_MAP_NAME}");
+    for _ in 0..ATTEMPTS_MAX {
+        let write_result = match client.get(&path).await {
+            Ok(config_map) => {
+                let revoked_names = config_map["data"][data_key].as_str().unwrap_or_default();
+                if revoked_names.lines().any(|line| line.trim() == name) {
+                    return Ok(());
+                }
+                let lines = format!("{}\n{name}\n", revoked_names.trim_end());
+                let version = &config_map["metadata"]["resourceVersion"];
+                let patch_body = json!({
+                    "metadata": { "resourceVersion": version },
+                    "data": { data_key: lines.trim_start() },
+                });
+                client.patch(&path, Patch::Merge, &patch_body).await
+            }
+            Err(ClientError::Refused { code: 404, .. }) => {
+                let config_map = json!({ "metadata": { "name": CONFIG_MAP_NAME }, "data": { data_key: format!("{name}\n") } });
+                client.post(CONFIG_MAPS_PATH, &config_map).await
+            }
+            Err(error) => return Err(error).context("reading what was revoked before"),
+        };
+        match write_result {
+            Ok(_) => return Ok(()),
+            // Another client has written the ConfigMap in the meantime.
+            Err(ClientError::Refused { code: 409, .. }) => {}
+            Err(error) => return Err(error).context("writing the ConfigMap kagero-revoked"),
+        }
+    }
+    bail!("other clients keep changing the ConfigMap {CONFIG_MAP_NAME}; try again")
+}
+
+#[cfg(test)]
+mod tests {
+    use kagero_actors::protocol::registration::register;
+    use kagero_actors::testing::host::contact;
+    use kagero_raft::PeerId;
+    use kagero_resource::Verb;
+
+    use super::*;
+
+    fn node(number: u16, token: Option<&str>) -> Value {
+        let mut contact = contact(number);
+        contact.token = token.map(str::to_owned);
+        let Verb::Create(node) = register(None, PeerId(1), &contact).verb else {
+            panic!("registering a new node must create it");
+        };
+        node
+    }
+
+    #[test]
+    fn only_nodes_that_joined_with_a_token_can_be_revoked() {
+        let nodes = [
+            node(1, None),
+            node(4, Some("spot")),
+            node(5, Some("other")),
+            node(6, Some("spot")),
+        ];
+        let affected = |subject: &str| affected_nodes(&nodes, &subject.parse().unwrap());
+        let pair = |node: &str, token: &str| (node.to_owned(), token.to_owned());
+        assert_eq!(
+            affected("token/spot").unwrap(),
+            [pair("n4", "spot"), pair("n6", "spot")]
+        );
+        assert_eq!(affected("node/n5").unwrap(), [pair("n5", "other")]);
+        assert!(affected("user/n5").unwrap().is_empty());
+        assert!(
+            affected("node/n1")
+                .unwrap_err()
+                .to_string()
+                .contains("another secret")
+        );
+        for invalid in ["alice", "user/", "pod/a", "user/a\nb"] {
+            assert!(invalid.parse::<Subject>().is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn the_secrets_that_pods_read_are_listed() {
+        let volume = json!({"name": "v", "secret": {"secretName": "db"}});
+        let pod = json!({
+            "metadata": {"name": "p", "namespace": "a"},
+            "spec": {"containers": [], "volumes": [volume]},
+        });
+        let secrets: Vec<_> = secrets_read_by(&json!({ "items": [pod] }))
+            .into_iter()
+            .collect();
+        assert_eq!(secrets, ["  a/db"]);
+    }
+}

@@ -1,0 +1,468 @@
+//! `kagero secret rotate`: replaces the secret of a running cluster.
+//!
+//! Each node reads the secret from a file on its machine, and this command cannot write those files. So the command
+//! changes only the file on this machine, prints where to copy that file, and waits until every node has loaded it. If
+//! the secret is in a vault, the command writes to the vault, and nothing has to be copied.
+//!
+//! To find out whether a node accepts a secret, the command tries a TLS handshake with that secret. A failed
+//! handshake proves nothing, because a machine in the network's path can break it. So the old secret counts as removed
+//! only after a successful handshake in which the node shows that it trusts only the new secret.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use clap::Args;
+use futures::{StreamExt, stream};
+use kagero_actors::protocol::client::RECONNECT_INTERVAL;
+use kagero_actors::protocol::dial::dial_any_role;
+use kagero_actors::protocol::registration::read_registration;
+use kagero_actors::protocol::wire::{Answer, Call, Contact, FromDialler, FromListener};
+use kagero_env::clock::SystemClock;
+use kagero_env::entropy::Entropy;
+use kagero_env::network::Network;
+use kagero_env::tcp::Tcp;
+use kagero_env::tls::{ServerNames, TlsNetwork};
+use kagero_resource::cache::storage::RESTORE;
+use kagero_trust::ClusterSecret;
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+
+use super::access::{Access, Credentials};
+use super::secret_source::{SecretSource, SecretStore};
+use super::status::items;
+use crate::output::print_stderr;
+
+pub(crate) const EXAMPLES: &str = "Example, on a machine of the cluster or one that reaches the nodes' ports:
+  kagero secret rotate --secret secret --api 10.0.0.1:6443            add a new secret alongside the old one
+  kagero secret rotate --secret secret --api 10.0.0.1:6443 --finish   remove the old secret
+
+The first command writes the new secret above the old one into the file, lists the machines to copy it to, and waits until all nodes
+accept both. Then make new kubeconfigs and join tokens. The second command removes the old secret in the same way, and credentials derived
+from it are then rejected. Both can be interrupted and run again. No node restarts, and no request fails.
+
+With a vault (--secret azure://VAULT/NAME) nothing has to be copied. Run it on a machine whose identity may write that secret.
+
+Exit codes: 0 done, 1 failed, 2 bad usage.";
+
+/// Pause before the nodes are asked again.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a node may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How many nodes are checked at the same time.
+const CONCURRENT_CHECKS: usize = 16;
+/// The maximum number of names in one line of output.
+const NAMES_SHOWN_MAX: usize = 8;
+
+/// Arguments of `kagero secret rotate`.
+#[derive(Args, Debug)]
+pub struct RotateArgs {
+    /// File or vault with the cluster's secret; this command updates it
+    #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
+    pub secret: SecretSource,
+    /// API of any node, HOST:PORT
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = crate::addresses::parse_address)]
+    pub api: String,
+    /// Remove the old secret, once all nodes accept the new one
+    #[arg(long)]
+    pub finish: bool,
+}
+
+/// Which secrets a node accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AcceptedSecrets {
+    /// The node accepts the old secret, but not the new one.
+    Old,
+    /// The node accepts the new secret, and has not proven that it refuses the old one.
+    Both,
+    /// The node has proven that it accepts only the new secret.
+    New,
+    /// The node accepted neither secret, or did not answer.
+    Neither,
+}
+
+/// The checks that together show which secrets a node accepts.
+struct SecretChecks {
+    old: SecretCheck,
+    new: SecretCheck,
+    /// Succeeds only with nodes that trust the new secret and no other.
+    only_new: SecretCheck,
+}
+
+/// Tests whether nodes accept one secret.
+struct SecretCheck {
+    secret: ClusterSecret,
+    /// Opens TLS connections with certificates that are derived from `secret`.
+    network: Rc<dyn Network>,
+}
+
+impl RotateArgs {
+    /// Begins, continues or finishes a rotation.
+    pub(crate) async fn execute(self) -> anyhow::Result<()> {
+        let store = self.secret.open()?;
+        let (secret, stored_text) = store.read_with_text().await?;
+        // During a rotation, the store holds two secrets: the new one, then the old one.
+        let (new_secret_text, checks) = match (&secret.split()[..], self.finish) {
+            ([new, old], _) => (None, SecretChecks::new(old, new)?),
+            ([_], true) => bail!("{store} has only one secret, so there is none to remove"),
+            ([old], false) => {
+                let text = ClusterSecret::generate(Entropy::from_system().bytes());
+                let new = ClusterSecret::parse(&text).context("making a secret")?;
+                (Some(text), SecretChecks::new(old, &new)?)
+            }
+            _ => bail!("{store} has no secret"),
+        };
+        let nodes = self.list_nodes(&checks).await?;
+        if self.finish {
+            let lagging_names = checks
+                .lagging_nodes(&nodes, &[AcceptedSecrets::Both, AcceptedSecrets::New])
+                .await;
+            if !lagging_names.is_empty() {
+                bail!(
+                    "these nodes do not accept the new secret yet, or do not answer, and would be shut out: {}. Wait for them: leave out \
+                     --finish. Or, if they will never come back: kubectl delete node NAME",
+                    format_names(&lagging_names)
+                );
+            }
+            let volume_claims = self.moving_volume_claims(&checks).await?;
+            if !volume_claims.is_empty() {
+                bail!(
+                    "volumes of these claims are in the object store until their pods run, perhaps encrypted with the old secret: {}. Start the \
+                     pods first, or delete the claims",
+                    format_names(&volume_claims)
+                );
+            }
+            // All nodes have the new secret. Give them time to replace the connections that still use the old secret,
+            // so that no write fails.
+            sleep(2 * RECONNECT_INTERVAL).await;
+            store.write(&first_line(&stored_text)).await?;
+            print_stderr(format_args!("{store} has only the new secret now."));
+        } else if let Some(new_secret_text) = new_secret_text {
+            store
+                .write(&format!("{new_secret_text}\n{}\n", stored_text.trim()))
+                .await?;
+            print_stderr(format_args!(
+                "{store} has a new secret now, above the old one."
+            ));
+        }
+        print_how_nodes_get_secret(&store, &nodes);
+        let expected_states = if self.finish {
+            &[AcceptedSecrets::New][..]
+        } else {
+            &[AcceptedSecrets::Both, AcceptedSecrets::New]
+        };
+        self.wait_for_nodes(&checks, expected_states).await?;
+        self.print_result(&store);
+        Ok(())
+    }
+
+    /// Returns the [`Contact`] (name and address) of each registered node. The key is the node's name.
+    async fn list_nodes(&self, checks: &SecretChecks) -> anyhow::Result<BTreeMap<String, Contact>> {
+        let mut nodes = self.list_nodes_with(&checks.old.secret).await;
+        if nodes.is_err() {
+            // The node at `--api` may already refuse the old secret, so try the new secret. If this request fails too,
+            // keep the first error, which is more useful.
+            nodes = self.list_nodes_with(&checks.new.secret).await.or(nodes);
+        }
+        nodes.with_context(|| format!("asking {}", self.api))
+    }
+
+    async fn get(&self, secret: &ClusterSecret, path: &str) -> anyhow::Result<Value> {
+        let access = Access {
+            address: self.api.clone(),
+            credentials: Some(Credentials::administrator(secret)?),
+        };
+        Ok(access.client()?.get(path).await?)
+    }
+
+    /// The PersistentVolumeClaims whose volumes are moving to another node, and are only in the object store now.
+    async fn moving_volume_claims(&self, checks: &SecretChecks) -> anyhow::Result<Vec<String>> {
+        let path = "/api/v1/persistentvolumeclaims";
+        let claims = self.get(&checks.new.secret, path).await?;
+        let metadata = items(&claims).iter().map(|claim| &claim["metadata"]);
+        let volume_claims = metadata.filter(|meta| meta["annotations"][RESTORE].is_string());
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        Ok(volume_claims
+            .map(|meta| format!("{}/{}", text(&meta["namespace"]), text(&meta["name"])))
+            .collect())
+    }
+
+    async fn list_nodes_with(
+        &self,
+        secret: &ClusterSecret,
+    ) -> anyhow::Result<BTreeMap<String, Contact>> {
+        let nodes = self.get(secret, "/api/v1/nodes").await?;
+        let nodes = items(&nodes).iter().cloned();
+        let nodes = nodes.filter_map(|node| read_registration(&serde_json::from_value(node).ok()?));
+        Ok(nodes
+            .map(|(_, contact)| (contact.name.clone(), contact))
+            .collect())
+    }
+
+    /// Waits until every node is in one of the `expected_states`.
+    async fn wait_for_nodes(
+        &self,
+        checks: &SecretChecks,
+        expected_states: &[AcceptedSecrets],
+    ) -> anyhow::Result<()> {
+        let mut last_line = String::new();
+        loop {
+            let nodes = self.list_nodes(checks).await;
+            let line = match &nodes {
+                Ok(nodes) => {
+                    let lagging_names = checks.lagging_nodes(nodes, expected_states).await;
+                    if lagging_names.is_empty() {
+                        return Ok(());
+                    }
+                    let ready_count = nodes.len() - lagging_names.len();
+                    format!(
+                        "{ready_count} of {} nodes; waiting for {}",
+                        nodes.len(),
+                        format_names(&lagging_names)
+                    )
+                }
+                // The node at `--api` may be restarting.
+                Err(error) => format!("{error:#}"),
+            };
+            if line != last_line {
+                print_stderr(&line);
+                last_line = line;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn print_result(&self, store: &SecretStore) {
+        if self.finish {
+            crate::output::print("The old secret is not accepted any more, by any node.\n");
+            return;
+        }
+        crate::output::print("All nodes accept the new secret.\n");
+        print_stderr(format_args!(
+            "Now make new kubeconfigs (kagero kubeconfig) and join tokens (kagero token) with it, because the old ones end with the \
+             old secret. Then remove it:\n  kagero secret rotate --secret {store} --api {} --finish",
+            self.api
+        ));
+    }
+}
+
+impl SecretChecks {
+    fn new(old: &ClusterSecret, new: &ClusterSecret) -> anyhow::Result<Self> {
+        Ok(Self {
+            old: SecretCheck::new(old)?,
+            new: SecretCheck::new(new)?,
+            only_new: SecretCheck::exclusive(new)?,
+        })
+    }
+
+    /// The names of the nodes that are not in one of the `expected_states`.
+    async fn lagging_nodes(
+        &self,
+        nodes: &BTreeMap<String, Contact>,
+        expected_states: &[AcceptedSecrets],
+    ) -> Vec<String> {
+        let probes = stream::iter(nodes.values().cloned()).map(async |contact| {
+            let accepted = self.accepted_secrets(&contact).await;
+            (!expected_states.contains(&accepted)).then_some(contact.name)
+        });
+        let lagging_names = probes.buffered(CONCURRENT_CHECKS).collect::<Vec<_>>().await;
+        lagging_names.into_iter().flatten().collect()
+    }
+
+    async fn accepted_secrets(&self, node: &Contact) -> AcceptedSecrets {
+        let (old, new) = futures::join!(self.old.is_accepted(node), self.new.is_accepted(node));
+        match (old, new) {
+            (false, true) if self.only_new.is_accepted(node).await => AcceptedSecrets::New,
+            (_, true) => AcceptedSecrets::Both,
+            (true, false) => AcceptedSecrets::Old,
+            (false, false) => AcceptedSecrets::Neither,
+        }
+    }
+}
+
+impl SecretCheck {
+    fn new(secret: &ClusterSecret) -> anyhow::Result<Self> {
+        Ok(Self {
+            secret: secret.clone(),
+            network: Rc::new(tls_network(secret)?),
+        })
+    }
+
+    /// A check that fails if the node also trusts a second secret.
+    fn exclusive(secret: &ClusterSecret) -> anyhow::Result<Self> {
+        Ok(Self {
+            secret: secret.clone(),
+            network: Rc::new(tls_network(secret)?.refusing_peers_with_two_secrets()),
+        })
+    }
+
+    /// Whether the node accepts this secret. The name in the answer is checked too, because a machine in the network's
+    /// path could have forwarded the connection to another node.
+    async fn is_accepted(&self, node: &Contact) -> bool {
+        // Use a new connection each time, because only a handshake shows what the node accepts now.
+        let handshake = async {
+            let dialled = dial_any_role(&*self.network, &node.address, None).await;
+            let ((outbox, mut inbox), peer_role) = dialled.ok()?;
+            let call = Call::GetIdentity;
+            outbox.send(&FromDialler::Call { id: 1, call }).ok()?;
+            match inbox.next().await?.ok()? {
+                FromListener::Answer { answer, .. } => answer.ok()?.trusted_part(&peer_role),
+                _ => None,
+            }
+        };
+        let answer = timeout(ANSWER_TIMEOUT, handshake).await;
+        matches!(answer, Ok(Some(Answer::Identity(identity))) if identity.contact.name == node.name)
+    }
+}
+
+/// A network that uses TLS, with the same kind of certificates as a node that has `secret`.
+fn tls_network(secret: &ClusterSecret) -> anyhow::Result<TlsNetwork> {
+    let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
+    let names = ServerNames::default();
+    TlsNetwork::new(Rc::new(Tcp), secret, names, clock, entropy).context("making certificates")
+}
+
+/// Prints how the changed secret gets to the nodes.
+fn print_how_nodes_get_secret(store: &SecretStore, nodes: &BTreeMap<String, Contact>) {
+    if matches!(store, SecretStore::Vault(_)) {
+        let minutes = store.reload_interval().as_secs() / 60;
+        print_stderr(format_args!(
+            "Nodes read the vault within {minutes} minutes. Workers learn it from them within 10 more."
+        ));
+        return;
+    }
+    print_stderr(format_args!(
+        "Copy {store} to each of these machines, in any order. It belongs where --secret points, usually /etc/kagero/secret:"
+    ));
+    for contact in nodes.values().filter(|contact| contact.token.is_none()) {
+        print_stderr(format_args!("  {}  {}", contact.name, contact.address));
+    }
+    print_stderr(
+        "Nodes read it within 10 seconds. Workers have no such file, and learn it from the others within 10 minutes.",
+    );
+}
+
+/// The first line that is not empty. During a rotation, this line has the new secret.
+fn first_line(text: &str) -> String {
+    let line = text.lines().find(|line| !line.trim().is_empty());
+    format!("{}\n", line.unwrap_or_default().trim())
+}
+
+fn format_names(names: &[String]) -> String {
+    let shown_names = names[..names.len().min(NAMES_SHOWN_MAX)].join(", ");
+    match names.len().saturating_sub(NAMES_SHOWN_MAX) {
+        0 => shown_names,
+        hidden_count => format!("{shown_names} and {hidden_count} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kagero_actors::protocol::wire::Identity;
+    use kagero_actors::testing::host::contact;
+    use kagero_raft::PeerId;
+
+    use super::*;
+
+    fn identity() -> Identity {
+        Identity {
+            id: PeerId(1),
+            contact: contact(1),
+            cluster: None,
+            contacted_by_leader: false,
+            is_bootstrapping: false,
+            leader: None,
+            members: Vec::new(),
+            api_addresses: Vec::new(),
+            peer_addresses: Vec::new(),
+        }
+    }
+
+    /// Starts a fake node that accepts `secret`, on a port of this machine. The node answers until its task is aborted.
+    async fn start_node(secret: &ClusterSecret) -> (String, tokio::task::JoinHandle<()>) {
+        let check = SecretCheck::new(secret).unwrap();
+        let mut listener = check.network.listen("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let server = tokio::task::spawn_local(async move {
+            use kagero_actors::protocol::dial::receive_hello;
+            while let Ok((stream, _)) = listener.accept().await {
+                let Ok(mut greeted) = receive_hello(stream).await else {
+                    continue;
+                };
+                if let Some(Ok(FromDialler::Call { id, .. })) = greeted.inbox.next().await {
+                    let answer = FromListener::Answer {
+                        id,
+                        answer: Ok(Answer::Identity(identity())),
+                    };
+                    greeted.outbox.send(&answer).unwrap();
+                    let _ = greeted.inbox.next().await;
+                }
+            }
+        });
+        (address, server)
+    }
+
+    #[actix::test]
+    async fn handshakes_show_which_secrets_a_node_accepts() {
+        let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
+        let parse = |text: &str| ClusterSecret::parse(text).unwrap();
+        let checks = SecretChecks::new(&parse(&old), &parse(&new)).unwrap();
+        for (secret_text, accepted) in [
+            (old.clone(), AcceptedSecrets::Old),
+            (format!("{new}\n{old}"), AcceptedSecrets::Both),
+            (format!("{old}\n{new}"), AcceptedSecrets::Both),
+            (new.clone(), AcceptedSecrets::New),
+            (
+                "another one, 0123456789abcdefghijkl".to_owned(),
+                AcceptedSecrets::Neither,
+            ),
+        ] {
+            let (address, server) = start_node(&parse(&secret_text)).await;
+            // The fake node identifies itself as node 1. Both contacts get its address, so for node 2 it looks as if a
+            // proxy had forwarded the connection to the wrong node.
+            for (number, expected) in [(1, accepted), (2, AcceptedSecrets::Neither)] {
+                let mut dialled_node = contact(number);
+                dialled_node.address.clone_from(&address);
+                assert_eq!(
+                    checks.accepted_secrets(&dialled_node).await,
+                    expected,
+                    "{secret_text}"
+                );
+            }
+            server.abort();
+        }
+    }
+
+    #[actix::test]
+    async fn a_failed_handshake_does_not_prove_that_the_old_secret_is_refused() {
+        let [old, new, unknown] =
+            ["0123456789abcdef", "fedcba9876543210", "02468ace13579bdf"].map(|half| half.repeat(2));
+        let parse = |text: &str| ClusterSecret::parse(text).unwrap();
+        // `unknown` takes the place of the old secret in the checks. So each handshake for the old secret fails, as if
+        // a machine in the network's path had broken it.
+        let checks = SecretChecks::new(&parse(&unknown), &parse(&new)).unwrap();
+        let (address, server) = start_node(&parse(&format!("{new}\n{old}"))).await;
+        let dialled_node = Contact {
+            address,
+            ..contact(1)
+        };
+        assert_eq!(
+            checks.accepted_secrets(&dialled_node).await,
+            AcceptedSecrets::Both
+        );
+        server.abort();
+    }
+
+    #[test]
+    fn the_new_secret_is_the_first_line() {
+        assert_eq!(first_line("\n new \nold\n"), "new\n");
+    }
+
+    #[test]
+    fn a_long_list_of_names_is_shortened() {
+        let names: Vec<_> = (0..10).map(|number| format!("n{number}")).collect();
+        assert!(format_names(&names).ends_with("n7 and 2 more"));
+        assert_eq!(format_names(&names[..2]), "n0, n1");
+    }
+}

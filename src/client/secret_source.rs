@@ -1,0 +1,114 @@
+//! [`SecretSource`]: the value of `--secret`. It says where the cluster's secret is stored: in a file or in a cloud's
+//! vault. A secret from a vault is never written to a disk.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::str::FromStr;
+use std::time::Duration;
+use std::{fmt, fs};
+
+use anyhow::Context;
+use kagero_env::clock::SystemClock;
+use kagero_env::cloud::Web;
+use kagero_env::cloud::vault::{Vault, VaultAddress};
+use kagero_env::entropy::Entropy;
+use kagero_trust::ClusterSecret;
+
+use super::kubeconfig::write_private;
+
+/// How often a node reads the secret's file again, to notice a new secret.
+pub(crate) const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a node reads a vault again. The interval is long because each request to a vault costs money.
+pub(crate) const VAULT_RELOAD_INTERVAL: Duration = Duration::from_secs(300);
+
+/// Where the cluster's secret is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SecretSource {
+    /// In a file.
+    File(PathBuf),
+    /// In a cloud's vault.
+    Vault(VaultAddress),
+}
+
+/// An opened [`SecretSource`], which can be read and written many times.
+pub(crate) enum SecretStore {
+    File(PathBuf),
+    Vault(Vault),
+}
+
+impl FromStr for SecretSource {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        // An empty text is passed to the parser of vault addresses, which rejects it.
+        if text.is_empty() || text.contains("://") {
+            text.parse().map(Self::Vault)
+        } else {
+            Ok(Self::File(text.into()))
+        }
+    }
+}
+
+impl SecretSource {
+    /// Reads the secret once.
+    pub(crate) async fn read(&self) -> anyhow::Result<ClusterSecret> {
+        self.open()?.read().await
+    }
+
+    /// Creates the store for this source, but does not read the secret yet.
+    pub(crate) fn open(&self) -> anyhow::Result<SecretStore> {
+        Ok(match self {
+            Self::File(path) => SecretStore::File(path.clone()),
+            Self::Vault(address) => SecretStore::Vault(Vault {
+                address: address.clone(),
+                web: Web::new().with_context(|| format!("--secret {address}"))?,
+                clock: Rc::new(SystemClock::new()),
+                entropy: Entropy::from_system(),
+            }),
+        })
+    }
+}
+
+impl SecretStore {
+    pub(crate) async fn read(&self) -> anyhow::Result<ClusterSecret> {
+        Ok(self.read_with_text().await?.0)
+    }
+
+    /// Returns the parsed secret, and its text as it is stored.
+    pub(crate) async fn read_with_text(&self) -> anyhow::Result<(ClusterSecret, String)> {
+        let error_context = || format!("--secret {self}");
+        let text = match self {
+            Self::File(path) => fs::read_to_string(path).with_context(error_context)?,
+            Self::Vault(vault) => vault.read().await.with_context(error_context)?,
+        };
+        Ok((
+            ClusterSecret::parse(&text).with_context(error_context)?,
+            text,
+        ))
+    }
+
+    pub(crate) async fn write(&self, text: &str) -> anyhow::Result<()> {
+        let error_context = || format!("writing {self}");
+        match self {
+            Self::File(path) => write_private(path, text.as_bytes()).with_context(error_context),
+            Self::Vault(vault) => vault.write(text).await.with_context(error_context),
+        }
+    }
+
+    /// How often a node reads the secret from this store.
+    pub(crate) fn reload_interval(&self) -> Duration {
+        match self {
+            Self::File(_) => FILE_RELOAD_INTERVAL,
+            Self::Vault(_) => VAULT_RELOAD_INTERVAL,
+        }
+    }
+}
+
+impl fmt::Display for SecretStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) => write!(f, "{}", path.display()),
+            Self::Vault(vault) => write!(f, "{}", vault.address),
+        }
+    }
+}

@@ -1,0 +1,436 @@
+//! [`Bucket`]: implements the trait [`Objects`]. It stores objects in a folder (`file://`), S3 (`s3://`), Azure Blob
+//! Storage (`az://`) or Google Cloud Storage (`gs://`).
+//!
+//! It uses the crate `object_store`, which takes credentials from the usual variables (`AWS_*`, `AZURE_*`, `GOOGLE_*`)
+//! or from the machine's own identity.
+
+use std::ffi::OsString;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use kagero_env::objects::{LISTED_NAMES_MAX, Objects, ObjectsError, Pieces};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{
+    Error, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart, parse_url_opts,
+};
+use url::Url;
+
+/// Timeout for connecting.
+const CONNECT_TIMEOUT: &str = "5s";
+/// Timeout for one request. It must be long enough to transfer the largest snapshot. For small objects the caller sets
+/// a shorter timeout.
+const REQUEST_TIMEOUT: &str = "240s";
+/// Size of the parts in which a large object is transferred. S3 allows 10,000 parts, so an object has at most 80 GB.
+const PART_BYTES: usize = 8 << 20;
+/// The maximum number of parts that are transferred at the same time. One connection carries 50 to 100 MB/s.
+const CONCURRENT_PARTS_MAX: usize = 4;
+/// Prefixes of the environment variables for credentials, regions and endpoints.
+const VARIABLE_PREFIXES: [&str; 3] = ["AWS_", "AZURE_", "GOOGLE_"];
+/// The supported URL schemes.
+const SCHEMES: [&str; 4] = ["file", "s3", "az", "gs"];
+
+/// Why a URL cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum BucketError {
+    /// The text is not a URL of a supported form.
+    #[error(
+        "`{0}` is not a supported URL: expected file:///FOLDER, s3://BUCKET/PATH, az://CONTAINER/PATH or gs://BUCKET/PATH"
+    )]
+    Url(String),
+    /// The folder of a `file://` URL does not exist. Kagero does not create the folder, because its file system may
+    /// just not be mounted.
+    #[error("no such folder: {0}")]
+    NoFolder(String),
+    /// The client could not be created.
+    #[error("{0}")]
+    Client(#[from] Error),
+}
+
+/// Parses the URL of an object store. Checks only the syntax, and not whether the store exists.
+pub fn parse(text: &str) -> Result<Url, BucketError> {
+    let invalid_url = || BucketError::Url(text.to_owned());
+    let url = Url::parse(text).map_err(|_| invalid_url())?;
+    let has_location = if url.scheme() == "file" {
+        url.host_str().is_none() && url.path().len() > 1
+    } else {
+        url.host_str().is_some_and(|bucket| !bucket.is_empty())
+    };
+    let is_valid = SCHEMES.contains(&url.scheme()) && has_location && url.query().is_none();
+    is_valid.then_some(url).ok_or_else(invalid_url)
+}
+
+/// A client for one object store. All object names are relative to the path in the URL.
+pub struct Bucket {
+    url: String,
+    store: Arc<dyn ObjectStore>,
+    /// The folder of a `file://` store.
+    folder: Option<PathBuf>,
+}
+
+impl Bucket {
+    /// Opens the store at a URL. Does not connect yet.
+    pub fn open(text: &str) -> Result<Self, BucketError> {
+        // Skip variables that are not valid Unicode, because they cannot be settings of an object store.
+        let to_strings = |(name, value): (OsString, OsString)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        };
+        Self::open_with(text, std::env::vars_os().filter_map(to_strings))
+    }
+
+    /// Like [`Self::open`], with the given environment variables.
+    fn open_with(
+        text: &str,
+        variables: impl Iterator<Item = (String, String)>,
+    ) -> Result<Self, BucketError> {
+        let url = parse(text)?;
+        let mut root_folder = None;
+        let store: Arc<dyn ObjectStore> = if url.scheme() == "file" {
+            let folder = url.to_file_path();
+            let folder: PathBuf = folder.map_err(|()| BucketError::Url(text.to_owned()))?;
+            if !folder.is_dir() {
+                return Err(BucketError::NoFolder(folder.display().to_string()));
+            }
+            root_folder = Some(folder.clone());
+            Arc::new(LocalFileSystem::new_with_prefix(folder)?.with_fsync(true))
+        } else {
+            install_tls_provider();
+            let is_store_variable = |name: &str| {
+                VARIABLE_PREFIXES
+                    .iter()
+                    .any(|prefix| name.starts_with(prefix))
+            };
+            let timeouts = [
+                ("timeout", REQUEST_TIMEOUT),
+                ("connect_timeout", CONNECT_TIMEOUT),
+            ];
+            let timeouts = timeouts.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            let options = variables
+                .filter(|(name, _)| is_store_variable(name))
+                .chain(timeouts);
+            let (store, path) = parse_url_opts(&url, options)?;
+            Arc::new(PrefixStore::new(store, path))
+        };
+        let url = text.trim_end_matches('/').to_owned();
+        Ok(Self {
+            url,
+            store,
+            folder: root_folder,
+        })
+    }
+
+    /// Returns an error if the folder of a `file://` store has vanished (it was probably unmounted). Without this
+    /// check, the store would seem empty, and a write would recreate the folder on the wrong file system.
+    async fn check_mounted(&self, operation: &'static str, name: &str) -> Result<(), ObjectsError> {
+        let Some(folder) = &self.folder else {
+            return Ok(());
+        };
+        let metadata = tokio::fs::metadata(folder).await;
+        let missing_error = |reason: &dyn std::fmt::Display| {
+            let reason = format!("the folder does not exist any more ({reason}); is it mounted?");
+            self.error(operation, name, &reason)
+        };
+        match metadata {
+            Ok(metadata) if metadata.is_dir() => Ok(()),
+            Ok(_) => Err(missing_error(&"no folder")),
+            Err(error) => Err(missing_error(&error)),
+        }
+    }
+}
+
+/// Selects the TLS provider, which rustls requires once per process.
+fn install_tls_provider() {
+    // An error means that a provider is already installed. That is fine, because this program only uses `ring`.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+}
+
+#[async_trait(?Send)]
+impl Objects for Bucket {
+    fn url(&self) -> &str {
+        &self.url
+    }
+
+    async fn create(&self, name: &str, pieces: Vec<Bytes>) -> Result<bool, ObjectsError> {
+        self.check_mounted("write", name).await?;
+        let payload: PutPayload = pieces.into_iter().collect();
+        let path = Path::from(name);
+        let put = self.store.put_opts(&path, payload, PutMode::Create.into());
+        match put.await {
+            Ok(_) => Ok(true),
+            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(false),
+            Err(error) => Err(self.error("write", name, &error)),
+        }
+    }
+
+    async fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, ObjectsError> {
+        self.check_mounted("read", name).await?;
+        let response = match self.store.get(&Path::from(name)).await {
+            Ok(response) => response,
+            Err(Error::NotFound { .. }) => return Ok(None),
+            Err(error) => return Err(self.error("read", name, &error)),
+        };
+        let bytes = response.meta.size;
+        if bytes > bytes_max {
+            let reason =
+                format!("it has {bytes} bytes, more than the expected maximum of {bytes_max}");
+            return Err(self.error("read", name, &reason));
+        }
+        let body = response.bytes().await;
+        body.map(Some)
+            .map_err(|error| self.error("read", name, &error))
+    }
+
+    async fn upload(&self, name: &str, mut pieces: Pieces) -> Result<u64, ObjectsError> {
+        self.check_mounted("write", name).await?;
+        let upload = self.store.put_multipart(&Path::from(name)).await;
+        let upload = upload.map_err(|error| self.error("write", name, &error))?;
+        let mut parts = WriteMultipart::new_with_chunk_size(upload, PART_BYTES);
+        let mut bytes = 0;
+        let result = loop {
+            match pieces.next().await {
+                None => break Ok(()),
+                Some(Err(error)) => break Err(error.to_string()),
+                Some(Ok(piece)) => {
+                    if let Err(error) = parts.wait_for_capacity(CONCURRENT_PARTS_MAX).await {
+                        break Err(error.to_string());
+                    }
+                    bytes += piece.len() as u64;
+                    parts.put(piece);
+                }
+            }
+        };
+        if let Err(reason) = result {
+            // If the abort fails, the uploaded parts remain, but they are not visible as an object. The store's
+            // lifecycle rules remove the parts, if such rules are configured.
+            if let Err(error) = parts.abort().await {
+                tracing::warn!(name, %error, "cannot remove the parts of an object that was not finished");
+            }
+            return Err(self.error("write", name, &reason));
+        }
+        let finished = parts.finish().await;
+        finished.map_err(|error| self.error("write", name, &error))?;
+        Ok(bytes)
+    }
+
+    async fn download(&self, name: &str) -> Result<Option<Pieces>, ObjectsError> {
+        self.check_mounted("read", name).await?;
+        let path = Path::from(name);
+        let size = match self.store.head(&path).await {
+            Ok(meta) => meta.size,
+            Err(Error::NotFound { .. }) => return Ok(None),
+            Err(error) => return Err(self.error("read", name, &error)),
+        };
+        let store = Arc::clone(&self.store);
+        let parts = stream::iter((0..size).step_by(PART_BYTES)).map(move |begin| {
+            let (store, path) = (Arc::clone(&store), path.clone());
+            let end = size.min(begin + PART_BYTES as u64);
+            async move { store.get_range(&path, begin..end).await }
+        });
+        let parts = parts
+            .buffered(CONCURRENT_PARTS_MAX)
+            .map_err(io::Error::other);
+        Ok(Some(parts.boxed_local()))
+    }
+
+    async fn list(&self, folder: &str) -> Result<Vec<String>, ObjectsError> {
+        self.check_mounted("list", folder).await?;
+        let objects = self.store.list(Some(&Path::from(folder)));
+        let names = objects.map_ok(|object| object.location.to_string());
+        let names: Result<Vec<String>, Error> =
+            names.take(LISTED_NAMES_MAX + 1).try_collect().await;
+        let mut names = names.map_err(|error| self.error("list", folder, &error))?;
+        if names.len() > LISTED_NAMES_MAX {
+            let reason = format!(
+                "there are more than {LISTED_NAMES_MAX} objects; does another program use it?"
+            );
+            return Err(self.error("list", folder, &reason));
+        }
+        names.sort();
+        Ok(names)
+    }
+
+    async fn delete(&self, name: &str) -> Result<(), ObjectsError> {
+        self.check_mounted("delete", name).await?;
+        match self.store.delete(&Path::from(name)).await {
+            Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(self.error("delete", name, &error)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod server;
+#[cfg(test)]
+mod tests {
+    use super::server::Server;
+    use super::*;
+
+    #[test]
+    fn a_url_must_name_a_folder_or_bucket() {
+        for valid_url in [
+            "file:///var/k",
+            "s3://b",
+            "s3://b/p",
+            "az://c/p",
+            "gs://b/p/q",
+        ] {
+            parse(valid_url).unwrap();
+        }
+        for invalid_text in [
+            "",
+            "/var/k",
+            "file://k",
+            "file:///",
+            "http://b/p",
+            "s3:///p",
+            "gs://b?x=y",
+        ] {
+            let error = parse(invalid_text).unwrap_err().to_string();
+            assert!(error.contains(&format!("`{invalid_text}`")), "{error}");
+        }
+        let error = Bucket::open("file:///nowhere/at/all").err().unwrap();
+        assert_eq!(error.to_string(), "no such folder: /nowhere/at/all");
+    }
+
+    #[test]
+    fn opening_a_bucket_does_not_connect_to_a_server() {
+        for url in ["s3://b/p", "gs://b/p"] {
+            assert_eq!(
+                Bucket::open(url).map(|bucket| bucket.url).ok().as_deref(),
+                Some(url)
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_missing_folder_is_an_error_and_is_not_recreated() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let folder = temp_dir.path().join("store");
+        std::fs::create_dir(&folder).unwrap();
+        let bucket = Bucket::open(&format!("file://{}", folder.display())).unwrap();
+        assert!(bucket.create("a", vec![Bytes::new()]).await.unwrap());
+        std::fs::remove_dir_all(&folder).unwrap();
+        let results = [
+            bucket.create("a", vec![Bytes::new()]).await.err(),
+            bucket.read("a", 9).await.err(),
+            bucket.list("").await.err(),
+            bucket.delete("a").await.err(),
+        ];
+        for error in results {
+            let error = error.unwrap().to_string();
+            assert!(error.contains("is it mounted?"), "{error}");
+        }
+        assert!(!folder.exists());
+    }
+
+    #[tokio::test]
+    async fn a_large_object_exists_only_once_it_is_complete() {
+        let folder = tempfile::tempdir().unwrap();
+        let bucket = Bucket::open(&format!("file://{}", folder.path().display())).unwrap();
+        let piece = |byte: u8| Ok(Bytes::from(vec![byte; PART_BYTES / 2 + 1]));
+        let read_error = Err(io::Error::other("the disk is gone"));
+        let pieces = stream::iter([piece(1), piece(2), piece(3), read_error]);
+        let error = bucket
+            .upload("v/1", pieces.boxed_local())
+            .await
+            .unwrap_err();
+        assert!(error.to_string().contains("the disk is gone"), "{error}");
+        assert!(bucket.download("v/1").await.unwrap().is_none());
+        let pieces = stream::iter([piece(1), piece(2), piece(3)]);
+        let bytes = bucket.upload("v/1", pieces.boxed_local()).await.unwrap();
+        let downloaded = bucket.download("v/1").await.unwrap().unwrap();
+        let downloaded: Vec<Bytes> = downloaded.try_collect().await.unwrap();
+        let (downloaded, piece_bytes) = (downloaded.concat(), PART_BYTES / 2 + 1);
+        assert_eq!(
+            (downloaded.len(), bytes),
+            (3 * piece_bytes, 3 * piece_bytes as u64)
+        );
+        let boundaries = [
+            0,
+            piece_bytes - 1,
+            piece_bytes,
+            2 * piece_bytes,
+            3 * piece_bytes - 1,
+        ];
+        assert_eq!(boundaries.map(|index| downloaded[index]), [1, 1, 2, 3, 3]);
+    }
+
+    /// Checks the guarantees that the archive (the cluster's backup) relies on. Most importantly, an object is never
+    /// overwritten. So if several nodes create the same object, only one succeeds, and only that node may restore the
+    /// cluster.
+    async fn assert_archive_guarantees(bucket: &Bucket) {
+        let pieces = |text: &'static str| vec![Bytes::from_static(b"> "), text.into()];
+        assert!(bucket.create("a/2", pieces("two")).await.unwrap());
+        assert!(bucket.create("a/b/1", pieces("one")).await.unwrap());
+        assert!(!bucket.create("a/2", pieces("three")).await.unwrap());
+        assert_eq!(bucket.read("a/2", 5).await.unwrap().unwrap(), "> two");
+        assert_eq!(bucket.read("a/3", 5).await.unwrap(), None);
+        let error = bucket.read("a/2", 4).await.unwrap_err().to_string();
+        assert!(error.contains("it has 5 bytes"), "{error}");
+        assert_eq!(bucket.list("a/").await.unwrap(), ["a/2", "a/b/1"]);
+        assert_eq!(bucket.list("c/").await.unwrap(), [""; 0]);
+        bucket.delete("a/2").await.unwrap();
+        bucket.delete("a/2").await.unwrap();
+        assert_eq!(bucket.list("a/").await.unwrap(), ["a/b/1"]);
+    }
+
+    #[tokio::test]
+    async fn an_object_in_a_folder_is_never_overwritten() {
+        let folder = tempfile::tempdir().unwrap();
+        let url = format!("file://{}", folder.path().display());
+        assert_archive_guarantees(&Bucket::open(&url).unwrap()).await;
+    }
+
+    /// A client for the test server, with this access key.
+    fn client(server: &Server, access_key_id: &str) -> Bucket {
+        let endpoint = format!("http://{}", server.address());
+        let variables = [
+            ("AWS_ENDPOINT", endpoint.as_str()),
+            ("AWS_ALLOW_HTTP", "true"),
+            ("AWS_REGION", "nowhere-1"),
+            ("AWS_ACCESS_KEY_ID", access_key_id),
+            ("AWS_SECRET_ACCESS_KEY", "secret"),
+            ("UNRELATED_VARIABLE", "ignored"),
+        ];
+        let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        Bucket::open_with("s3://backups/one/", variables.into_iter()).unwrap()
+    }
+
+    #[actix::test]
+    async fn an_object_in_a_bucket_is_never_overwritten() {
+        let server = Server::start("backups", "me");
+        let bucket = client(&server, "me");
+        assert_archive_guarantees(&bucket).await;
+        assert_eq!(
+            server.keys(),
+            ["one/a/b/1"],
+            "keys should be below the URL's path"
+        );
+    }
+
+    #[actix::test]
+    async fn an_access_denied_error_names_the_bucket() {
+        let server = Server::start("backups", "me");
+        let unauthorized_client = client(&server, "somebody");
+        let results = [
+            unauthorized_client
+                .create("a", vec![Bytes::new()])
+                .await
+                .err(),
+            unauthorized_client.read("a", 9).await.err(),
+            unauthorized_client.list("a/").await.err(),
+            unauthorized_client.delete("a").await.err(),
+        ];
+        for error in results {
+            let error = error.unwrap().to_string();
+            assert!(error.contains("s3://backups/one"), "{error}");
+            assert!(error.contains("AccessDenied"), "{error}");
+        }
+        assert_eq!(server.keys(), [""; 0]);
+    }
+}

@@ -1,0 +1,11 @@
+//! The implementations of `kagero_env`'s traits that only a real machine needs: the three container runtimes, the pods'
+//! network, and buckets. The simulation does not compile this crate.
+
+pub mod bucket;
+mod cgroup_usage;
+pub mod docker;
+mod image_user;
+mod log_files;
+pub mod native;
+pub mod node_network;
+pub mod process;

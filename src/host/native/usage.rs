@@ -1,0 +1,62 @@
+//! Measures the resource and disk usage of containers.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use kagero_agent::{PodUsage, Usage};
+use kagero_containers::State;
+use kagero_env::trees;
+
+use super::Inner;
+use super::labels::Identity;
+
+impl Inner {
+    /// The bytes that each container has written, including its log, by pod UID and container name. Only the pods in
+    /// `uids` are measured. Returns an empty map if the containers cannot be listed.
+    pub(super) fn disk_usage(&self, uids: &[String]) -> BTreeMap<String, BTreeMap<String, u64>> {
+        let mut pods: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
+        for info in self.containers.list().unwrap_or_default() {
+            let Some(identity) = Identity::parse(&info.labels) else {
+                continue;
+            };
+            let name = identity.container.map(|container| container.name);
+            let paths = self.containers.written_paths(&info.id).unwrap_or_default();
+            if let Some(name) = name.filter(|_| uids.contains(&identity.pod.uid)) {
+                let bytes: u64 = paths.iter().map(|path| trees::size(path)).sum();
+                *pods
+                    .entry(identity.pod.uid)
+                    .or_default()
+                    .entry(name)
+                    .or_default() += bytes;
+            }
+        }
+        pods
+    }
+
+    pub(super) fn usage(&self) -> io::Result<Vec<PodUsage>> {
+        let mut pods: BTreeMap<String, BTreeMap<String, Usage>> = BTreeMap::new();
+        for info in self.containers.list().map_err(io::Error::other)? {
+            let identity = Identity::parse(&info.labels);
+            let cgroup_usage = self.containers.usage(&info.id);
+            let (Some(identity), Some(cgroup_usage), State::Running { .. }) =
+                (identity, cgroup_usage, info.state)
+            else {
+                continue;
+            };
+            let name = identity
+                .container
+                .map(|container| container.name)
+                .unwrap_or_default();
+            let usage = Usage {
+                cpu_nanos: cgroup_usage.cpu_nanos,
+                memory_bytes: cgroup_usage.memory_bytes,
+            };
+            let pod = pods.entry(identity.pod.uid).or_default();
+            pod.insert(name, usage);
+        }
+        let usage = pods.into_iter();
+        Ok(usage
+            .map(|(uid, containers)| PodUsage { uid, containers })
+            .collect())
+    }
+}

@@ -1,0 +1,365 @@
+//! [`NodeNetwork`]: the network of a node's pods. The network is created once the cluster's leader has given the node
+//! an address range.
+//!
+//! The container runtimes attach pods to this network. The range is saved in the run directory, so a restarted agent
+//! knows its pods' addresses before it reaches a leader. The methods make system calls that block for some
+//! milliseconds.
+#![expect(
+    clippy::disallowed_types,
+    reason = "no simulation has a machine's addresses; the sockets send nothing, they only ask the kernel about addresses"
+)]
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
+
+use kagero_agent::{PortMapping, SandboxSpec};
+use kagero_env::runtime::{Gateway, NetworkError, SandboxError};
+use kagero_env::timers;
+use kagero_env::volumes::run_blocking;
+use kagero_pod_network::{Binding, HostPort, IpFamily, PodNetwork, Protocol, PublishError, Ranges};
+use rustix::thread::CapabilitySet;
+use tokio::sync::watch;
+use tracing::warn;
+
+/// The file in which the node's address range is saved.
+const RANGE_FILE: &str = "pod-range";
+/// How often the host's firewall is checked: other programs may have removed the pods' rules.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The capabilities that a user other than root needs for the pod network: to change routes and rules, to find and
+/// enter a pod's namespace, to listen on ports 53, 80 and 443, and to run `iptables-legacy`.
+pub(crate) const NETWORK_CAPABILITIES: CapabilitySet = CapabilitySet::NET_ADMIN
+    .union(CapabilitySet::SYS_PTRACE)
+    .union(CapabilitySet::SYS_ADMIN)
+    .union(CapabilitySet::NET_BIND_SERVICE)
+    .union(CapabilitySet::NET_RAW)
+    .union(CapabilitySet::DAC_OVERRIDE);
+
+/// The network of a node's pods.
+pub(super) struct NodeNetwork {
+    /// An id that is different for each node of a machine, and the same after a restart.
+    node_id: String,
+    range_file: PathBuf,
+    /// The IP family of the packets between machines.
+    underlay: IpFamily,
+    state: RwLock<State>,
+    gateway: watch::Sender<Option<Gateway>>,
+}
+
+#[expect(clippy::large_enum_variant, reason = "there is only one per node")]
+enum State {
+    /// The node never had a range, so none of its pods has an address.
+    NoRange,
+    Open(PodNetwork),
+    /// The node has a range, but opening the network failed with this error. Pods may still have addresses in the
+    /// range.
+    Failed(String),
+    /// The network was removed, because the node will not run again.
+    Removed,
+}
+
+impl NodeNetwork {
+    /// Opens the network that an earlier process of the node had, if there was one.
+    pub(super) fn open(run_dir: &Path, node_id: &str, over_ipv6: bool) -> Self {
+        let network = Self {
+            node_id: node_id.to_owned(),
+            range_file: run_dir.join(RANGE_FILE),
+            underlay: if over_ipv6 {
+                IpFamily::V6
+            } else {
+                IpFamily::V4
+            },
+            state: RwLock::new(State::NoRange),
+            gateway: watch::Sender::new(None),
+        };
+        if let Ok(range) = std::fs::read_to_string(&network.range_file)
+            && let Err(error) = network.use_range(&range)
+        {
+            warn!(%error, "cannot open the pods' network; trying again when the leader is heard");
+        }
+        network
+    }
+
+    /// Uses the range that the leader assigned. If the leader assigned no range, the previous range stays in use.
+    pub(super) fn use_assigned_range(&self, range: Option<String>) -> io::Result<()> {
+        match range {
+            Some(range) => self.use_range(&range),
+            None if matches!(&*self.read(), State::Open(_)) => Ok(()),
+            None => Err(io::Error::other(
+                "every range in --pod-cidr is another node's: delete the Nodes that are gone, or give all nodes a larger --pod-cidr",
+            )),
+        }
+    }
+
+    /// Gives pods addresses from this range from now on. Pods with other addresses are disconnected, because those
+    /// addresses may belong to other nodes now.
+    pub(super) fn use_range(&self, range: &str) -> io::Result<()> {
+        let range: Ranges = range.trim().parse().map_err(io::Error::other)?;
+        if matches!(&*self.read(), State::Open(network) if network.ranges() == range) {
+            return Ok(());
+        }
+        let mut state = self.write();
+        match std::mem::replace(&mut *state, State::NoRange) {
+            State::Open(network) if network.ranges() == range => {
+                *state = State::Open(network);
+                return Ok(());
+            }
+            State::Open(old_network) => {
+                let old_range = old_network.ranges();
+                warn!(%old_range, %range, "this node's pods get other addresses, and start again");
+                self.gateway.send_replace(None);
+                old_network.remove().map_err(io::Error::other)?;
+            }
+            State::Removed => {
+                *state = State::Removed;
+                return Err(removed_error());
+            }
+            State::NoRange | State::Failed(_) => {}
+        }
+        // Save the range before the network is opened. Otherwise, after a crash, the next process might not know that
+        // pods are attached, and would never remove them.
+        std::fs::create_dir_all(self.range_file.parent().unwrap_or(Path::new("/")))?;
+        std::fs::write(&self.range_file, range.to_string())?;
+        match PodNetwork::open(range, &self.node_id, self.underlay) {
+            Ok(network) => {
+                let (address, mtu) = (network.gateway(), network.mtu());
+                let second_address = range.addresses(address).nth(1);
+                *state = State::Open(network);
+                self.gateway.send_replace(Some(Gateway {
+                    address,
+                    second_address,
+                    mtu,
+                }));
+                Ok(())
+            }
+            Err(error) => {
+                *state = State::Failed(error.to_string());
+                Err(io::Error::other(error))
+            }
+        }
+    }
+
+    /// Watches the gateway: the node's own address in the pod network. The value is `None` until the node has a range.
+    pub(super) fn gateway(&self) -> watch::Receiver<Option<Gateway>> {
+        self.gateway.subscribe()
+    }
+
+    /// The gateway's current address. Pods send their DNS queries to it.
+    pub(super) fn address(&self) -> Option<IpAddr> {
+        let gateway = *self.gateway.borrow();
+        gateway.map(|gateway| gateway.address)
+    }
+
+    /// Whether [`remove`](Self::remove) was called.
+    pub(super) fn is_removed(&self) -> bool {
+        matches!(&*self.read(), State::Removed)
+    }
+
+    /// The addresses of all attached pods, by sandbox id.
+    pub(super) fn pods(&self) -> io::Result<BTreeMap<String, Vec<IpAddr>>> {
+        if matches!(&*self.read(), State::NoRange) {
+            return Ok(BTreeMap::new());
+        }
+        self.with_network(|network| {
+            let pods = network.pods().into_iter();
+            pods.map(|(pod, address)| (pod, network.addresses(address)))
+                .collect()
+        })
+    }
+
+    /// Attaches a pod: gives the pod its addresses, and publishes its host ports. `namespace` is the file of the pod's
+    /// network namespace, and `pod` is the id of its sandbox.
+    pub(super) fn connect(
+        &self,
+        namespace: &Path,
+        pod: &str,
+        spec: &SandboxSpec,
+    ) -> Result<Vec<IpAddr>, SandboxError> {
+        let ports: Vec<_> = spec.ports.iter().map(host_port).collect();
+        let connected = self.with_network(|network| {
+            let address = network.attach(namespace, pod, None).map_err(engine_error)?;
+            let access_result = network.set_metadata_access(pod, spec.metadata_access);
+            access_result.map_err(engine_error)?;
+            let publish_result = network.publish(pod, &ports);
+            publish_result.map_err(|error| match error {
+                PublishError::PortInUse(binding) => SandboxError::PortInUse(binding.to_string()),
+                other => engine_error(other),
+            })?;
+            Ok(network.addresses(address))
+        });
+        connected.map_err(engine_error)?
+    }
+
+    /// Disconnects a pod. Succeeds if the pod was not attached.
+    pub(super) fn detach(&self, pod: &str) -> io::Result<()> {
+        if matches!(&*self.read(), State::NoRange) {
+            return Ok(());
+        }
+        self.with_network(|network| network.detach(pod))?
+            .map_err(io::Error::other)
+    }
+
+    /// Restores rules that another program has removed. Returns true if any were missing.
+    pub(super) fn repair(&self) -> io::Result<bool> {
+        match &*self.read() {
+            State::Open(network) => network.repair().map_err(io::Error::other),
+            _ => Ok(false),
+        }
+    }
+
+    /// Runs `work` with the network. Fails while there is no network.
+    pub(super) fn with_network<T>(&self, work: impl FnOnce(&PodNetwork) -> T) -> io::Result<T> {
+        match &*self.read() {
+            State::Open(network) => Ok(work(network)),
+            State::NoRange => Err(io::Error::other(
+                "this node has no range of addresses for pods yet",
+            )),
+            State::Failed(reason) => Err(io::Error::other(reason.clone())),
+            State::Removed => Err(removed_error()),
+        }
+    }
+
+    /// Removes the whole network from the machine, for a node that will not run again.
+    pub(super) fn remove(&self) -> io::Result<()> {
+        self.gateway.send_replace(None);
+        match std::mem::replace(&mut *self.write(), State::Removed) {
+            State::Open(network) => network.remove().map_err(io::Error::other),
+            _ => kagero_pod_network::WireGuardKey::remove_unused(),
+        }
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Implements [`ContainerRuntime::use_pod_range`](kagero_env::runtime::ContainerRuntime::use_pod_range) for a runtime with
+/// this network. `changed` is incremented when pods may have lost their addresses.
+pub(super) async fn use_pod_range(
+    network: &Arc<NodeNetwork>,
+    range: Option<&str>,
+    changed: &watch::Sender<u64>,
+) -> Result<(), NetworkError> {
+    let old_gateway = *network.gateway.borrow();
+    let (thread_network, range) = (Arc::clone(network), range.map(str::to_owned));
+    let result = run_blocking(move || thread_network.use_assigned_range(range)).await;
+    if *network.gateway.borrow() != old_gateway {
+        changed.send_modify(|count| *count += 1);
+    }
+    result.map_err(|error| NetworkError(error.to_string()))
+}
+
+/// Regularly restores the firewall rules and the gateway's address, in case another program has removed them.
+pub(super) async fn repair_loop(network: Arc<NodeNetwork>) {
+    loop {
+        timers::sleep(REPAIR_INTERVAL).await;
+        let network = Arc::clone(&network);
+        match run_blocking(move || network.repair()).await {
+            Ok(false) => {}
+            Ok(true) => warn!(
+                "another program removed firewall rules or the address of the pods' network; they are restored"
+            ),
+            Err(error) => warn!(%error, "cannot check the pods' network"),
+        }
+    }
+}
+
+fn host_port(port: &PortMapping) -> HostPort {
+    let protocol = match &*port.protocol {
+        "UDP" => Protocol::Udp,
+        "SCTP" => Protocol::Sctp,
+        _ => Protocol::Tcp,
+    };
+    HostPort {
+        host: Binding {
+            address: port.host_ip,
+            protocol,
+            port: port.host_port,
+        },
+        pod_port: port.container_port,
+    }
+}
+
+fn engine_error(error: impl std::fmt::Display) -> SandboxError {
+    SandboxError::Engine(error.to_string())
+}
+
+fn removed_error() -> io::Error {
+    io::Error::other("the node's network was removed")
+}
+
+/// Whether this process may create the pod network. It must run as root, or have [`NETWORK_CAPABILITIES`].
+pub(crate) fn has_network_capabilities() -> bool {
+    let capabilities = rustix::thread::capabilities(None);
+    rustix::process::geteuid().is_root()
+        || capabilities.is_ok_and(|sets| sets.effective.contains(NETWORK_CAPABILITIES))
+}
+
+/// Whether the node with this run directory had a pod address range in an earlier run.
+pub(crate) fn had_range(run_dir: &Path) -> bool {
+    run_dir.join(RANGE_FILE).exists()
+}
+
+/// Whether an address belongs to this machine. That includes the gateways of all its nodes.
+pub(crate) fn is_local_address(address: impl Into<IpAddr>) -> bool {
+    UdpSocket::bind((address.into(), 0)).is_ok()
+}
+
+/// The source address that this machine uses for its default route in the given IP family.
+pub(crate) fn default_address(family: IpFamily) -> io::Result<IpAddr> {
+    // Addresses reserved for documentation stand in for any host on the internet.
+    let (bind_address, remote_address): (IpAddr, IpAddr) = match family {
+        IpFamily::V4 => (Ipv4Addr::UNSPECIFIED.into(), [203, 0, 113, 1].into()),
+        IpFamily::V6 => (
+            Ipv6Addr::UNSPECIFIED.into(),
+            [0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1].into(),
+        ),
+    };
+    let socket = UdpSocket::bind((bind_address, 0))?;
+    // Connecting a UDP socket sends nothing, but makes the kernel choose a source address.
+    socket.connect((remote_address, 1))?;
+    Ok(socket.local_addr()?.ip())
+}
+
+#[cfg(test)]
+mod tests {
+    use kagero_agent::render::fingerprint;
+
+    use super::*;
+
+    /// This test needs root, because it creates a pod network. No other test may use the same address ranges.
+    #[test]
+    fn a_range_survives_a_restart_and_can_be_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let name = format!("{:016x}", fingerprint(&directory.path()));
+        let open = || NodeNetwork::open(directory.path(), &name, false);
+        let gateway =
+            |network: &NodeNetwork| network.gateway().borrow().map(|gateway| gateway.address);
+        let network = open();
+        assert_eq!(gateway(&network), None);
+        assert!(network.pods().unwrap().is_empty() && network.with_network(|_| ()).is_err());
+        network.use_range("10.90.1.0/24").unwrap();
+        drop(network);
+
+        let network = open();
+        let [first, second] = [[10, 90, 1, 1], [10, 90, 2, 1]].map(IpAddr::from);
+        assert_eq!(gateway(&network), Some(first));
+        network.use_range("10.90.2.0/24").unwrap();
+        assert_eq!(gateway(&network), Some(second));
+        assert!(!is_local_address(first) && is_local_address(second));
+        network.remove().unwrap();
+        assert!(!is_local_address(second));
+        assert!(
+            network.use_range("10.90.2.0/24").is_err(),
+            "reopening a removed network should fail"
+        );
+    }
+}

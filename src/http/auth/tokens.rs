@@ -1,0 +1,201 @@
+//! Issues ServiceAccount tokens (`kubectl create token`), checks tokens for other programs (`TokenReview`), and
+//! publishes the public keys that verify tokens.
+//!
+//! A token is a JSON Web Token. Its claims are its signed fields, which `resource/account_token.rs` chooses. The
+//! signing key is derived from the cluster's secret.
+
+use std::rc::Rc;
+
+use actix_web::http::StatusCode;
+use actix_web::{HttpResponse, web};
+use jiff::Timestamp;
+use k8s_openapi::api::authentication::v1::{TokenRequestSpec, TokenReviewSpec};
+use kagero_actors::protocol::messages::Consistency;
+use kagero_env::worker_threads::LONG_BYTES_MIN;
+use kagero_resource::Status;
+use kagero_resource::account_token::{
+    Claims, ISSUER, LIFETIME_SECONDS_DEFAULT, TokenParams, common_audiences,
+};
+use kagero_resource::rbac::User;
+use kagero_resource::request::time;
+use kagero_trust::TokenKeys;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::limits::budget::CompleteBody;
+use crate::request::call::Call;
+use crate::request::{accept, body};
+use crate::response::answer;
+
+/// The path of the public keys, relative to the issuer's URL.
+const JWKS_PATH: &str = "/openid/v1/jwks";
+
+impl Context {
+    /// Authenticates a bearer token. Returns three values: the user, the requested audiences that the token is valid
+    /// for, and the token's claims. The claims are `None` for a token of the OpenID Connect provider.
+    ///
+    /// # Errors
+    /// Returns the reason why the token is refused, as a sentence without a full stop.
+    pub(crate) async fn authenticate_token(
+        &self,
+        token: &str,
+        requested_audiences: &[String],
+    ) -> Result<(User, Vec<String>, Option<Claims>), String> {
+        if let Some(login) = &self.state.login
+            && let Some(login_result) = login.user(token, self.wall_time().as_second()).await
+        {
+            // A token of the OpenID Connect provider is valid only for this API. The API's audience name is `ISSUER`.
+            let audiences = common_audiences(&[ISSUER.to_owned()], requested_audiences);
+            if audiences.is_empty() {
+                return Err("this token is for another audience".to_owned());
+            }
+            return Ok((login_result?, audiences, None));
+        }
+        let claims = self.state.signer.keys().and_then(|keys| keys.claims(token));
+        let claims = claims.and_then(|claims| serde_json::from_slice::<Claims>(&claims).ok());
+        let claims = claims.ok_or("this token was not issued by this cluster")?;
+        let audiences = claims.valid_audiences(requested_audiences);
+        if audiences.is_empty() {
+            return Err("this token is for another audience".to_owned());
+        }
+        let view = self.view(Consistency::AtLeast(0)).await;
+        let view = view.map_err(|status| status.message)?;
+        let user = claims.user(&view, &self.bound_metadata, self.wall_time())?;
+        Ok((user, audiences, Some(claims)))
+    }
+
+    /// Returns the keys that sign and verify tokens. Fails if authentication is off.
+    fn token_keys(&self) -> Result<Rc<TokenKeys>, Status> {
+        let reason =
+            "this cluster has no secret, so it issues no tokens: every client has all permissions";
+        let keys = self.state.signer.keys();
+        keys.ok_or_else(|| Status::bad_request(reason))
+    }
+}
+
+/// Answers a `TokenRequest`.
+pub(crate) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpResponse, Status> {
+    accept::form(call.accept())?; // only validates the `Accept` header
+    let keys = call.context.token_keys()?;
+    // Holds the decoded body's share of the memory budget until this function returns.
+    let mut memory_reservation = None;
+    let mut request = body::object(call, body, &mut memory_reservation)
+        .await?
+        .value;
+    let spec: Option<TokenRequestSpec> = Deserialize::deserialize(&request["spec"])
+        .map_err(|error| Status::bad_request(format!("spec: {error}")))?;
+    let spec = spec.unwrap_or_default();
+    let seconds = spec.expiration_seconds.unwrap_or(LIFETIME_SECONDS_DEFAULT);
+    let params = TokenParams {
+        audiences: spec.audiences,
+        lifetime_seconds: seconds,
+        bound: spec.bound_object_ref.map(|object| {
+            let or_empty = |text: Option<String>| text.unwrap_or_default();
+            (
+                or_empty(object.kind),
+                or_empty(object.name),
+                or_empty(object.uid),
+            )
+        }),
+    };
+    let namespace = call.path.namespace.as_deref().unwrap_or_default();
+    let account = call.path.name.as_deref().unwrap_or_default();
+    let view = call.context.view(Consistency::Linearizable).await?;
+    let mut entropy = call.context.state.entropy.fork();
+    let now = call.context.wall_time();
+    // The ServiceAccount and the bound object may be large, so they are decoded on another thread.
+    let names = (namespace.to_owned(), account.to_owned());
+    let build = move || {
+        Claims::new(
+            &view,
+            (names.0.as_str(), names.1.as_str()),
+            params,
+            now,
+            &mut entropy,
+        )
+    };
+    let workers = &call.context.state.workers;
+    let claims = workers.run(LONG_BYTES_MIN, build).await??;
+    let claims_json =
+        serde_json::to_vec(&claims).expect("serialising claims to memory cannot fail");
+    let expires_at = Timestamp::from_second(claims.exp).unwrap_or(Timestamp::MAX);
+    // The response is the request object with more fields filled in.
+    request["apiVersion"] = "authentication.k8s.io/v1".into();
+    request["kind"] = "TokenRequest".into();
+    request["metadata"] =
+        json!({"name": account, "namespace": namespace, "creationTimestamp": time::text(now)});
+    request["spec"]["expirationSeconds"] = seconds.into();
+    request["spec"]["audiences"] = json!(claims.all_audiences());
+    request["status"] =
+        json!({"token": keys.sign(&claims_json), "expirationTimestamp": time::text(expires_at)});
+    Ok(HttpResponse::build(StatusCode::CREATED)
+        .content_type("application/json")
+        .body(call.context.budget.hold_text(request.to_string())?))
+}
+
+/// Checks the token in the `spec` of a `TokenReview`, and returns the review's `status` field.
+pub(crate) async fn review(context: &Context, spec: &Value) -> Result<Value, Status> {
+    let spec = TokenReviewSpec::deserialize(spec)
+        .map_err(|error| Status::bad_request(format!("spec: {error}")))?;
+    let token = spec.token.unwrap_or_default();
+    if token.is_empty() {
+        return Err(Status::bad_request(
+            "token is required for TokenReview in authentication",
+        ));
+    }
+    let requested_audiences = spec.audiences.unwrap_or_default();
+    Ok(
+        match context
+            .authenticate_token(&token, &requested_audiences)
+            .await
+        {
+            Ok((user, audiences, _)) => {
+                json!({"authenticated": true, "user": user_info(&user), "audiences": audiences})
+            }
+            Err(reason) => json!({"user": {}, "error": reason}),
+        },
+    )
+}
+
+/// `/.well-known/openid-configuration`: tells other programs the URL of the public keys (OpenID Connect Discovery 1.0,
+/// section 3).
+pub(crate) async fn discovery(context: web::Data<Context>) -> HttpResponse {
+    match context.token_keys() {
+        Ok(_) => answer::value(&json!({
+            "issuer": ISSUER,
+            "jwks_uri": format!("{ISSUER}{JWKS_PATH}"),
+            "response_types_supported": ["id_token"],
+            "subject_types_supported": ["public"],
+            "id_token_signing_alg_values_supported": ["ES256"],
+        })),
+        Err(status) => answer::failure(&status),
+    }
+}
+
+/// `/openid/v1/jwks`: returns the public keys as a JSON Web Key Set (RFC 7517).
+pub(crate) async fn keys(context: web::Data<Context>) -> HttpResponse {
+    let keys = match context.token_keys() {
+        Ok(keys) => keys,
+        Err(status) => return answer::failure(&status),
+    };
+    let keys = keys.public_keys().iter().map(|key| {
+        json!({"use": "sig", "kty": "EC", "kid": key.id, "crv": "P-256", "alg": "ES256", "x": key.x, "y": key.y})
+    });
+    let key_set = json!({"keys": keys.collect::<Vec<_>>()});
+    HttpResponse::Ok()
+        .content_type("application/jwk-set+json")
+        .body(key_set.to_string())
+}
+
+/// Converts a user to the JSON of a `UserInfo` (`authentication.k8s.io/v1`).
+pub(crate) fn user_info(user: &User) -> Value {
+    let mut info = json!({"username": user.name, "groups": user.groups});
+    if !user.uid.is_empty() {
+        info["uid"] = user.uid.clone().into();
+    }
+    if !user.extra.is_empty() {
+        info["extra"] = json!(user.extra);
+    }
+    info
+}

@@ -1,0 +1,11 @@
+//! The handlers of Kubernetes' verbs on stored objects.
+
+pub(crate) mod continuation;
+pub(crate) mod convert;
+pub(crate) mod definition_change;
+pub(crate) mod list;
+pub(crate) mod old_kinds;
+pub(crate) mod read;
+pub(crate) mod resources;
+pub(crate) mod watch;
+pub(crate) mod write;

@@ -1,0 +1,174 @@
+//! Handles writes: converts the body and the query into a `resource::Request`, submits that request, and converts the
+//! reply into an HTTP response.
+//!
+//! The actor that receives `Submit` decides whether the write is allowed and what it changes.
+
+use actix_web::HttpResponse;
+use bytes::Bytes;
+use kagero_resource::schema::document::Document;
+use kagero_resource::schema::{self, strict};
+use kagero_resource::{self as resource, Deletion, Options, Status};
+use serde_json::Value;
+
+use crate::auth::audit::CreatedName;
+use crate::context::WriteNeeds;
+use crate::limits::budget::{CompleteBody, LARGE_BODY_BYTES};
+use crate::request::accept::{self, Form};
+use crate::request::body;
+use crate::request::call::{Call, Verb};
+use crate::request::route::ResourcePath;
+use crate::response::answer;
+use crate::response::render::to_partial_metadata;
+
+/// Answers a write.
+pub(crate) async fn write(
+    mut call: Call,
+    verb: Verb,
+    body: CompleteBody,
+) -> Result<HttpResponse, Status> {
+    let form = accept::form(call.accept())?;
+    let mut options = call.query.write_options(call.user_agent())?;
+    let context = call.context.clone();
+    let needs = take_write_needs(&mut call, verb, &body);
+    // Wait until the limits on concurrent writes allow this write to run.
+    let permits = context.acquire_permits(&needs).await?;
+    // Reserves memory for the decoded body until the response is built.
+    let mut reservation = None;
+    let mut warnings = Vec::new();
+    let is_full_object = !matches!(verb, Verb::Patch);
+    let mut check_document = |document: Document, options: &Options| {
+        warnings = check_duplicates(&call.path, &document, is_full_object, options)?;
+        Ok::<_, Status>(document.value)
+    };
+    let verb = match verb {
+        Verb::Create => {
+            let object = body::object(&call, &body, &mut reservation).await?;
+            resource::Verb::Create(check_document(object, &options)?)
+        }
+        Verb::Update => {
+            let object = body::object(&call, &body, &mut reservation).await?;
+            resource::Verb::Update(check_document(object, &options)?)
+        }
+        Verb::Patch => {
+            let (patch_type, document) = body::patch(&call, &body, &mut reservation).await?;
+            call.query.check_patch(patch_type)?;
+            resource::Verb::Patch(patch_type, check_document(document, &options)?)
+        }
+        Verb::Delete | Verb::DeleteCollection => {
+            let (mut deletion, dry_run) = body::deletion(&call, &body).await?;
+            body::fill_from_query(&mut deletion, &call.query)?;
+            options.dry_run |= dry_run;
+            match verb {
+                Verb::Delete => resource::Verb::Delete(deletion),
+                _ => delete_collection_verb(&call, deletion)?,
+            }
+        }
+        Verb::Get | Verb::List | Verb::Watch => unreachable!("reads are dispatched elsewhere"),
+    };
+    let translation = call.path.kind.info().translation();
+    let is_audited = context.state.audit.is_some();
+    let request = call.build_request(verb, options);
+    drop(call); // its headers and query may be large, and the write may wait
+    let mut reply = context.submit(request, permits, &needs).await?;
+    reply.body = translate_body(reply.body, translation);
+    if form == Form::PartialMetadata {
+        let (workers, full_body) = (&context.state.workers, reply.body);
+        reply.body = workers
+            .run(full_body.len(), || body_to_partial_metadata(full_body))
+            .await?;
+    }
+    drop(reservation);
+    let is_audited_creation = is_audited && reply.code == 201;
+    let created_name = is_audited_creation.then(|| CreatedName::of(&reply.body));
+    let mut response = answer::reply(reply, warnings, &context.budget);
+    if let Some(created_name) = created_name.flatten() {
+        response.extensions_mut().insert(created_name);
+    }
+    Ok(response)
+}
+
+/// Describes what a write needs in order to run. Takes the flow out of `call`.
+fn take_write_needs(call: &mut Call, verb: Verb, body: &CompleteBody) -> WriteNeeds {
+    let (namespace, name) = (call.path.namespace.as_deref(), call.path.name.as_deref());
+    WriteNeeds {
+        key: name.map(|name| call.path.kind.info().key(namespace, name)),
+        flow: std::mem::take(&mut call.flow),
+        deletes_collection: verb == Verb::DeleteCollection,
+        has_large_body: body.len() >= LARGE_BODY_BYTES,
+    }
+}
+
+/// Converts a response body from the stored API version to the requested one. A `Status` is left unchanged.
+fn translate_body(body: Bytes, translate: Option<fn(&mut Value)>) -> Bytes {
+    let Some(translate) = translate else {
+        return body;
+    };
+    match serde_json::from_slice::<Value>(&body) {
+        Ok(mut object) if object["kind"] != "Status" => {
+            translate(&mut object);
+            object.to_string().into()
+        }
+        _ => body,
+    }
+}
+
+/// Converts a response body to `PartialObjectMetadata`. A body without a name, such as a `Status` or a list, is left
+/// unchanged.
+fn body_to_partial_metadata(body: Bytes) -> Bytes {
+    match serde_json::from_slice::<Value>(&body) {
+        Ok(object) if object["metadata"]["name"].is_string() => {
+            to_partial_metadata(object).to_string().into()
+        }
+        _ => body,
+    }
+}
+
+/// Builds the verb that deletes all objects that the query selects.
+fn delete_collection_verb(call: &Call, deletion: Deletion) -> Result<resource::Verb, Status> {
+    if call.query.number("limit")?.is_some_and(|limit| limit > 0) {
+        return Err(Status::bad_request(
+            "limit: not supported when deleting a collection; narrow the selectors, or delete objects by their names",
+        ));
+    }
+    Ok(resource::Verb::DeleteCollection {
+        label_selector: call.query.text("labelSelector").to_owned(),
+        field_selector: call.query.text("fieldSelector").to_owned(),
+        deletion,
+    })
+}
+
+/// Handles duplicate keys in the body according to `fieldValidation`: returns an error, warnings, or nothing.
+///
+/// For a full object (not a patch), the error also lists unknown fields. A later check normally reports unknown fields,
+/// but a request that fails here never reaches that check.
+fn check_duplicates(
+    path: &ResourcePath,
+    document: &Document,
+    is_full_object: bool,
+    options: &Options,
+) -> Result<Vec<String>, Status> {
+    let messages: Vec<String> = document
+        .duplicates
+        .iter()
+        .map(|field| format!("duplicate field {field:?}"))
+        .collect();
+    match options.field_validation.as_str() {
+        "Ignore" => Ok(Vec::new()),
+        "Strict" if !messages.is_empty() => {
+            let kind_info = path.kind.info();
+            let (kind, version) = (kind_info.kind, kind_info.version);
+            let schema = schema::root(&kind_info.api_version(), kind).filter(|_| is_full_object);
+            let problems = schema.map(|schema| strict::check(&document.value, schema));
+            let unknown_fields = problems
+                .into_iter()
+                .flatten()
+                .map(|problem| problem.message);
+            let messages: Vec<String> = unknown_fields.chain(messages).collect();
+            Err(Status::bad_request(format!(
+                "{kind} in version {version:?} cannot be handled as a {kind}: strict decoding error: {}",
+                messages.join(", ")
+            )))
+        }
+        _ => Ok(messages),
+    }
+}

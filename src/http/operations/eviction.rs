@@ -1,0 +1,96 @@
+//! `/kagero/v1/evictions`: announces that a node's machine will be taken away soon.
+//!
+//! The handler only writes the announcement to the Node object. The cluster then reacts as it does to a cloud
+//! provider's termination notice.
+
+use std::time::Duration;
+
+use actix_web::{HttpRequest, HttpResponse, web};
+use k8s_openapi::api::core::v1::Node;
+use kagero_actors::protocol::messages::{Consistency, EVICT_MS_MAX, Evict, Evicted};
+use kagero_actors::protocol::registration::{announce_termination, read_registration};
+use kagero_resource::cache::nodes::TerminationNotice;
+use kagero_resource::{Request, Status};
+
+use crate::auth::audit::DisconnectGuard;
+use crate::auth::identity::Identity;
+use crate::context::{Context, WriteNeeds, WritePermits};
+use crate::request::body;
+use crate::response::answer;
+
+/// Handles the POST of an [`Evict`] request. The response describes the termination notice that was written.
+pub(crate) async fn evict(
+    request: HttpRequest,
+    context: web::Data<Context>,
+    payload: web::Payload,
+) -> HttpResponse {
+    // The guard writes the audit record if the client disconnects before the response.
+    let audit_guard = DisconnectGuard::new(&context, &request);
+    let result = try_evict(&request, &context, payload).await;
+    audit_guard.disarm();
+    match result {
+        Ok(response) => HttpResponse::Ok().json(response),
+        Err(status) => answer::failure(&status),
+    }
+}
+
+async fn try_evict(
+    request: &HttpRequest,
+    context: &Context,
+    payload: web::Payload,
+) -> Result<Evicted, Status> {
+    let body = body::read(payload, &context.bodies).await?;
+    let Evict { node, in_ms } = serde_json::from_slice(&body)
+        .map_err(|error| Status::bad_request(format!("not a valid eviction request: {error}")))?;
+    if in_ms > EVICT_MS_MAX {
+        let why = format!("inMs: {in_ms} is more than {EVICT_MS_MAX}, a day");
+        return Err(Status::bad_request(why));
+    }
+    // The notice applies only to the node's current process (its incarnation).
+    let incarnation = current_incarnation(context, &node).await?;
+    let since = context.wall_time();
+    let notice = TerminationNotice {
+        incarnation,
+        since,
+        deadline: since + Duration::from_millis(in_ms),
+    };
+    let user = Identity::of(request)?.user;
+    let write_request = Request {
+        user: user.name,
+        groups: user.groups,
+        ..announce_termination(&node, Some(&notice))
+    };
+    context
+        .submit(
+            write_request,
+            WritePermits::default(),
+            &WriteNeeds::default(),
+        )
+        .await?;
+    tracing::warn!(
+        node,
+        in_ms,
+        "an operator announced that a node's machine will be taken away"
+    );
+    Ok(Evicted {
+        node,
+        incarnation: notice.incarnation,
+        since: notice.since.to_string(),
+        deadline: notice.deadline.to_string(),
+    })
+}
+
+/// The incarnation of a node: the ID of its current process. If the node restarts before the announcement is written,
+/// the announcement does not apply to the new process.
+async fn current_incarnation(context: &Context, name: &str) -> Result<String, Status> {
+    let view = context.view(Consistency::Linearizable).await?;
+    let not_found = || Status::new(404, "NotFound", format!("nodes {name:?} not found"));
+    let record = view.get(&format!("nodes//{name}")).ok_or_else(not_found)?;
+    let node: Node = serde_json::from_slice(&record.value)
+        .map_err(|error| Status::internal(format!("node {name:?} cannot be read: {error}")))?;
+    let (incarnation, _) = read_registration(&node).ok_or_else(|| {
+        let why = format!("node {name:?} has no kagero process: delete it instead");
+        Status::new(409, "Conflict", why)
+    })?;
+    Ok(incarnation.to_string())
+}

@@ -1,0 +1,76 @@
+//! Endpoints for operators and their tools: liveness, readiness, metrics, the cluster's status.
+
+use std::time::Duration;
+
+use actix_web::{HttpResponse, web};
+use kagero_actors::protocol::messages::DescribeCluster;
+use kagero_env::pace::Pace;
+use kagero_resource::Status;
+use prometheus::TextEncoder;
+
+use crate::context::{Context, ask};
+use crate::request::query::Query;
+use crate::response::answer;
+
+/// A pause follows each rendering of the metrics that takes at least this long.
+const SLOW_SCRAPE_MIN: Duration = Duration::from_micros(100);
+
+/// `/healthz`, `/livez`: whether the process answers.
+pub(crate) async fn live(request: actix_web::HttpRequest) -> HttpResponse {
+    report(&request, &[("ping", Ok(()))])
+}
+
+/// `/readyz`: whether the node can serve requests.
+pub(crate) async fn ready(
+    request: actix_web::HttpRequest,
+    context: web::Data<Context>,
+) -> HttpResponse {
+    let readiness = (context.state.readiness)();
+    report(&request, &[("ping", Ok(())), ("node", readiness)])
+}
+
+/// Reports the results of named checks, in the format of Kubernetes. If a check failed or the query has `verbose`, the
+/// body has one line for each check. Otherwise the body is just `ok`.
+fn report(request: &actix_web::HttpRequest, checks: &[(&str, Result<(), String>)]) -> HttpResponse {
+    let has_failure = checks.iter().any(|(_, outcome)| outcome.is_err());
+    let verbose = Query::parse(request.query_string()).is_ok_and(|query| query.flag("verbose"));
+    if !has_failure && !verbose {
+        return answer::text("ok");
+    }
+    let line = |(name, outcome): &(&str, Result<(), String>)| match outcome {
+        Ok(()) => format!("[+]{name} ok\n"),
+        Err(why) => format!("[-]{name} failed: {why}\n"),
+    };
+    let lines: String = checks.iter().map(line).collect();
+    let path = request.path().trim_matches('/');
+    if has_failure {
+        return HttpResponse::InternalServerError()
+            .content_type("text/plain; charset=utf-8")
+            .body(format!("{lines}{path} check failed\n"));
+    }
+    answer::text(format!("{lines}{path} check passed\n"))
+}
+
+/// `/metrics`: the metrics in Prometheus' text format. Scrapes run one at a time, with pauses, so thousands of them
+/// delay each other but not the node's other clients.
+pub(crate) async fn metrics(context: web::Data<Context>) -> HttpResponse {
+    let _permit = context.scrape_permits.acquire().await;
+    let mut pace = Pace::pausing_after(SLOW_SCRAPE_MIN);
+    let text = TextEncoder::new().encode_to_string(&context.state.registry.gather());
+    pace.pause_if_due().await;
+    match text {
+        Ok(text) => HttpResponse::Ok()
+            .content_type(prometheus::TEXT_FORMAT)
+            .body(text),
+        Err(error) => answer::failure(&Status::internal(error.to_string())),
+    }
+}
+
+/// `/kagero/v1/status`: the cluster's status according to its leader.
+pub(crate) async fn cluster_status(context: web::Data<Context>) -> HttpResponse {
+    let result = ask(&context.state.cluster, DescribeCluster).await;
+    match result.and_then(|result| result) {
+        Ok(description) => HttpResponse::Ok().json(description),
+        Err(status) => answer::failure(&status),
+    }
+}

@@ -1,0 +1,7 @@
+//! Endpoints for operators: health, metrics, usage, evictions and recovery.
+
+pub(crate) mod eviction;
+pub(crate) mod health;
+pub(crate) mod metrics;
+pub(crate) mod recovery;
+pub(crate) mod usage;

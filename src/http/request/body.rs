@@ -1,0 +1,322 @@
+//! Reads request bodies, up to a maximum length, and decodes them by content type.
+//!
+//! JSON, YAML and Kubernetes' protobuf envelope are supported; without a content type, JSON is assumed. Content
+//! encodings (gzip) are not supported, because no client was seen to use them.
+
+use std::time::Duration;
+
+use actix_web::http::header::{CONTENT_TYPE, HeaderMap};
+use actix_web::web;
+use futures::StreamExt;
+use kagero_env::worker_threads::LONG_BYTES_MIN;
+use kagero_resource::limits::BODY_BYTES_MAX;
+use kagero_resource::schema::document::{self, Document, DocumentError};
+use kagero_resource::schema::json::memory_bytes;
+use kagero_resource::schema::protobuf;
+use kagero_resource::schema::strict::{self, ProblemKind};
+use kagero_resource::{Deletion, PatchType, Status, schema};
+use serde_json::json;
+
+use super::call::Call;
+use super::query;
+use crate::limits::budget::{Bodies, CompleteBody, Reservation};
+use crate::response::failure;
+
+/// If a body is too long, up to this many bytes of it are read and discarded, so that the client can read the error. If
+/// the client sends more, its connection is closed.
+const DRAIN_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Timeout for reading a body, so that a stuck client does not keep its request open.
+const BODY_SECONDS_MAX: u64 = 60;
+/// Parsing a byte of YAML takes about as long as parsing this many bytes of JSON.
+const YAML_COST_FACTOR: usize = 8;
+
+const OBJECT_TYPES: &str =
+    "application/json, application/yaml, application/vnd.kubernetes.protobuf";
+const PATCH_TYPES: &str = "application/json-patch+json, application/merge-patch+json, \
+                           application/strategic-merge-patch+json, application/apply-patch+yaml";
+
+/// Reads a body of at most [`BODY_BYTES_MAX`]. `bodies` tracks the bodies of all requests; the read fails if they take
+/// too much memory.
+pub(crate) async fn read(payload: web::Payload, bodies: &Bodies) -> Result<CompleteBody, Status> {
+    let timeout = Duration::from_secs(BODY_SECONDS_MAX);
+    let reading = tokio::time::timeout(timeout, read_all(payload, bodies));
+    reading
+        .await
+        .unwrap_or_else(|_| Err(failure::timeout(BODY_SECONDS_MAX)))
+}
+
+async fn read_all(mut payload: web::Payload, bodies: &Bodies) -> Result<CompleteBody, Status> {
+    let (body, mut length) = (bodies.begin(), 0);
+    while let Some(chunk) = payload.next().await {
+        let chunk =
+            chunk.map_err(|error| Status::bad_request(format!("body cut short: {error}")))?;
+        length += chunk.len();
+        if length <= BODY_BYTES_MAX {
+            body.add(&chunk);
+        } else if length > DRAIN_BYTES_MAX {
+            break;
+        } else {
+            body.discard();
+        }
+    }
+    if length > BODY_BYTES_MAX {
+        return Err(failure::too_large(BODY_BYTES_MAX));
+    }
+    body.finish()
+}
+
+/// The media type of a body, in lower case and without parameters; "" if absent.
+fn media_type(headers: &HeaderMap) -> String {
+    let text = headers.get(CONTENT_TYPE).and_then(|v| v.to_str().ok());
+    let media_type = text.unwrap_or_default().split(';').next();
+    media_type.unwrap_or_default().trim().to_ascii_lowercase()
+}
+
+/// Decodes an object that a client sent. Sets `reservation`, which counts the object towards the node's memory limit.
+pub(crate) async fn object(
+    call: &Call,
+    body: &CompleteBody,
+    reservation: &mut Option<Reservation>,
+) -> Result<Document, Status> {
+    decode(call, body, decode_object, reservation).await
+}
+
+/// Decodes a patch. Sets `reservation`, which counts the patch towards the node's memory limit.
+pub(crate) async fn patch(
+    call: &Call,
+    body: &CompleteBody,
+    reservation: &mut Option<Reservation>,
+) -> Result<(PatchType, Document), Status> {
+    decode(call, body, decode_patch, reservation).await
+}
+
+/// Decodes `DeleteOptions`. The returned flag is true if the client requests a dry run.
+pub(crate) async fn deletion(call: &Call, body: &CompleteBody) -> Result<(Deletion, bool), Status> {
+    decode(call, body, decode_deletion, &mut None).await
+}
+
+/// A decoded body.
+trait Decoded: Send + 'static {
+    /// Roughly how much memory it takes.
+    fn memory_bytes(&self) -> usize;
+}
+
+impl Decoded for Document {
+    fn memory_bytes(&self) -> usize {
+        memory_bytes(&self.value)
+    }
+}
+
+impl Decoded for (PatchType, Document) {
+    fn memory_bytes(&self) -> usize {
+        self.1.memory_bytes()
+    }
+}
+
+impl Decoded for (Deletion, bool) {
+    fn memory_bytes(&self) -> usize {
+        0
+    }
+}
+
+/// Decodes a body. A long body is decoded on another thread, because a few megabytes of YAML take seconds. All request
+/// bodies for resources are decoded here.
+async fn decode<T: Decoded>(
+    call: &Call,
+    body: &CompleteBody,
+    decoder: fn(&str, &[u8]) -> Result<T, Status>,
+    reservation: &mut Option<Reservation>,
+) -> Result<T, Status> {
+    let media_type = media_type(&call.headers);
+    let cost = decoding_cost(&media_type, body.len());
+    let body = body.bytes();
+    // The memory of a body can only be reserved after decoding. So a semaphore limits how many long bodies are decoded
+    // at once.
+    let _permit = match cost {
+        LONG_BYTES_MIN.. => Some(call.context.acquire_decoding_permit(body.len()).await?),
+        _ => None,
+    };
+    let workers = &call.context.state.workers;
+    let decode_and_measure = move || {
+        let decoded = decoder(&media_type, &body)?;
+        let bytes = decoded.memory_bytes();
+        Ok::<_, Status>((decoded, bytes))
+    };
+    let (decoded, bytes) = workers.run(cost, decode_and_measure).await??;
+    *reservation = Some(call.context.budget.reserve_decoded_bytes(bytes)?);
+    Ok(decoded)
+}
+
+/// The cost of decoding a body, as the length of a JSON text that takes equally long.
+fn decoding_cost(media_type: &str, bytes: usize) -> usize {
+    if media_type.contains("yaml") {
+        // A two-byte YAML alias (`*a`) may expand to thousands of values, so even a short text is not decoded on the
+        // node's main thread, which also runs Raft.
+        return LONG_BYTES_MIN.max(YAML_COST_FACTOR * bytes);
+    }
+    bytes
+}
+
+/// Decodes an object.
+fn decode_object(media_type: &str, body: &[u8]) -> Result<Document, Status> {
+    let document = match media_type {
+        "" | "application/json" => json(body)?,
+        "application/yaml" | "text/yaml" | "application/x-yaml" => yaml(body)?,
+        "application/vnd.kubernetes.protobuf" => protobuf(body)?,
+        _ => return Err(failure::unsupported_media_type(OBJECT_TYPES)),
+    };
+    if document.value.is_object() {
+        return Ok(document);
+    }
+    Err(Status::bad_request(
+        "the body of the request is not an object",
+    ))
+}
+
+/// Decodes a patch.
+fn decode_patch(media_type: &str, body: &[u8]) -> Result<(PatchType, Document), Status> {
+    match media_type {
+        "application/json-patch+json" => Ok((PatchType::Json, json(body)?)),
+        "application/merge-patch+json" => Ok((PatchType::Merge, json(body)?)),
+        "application/strategic-merge-patch+json" => Ok((PatchType::StrategicMerge, json(body)?)),
+        "application/apply-patch+yaml" => Ok((PatchType::Apply, yaml(body)?)),
+        _ => Err(failure::unsupported_media_type(PATCH_TYPES)),
+    }
+}
+
+/// Decodes `DeleteOptions`.
+fn decode_deletion(media_type: &str, body: &[u8]) -> Result<(Deletion, bool), Status> {
+    let parsed = match body {
+        [] => json!({}),
+        body => decode_object(media_type, body)?.value,
+    };
+    let options_type =
+        schema::root("v1", "DeleteOptions").expect("the schema table has DeleteOptions");
+    let mut problems = strict::check(&parsed, options_type).into_iter();
+    if let Some(problem) = problems.find(|p| p.kind == ProblemKind::WrongType) {
+        return Err(Status::bad_request(problem.message));
+    }
+    let dry_runs = parsed["dryRun"].as_array().map_or(&[][..], Vec::as_slice);
+    for value in dry_runs {
+        query::check_dry_run(value.as_str().unwrap_or_default())?;
+    }
+    Ok(Deletion::from_options(&parsed))
+}
+
+/// Takes from the query those options of a deletion that the body did not set.
+pub(crate) fn fill_from_query(deletion: &mut Deletion, query: &query::Query) -> Result<(), Status> {
+    if deletion.grace_period_seconds.is_none() {
+        deletion.grace_period_seconds = query.signed_number("gracePeriodSeconds")?;
+    }
+    if deletion.propagation_policy.is_none() {
+        let policy = query.get("propagationPolicy").filter(|v| !v.is_empty());
+        // `orphanDependents` is the deprecated form of `propagationPolicy`, from before `Foreground` existed.
+        let orphan_dependents = query.optional_flag("orphanDependents");
+        let legacy_policy =
+            orphan_dependents.map(|orphan| if orphan { "Orphan" } else { "Background" });
+        deletion.propagation_policy = policy.or(legacy_policy).map(str::to_owned);
+    }
+    Ok(())
+}
+
+fn json(body: &[u8]) -> Result<Document, Status> {
+    document::from_json(body).map_err(|error| document_error("JSON", error))
+}
+
+fn yaml(body: &[u8]) -> Result<Document, Status> {
+    document::from_yaml(body).map_err(|error| document_error("YAML", error))
+}
+
+fn document_error(format: &str, error: DocumentError) -> Status {
+    match error {
+        DocumentError::Malformed(why) => {
+            Status::bad_request(format!("the body is not valid {format}: {why}"))
+        }
+        DocumentError::LimitExceeded(exceeded) => Status::too_large(exceeded.to_string()),
+    }
+}
+
+fn protobuf(body: &[u8]) -> Result<Document, Status> {
+    let value = protobuf::decode(body).map_err(|error| match error.code() {
+        413 => Status::too_large(error.to_string()),
+        415 => Status::unsupported_media_type(error.to_string()),
+        _ => Status::bad_request(error.to_string()),
+    })?;
+    Ok(Document {
+        value,
+        duplicates: Vec::new(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delete_options_come_from_body_first_and_query_second() {
+        let query = query::Query::parse("gracePeriodSeconds=3&propagationPolicy=Orphan").unwrap();
+        let body = br#"{"gracePeriodSeconds":0,"preconditions":{"uid":"u"},"delete_options":null}"#;
+        let (mut deletion, dry_run) = decode_deletion("application/json", body).unwrap();
+        fill_from_query(&mut deletion, &query).unwrap();
+        assert_eq!(deletion.grace_period_seconds, Some(0));
+        assert_eq!(deletion.propagation_policy.as_deref(), Some("Orphan"));
+        assert_eq!(deletion.precondition.uid.as_deref(), Some("u"));
+        assert!(!dry_run);
+    }
+
+    #[test]
+    fn the_deprecated_orphan_dependents_option_works() {
+        for (query, policy) in [
+            ("orphanDependents=true", Some("Orphan")),
+            ("orphanDependents=false", Some("Background")),
+            (
+                "orphanDependents=true&propagationPolicy=Foreground",
+                Some("Foreground"),
+            ),
+            ("", None),
+        ] {
+            let mut deletion = Deletion::default();
+            fill_from_query(&mut deletion, &query::Query::parse(query).unwrap()).unwrap();
+            assert_eq!(deletion.propagation_policy.as_deref(), policy, "{query}");
+        }
+    }
+
+    #[test]
+    fn delete_options_may_be_absent_or_request_a_dry_run() {
+        let query = query::Query::default();
+        let (mut deletion, _) = decode_deletion("", b"").unwrap();
+        fill_from_query(&mut deletion, &query).unwrap();
+        assert_eq!(deletion, Deletion::default());
+        let (_, dry_run) = decode_deletion("", br#"{"dryRun":["All"]}"#).unwrap();
+        assert!(dry_run);
+        assert_eq!(
+            decode_deletion("", br#"{"dryRun":["x"]}"#)
+                .unwrap_err()
+                .code,
+            400
+        );
+    }
+
+    #[test]
+    fn the_content_type_selects_the_decoder() {
+        assert_eq!(decode_object("text/html", b"{}").unwrap_err().code, 415);
+        assert_eq!(decode_object("", b"[]").unwrap_err().code, 400);
+        assert_eq!(
+            decode_object("application/yaml", b"a: 1").unwrap().value["a"],
+            1
+        );
+        assert_eq!(
+            decode_patch("application/json", b"{}").unwrap_err().code,
+            415
+        );
+        let (patch_type, document) = decode_patch("application/json-patch+json", b"[]").unwrap();
+        assert_eq!(patch_type, PatchType::Json);
+        assert!(document.value.is_array());
+    }
+
+    #[test]
+    fn yaml_is_never_decoded_on_the_main_thread() {
+        assert!(decoding_cost("application/yaml", 1) >= LONG_BYTES_MIN);
+        assert!(decoding_cost("application/json", 1) < LONG_BYTES_MIN);
+    }
+}

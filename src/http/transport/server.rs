@@ -1,0 +1,230 @@
+//! [`serve`]: accepts connections and passes their requests to the actix-web application.
+//!
+//! hyper handles HTTP/1.1 on the caller's thread. Each connection is a local task. Dropping the future of [`serve`]
+//! ends all tasks. A panic ends only the connection in which it happens.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix_service::{ServiceFactory, map_config};
+use actix_web::dev::AppConfig;
+use actix_web::web;
+use futures::future::Abortable;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Response, header};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use kagero_actors::protocol::messages::Consistency;
+use kagero_env::connection_limiter::{ConnectionGuard, ConnectionLimiter};
+use kagero_env::network::{BoxStream, Listener, Remote};
+use kagero_env::timers;
+use kagero_env::turns::Turn;
+use kagero_env::worker_threads::catch_panic_async;
+use kagero_resource::limits::HEAD_BYTES_MAX;
+use tokio::io::AsyncWriteExt;
+use tokio::task::JoinSet;
+
+use super::adapter::{self, Application};
+use super::connection::Connection;
+use super::connections::{ConnectionSlot, Connections};
+use crate::app::app_with_context;
+use crate::context::Context;
+use crate::limits::budget::HeadBudget;
+use crate::state::State;
+use crate::streams::upgrade::Upgrade;
+
+/// The maximum number of open connections. [`connections_max`] returns a lower limit if the process may open only a few
+/// files. Each watch needs a connection, and the design allows for 1,000 watches. A connection takes about 20 KB.
+const CONNECTIONS_MAX: usize = 4_096;
+/// The maximum number of unauthenticated connections. A connection is unauthenticated if its client has shown no
+/// certificate of this cluster and has made no successful request yet. Such a connection can take 120 KB, if the client
+/// sends a large certificate and an incomplete TLS message.
+const UNAUTHENTICATED_MAX: usize = 1_024;
+/// How long the server waits for the next request's headers after a response. Go's clients close idle connections after
+/// 90 s, and the server must not close them first.
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The delay after `accept` has failed, for example because too many files are open. The delay avoids a busy loop.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How often the server frees memory. It drops cached views (snapshots of the store) that have expired or hold too much
+/// memory. It also closes the connections whose waiting requests keep too much old state.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns how many connections to serve if the process may open `open_files` files. The API gets at most half of the
+/// files, because connections to peers, pods and the container engine need files too.
+pub fn connections_max(open_files: Option<u64>) -> usize {
+    let half = open_files.map_or(CONNECTIONS_MAX, |files| (files / 2) as usize);
+    if half < CONNECTIONS_MAX {
+        tracing::warn!(
+            "the API serves {half} connections at once, not {CONNECTIONS_MAX}: this process may have {} files open; \
+             raise that limit (`ulimit -n`, or LimitNOFILE= of its systemd unit)",
+            half * 2
+        );
+    }
+    half.min(CONNECTIONS_MAX)
+}
+
+/// Serves the API until dropped. Must run inside a `LocalSet` (any actix system, or a simulated host).
+pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
+    let connections =
+        Connections::new(state.connections_max).with_shortage(state.memory_shortage.clone());
+    let unauthenticated_limiter = ConnectionLimiter::new(UNAUTHENTICATED_MAX);
+    let context = web::Data::new(Context::new(state));
+    let factory = map_config(app_with_context(context.clone()), |()| AppConfig::default());
+    let Ok(application) = factory.new_service(()).await else {
+        unreachable!("the application has no part that can fail to start");
+    };
+    let (application, head_budget) = (Rc::new(application), HeadBudget::default());
+    let mut tasks = JoinSet::new();
+    let mut cleanup_timer = pin!(timers::sleep(CLEANUP_INTERVAL));
+    loop {
+        tokio::select! {
+            biased;
+            Some(task_result) = tasks.join_next() => {
+                if let Err(error) = task_result {
+                    tracing::error!(%error, "a connection's task failed");
+                }
+            }
+            accepted = listener.accept() => match accepted {
+                Ok((stream, peer)) => {
+                    let (slot, abort_registration) = connections.add(peer.address.ip());
+                    let address = peer.address;
+                    let turn = context.turns.enter_as(&slot.tier.queue_name(address.ip())).among_newcomers();
+                    let unauthenticated_slot = needs_token(&context, &peer).then(|| unauthenticated_limiter.register(address.ip(), abort_registration.handle()));
+                    let connection_future = serve_requests(application.clone(), stream, peer, (slot, unauthenticated_slot), head_budget.clone(), turn);
+                    tasks.spawn_local(async move {
+                        if Abortable::new(connection_future, abort_registration).await.is_err() {
+                            // `connections.rs` has already logged why the connection was aborted.
+                            tracing::debug!(%address, "this node closed the connection");
+                        }
+                    });
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept connections");
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                }
+            },
+            () = &mut cleanup_timer => {
+                cleanup_timer.set(timers::sleep(CLEANUP_INTERVAL));
+                if context.policy_cache.has_view()
+                    || !context.list_views.is_empty()
+                    || connections.is_any_stalled()
+                {
+                    let (context, connections) = (context.clone(), connections.clone());
+                    tasks.spawn_local(async move {
+                        // An error means that the node is stopping, or that it is no longer a member.
+                        let newest_view = context.view(Consistency::AtLeast(0)).await.unwrap_or_default();
+                        context.list_views.expire(&newest_view, context.now());
+                        connections.close_outdated(&newest_view);
+                        context.policy_cache.update_to(newest_view);
+                    });
+                }
+            }
+        }
+    }
+}
+
+/// Whether a client must authenticate with a token: authentication is on (the signer has keys), and the client has no
+/// valid certificate.
+fn needs_token(context: &Context, peer: &Remote) -> bool {
+    let certificate = peer.certificate.as_deref();
+    context.state.signer.keys().is_some()
+        && certificate.is_none_or(|certificate| certificate.problem.is_some())
+}
+
+/// Whether a response proves that the client is authenticated. An unauthenticated client gets either an error or, for a
+/// public path, a response with `Connection: close` (see `access_control.rs`).
+fn proves_authentication<B>(response: &Response<B>) -> bool {
+    let connection = response.headers().get(header::CONNECTION);
+    response.status().as_u16() < 300 && connection.is_none_or(|connection| connection != "close")
+}
+
+/// Answers the requests of one connection, one after the other.
+///
+/// `slot` counts the connection as open. `unauthenticated_slot` counts it as unauthenticated until a request succeeds.
+/// `head_budget` limits the memory for request headers that are still arriving. `turn` pauses the connection when the
+/// clients have used up their share of this thread's time.
+async fn serve_requests(
+    application: Rc<impl Application>,
+    stream: BoxStream,
+    peer: Remote,
+    (slot, unauthenticated_slot): (ConnectionSlot, Option<ConnectionGuard>),
+    head_budget: HeadBudget,
+    turn: Turn,
+) {
+    let (activity, address) = (slot.activity(), peer.address);
+    let stream = Connection::new(stream, activity.clone(), head_budget.begin());
+    let (write_timeout, upgrade) = (stream.write_timeout(), Upgrade::default());
+    let unauthenticated_slot = Cell::new(unauthenticated_slot);
+    let service = service_fn(|request| {
+        let in_progress = activity.begin();
+        slot.close_excess_connections();
+        let (application, activity, peer, unauthenticated_slot) =
+            (&application, &activity, &peer, &unauthenticated_slot);
+        let extensions = (write_timeout.clone(), upgrade.clone(), slot.tier);
+        async move {
+            activity.yield_between_requests().await;
+            let answer =
+                adapter::answer(&**application, request, peer, extensions, in_progress).await;
+            if proves_authentication(&answer) {
+                unauthenticated_slot.set(None);
+            }
+            Ok::<_, Infallible>(answer)
+        }
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(KEEP_ALIVE_TIMEOUT)
+        .max_header_size(HEAD_BYTES_MAX)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), service);
+    let mut connection = pin!(async {
+        let parts = connection.without_shutdown().await?;
+        let mut stream = parts.io.into_inner();
+        match upgrade.take() {
+            Some(on_upgrade) => {
+                let _in_progress = activity.begin();
+                on_upgrade(stream.into_inner(parts.read_buf)).await;
+            }
+            // An error means that the client has gone already.
+            None => drop(stream.shutdown().await),
+        }
+        Ok::<_, hyper::Error>(())
+    });
+    let tracked_connection = poll_fn(|cx| activity.poll(|| connection.as_mut().poll(cx)));
+    match catch_panic_async(turn.take(tracked_connection)).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::debug!(%address, %error, "connection ended"),
+        Err(panicked) => tracing::error!(%address, error = %panicked, "connection ended"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_successful_response_proves_authentication() {
+        let is_proof = |code: u16, connection_header: &str| {
+            let answer = Response::builder().status(code);
+            proves_authentication(
+                &answer
+                    .header(header::CONNECTION, connection_header)
+                    .body(())
+                    .unwrap(),
+            )
+        };
+        assert!(is_proof(200, "keep-alive") && is_proof(101, "Upgrade"));
+        assert!(
+            !is_proof(200, "close"),
+            "a public path such as /healthz proves nothing"
+        );
+        assert!(
+            !is_proof(400, "keep-alive"),
+            "an error response proves nothing"
+        );
+    }
+}

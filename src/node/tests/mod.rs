@@ -1,0 +1,13 @@
+//! Tests that run whole nodes, with all their actors, on an in-memory network.
+
+mod answers;
+mod claims;
+mod cloud;
+mod cluster;
+mod host;
+mod pod_certificates;
+mod pools;
+mod recovery;
+mod restore;
+mod state_quota;
+mod workers;
