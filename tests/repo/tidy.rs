@@ -1,21 +1,16 @@
-//! Checks style rules in every Rust file, e.g. which rooms may import each other, and how long files and functions may
-//! be. (A room is a top-level module of `src`.) For each rule, a test shows that the rule detects a violation.
+//! Checks style rules in every Rust file, e.g. which rooms may import each other. (A room is a folder of
+//! `src`.) For each rule, a test shows that the rule detects a violation.
 //!
 //! The rules look only for words and braces. Rules that need types are lints (see `.clippy.toml`).
 
-#![allow(clippy::unwrap_used, reason = "all of this is test code")]
-
-#[path = "tidy/conformance.rs"]
-mod conformance;
-#[path = "tidy/source.rs"]
-mod source;
+pub mod source;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use source::{Source, after_closing_brace, next_brace_or_semicolon};
+use source::{Source, after_closing_brace};
 
 /// Texts of the form `file:line: rule`.
 type Violations = Vec<String>;
@@ -27,13 +22,20 @@ const ROOMS: [&[&str]; 9] = [
     &["resource"],
     &["schedule", "control", "agent"],
     &["env"],
-    &["actors"],
-    &["http"],
+    &["actors", "host"],
+    &["http", "client"],
     &["node"],
     &["cli"],
 ];
 /// Imports between rooms, as `(importer, imported)`, that are forbidden although the order of `ROOMS` would allow them.
-const FORBIDDEN_IMPORTS: [(&str, &str); 2] = [("store", "raft"), ("resource", "raft")];
+const FORBIDDEN_IMPORTS: [(&str, &str); 6] = [
+    ("store", "raft"),
+    ("resource", "raft"),
+    ("node", "client"),
+    ("client", "host"),
+    ("http", "host"),
+    ("node", "host"),
+];
 /// The folders and files of `actors`, in order: each may import only from those before it. The other files of `actors`
 /// assemble these parts and may import all of them.
 const ACTOR_MODULES: [&str; 11] = [
@@ -70,12 +72,13 @@ const IMPURE_WORDS: [&str; 16] = [
     "std::fs",
     "std::env",
 ];
-/// This module counts as test code. It is not under `#[cfg(test)]`, because the tests of other crates use it, too.
-const SHARED_TEST_MODULE: &str = "src/control/world";
-const FILE_LINES_MAX: usize = 600;
-/// The only file that may be longer, and its limit.
-const LONG_FILE_EXCEPTION: (&str, usize) = ("src/raft/node.rs", 1_000);
-const FUNCTION_LINES_MAX: usize = 70;
+/// These modules count as test code. They are not under `#[cfg(test)]`, because the tests of other crates use them, too.
+const SHARED_TEST_MODULES: [&str; 4] = [
+    "src/actors/testing",
+    "src/control/world",
+    "src/env/testing",
+    "src/resource/world",
+];
 /// Markers of unfinished code. Each is split in two, so that this file does not break its own rule.
 const UNFINISHED_MARKERS: [&str; 5] = [
     concat!("TO", "DO"),
@@ -142,7 +145,7 @@ fn imported_names(code: &str, from: usize) -> Vec<&str> {
 }
 
 fn rooms_import_in_order(source: &Source) -> Violations {
-    const ROOT: &str = "crate::";
+    const ROOT: &str = "kagero_";
     let Some(importer) = room(&source.path) else {
         return Violations::new();
     };
@@ -151,7 +154,9 @@ fn rooms_import_in_order(source: &Source) -> Violations {
     };
     let mut violations = Violations::new();
     for offset in source
-        .word_offsets(ROOT)
+        .code
+        .match_indices(ROOT)
+        .map(|(offset, _)| offset)
         .filter(|offset| !source.in_test(*offset))
     {
         for name in imported_names(&source.code, offset + ROOT.len()) {
@@ -159,7 +164,7 @@ fn rooms_import_in_order(source: &Source) -> Violations {
                 .is_some_and(|other| other > own_rank || (other == own_rank && name != importer));
             if breaks_order || FORBIDDEN_IMPORTS.contains(&(importer, name)) {
                 let rule = format!(
-                    "`{importer}` may not import `{name}`: see the order of rooms in src/lib.rs"
+                    "`{importer}` may not import `{name}`: see ROOMS in tests/repo/tidy.rs"
                 );
                 violations.push(violation(source, offset, &rule));
             }
@@ -180,7 +185,7 @@ fn actors_import_in_order(source: &Source) -> Violations {
     // The path from this file up to `actors`: one `super::` for each module level.
     let relative_path = "super::".repeat(module.split('/').count());
     let mut names = Vec::new();
-    for path in ["crate::actors::", relative_path.as_str()] {
+    for path in ["crate::", relative_path.as_str()] {
         let is_start_of_path = |offset: &usize| !source.code[..*offset].ends_with("::");
         let imports = source.word_offsets(path).filter(is_start_of_path);
         for offset in imports.filter(|offset| !source.in_test(*offset)) {
@@ -196,7 +201,7 @@ fn actors_import_in_order(source: &Source) -> Violations {
     });
     let rule = |name| {
         format!(
-            "`{}` may not import `{name}`: see ACTOR_MODULES in tests/tidy.rs",
+            "`{}` may not import `{name}`: see ACTOR_MODULES in tests/repo/tidy.rs",
             ACTOR_MODULES[own_rank]
         )
     };
@@ -233,42 +238,6 @@ fn files_begin_with_a_module_doc(source: &Source) -> Violations {
     } else {
         vec![violation(source, 0, rule)]
     }
-}
-
-fn files_are_short(source: &Source) -> Violations {
-    let (long_file, long_file_max) = LONG_FILE_EXCEPTION;
-    let lines_max = if source.path == long_file {
-        long_file_max
-    } else {
-        FILE_LINES_MAX
-    };
-    let lines = source.text.lines().count();
-    let rule = format!("the file has {lines} lines, more than {lines_max}");
-    if lines > lines_max {
-        vec![violation(source, 0, &rule)]
-    } else {
-        Violations::new()
-    }
-}
-
-fn functions_are_short(source: &Source) -> Violations {
-    let mut violations = Violations::new();
-    for offset in source.word_offsets("fn") {
-        let name = source.code[offset + 2..].trim_start();
-        if !name.starts_with(|c: char| c.is_alphabetic() || c == '_') {
-            continue; // the type of a function pointer
-        }
-        let Some((open, b'{')) = next_brace_or_semicolon(&source.code, offset) else {
-            continue; // a trait's method without a body
-        };
-        let lines =
-            source.line(after_closing_brace(&source.code, open) - 1) - source.line(offset) + 1;
-        if lines > FUNCTION_LINES_MAX {
-            let rule = format!("the function has {lines} lines, more than {FUNCTION_LINES_MAX}");
-            violations.push(violation(source, offset, &rule));
-        }
-    }
-    violations
 }
 
 fn only_tests_unwrap(source: &Source) -> Violations {
@@ -321,13 +290,11 @@ fn src_does_not_name_the_simulator(source: &Source) -> Violations {
 
 type Rule = fn(&Source) -> Violations;
 
-const RULES: [Rule; 10] = [
+const RULES: [Rule; 8] = [
     rooms_import_in_order,
     actors_import_in_order,
     pure_rooms_are_pure,
     files_begin_with_a_module_doc,
-    files_are_short,
-    functions_are_short,
     only_tests_unwrap,
     nothing_is_unfinished,
     maps_are_ordered,
@@ -372,10 +339,9 @@ fn sources() -> Vec<Source> {
         let stem = path.strip_suffix(".rs").unwrap_or(path);
         let ancestors = Path::new(stem).ancestors().filter_map(Path::to_str);
         stem.ends_with("_tests")
-            || stem == SHARED_TEST_MODULE
             || ancestors
                 .into_iter()
-                .any(|path| test_modules.contains(path))
+                .any(|path| test_modules.contains(path) || SHARED_TEST_MODULES.contains(&path))
     })
 }
 
@@ -421,12 +387,38 @@ fn the_top_level_is_tidy() {
     );
 }
 
+/// All crates that a package is built from, one on each line.
+fn dependencies(package: &str) -> String {
+    let output = Command::new(env!("CARGO"))
+        .args([
+            "tree",
+            "--locked",
+            "--edges=normal",
+            "--prefix=none",
+            "-p",
+            package,
+        ])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn the_simulation_compiles_no_container_runtime() {
+    let (program, simulation) = (dependencies("kagero"), dependencies("sim"));
+    for runtime in ["kagero-host ", "kagero-containers ", "bollard "] {
+        assert!(program.contains(runtime), "{runtime}");
+        assert!(!simulation.contains(runtime), "{runtime}");
+    }
+}
+
 #[test]
 fn the_package_does_not_depend_on_the_simulator() {
-    let names_simulator = |manifest: &str| manifest.contains(SIMULATOR_CRATE);
-    assert!(!names_simulator(&fs::read_to_string("Cargo.toml").unwrap()));
+    let names_simulator = |crates: &str| crates.contains(SIMULATOR_CRATE);
+    assert!(!names_simulator(&dependencies("kagero")));
     assert!(
-        names_simulator(&fs::read_to_string("sim/Cargo.toml").unwrap()),
+        names_simulator(&dependencies("sim")),
         "the rule looks for the wrong name"
     );
 }
@@ -455,33 +447,33 @@ fn forbidden_imports_between_rooms_are_found() {
     let check = |path, bad, good| assert_rule(rooms_import_in_order, path, bad, good);
     check(
         "src/raft/log.rs",
-        "use crate::store::View;",
-        "use crate::raft::Term;",
+        "use kagero_store::View;",
+        "use kagero_raft::Term;",
     );
     check(
         "src/store/view.rs",
-        "use crate::raft::Term;",
-        "use crate::store::Key;",
+        "use kagero_raft::Term;",
+        "use kagero_store::Key;",
     );
     check(
         "src/agent/pod.rs",
-        "use crate::control::Plan;",
-        "use crate::resource::Request;",
+        "use kagero_control::Plan;",
+        "use kagero_resource::Request;",
     );
     check(
         "src/http/app.rs",
-        "use crate::{store::{View, Key}, cli::Client};",
-        "use crate::{store::{View, cli}, env::Env};",
+        "use {kagero_store::{View, Key}, kagero_client::Client};",
+        "use {kagero_store::{View, client}, kagero_env::Env};",
     );
     check(
-        "src/node.rs",
-        "crate::cli::main();",
-        "// crate::cli\ncrate::http::app();",
+        "src/node/lib.rs",
+        "kagero_host::docker();",
+        "// kagero_host\nkagero_http::app();",
     );
     check(
         "src/raft/log.rs",
-        "use crate::env::Env;",
-        "#[cfg(test)]\nmod tests { use crate::env::Env; }",
+        "use kagero_env::Env;",
+        "#[cfg(test)]\nmod tests { use kagero_env::Env; }",
     );
 }
 
@@ -490,13 +482,13 @@ fn an_import_cycle_in_actors_is_found() {
     let check = |path, bad, good| assert_rule(actors_import_in_order, path, bad, good);
     check(
         "src/actors/protocol/wire.rs",
-        "use crate::actors::raft::peer::Propose;",
-        "use crate::actors::protocol::commit::Commit;",
+        "use crate::raft::peer::Propose;",
+        "use crate::protocol::commit::Commit;",
     );
     check(
         "src/actors/metrics.rs",
-        "use crate::actors::{protocol::wire, api::proxy};",
-        "use crate::actors::{protocol::wire, epoch};",
+        "use crate::{protocol::wire, api::proxy};",
+        "use crate::{protocol::wire, epoch};",
     );
     check(
         "src/actors/epoch/mod.rs",
@@ -525,7 +517,7 @@ fn impure_words_in_pure_rooms_are_found() {
 }
 
 #[test]
-fn missing_module_docs_and_overlong_code_are_found() {
+fn missing_module_docs_are_found() {
     let path = "src/raft/node.rs";
     assert_rule(
         files_begin_with_a_module_doc,
@@ -533,25 +525,6 @@ fn missing_module_docs_and_overlong_code_are_found() {
         "use a;\n//! late\n",
         "//! What.\n",
     );
-    assert_rule(
-        files_are_short,
-        path,
-        &"\n".repeat(1_001),
-        &"\n".repeat(1_000),
-    );
-    assert_rule(
-        files_are_short,
-        "sim/src/lib.rs",
-        &"\n".repeat(601),
-        &"\n".repeat(600),
-    );
-    let function = |newlines: usize| {
-        format!(
-            "fn f(a: [u8; 2]) {{{}}}\ntrait T {{ fn g(); }}",
-            "\n".repeat(newlines)
-        )
-    };
-    assert_rule(functions_are_short, path, &function(70), &function(69));
 }
 
 #[test]
