@@ -165,7 +165,7 @@ seeds:
 
 # Number of machines to run in each pool: fixed (main: 3), or a range that grows while pods wait for capacity (batch: 0-20).
 # The leader restarts machines reclaimed by the cloud and stops those idle for 10 minutes. Assign machines to a pool with
-# the tag (Google: label) kagero-pool, and permit them to start each other; see deploy/README.md. The same on all nodes.
+# the tag (Google: label) kagero-pool, and permit them to start each other; see deploy/docs/guides/spot.md. The same on all nodes.
 # Default: none.
 #machines: {main: 3, batch: 0-20}
 
