@@ -1,0 +1,182 @@
+//! Generates the reference pages from the program's help texts and constants, and checks that they are current.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::fs;
+
+use clap::CommandFactory;
+
+const COMMANDS_PAGE: &str = "deploy/docs/reference/commands.md";
+const LIMITS_PAGE: &str = "deploy/docs/reference/request-limits.md";
+/// The pages that are generated, except for their introduction.
+pub(super) const PAGES: [&str; 2] = [COMMANDS_PAGE, LIMITS_PAGE];
+
+/// The end of the comment after which a page is generated.
+const MARKER: &str = "do not edit -->\n";
+/// If this variable is set, the tests rewrite the pages.
+const WRITE_VARIABLE: &str = "KAGERO_WRITE_REFERENCE";
+
+/// Asserts that the generated part of a page is `expected`, or rewrites it on request.
+fn assert_current(path: &str, expected: &str) {
+    let page = fs::read_to_string(path).unwrap();
+    let Some((introduction, generated)) = page.split_once(MARKER) else {
+        panic!("{path} has no generated part: restore the comment that ends with {MARKER}");
+    };
+    if std::env::var_os(WRITE_VARIABLE).is_some() {
+        fs::write(path, [introduction, MARKER, expected].concat()).unwrap();
+        return;
+    }
+    assert_eq!(
+        generated, expected,
+        "{path} is outdated: run `{WRITE_VARIABLE}=1 cargo nextest run --test repo manual`"
+    );
+}
+
+/// A command's flags as a table (flag, default, help), followed by the tables of its subcommands.
+fn flag_tables(command: &clap::Command, parent_commands: &str) -> String {
+    let about = command.get_about().unwrap();
+    let name = format!("{parent_commands} {}", command.get_name());
+    let mut text = format!("\n## `{name}`\n\n{about}.\n");
+    let is_visible = |arg: &&clap::Arg| !arg.is_hide_set() && arg.get_id() != "help";
+    let mut rows = command.get_arguments().filter(is_visible).peekable();
+    if rows.peek().is_some() {
+        text += "\n| flag | default | |\n|---|---|---|\n";
+    }
+    for arg in rows {
+        let join_words = |parts: Vec<String>| parts.join(" ");
+        let takes_value = arg.get_action().takes_values();
+        let value = arg.get_value_names().filter(|_| takes_value);
+        let value = join_words(
+            value
+                .unwrap_or_default()
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+        );
+        let name = arg.get_long().map_or_else(
+            || {
+                arg.get_short()
+                    .map_or(value.clone(), |short| format!("-{short} {value}"))
+            },
+            |long| format!("--{long} {value}"),
+        );
+        let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+        // If a default is computed at run time, the help text ends with ` [default: …]`.
+        let (help, default_in_help) = help.split_once(" [default: ").unwrap_or((&help, "]"));
+        let declared_default = arg.get_default_values().iter();
+        let declared_default = join_words(
+            declared_default
+                .map(|value| value.to_string_lossy().into_owned())
+                .collect(),
+        );
+        let default = if declared_default.is_empty() || !takes_value {
+            default_in_help.trim_end_matches(']').to_owned()
+        } else {
+            format!("`{declared_default}`")
+        };
+        let values = arg.get_possible_values();
+        let values = values
+            .iter()
+            .filter(|value| !value.is_hide_set() && takes_value);
+        let values: Vec<String> = values
+            .map(|value| format!("`{}`", value.get_name()))
+            .collect();
+        let possible_values_text = if values.is_empty() {
+            String::new()
+        } else {
+            format!(": {}", values.join(", "))
+        };
+        writeln!(
+            text,
+            "| `{}` | {default} | {help}{possible_values_text} |",
+            name.trim_end()
+        )
+        .unwrap();
+    }
+    let subcommands = command.get_subcommands();
+    for subcommand in subcommands.filter(|subcommand| subcommand.get_name() != "help") {
+        text += &flag_tables(subcommand, &name);
+    }
+    text
+}
+
+#[test]
+fn the_reference_lists_the_flags_of_the_program() {
+    let mut cli = kagero::cli::Cli::command();
+    cli.build();
+    let expected: String = cli
+        .get_subcommands()
+        .filter(|command| !command.is_hide_set() && command.get_name() != "help")
+        .map(|command| flag_tables(command, "kagero"))
+        .collect();
+    assert_current(COMMANDS_PAGE, &expected);
+}
+
+/// The value of a sum of products, whose factors are numbers or `known` constants.
+fn evaluate(expression: &str, known: &BTreeMap<&str, u64>) -> Option<u64> {
+    let mut sum = 0_u64;
+    for term in expression.split(" + ") {
+        let mut product = 1_u64;
+        for factor in term.split(" * ") {
+            let number = factor.replace('_', "").parse::<u64>().ok();
+            product *= number.or_else(|| known.get(factor).copied())?;
+        }
+        sum += product;
+    }
+    Some(sum)
+}
+
+/// A table of the public constants in Rust source text, with their values and doc comments.
+fn limits_table(source: &str) -> String {
+    let mut table = String::from("\n| limit | value | |\n|---|---:|---|\n");
+    let mut known = BTreeMap::new();
+    let mut comment: Vec<&str> = Vec::new();
+    for line in source.lines() {
+        if let Some(text) = line.strip_prefix("///") {
+            comment.push(text.trim());
+            continue;
+        }
+        if let Some(constant) = line.strip_prefix("pub const ") {
+            let parts = constant
+                .strip_suffix(';')
+                .and_then(|text| text.split_once(": usize = "));
+            let evaluated = parts.and_then(|(name, expression)| {
+                evaluate(expression, &known).map(|value| (name, value))
+            });
+            let Some((name, value)) = evaluated else {
+                panic!("cannot evaluate `{line}`: write a sum of products on one line");
+            };
+            known.insert(name, value);
+            writeln!(table, "| `{name}` | {value} | {} |", comment.join(" ")).unwrap();
+        }
+        comment.clear();
+    }
+    table
+}
+
+#[test]
+fn the_reference_lists_the_limits_of_requests() {
+    let table = limits_table(&fs::read_to_string("src/resource/limits.rs").unwrap());
+    let compiled = kagero::resource::limits::HEAD_BYTES_MAX;
+    let row = format!("| `HEAD_BYTES_MAX` | {compiled} |");
+    assert!(table.contains(&row), "{table}");
+    assert_current(LIMITS_PAGE, &table);
+}
+
+#[test]
+fn limits_are_computed_from_other_limits() {
+    let source = "/// Other.\nstruct S;\n/// Two\n/// lines.\npub const A: usize = 1_000;\n\
+        /// One.\npub const B: usize = 1 + 2 * A;\n";
+    let table = limits_table(source);
+    let rows: Vec<&str> = table.lines().skip(3).collect();
+    assert_eq!(
+        rows,
+        ["| `A` | 1000 | Two lines. |", "| `B` | 2001 | One. |"]
+    );
+}
+
+#[test]
+#[should_panic(expected = "cannot evaluate")]
+fn a_limit_that_cannot_be_computed_is_not_left_out() {
+    limits_table("pub const A: usize = 1 << 20;\n");
+}
