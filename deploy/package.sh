@@ -1,5 +1,6 @@
 #!/bin/sh
 # Builds a program that runs on every Linux (static, musl), and packs it: a Debian package, and an archive with install.sh.
+# SHA256SUMS has the checksums of both. KAGERO_PACKAGES names another folder for the three files.
 #
 #   deploy/package.sh                       # into target/package; needs rustup, and musl-gcc (Debian: musl-tools)
 #   KAGERO=target/release/kagero deploy/package.sh      # packs a program that is already built
@@ -13,11 +14,13 @@ case $(uname -m) in
 esac
 if [ -z "${KAGERO:-}" ]; then
   target=$machine-unknown-linux-musl
+  command -v musl-gcc >/dev/null || { echo "package.sh: musl-gcc is missing; on Debian: apt-get install musl-tools" >&2; exit 1; }
   rustup target add "$target"
-  cargo build --profile dist --target "$target" --bin kagero
-  KAGERO=target/$target/dist/kagero
+  cargo build --locked --profile dist --target "$target" --bin kagero
+  KAGERO=${CARGO_TARGET_DIR:-target}/$target/dist/kagero
 fi
 version=$("$KAGERO" version | cut -d ' ' -f 2)
+[ -n "$version" ] || { echo "package.sh: $KAGERO names no version; set KAGERO to a program that runs on this machine" >&2; exit 1; }
 out=${KAGERO_PACKAGES:-target/package}
 rm -rf "$out"
 mkdir -p "$out/archive" "$out/root/DEBIAN" "$out/root/etc/kagero"
@@ -63,4 +66,5 @@ END
 chmod 0755 "$out/root/DEBIAN/postinst" "$out/root/DEBIAN/prerm"
 dpkg-deb --root-owner-group -Zgzip --build "$out/root" "$out/kagero_${version}_$debian.deb" >/dev/null
 rm -r "$out/root" "$out/archive"
+(cd "$out" && sha256sum -- *.deb *.tar.gz > SHA256SUMS)
 ls -l "$out"

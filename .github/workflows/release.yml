@@ -1,0 +1,74 @@
+# Publishes the packages of deploy/package.sh when a tag such as v0.1.0 is pushed. The tag must name the version in Cargo.toml.
+name: Release
+
+on:
+  push:
+    tags: ["v[0-9]+.[0-9]+.[0-9]+*"]
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  package:
+    strategy:
+      matrix:
+        include:
+          - { architecture: amd64, runner: ubuntu-24.04 }
+          - { architecture: arm64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    env:
+      RUSTUP_TOOLCHAIN: 1.95.0
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - name: Install the compilers
+        run: |
+          sudo apt-get update -q
+          sudo apt-get install -qy musl-tools
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
+      - name: Compare the tag with the version
+        run: |
+          version="$(cargo metadata --no-deps --format-version 1 | jq -r '.packages[] | select(.name == "kagero").version')"
+          if [[ "$GITHUB_REF_NAME" != "v$version" ]]; then
+            echo "::error::The tag is $GITHUB_REF_NAME, but Cargo.toml says $version. Change one of them."
+            exit 1
+          fi
+      - name: Build the packages
+        run: deploy/package.sh
+      - name: Run the demo from each package
+        run: sudo env PACKAGES=target/package tests/manual/installs package
+      - uses: actions/upload-artifact@v6
+        with:
+          name: ${{ matrix.architecture }}
+          path: target/package/
+          if-no-files-found: error
+
+  publish:
+    needs: package
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v7
+        with:
+          path: built
+      - name: Gather the packages and their checksums
+        run: |
+          mkdir release
+          mv built/*/kagero* release/
+          cat built/{amd64,arm64}/SHA256SUMS > release/SHA256SUMS
+          cd release
+          sha256sum --check --strict SHA256SUMS
+      - name: Publish
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+          IS_PRERELEASE: ${{ contains(github.ref_name, '-') }}
+        run: gh release create "$GITHUB_REF_NAME" release/* --verify-tag --generate-notes --prerelease="$IS_PRERELEASE"
