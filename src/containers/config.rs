@@ -273,7 +273,8 @@ fn mount(destination: &str, kind: &str, source: &str, options: &[&str]) -> Mount
 /// The mount point of the shared memory of a pod's containers.
 const DEV_SHM: &str = "/dev/shm";
 
-/// All mounts of a container: first the kernel's file systems, then the requested mounts.
+/// All mounts of a container: first the kernel's file systems, then the requested mounts. These are sorted by depth,
+/// so that no volume hides a mount inside it.
 fn mounts(description: &ContainerDescription, directory: &Path) -> Result<Vec<Mount>, ConfigError> {
     let mut mounts = kernel_mounts(description);
     let is_at_dev_shm = |requested: &crate::description::Mount| {
@@ -285,7 +286,9 @@ fn mounts(description: &ContainerDescription, directory: &Path) -> Result<Vec<Mo
         // Remove the default mount. Otherwise, tools such as `df` would show it instead of the requested mount.
         mounts.retain(|mount| mount.destination != DEV_SHM);
     }
-    for (number, requested) in description.mounts.iter().enumerate() {
+    let mut by_depth: Vec<_> = description.mounts.iter().enumerate().collect();
+    by_depth.sort_by_key(|(_, requested)| Path::new(&requested.destination).components().count());
+    for (number, requested) in by_depth {
         let staging_path = directory.join(VOLUMES_DIR).join(number.to_string());
         mounts.push(convert_mount(
             requested,

@@ -20,7 +20,7 @@
 //!   each mount point open while it mounts.
 //!
 //! The drawback of Kagero's own runtime is that fewer people review its code. User namespaces and the escape tests in
-//! `tests/walls.rs` reduce that risk, and [`Settings::runtime`] can select another runtime, including youki.
+//! `tests/containers/walls.rs` reduce that risk, and [`Settings::runtime`] can select another runtime, including youki.
 
 #![expect(
     clippy::disallowed_methods,

@@ -4,11 +4,12 @@
 //! Secrets are never written to a disk. Each file is replaced by a rename, so a reader sees either the old or the new
 //! file. But the files of a volume are replaced one by one, not all at once.
 
-pub(super) mod beneath;
+pub mod beneath;
 mod errors;
 mod folder;
 mod host_path;
-pub(super) mod message;
+pub mod message;
+mod mount_points;
 mod mounted;
 mod moved;
 mod reserve;
@@ -47,10 +48,10 @@ const GROUP_READ_DIR_BITS: u32 = 0o2550;
 const GROUP_READ_FILE_BITS: u32 = 0o440;
 /// Mode of the directories above the volumes. No other user of the node may enter these directories. Containers are not
 /// affected, because each volume is mounted directly into its container.
-pub(super) const CLOSED_MODE: u32 = 0o700;
+pub const CLOSED_MODE: u32 = 0o700;
 /// Mode of the directories above the volumes if containers run as ordinary processes of the host. Any user may pass
 /// through these directories, but may not list them.
-pub(super) const PASSABLE_MODE: u32 = 0o711;
+pub const PASSABLE_MODE: u32 = 0o711;
 
 /// The directories where a node stores volumes.
 #[derive(Clone, Debug)]
@@ -84,7 +85,7 @@ impl VolumeStore {
     /// Configures the store for containers that run as ordinary processes of this host. The directories above the
     /// volumes get the mode `parents_mode`.
     #[must_use]
-    pub(super) fn for_host_processes(self, parents_mode: u32) -> Self {
+    pub fn for_host_processes(self, parents_mode: u32) -> Self {
         Self {
             parents_mode,
             sees_host: true,
@@ -324,15 +325,13 @@ impl VolumeStore {
     clippy::disallowed_methods,
     reason = "simulations do not use the host's file system"
 )]
-pub(crate) async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> T {
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let done = tokio::task::spawn_blocking(work).await;
     done.expect("the work does not panic, and its caller ends before the runtime")
 }
 
 /// Like [`run_blocking`], but first waits for one of `permits`. This limits the number of threads.
-pub(super) async fn run_blocking_with_permit<T: Send + 'static>(
+pub async fn run_blocking_with_permit<T: Send + 'static>(
     permits: &'static Semaphore,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
@@ -356,7 +355,7 @@ fn make_dir(path: &Path, mode: u32) -> io::Result<()> {
 }
 
 /// Creates a directory and its missing parents, all with this mode. Existing ones are not changed.
-pub(super) fn make_dirs(path: &Path, mode: u32) -> io::Result<()> {
+pub fn make_dirs(path: &Path, mode: u32) -> io::Result<()> {
     if path.as_os_str().len() >= PATH_BYTES_MAX {
         return Err(io::Error::from(io::ErrorKind::InvalidFilename));
     }
@@ -400,9 +399,11 @@ fn set_group(path: &Path, group: u32) -> io::Result<()> {
     })
 }
 
-/// Writes `files` below `root`, and removes all other files there.
+/// Writes `files` below `root`, and removes all other files there. A file that is a mount point is overwritten or
+/// emptied instead.
 fn replace_files(root: &Path, files: &[File], group: Option<u32>) -> io::Result<()> {
     make_dir_with_group(root, VOLUME_MODE, GROUP_READ_DIR_BITS, group)?;
+    let kept_paths = mount_points::listed_files(root)?;
     let mut current_paths = BTreeSet::new();
     for file in files {
         let path = root.join(&file.path);
@@ -416,12 +417,25 @@ fn replace_files(root: &Path, files: &[File], group: Option<u32>) -> io::Result<
         name.push(TEMPORARY_SUFFIX);
         let temporary = PathBuf::from(name);
         let written = write_file(&temporary, file, group);
-        let renamed = written.and_then(|()| fs::rename(&temporary, &path));
+        let renamed = written.and_then(|()| {
+            if kept_paths.contains(&path) && path.exists() {
+                mount_points::overwrite(&temporary, &path)
+            } else {
+                fs::rename(&temporary, &path)
+            }
+        });
         if renamed.is_err() {
             // Remove the incomplete file: if the disk is full, the file would take space from other pods.
             let _ = fs::remove_file(&temporary);
         }
         renamed?;
+        current_paths.insert(path);
+    }
+    for path in kept_paths {
+        if !current_paths.contains(&path) && path.is_file() {
+            mount_points::allow_writing(&path)?;
+            fs::write(&path, "")?;
+        }
         current_paths.insert(path);
     }
     remove_stale_files(root, &current_paths)

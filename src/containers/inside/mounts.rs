@@ -9,12 +9,14 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
 
 use kagero_system_calls::{MountChange, change_mount};
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
+use rustix::fs::{Gid, Mode, OFlags, ResolveFlags, Uid, openat2};
 use rustix::io::Errno;
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, UnmountFlags, fsconfig_create, fsconfig_set_flag,
     fsconfig_set_string, fsmount, fsopen, unmount,
 };
+use rustix::process::{DumpableBehavior, getegid, geteuid, set_dumpable_behavior};
+use rustix::thread::{capabilities, set_capabilities, set_thread_res_gid, set_thread_res_uid};
 
 use super::root::{attach, clone_tree, is_directory, open_path};
 use super::{Context, Failure};
@@ -46,6 +48,30 @@ enum CreateIfMissing {
     Directory,
 }
 
+/// Runs `create` with the ids of the owner of `root`, who is the container's root user, and with this process's
+/// capabilities. The host's root has no id in a user namespace: it cannot create files in an ID-mapped volume, and the
+/// container could not change its files elsewhere.
+fn as_owner_of(root: &OwnedFd, create: impl FnOnce() -> Result<(), Errno>) -> Result<(), Errno> {
+    let stat = rustix::fs::fstat(root)?;
+    let owner_ids = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
+    let own_ids = (geteuid(), getegid());
+    if owner_ids == own_ids {
+        return create();
+    }
+    let own_capabilities = capabilities(None)?;
+    let switch_to = |(uid, gid): (Uid, Gid)| {
+        set_thread_res_gid(None, gid, None)?;
+        set_thread_res_uid(None, uid, None)?;
+        // A change of the user resets both of these settings.
+        set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+        set_capabilities(None, own_capabilities)
+    };
+    switch_to(owner_ids)?;
+    let created = create();
+    switch_to(own_ids)?;
+    created
+}
+
 /// Opens a path in the container, resolving links within the container's root. Creates missing files and directories,
 /// including the targets of dangling links.
 fn open_or_create(
@@ -64,16 +90,22 @@ fn open_or_create(
         }
         let (parent_path, name) = path.rsplit_once('/').unwrap_or(("", &path));
         let parent = open_or_create(root, parent_path, CreateIfMissing::Directory, resolve)?;
-        let created = if create == CreateIfMissing::Directory {
-            rustix::fs::mkdirat(&parent, name, Mode::from(0o755))
-        } else {
-            let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
-            rustix::fs::openat(&parent, name, flags, Mode::from(0o644)).map(drop)
-        };
+        let created = as_owner_of(root, || {
+            if create == CreateIfMissing::Directory {
+                rustix::fs::mkdirat(&parent, name, Mode::from(0o755))
+            } else {
+                let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
+                rustix::fs::openat(&parent, name, flags, Mode::from(0o644)).map(drop)
+            }
+        });
         match created {
             Ok(()) => {}
             Err(Errno::EXIST) if !resolve.contains(ResolveFlags::NO_SYMLINKS) => {
-                let link = rustix::fs::readlinkat(&parent, name, Vec::new())?;
+                let link = match rustix::fs::readlinkat(&parent, name, Vec::new()) {
+                    // Not a link: another container with the same volume has just created this mount point.
+                    Err(Errno::INVAL) => continue,
+                    link => link?,
+                };
                 let link = link.to_str().map_err(|_| Errno::ILSEQ)?;
                 path = match link.strip_prefix('/') {
                     Some(link) => link.trim_end_matches('/').to_owned(),
@@ -94,7 +126,14 @@ fn open_mount_point(
     create: CreateIfMissing,
     resolve: ResolveFlags,
 ) -> io::Result<OwnedFd> {
-    let mount_point = open_or_create(root, path, create, resolve)?;
+    let mount_point = match open_or_create(root, path, create, resolve) {
+        Err(Errno::ROFS) => {
+            return Err(io::Error::other(
+                "the mount point is missing in a read-only volume; create it in that volume, or mount the volume writable",
+            ));
+        }
+        opened => opened?,
+    };
     if is_proc(rustix::fs::fstatfs(&mount_point)?) {
         return Err(io::Error::other("it is inside /proc"));
     }

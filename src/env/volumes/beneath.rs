@@ -29,7 +29,7 @@ pub(super) fn resolve(root: &Path, relative_path: &str, mode: u32) -> io::Result
 
 /// Opens the file `relative_path` for reading, and fails if the path leads out of `root`. Never blocks, not even for a
 /// FIFO.
-pub(crate) fn open_file(root: &Path, relative_path: &Path) -> io::Result<File> {
+pub fn open_file(root: &Path, relative_path: &Path) -> io::Result<File> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags, Mode::empty())?;
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
@@ -45,7 +45,7 @@ pub(crate) fn open_file(root: &Path, relative_path: &Path) -> io::Result<File> {
 
 /// Creates an empty file at `relative_path` below `root`, unless something exists there. Missing directories get the
 /// mode of `root`.
-pub(crate) fn make_file(root: &Path, relative_path: &Path, mode: u32) -> io::Result<()> {
+pub fn make_file(root: &Path, relative_path: &Path, mode: u32) -> io::Result<()> {
     let dirs_mode = std::fs::metadata(root)?.permissions().mode() & 0o7777;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags, Mode::empty())?;
@@ -59,6 +59,17 @@ pub(crate) fn make_file(root: &Path, relative_path: &Path, mode: u32) -> io::Res
         Err(Errno::EXIST) => Ok(()),
         // Set the mode explicitly, because the umask of this process would remove some of its bits.
         opened => Ok(rustix::fs::fchmod(opened?, Mode::from_raw_mode(mode))?),
+    }
+}
+
+/// Whether nothing exists at `relative_path` below `root`. False if the path leads out of `root`.
+pub(super) fn is_missing(root: &Path, relative_path: &Path) -> io::Result<bool> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let root = rustix::fs::open(root, flags, Mode::empty())?;
+    match open_beneath(&root, relative_path) {
+        Err(Errno::NOENT) => Ok(true),
+        Ok(_) | Err(Errno::XDEV) => Ok(false),
+        Err(error) => Err(error.into()),
     }
 }
 

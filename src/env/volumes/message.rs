@@ -52,7 +52,7 @@ impl VolumeStore {
 }
 
 /// The end of a file as text.
-pub(crate) fn read_tail(path: &Path) -> io::Result<String> {
+pub fn read_tail(path: &Path) -> io::Result<String> {
     // The container may have replaced the file. `NOFOLLOW` refuses a link to a file of the host, and `NONBLOCK` keeps a
     // FIFO from blocking the node.
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
@@ -62,7 +62,7 @@ pub(crate) fn read_tail(path: &Path) -> io::Result<String> {
 }
 
 /// The end of an open file as text. Fails if it is not a regular file.
-pub(crate) fn read_file_tail(mut file: fs::File) -> io::Result<String> {
+pub fn read_file_tail(mut file: fs::File) -> io::Result<String> {
     let metadata = file.metadata()?;
     if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));

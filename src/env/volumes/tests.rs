@@ -195,3 +195,68 @@ async fn empty_dirs_on_disk_are_measured_without_following_links() {
     assert_eq!(bytes_by_volume["full"] / MEBIBYTE, 2, "{bytes_by_volume:?}");
     assert!(bytes_by_volume["link"] < MEBIBYTE, "{bytes_by_volume:?}");
 }
+
+fn read_only_mount(target: &str, sub_path: &str) -> Mount {
+    Mount {
+        target: target.to_owned(),
+        source: MountSource::Volume("v".to_owned()),
+        sub_path: sub_path.to_owned(),
+        read_only: true,
+    }
+}
+
+#[test]
+fn mount_points_in_a_read_only_volume_are_made_and_survive_updates() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
+    let write = |files| store.write_blocking("u", &one_volume_with(files)).unwrap();
+    write(vec![file("a", "1"), file("d/b", "first")]);
+    let mounts = [
+        read_only_mount("/app/tls/deep", ""),
+        read_only_mount("/app/tls", "d"),
+        read_only_mount("/app/new/file", "a"),
+        read_only_mount("/app/d/b", "a"),
+        read_only_mount("/app", ""),
+    ];
+    store.make_mount_points("u", &mounts).unwrap();
+    let root = store.path("u", "v");
+    let points =
+        ["tls", "d/deep", "new/file", "d/b"].map(|path| fs::File::open(root.join(path)).unwrap());
+    assert!(root.join("tls").is_dir() && root.join("new/file").is_file());
+    assert!(!root.join("tls/deep").exists());
+    write(vec![file("d/b", "2")]);
+    assert_eq!(fs::read_to_string(root.join("d/b")).unwrap(), "2");
+    write(Vec::new());
+    assert_eq!(fs::read_to_string(root.join("d/b")).unwrap(), "");
+    for point in points {
+        assert_ne!(point.metadata().unwrap().nlink(), 0, "{point:?}");
+    }
+}
+
+#[test]
+fn no_mount_point_is_made_outside_the_pods_own_volumes() {
+    let (dir, host) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
+    store
+        .write_blocking("u", &one_volume_with(vec![file("a", "1")]))
+        .unwrap();
+    std::os::unix::fs::symlink(host.path(), store.path("u", "v").join("link")).unwrap();
+    let source = MountSource::HostPath {
+        path: host.path().display().to_string(),
+        create: false,
+    };
+    let mounts = [
+        Mount {
+            source,
+            ..read_only_mount("/host", "")
+        },
+        read_only_mount("/host/new", ""),
+        read_only_mount("/app", ""),
+        read_only_mount("/app/link/new", ""),
+        read_only_mount("/app/link/file", "a"),
+        read_only_mount("/app/../up", ""),
+    ];
+    store.make_mount_points("u", &mounts).unwrap();
+    assert_eq!(fs::read_dir(host.path()).unwrap().count(), 0);
+    assert!(!store.path("u", "up").exists());
+}

@@ -271,7 +271,8 @@ fn host_paths(spec: &ContainerSpec) -> impl Iterator<Item = (&Path, bool)> {
 /// paths.
 async fn resolve_mounts(volumes: &VolumeStore, spec: &ContainerSpec) -> io::Result<Vec<PathBuf>> {
     let (volumes, uid, mounts) = (volumes.clone(), spec.pod.uid.clone(), spec.mounts.clone());
-    let resolve_all = move || {
+    let resolve_all = move || -> io::Result<Vec<PathBuf>> {
+        volumes.make_mount_points(&uid, &mounts)?;
         let resolved = mounts.iter().map(|mount| match &mount.source {
             // An image mount needs no path, because the engine finds the image by name.
             MountSource::Image(_) => Ok(PathBuf::new()),

@@ -4,6 +4,7 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::path::Path;
 
 use jiff::Timestamp;
 use kagero_agent::{
@@ -245,6 +246,7 @@ impl Inner {
     /// message.
     fn mounts(&self, spec: &ContainerSpec) -> io::Result<Vec<Mount>> {
         let uid = &spec.pod.uid;
+        self.volumes.make_mount_points(uid, &spec.mounts)?;
         let mut mounts = Vec::new();
         for mount in &spec.mounts {
             mounts.push(match &mount.source {
@@ -262,7 +264,13 @@ impl Inner {
                 read_only: false,
             });
         }
-        let has_mount_at = |path: &str| mounts.iter().any(|mount| mount.destination == path);
+        // A read-only volume at `/etc` may have no mount points for the pod's files, so it replaces them.
+        let has_mount_at = |path: &str| {
+            mounts.iter().any(|mount| {
+                mount.destination == path
+                    || (mount.read_only && Path::new(path).starts_with(&mount.destination))
+            })
+        };
         let pod_dir = pod_files::directory(&self.volumes, uid);
         let etc_mounts = pod_files::mounts(&pod_dir, has_mount_at, spec.read_only_root);
         Ok(etc_mounts.into_iter().chain(mounts).collect())

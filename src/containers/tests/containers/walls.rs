@@ -519,3 +519,107 @@ fn root_in_a_user_namespace_is_unprivileged_on_the_host() {
             .is_some()
     );
 }
+
+/// Runs `check` without a user namespace and with one. Its second argument describes a container that runs `script`.
+#[cfg(test)]
+fn with_and_without_user_namespace(script: &str, check: impl Fn(&Node, ContainerDescription)) {
+    for first_host_id in [None, Some(300_000)] {
+        let node = Node::new();
+        let description = SandboxDescription {
+            first_host_id,
+            id_count: 65_536,
+            ..SandboxDescription::default()
+        };
+        let sandbox = node
+            .containers()
+            .create_sandbox("pod", &description)
+            .unwrap();
+        check(
+            &node,
+            ContainerDescription {
+                namespaces: sandbox.namespaces(),
+                ..shell(script)
+            },
+        );
+    }
+}
+
+#[test]
+fn mounts_inside_a_volume_are_visible_in_any_order() {
+    let script = "cat /app/etc/app.conf; echo rows >/app/db/rows";
+    with_and_without_user_namespace(script, |node, mut container| {
+        for id in ["outer-first", "inner-first"] {
+            let [outer, inner] =
+                ["outer", "inner"].map(|name| node.directory.path().join(id).join(name));
+            fs::create_dir_all(&outer).unwrap();
+            fs::create_dir_all(&inner).unwrap();
+            // Root needs its capabilities to create a mount point in another user's volume.
+            std::os::unix::fs::chown(&outer, Some(1_000), Some(1_000)).unwrap();
+            fs::write(inner.join("key"), "mine\n").unwrap();
+            let file = MountSource::SubPath {
+                directory: inner.clone(),
+                path: "key".into(),
+            };
+            container.mounts = vec![
+                mount_at("/app//", MountSource::Host(outer.clone()), WRITABLE),
+                mount_at("/app/db", MountSource::Host(inner.clone()), WRITABLE),
+                mount_at("/app/etc/app.conf", file, READ_ONLY),
+            ];
+            if id == "inner-first" {
+                container.mounts.reverse();
+            }
+            assert_eq!(node.run(id, &container).1, "mine\n", "{id}");
+            assert_eq!(fs::read_to_string(inner.join("rows")).unwrap(), "rows\n");
+            assert_eq!(fs::metadata(outer.join("etc")).unwrap().uid(), 0);
+        }
+    });
+}
+
+#[test]
+fn created_directories_belong_to_the_containers_root() {
+    let script = "stat -c %u:%g . /srv /srv/app; touch out /srv/app/out; chown -R 1000:1000 /srv";
+    with_and_without_user_namespace(script, |node, mut container| {
+        container.working_dir = Some("/home/ann/work".to_owned());
+        container.mounts = vec![mount_at(
+            "/srv/app/data",
+            MountSource::Memory { bytes: None },
+            WRITABLE,
+        )];
+        assert_eq!(node.run("owner", &container).1, "0:0\n0:0\n0:0\n");
+    });
+}
+
+#[test]
+fn a_link_in_a_volume_cannot_lead_a_mount_point_to_the_host() {
+    with_and_without_user_namespace("touch /v/link/new/file", |node, mut container| {
+        let [volume, outside] = ["volume", "outside"].map(|name| node.directory.path().join(name));
+        fs::create_dir(&volume).unwrap();
+        fs::create_dir(&outside).unwrap();
+        symlink(&outside, volume.join("link")).unwrap();
+        container.mounts = vec![
+            mount_at("/v", MountSource::Host(volume), WRITABLE),
+            mount_at("/v/link/new", MountSource::Memory { bytes: None }, WRITABLE),
+        ];
+        assert_eq!(node.run("link", &container).0.code, Some(0));
+        assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
+    });
+}
+
+/// Otherwise a pod that may only read a directory of the host could create files in it.
+#[test]
+fn a_mount_inside_a_read_only_volume_needs_an_existing_mount_point() {
+    let script = "touch /v/inner/file; touch /v/file 2>/dev/null || echo read-only";
+    with_and_without_user_namespace(script, |node, mut container| {
+        let volume = node.directory.path().join("volume");
+        fs::create_dir(&volume).unwrap();
+        container.mounts = vec![
+            mount_at("/v", MountSource::Host(volume.clone()), READ_ONLY),
+            mount_at("/v/inner", MountSource::Memory { bytes: None }, WRITABLE),
+        ];
+        let refused = node.try_start("missing", &ImageConfig::default(), &container);
+        let text = refused.unwrap_err().to_string();
+        assert!(text.contains("create it in that volume"), "{text}");
+        fs::create_dir(volume.join("inner")).unwrap();
+        assert_eq!(node.run("present", &container).1, "read-only\n");
+    });
+}
