@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kagero_ingress::{AddressRanges, Protocol};
-use kagero_resource::validate::ingress::{NGINX_PREFIX, restricts_access};
+use kagero_resource::validate::ingress::{NGINX_PREFIX, is_unenforced_access_rule};
 
 /// The maximum length of the message that explains why an Ingress is closed, in bytes. The limit is needed because the
 /// message may quote a user's text, and is copied for each path of the Ingress.
@@ -176,11 +176,12 @@ fn too_long_reason(name: &str) -> String {
 /// The reason to refuse all requests, if an annotation restricts access in a way that Kagero does not support.
 fn unsupported_restriction(annotations: &BTreeMap<String, String>) -> Option<String> {
     let (name, _) = annotations.iter().find(|(name, value)| {
-        let name = name.strip_prefix(NGINX_PREFIX);
-        name.is_some_and(|name| restricts_access(name, value))
+        is_unenforced_access_rule(name, value, |other| {
+            annotations.get(other).map(String::as_str)
+        })
     })?;
     Some(format!(
-        "closed: this Ingress has the annotation {name}, which Kagero does not serve yet"
+        "closed: this Ingress has the annotation {name}, which may restrict access and which Kagero does not enforce"
     ))
 }
 
@@ -297,6 +298,79 @@ mod tests {
             let settings = settings_of(&[(name, too_long.as_str())]);
             assert!(settings.host.is_none() && settings.rewrite.is_none());
             assert!(settings.closed_reason.unwrap().contains(name));
+        }
+    }
+
+    fn is_closed_by(pairs: &[(&str, &str)]) -> bool {
+        let pairs = pairs
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        read(Some(&pairs.collect())).closed_reason.is_some()
+    }
+
+    #[test]
+    fn access_rules_of_other_controllers_close_the_ingress() {
+        for key in [
+            "alb.ingress.kubernetes.io/auth-type",
+            "alb.ingress.kubernetes.io/inbound-cidrs",
+            "appgw.ingress.kubernetes.io/waf-policy-for-path",
+            "haproxy-ingress.github.io/oauth",
+            "haproxy.org/allow-list",
+            "haproxy.router.openshift.io/ip_whitelist",
+            "ingress.kubernetes.io/auth-secret",
+            "ingress.pomerium.io/policy",
+            "k8s.apisix.apache.org/blocklist-source-range",
+            "konghq.com/plugins",
+            "nginx.com/jwt-key",
+            "nginx.ingress.kubernetes.io/modsecurity-snippet",
+            "nginx.org/basic-auth-secret",
+            "nginx.org/server-snippets",
+            "traefik.ingress.kubernetes.io/router.middlewares",
+            "traefik.ingress.kubernetes.io/router.tls.options",
+            "zalando.org/skipper-filter",
+        ] {
+            assert!(is_closed_by(&[(key, "rule")]), "{key}");
+            assert!(!is_closed_by(&[(key, " ")]), "{key}");
+        }
+        assert!(is_closed_by(&[(
+            "alb.ingress.kubernetes.io/scheme",
+            "internal"
+        )]));
+        for pair in [
+            ("alb.ingress.kubernetes.io/auth-type", "none"),
+            ("alb.ingress.kubernetes.io/scheme", "internet-facing"),
+            ("alb.ingress.kubernetes.io/ssl-policy", "modern"),
+            ("example.com/auth", "mine"),
+            ("haproxy.org/cors-allow-origin", "*"),
+            ("nginx.ingress.kubernetes.io/auth-method", "GET"),
+            ("traefik.ingress.kubernetes.io/router.tls", "true"),
+        ] {
+            assert!(!is_closed_by(&[pair]), "{pair:?}");
+        }
+        let enforced = ("nginx.ingress.kubernetes.io/auth-secret", "users");
+        let other_key = "ingress.kubernetes.io/auth-secret";
+        assert!(!is_closed_by(&[enforced, (other_key, "users")]));
+        assert!(is_closed_by(&[enforced, (other_key, "admins")]));
+    }
+
+    #[test]
+    fn a_snippet_closes_the_ingress_unless_it_only_sets_headers_or_tunes() {
+        for (snippet, closes) in [
+            ("location /admin { deny all; }", true),
+            ("if ($cookie_id = '') { return 302 /login; }", true),
+            ("expires 1h; auth_request /login;", true),
+            ("# it's private\ndeny all;", true),
+            ("add_header A it's#; deny all;", true),
+            ("add_header A 'open; deny all;", true),
+            ("'deny' all;", true),
+            ("add_header X-Frame-Options deny; # deny all;", false),
+            (r#"more_set_headers "A: \"b; c\"; d"; gzip on;"#, false),
+            ("location /files { client_max_body_size 1g; }", false),
+        ] {
+            for name in ["server-snippet", "configuration-snippet"] {
+                let reason = settings_of(&[(name, snippet)]).closed_reason;
+                assert_eq!(reason.is_some(), closes, "{snippet}");
+            }
         }
     }
 }

@@ -9,7 +9,9 @@ use kagero_ingress::{CertificateError, State, Table};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::ingresses::is_served_by_kagero;
 use kagero_resource::limits::{CAUSE_BYTES_MAX, without_middle};
-use kagero_resource::validate::ingress::{CLASS_ANNOTATION, NGINX_PREFIX};
+use kagero_resource::validate::ingress::{
+    CLASS_ANNOTATION, NGINX_PREFIX, is_unenforced_access_rule,
+};
 use kagero_store::{Revision, View};
 
 use super::certificates::{TlsSecretCache, UnusableSecret};
@@ -49,6 +51,17 @@ impl Warning {
         }
     }
 
+    fn closed(ingress: ObjectKey, reason: &str) -> Self {
+        Self {
+            ingress,
+            reason: "IngressClosed",
+            message: format!(
+                "{reason}. All requests get 503. Correct or remove the annotation (Kagero enforces {NGINX_PREFIX}auth-secret, \
+                 auth-url and allowlist-source-range), or install its controller and name that IngressClass in the Ingress"
+            ),
+        }
+    }
+
     fn left_out(ingress: ObjectKey) -> Self {
         let message = "this Ingress is not served, and its hosts respond with 503: all Ingresses together have too many \
             rules, and this namespace has more than its part";
@@ -57,6 +70,25 @@ impl Warning {
             reason: "TooManyRules",
             message: message.to_owned(),
         }
+    }
+}
+
+/// An Ingress that is closed because of an annotation.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct ClosedIngress {
+    key: ObjectKey,
+    uid: Option<String>,
+    reason: String,
+}
+
+impl ClosedIngress {
+    fn of(key: &ObjectKey, ingress: &Ingress) -> Option<Self> {
+        let reason = annotations::read(ingress.metadata.annotations.as_ref()).closed_reason?;
+        Some(Self {
+            key: key.clone(),
+            uid: ingress.metadata.uid.clone(),
+            reason,
+        })
     }
 }
 
@@ -77,12 +109,18 @@ pub(super) struct Sources {
     challenges_revision: Revision,
     /// The Ingresses that are not served, and for which [`Self::build`] has returned a warning.
     reported_left_out: BTreeSet<ObjectKey>,
+    /// The closed Ingresses for which [`Self::build`] has returned a warning.
+    reported_closed: BTreeSet<ClosedIngress>,
 }
 
 /// Removes the parts of an Ingress that neither the proxy nor the ACME client reads.
 pub(super) fn trim_ingress(ingress: &mut Ingress) {
     if let Some(annotations) = &mut ingress.metadata.annotations {
-        annotations.retain(|name, _| name.starts_with(NGINX_PREFIX) || name == CLASS_ANNOTATION);
+        annotations.retain(|name, value| {
+            name.starts_with(NGINX_PREFIX)
+                || name == CLASS_ANNOTATION
+                || is_unenforced_access_rule(name, value, |_| None)
+        });
     }
     // An empty item has no effect, but takes 16 times more memory when decoded.
     if let Some(spec) = &mut ingress.spec {
@@ -112,6 +150,7 @@ impl Sources {
             users: UserLists::default(),
             challenges_revision: 0,
             reported_left_out: BTreeSet::new(),
+            reported_closed: BTreeSet::new(),
         })
     }
 
@@ -169,7 +208,9 @@ impl Sources {
         });
         self.users.read(view, basic_auth_settings);
         let (mut rules, mut used_services) = (RulesBuilder::new(&*self), BTreeSet::new());
+        let mut closed = BTreeSet::<ClosedIngress>::new();
         for &(key, ingress) in &added_ingresses {
+            closed.extend(ClosedIngress::of(key, ingress));
             used_services.extend(routes::used_services(key, ingress, &*self));
             rules.add(key, ingress);
         }
@@ -200,8 +241,21 @@ impl Sources {
         };
         let has_ingresses = !served_ingresses.is_empty();
         let mut warnings = self.warn_about_left_out(&left_out);
+        warnings.extend(self.warn_about_closed(&closed));
         warnings.extend(unusable.into_iter().map(Warning::unusable_secret));
         has_ingresses.then_some((state, warnings))
+    }
+
+    /// Returns warnings for the closed Ingresses that have not had one yet.
+    fn warn_about_closed(&mut self, closed: &BTreeSet<ClosedIngress>) -> Vec<Warning> {
+        self.reported_closed
+            .retain(|ingress| closed.contains(ingress));
+        let new = closed.difference(&self.reported_closed);
+        let new: Vec<_> = new.take(LEFT_OUT_WARNINGS_MAX).cloned().collect();
+        self.reported_closed.extend(new.iter().cloned());
+        new.into_iter()
+            .map(|ingress| Warning::closed(ingress.key, &ingress.reason))
+            .collect()
     }
 
     /// Logs how many Ingresses are not served. Returns warnings for those that have not had one yet.

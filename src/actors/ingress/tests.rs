@@ -218,3 +218,33 @@ fn empty_rules_and_tls_items_are_not_kept() {
     let expected = json!({"rules": [{"host": "a"}], "tls": [{"secretName": "b"}]});
     assert_eq!(json!(ingress.spec), expected);
 }
+
+#[actix::test]
+async fn an_ingress_with_a_foreign_access_rule_is_closed_and_gets_an_event() {
+    const RULE: &str = "traefik.ingress.kubernetes.io/router.middlewares";
+    let mut node = TestNode::start(reserve_address());
+    let endpoint = start_backend("private").await;
+    // The server runs on this thread, so the first state that it sees has the rule.
+    node.add_ingress(endpoint);
+    let metadata = json!({"name": "web", "namespace": "default", "annotations": {RULE: "login"}});
+    let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+    let ingress = json!({"metadata": metadata, "spec": {"defaultBackend": backend}});
+    node.set(INGRESS_KEY, Some(&ingress));
+    node.wait_for_response("HTTP/1.1").await;
+    let response = get(node.http).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+    let message = loop {
+        match node.writes.recv().await.unwrap().verb {
+            Verb::Create(event) if event["reason"] == "IngressClosed" => {
+                break event["message"].to_string();
+            }
+            _ => {}
+        }
+    };
+    assert!(
+        message.contains(RULE) && message.contains("remove"),
+        "{message}"
+    );
+    node.add_ingress(endpoint);
+    node.wait_for_response("private").await;
+}

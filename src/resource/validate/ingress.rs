@@ -1,7 +1,10 @@
 //! Validates Ingresses and IngressClasses. Also warns about Ingress annotations that Kagero ignores.
 
+mod access;
+
 use serde_json::{Value, json};
 
+pub use self::access::is_unenforced_access_rule;
 use super::{Causes, check_name};
 use crate::request::names;
 use crate::schema::json::{items, non_empty_str};
@@ -31,14 +34,16 @@ pub const SUPPORTED_NGINX_ANNOTATIONS: [&str; 18] = [
 /// Unsupported annotations of ingress-nginx that restrict access, each with the value that turns the restriction off.
 /// With any other value, Kagero answers all requests for that Ingress with 503. Ignoring the annotation would be
 /// unsafe, because the Ingress would then be open to all clients.
-const NGINX_ACCESS_RESTRICTIONS: [(&str, &str); 3] = [
+const NGINX_ACCESS_RESTRICTIONS: [(&str, &str); 5] = [
+    ("auth-tls-match-cn", ""),
     ("auth-tls-secret", ""),
     ("auth-tls-verify-client", "off"),
     ("enable-global-auth", "false"),
+    ("modsecurity-snippet", ""),
 ];
 /// The prefix of the annotations of ingress-nginx.
 pub const NGINX_PREFIX: &str = "nginx.ingress.kubernetes.io/";
-/// Prefixes of other controllers' annotations. Kagero ignores these annotations.
+/// Prefixes of other controllers' annotations. Kagero ignores these annotations, unless they restrict access.
 const OTHER_CONTROLLER_PREFIXES: [&str; 8] = [
     "alb.ingress.kubernetes.io/",
     "haproxy-ingress.github.io/",
@@ -307,6 +312,12 @@ pub(crate) fn class_update(new: &Value, current: &Value, causes: &mut Causes) {
 
 /// Whether an annotation of ingress-nginx restricts access in a way that Kagero does not support.
 pub fn restricts_access(name: &str, value: &str) -> bool {
+    if matches!(
+        name,
+        "auth-snippet" | "configuration-snippet" | "server-snippet"
+    ) {
+        return access::snippet_may_restrict(value);
+    }
     let mut restrictions = NGINX_ACCESS_RESTRICTIONS.iter();
     restrictions.any(|(key, off_value)| *key == name && *off_value != value.trim())
 }
@@ -323,9 +334,10 @@ pub(crate) fn warnings(object: &Value, current: Option<&Value>) -> Vec<String> {
         if !is_new_or_changed(key) {
             return None;
         }
+        let value = value.as_str().unwrap_or_default();
         let consequence = match key.strip_prefix(NGINX_PREFIX) {
             Some(name) if SUPPORTED_NGINX_ANNOTATIONS.contains(&name) => return None,
-            Some(name) if restricts_access(name, value.as_str().unwrap_or_default()) => {
+            _ if is_unenforced_access_rule(key, value, |other| annotations[other].as_str()) => {
                 "not served by Kagero yet; it restricts access, so this Ingress answers 503 to everybody"
             }
             Some(_) => "not served by Kagero yet; ignored",
