@@ -408,3 +408,18 @@ async fn requests_go_to_the_real_urls_of_each_cloud() {
         assert!(seconds_left(cloud.notice().await.unwrap()) <= 30);
     }
 }
+
+#[actix::test]
+async fn a_request_with_an_empty_body_states_its_length() {
+    let fake = Server::start();
+    let (web, url) = (Web::new().unwrap(), format!("{}/nothing", fake.url));
+    for request in [
+        web.post(&url),
+        web.post(&url).body(""),
+        web.put(&url),
+        web.patch(&url),
+    ] {
+        let answer = web.send(request, super::web::API_TIMEOUT).await.unwrap();
+        assert_eq!(answer.status.as_u16(), 404, "{}", answer.body);
+    }
+}

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use hyper::{Request, Response};
-use reqwest::header::HeaderMap;
+use reqwest::header::{CONTENT_LENGTH, HeaderMap, HeaderValue};
 use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder, RequestBuilder, StatusCode};
 use serde::de::DeserializeOwned;
@@ -120,6 +120,7 @@ impl Web {
         request: RequestBuilder,
         time_limit: Duration,
     ) -> Result<Answer, CloudError> {
+        let request = with_length_if_empty(request)?;
         let mut response = match &self.handler {
             None => request
                 .timeout(time_limit)
@@ -154,6 +155,22 @@ impl Web {
             body: String::from_utf8_lossy(&body).into_owned(),
         })
     }
+}
+
+/// Adds `Content-Length: 0` to a POST, PUT or PATCH with an empty body. hyper omits this header, and without it Azure
+/// and Google answer 411.
+fn with_length_if_empty(request: RequestBuilder) -> Result<RequestBuilder, CloudError> {
+    let (client, request) = request.build_split();
+    let mut request = request.map_err(to_cloud_error)?;
+    let is_empty = request
+        .body()
+        .is_none_or(|body| matches!(body.as_bytes(), Some([])));
+    if is_empty && matches!(request.method().as_str(), "POST" | "PUT" | "PATCH") {
+        request
+            .headers_mut()
+            .insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+    }
+    Ok(RequestBuilder::from_parts(client, request))
 }
 
 /// Converts an error and omits its URL, because the resource names in a URL can be very long.

@@ -181,6 +181,10 @@ pub(crate) fn upstream_request(
             request = request.header(name.as_str(), value.as_bytes());
         }
     }
+    // hyper states no length for an empty body, and some servers answer 411 without it.
+    if body.is_empty() && [Method::POST, Method::PUT, Method::PATCH].contains(method) {
+        request = request.header("content-length", "0");
+    }
     let request = request.header(
         "x-forwarded-uri",
         format!("{}{}", target.prefix, target.path_and_query()),
@@ -314,6 +318,18 @@ mod tests {
                 (prefix, expected)
             );
             assert_eq!(target.rest.is_some(), rest.starts_with('/'));
+        }
+    }
+
+    #[test]
+    fn an_empty_post_is_forwarded_with_its_length() {
+        let target = SplitUri::unprefixed(&Uri::from_static("/reload"));
+        for method in [Method::POST, Method::PUT, Method::PATCH, Method::GET] {
+            let request =
+                upstream_request(&HeaderMap::new(), &method, &target, Bytes::new()).unwrap();
+            let length = request.headers().get("content-length");
+            let length = length.map(|length| length.to_str().unwrap());
+            assert_eq!(length, (method != Method::GET).then_some("0"), "{method}");
         }
     }
 }

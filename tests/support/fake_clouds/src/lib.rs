@@ -85,6 +85,9 @@ pub fn is_metadata(request: &Request<Bytes>) -> bool {
 impl State {
     /// Answers a request from the machine named `caller`.
     pub fn answer(&mut self, caller: &str, request: &Request<Bytes>) -> Answer {
+        if lacks_length(request) {
+            return refuse(411, "the request must be chunked or have a content length");
+        }
         if is_metadata(request) {
             if request.headers().contains_key("x-forwarded-for") {
                 return refuse(400, "no proxies");
@@ -153,6 +156,15 @@ impl State {
         !self.has_no_identity
             && header(request, "authorization") == format!("Bearer t{}", self.token)
     }
+}
+
+/// Whether a request must state that its body is empty, and does not. AWS's metadata service accepts such a request.
+fn lacks_length(request: &Request<Bytes>) -> bool {
+    matches!(request.method().as_str(), "POST" | "PUT" | "PATCH")
+        && request.body().is_empty()
+        && !request.headers().contains_key("content-length")
+        && !request.headers().contains_key("transfer-encoding")
+        && !request.uri().path().starts_with("/latest/")
 }
 
 /// Whether a request went to one of these hosts. Also true if the URI has no host, as in requests that arrive through
@@ -242,5 +254,12 @@ mod tests {
             status_code("http://169.254.169.254", ("accept", "*/*")),
             400
         );
+    }
+
+    #[test]
+    fn an_empty_post_without_a_length_gets_411() {
+        let request = Request::post("/compute/start").body(Bytes::new());
+        let answer = State::default().answer("n1", &request.expect("the request is valid"));
+        assert_eq!(answer.status(), StatusCode::LENGTH_REQUIRED);
     }
 }
