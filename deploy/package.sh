@@ -21,8 +21,9 @@ if [ -z "${KAGERO:-}" ]; then
 fi
 version=$("$KAGERO" version | cut -d ' ' -f 2)
 [ -n "$version" ] || { echo "package.sh: $KAGERO names no version; set KAGERO to a program that runs on this machine" >&2; exit 1; }
-out=${KAGERO_PACKAGES:-target/package}
-rm -rf "$out"
+packages=${KAGERO_PACKAGES:-target/package}
+out=$(mktemp -d)
+trap 'rm -rf "$out"' EXIT
 mkdir -p "$out/archive" "$out/root/DEBIAN" "$out/root/etc/kagero"
 
 install -m 0755 "$KAGERO" "$out/archive/kagero"
@@ -67,4 +68,6 @@ chmod 0755 "$out/root/DEBIAN/postinst" "$out/root/DEBIAN/prerm"
 dpkg-deb --root-owner-group -Zgzip --build "$out/root" "$out/kagero_${version}_$debian.deb" >/dev/null
 rm -r "$out/root" "$out/archive"
 (cd "$out" && sha256sum -- *.deb *.tar.gz > SHA256SUMS)
-ls -l "$out"
+mkdir -p "$packages"
+mv "$out"/* "$packages/"
+ls -l "$packages"
