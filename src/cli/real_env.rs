@@ -1,8 +1,6 @@
 //! Creates the real implementations of the traits in `env` for all commands: the network, the container runtime, the
 //! data plane and other external dependencies.
 
-use std::collections::BTreeMap;
-use std::fs::{File, TryLockError};
 use std::iter;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
@@ -24,6 +22,7 @@ use kagero_env::entropy::Entropy;
 use kagero_env::machine::ThisMachine;
 use kagero_env::network::Network;
 use kagero_env::probe::NetworkProber;
+pub use kagero_env::runtime::IMAGE_DIR;
 use kagero_env::runtime::{ContainerRuntime, RuntimeOptions};
 use kagero_env::tcp::Tcp;
 use kagero_env::worker_threads::WorkerThreads;
@@ -60,9 +59,6 @@ pub const RUN_DIR: &str = "/run/kagero";
 /// The default parent of `--data-dir`. Each node has a folder in it for its files on disk.
 pub const DATA_DIR: &str = "/var/lib/kagero";
 
-/// The default of `--image-dir`.
-pub const IMAGE_DIR: &str = "/var/lib/kagero/images";
-
 /// The file that lists the host's name servers.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
@@ -83,48 +79,11 @@ pub struct NetworkOptions {
     pub dns_upstream: Vec<SocketAddr>,
 }
 
-impl RuntimeOptions {
-    /// Default options for a node that keeps its run and data files in `directory`.
-    pub fn in_directory(directory: &Path) -> Self {
-        Self {
-            run_dir: directory.to_owned(),
-            data_dir: directory.join("data"),
-            image_dir: IMAGE_DIR.into(),
-            registry_mirrors: BTreeMap::new(),
-            oci_runtime: None,
-            over_ipv6: false,
-            reserved_memory_bytes: 0,
-        }
-    }
-
-    /// Locks the run directory until the returned file is dropped or this process ends. The run directory identifies a
-    /// node's containers, so two processes with the same run directory would stop each other's containers.
-    pub fn lock_run_dir(&self) -> anyhow::Result<File> {
-        let path_text = self.run_dir.display();
-        let lock = File::open(&self.run_dir).with_context(|| format!("--run-dir {path_text}"))?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => anyhow::bail!(
-                "--run-dir {path_text}: another kagero process of this machine uses it; each node needs its own --name or --run-dir"
-            ),
-            Err(TryLockError::Error(error)) => {
-                tracing::warn!(%error, "cannot lock --run-dir {path_text}; make sure that no other kagero process uses it");
-            }
-        }
-        Ok(lock)
-    }
-
-    /// Options for a runtime that runs no pods.
-    fn without_pods() -> Self {
-        Self {
-            run_dir: std::env::temp_dir(),
-            data_dir: std::env::temp_dir(),
-            image_dir: IMAGE_DIR.into(),
-            registry_mirrors: BTreeMap::new(),
-            oci_runtime: None,
-            over_ipv6: false,
-            reserved_memory_bytes: 0,
-        }
+/// Options for a runtime that runs no pods.
+fn without_pods() -> RuntimeOptions {
+    RuntimeOptions {
+        data_dir: std::env::temp_dir(),
+        ..RuntimeOptions::in_directory(&std::env::temp_dir())
     }
 }
 
@@ -290,10 +249,7 @@ pub async fn resolve_local_runtime(choice: RuntimeChoice) -> RuntimeChoice {
         print_stderr("runtime: kagero, isolated containers without an engine");
         return RuntimeChoice::Kagero;
     };
-    if connect_docker(&RuntimeOptions::without_pods())
-        .await
-        .is_ok()
-    {
+    if connect_docker(&without_pods()).await.is_ok() {
         print_stderr(format_args!("runtime: docker, because: {reason:#}"));
         return RuntimeChoice::Docker;
     }
@@ -390,7 +346,7 @@ async fn connect_docker(options: &RuntimeOptions) -> anyhow::Result<DockerRuntim
 /// Runs this program in a helper container until it ends.
 pub async fn run_helper(arguments: Vec<String>) -> anyhow::Result<()> {
     anyhow::ensure!(is_engine_local(), "DOCKER_HOST is another machine");
-    let docker = connect_docker(&RuntimeOptions::without_pods()).await?;
+    let docker = connect_docker(&without_pods()).await?;
     Ok(docker.run_helper(arguments).await?)
 }
 
@@ -404,7 +360,7 @@ pub async fn demo_container(runtime: RuntimeChoice) -> anyhow::Result<Value> {
     let image = if runtime == RuntimeChoice::Kagero {
         import_native_web_image().await?
     } else {
-        let docker = connect_docker(&RuntimeOptions::without_pods()).await?;
+        let docker = connect_docker(&without_pods()).await?;
         import_pause_image(&docker).await?;
         import_docker_web_image(&docker).await?
     };
@@ -425,7 +381,7 @@ pub async fn provide_web_image(runtime: RuntimeChoice) -> anyhow::Result<()> {
     if runtime == RuntimeChoice::Kagero {
         return import_native_web_image().await.map(drop);
     }
-    let docker = connect_docker(&RuntimeOptions::without_pods()).await?;
+    let docker = connect_docker(&without_pods()).await?;
     import_pause_image(&docker).await?;
     let image = import_docker_web_image(&docker).await?;
     let tagged = docker.tag_image(&image, WEB_IMAGE, WEB_TAG).await;

@@ -3,12 +3,12 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 /// Whether the host is `localhost` or a loopback address.
-pub(crate) fn is_loopback(address: &str) -> bool {
+pub fn is_loopback(address: &str) -> bool {
     address.starts_with("localhost:") || ip(address).is_some_and(|ip| ip.is_loopback())
 }
 
 /// The IP address in `host:port`; `None` if the host is a name.
-pub(crate) fn ip(address: &str) -> Option<IpAddr> {
+pub fn ip(address: &str) -> Option<IpAddr> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host.parse().ok()

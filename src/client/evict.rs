@@ -15,7 +15,8 @@ use super::client::ClientError;
 use super::output::OutputFormat;
 use super::secret_source::SecretSource;
 
-pub(crate) const EXAMPLES: &str = "Examples:
+/// The end of the command's `--help`.
+pub const EXAMPLES: &str = "Examples:
   kagero evict n2 --in 30s                             n2's machine goes away in 30 seconds
   kagero evict n2 --in 2m --api 10.0.0.1:6443          through any node's API
   kagero evict n2 --in 0s -o json | jq -r .deadline
@@ -51,7 +52,7 @@ pub struct EvictArgs {
 
 impl EvictArgs {
     /// Sends the announcement.
-    pub(crate) async fn execute(self) -> anyhow::Result<()> {
+    pub async fn execute(self) -> anyhow::Result<()> {
         let client = Access::for_address(&self.api, self.secret.as_ref())
             .await?
             .client()?;

@@ -16,7 +16,7 @@ pub enum OutputFormat {
 }
 
 /// Creates a table without borders, with these column headers.
-pub(crate) fn table(headers: &[&str]) -> Table {
+pub fn table(headers: &[&str]) -> Table {
     let mut table = Table::new();
     table
         .load_style(presets::NOTHING)

@@ -20,7 +20,8 @@ use super::output::OutputFormat;
 use super::secret_source::SecretSource;
 use super::status;
 
-pub(crate) const EXAMPLES: &str = "Examples:
+/// The end of the command's `--help`.
+pub const EXAMPLES: &str = "Examples:
   kagero recover --api 10.0.0.1:6443 --dry-run              what is missing, and what would be done
   kagero recover --api 10.0.0.1:6443 --dead n2,n3           asks for confirmation
   kagero recover --api 10.0.0.1:6443 --dead n2,n3 --yes     for scripts
@@ -135,7 +136,7 @@ async fn request_recovery(
 }
 
 /// Asks a question on the terminal. Every answer except `y` or `yes` means no.
-pub(crate) fn ask_confirmation(question: &str) -> anyhow::Result<bool> {
+pub fn ask_confirmation(question: &str) -> anyhow::Result<bool> {
     eprint!("{question}? [y/N] ");
     std::io::stderr().flush()?;
     let mut line = String::new();

@@ -21,7 +21,8 @@ use super::secret_source::SecretSource;
 use super::status::items;
 use crate::output::print_stderr;
 
-pub(crate) const EXAMPLES: &str = "Examples:
+/// The end of the command's `--help`.
+pub const EXAMPLES: &str = "Examples:
   kagero revoke user/alice          her kubeconfigs; ServiceAccounts and their tokens are deleted with kubectl
   kagero revoke node/spot-7         a possibly compromised worker: it is disconnected, and its pods move
   kagero revoke token/spot          a join token, and all nodes that joined with it
@@ -80,7 +81,7 @@ pub struct RevokeArgs {
 
 impl RevokeArgs {
     /// Writes the name into the ConfigMap, and prints the consequences.
-    pub(crate) async fn execute(self) -> anyhow::Result<()> {
+    pub async fn execute(self) -> anyhow::Result<()> {
         let secret = self.secret.as_ref();
         let access = match &self.api {
             Some(address) => Access::for_address(address, secret).await?,

@@ -20,7 +20,8 @@ use super::status::{is_condition_true, items};
 use super::{evict, status};
 use crate::output::print_stderr;
 
-pub(crate) const EXAMPLES: &str = "Examples:
+/// The end of the command's `--help`.
+pub const EXAMPLES: &str = "Examples:
   kagero roll 'ssh root@$ADDRESS reboot'
   kagero roll 'ssh -J me@203.0.113.1 me@$ADDRESS sudo systemctl restart kagero'      through a jump host
   kagero roll --nodes n2,n3 'ssh root@$ADDRESS systemctl restart kagero'
@@ -78,7 +79,7 @@ struct NodeState {
 
 impl RollArgs {
     /// Runs the command for one node after the other.
-    pub(crate) async fn execute(self) -> anyhow::Result<()> {
+    pub async fn execute(self) -> anyhow::Result<()> {
         let access = Access::for_address(&self.api, self.secret.as_ref()).await?;
         let mut clients = vec![access.client()?];
         let all_nodes = list_nodes(&clients).await?;

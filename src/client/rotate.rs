@@ -34,7 +34,8 @@ use super::secret_source::{SecretSource, SecretStore};
 use super::status::items;
 use crate::output::print_stderr;
 
-pub(crate) const EXAMPLES: &str = "Example, on a machine of the cluster or one that reaches the nodes' ports:
+/// The end of the command's `--help`.
+pub const EXAMPLES: &str = "Example, on a machine of the cluster or one that reaches the nodes' ports:
   kagero secret rotate --secret secret --api 10.0.0.1:6443            add a new secret alongside the old one
   kagero secret rotate --secret secret --api 10.0.0.1:6443 --finish   remove the old secret
 
@@ -99,7 +100,7 @@ struct SecretCheck {
 
 impl RotateArgs {
     /// Begins, continues or finishes a rotation.
-    pub(crate) async fn execute(self) -> anyhow::Result<()> {
+    pub async fn execute(self) -> anyhow::Result<()> {
         let store = self.secret.open()?;
         let (secret, stored_text) = store.read_with_text().await?;
         // During a rotation, the store holds two secrets: the new one, then the old one.

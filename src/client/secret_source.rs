@@ -17,9 +17,9 @@ use kagero_trust::ClusterSecret;
 use super::kubeconfig::write_private;
 
 /// How often a node reads the secret's file again, to notice a new secret.
-pub(crate) const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+pub const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// How often a node reads a vault again. The interval is long because each request to a vault costs money.
-pub(crate) const VAULT_RELOAD_INTERVAL: Duration = Duration::from_secs(300);
+pub const VAULT_RELOAD_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Where the cluster's secret is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,8 +31,10 @@ pub enum SecretSource {
 }
 
 /// An opened [`SecretSource`], which can be read and written many times.
-pub(crate) enum SecretStore {
+pub enum SecretStore {
+    /// A file.
     File(PathBuf),
+    /// A cloud's vault.
     Vault(Vault),
 }
 
@@ -51,12 +53,12 @@ impl FromStr for SecretSource {
 
 impl SecretSource {
     /// Reads the secret once.
-    pub(crate) async fn read(&self) -> anyhow::Result<ClusterSecret> {
+    pub async fn read(&self) -> anyhow::Result<ClusterSecret> {
         self.open()?.read().await
     }
 
     /// Creates the store for this source, but does not read the secret yet.
-    pub(crate) fn open(&self) -> anyhow::Result<SecretStore> {
+    pub fn open(&self) -> anyhow::Result<SecretStore> {
         Ok(match self {
             Self::File(path) => SecretStore::File(path.clone()),
             Self::Vault(address) => SecretStore::Vault(Vault {
@@ -70,7 +72,8 @@ impl SecretSource {
 }
 
 impl SecretStore {
-    pub(crate) async fn read(&self) -> anyhow::Result<ClusterSecret> {
+    /// Reads the secret.
+    pub async fn read(&self) -> anyhow::Result<ClusterSecret> {
         Ok(self.read_with_text().await?.0)
     }
 
@@ -96,7 +99,7 @@ impl SecretStore {
     }
 
     /// How often a node reads the secret from this store.
-    pub(crate) fn reload_interval(&self) -> Duration {
+    pub fn reload_interval(&self) -> Duration {
         match self {
             Self::File(_) => FILE_RELOAD_INTERVAL,
             Self::Vault(_) => VAULT_RELOAD_INTERVAL,

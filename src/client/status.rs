@@ -26,7 +26,8 @@ use super::output::{OutputFormat, table};
 use super::secret_source::SecretSource;
 use super::{cost, kubeconfig};
 
-pub(crate) const EXAMPLES: &str = "Examples:
+/// The end of the command's `--help`.
+pub const EXAMPLES: &str = "Examples:
   kagero status                                  of the current context's cluster
   kagero status --server https://10.0.0.1:6443   of the cluster behind this API
   kagero status --server https://10.0.0.1:6443 --secret /etc/kagero/secret      without a kubeconfig
@@ -97,7 +98,7 @@ impl NodeSummary {
 
 impl StatusArgs {
     /// Gets the status and prints it.
-    pub(crate) async fn execute(self) -> anyhow::Result<()> {
+    pub async fn execute(self) -> anyhow::Result<()> {
         let client = self.access().await?.client()?;
         if self.cost {
             return cost::show(&client, self.output).await;
@@ -116,7 +117,7 @@ impl StatusArgs {
         let overview = overview.with_context(|| format!("asking {}", client.address()))?;
         match self.output {
             OutputFormat::Json => {
-                crate::output::print(serde_json::to_string_pretty(&overview)? + "\n")
+                crate::output::print(serde_json::to_string_pretty(&overview)? + "\n");
             }
             OutputFormat::Table => crate::output::print(render(&overview)),
         }
@@ -125,7 +126,7 @@ impl StatusArgs {
 
     /// Decides whether `server` or `kubeconfig` selects the cluster. A flag takes precedence over an environment
     /// variable. If both come from the environment, `server` is used. Giving both as flags is an error.
-    pub(crate) fn choose_cluster(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+    pub fn choose_cluster(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         let is_flag_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
         match (is_flag_given("server"), is_flag_given("kubeconfig")) {
             (true, true) => {
@@ -185,7 +186,7 @@ async fn fetch_overview(client: &Client) -> anyhow::Result<Overview> {
 }
 
 /// The `items` of a Kubernetes list.
-pub(crate) fn items(list: &Value) -> &[Value] {
+pub fn items(list: &Value) -> &[Value] {
     list["items"]
         .as_array()
         .map(Vec::as_slice)
@@ -226,7 +227,7 @@ fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overvie
 }
 
 /// Whether the object has a condition of type `name` with the status `True`.
-pub(crate) fn is_condition_true(object: &Value, name: &str) -> bool {
+pub fn is_condition_true(object: &Value, name: &str) -> bool {
     let conditions = object["status"]["conditions"].as_array();
     let is_true = |condition: &Value| condition["type"] == name && condition["status"] == "True";
     conditions.is_some_and(|conditions| conditions.iter().any(is_true))

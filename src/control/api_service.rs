@@ -239,7 +239,7 @@ mod tests {
 
     use super::*;
     use crate::endpoints::EndpointsMirror;
-    use crate::world::World;
+    use crate::world::{Reconcile, World};
     use crate::{Bootstrap, GarbageCollector};
 
     /// Adds a ready node. `api` is the address on which its API listens, and `address` is its `InternalIP`.

@@ -175,7 +175,7 @@ fn create_flow_objects(cache: &Cache, outcome: &mut Outcome) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::world::World;
+    use crate::world::{Reconcile, World};
 
     #[test]
     fn required_objects_are_created_again_when_deleted() {

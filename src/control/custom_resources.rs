@@ -126,7 +126,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::world::World;
+    use crate::world::{Reconcile, World};
     use crate::{GarbageCollector, NamespaceDeletion};
 
     const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";

@@ -157,7 +157,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::world::World;
+    use crate::world::{Reconcile, World};
 
     const METRICS_API: &str = "apiservices.apiregistration.k8s.io//v1beta1.metrics.k8s.io";
     const EXAMPLE_API: &str = "apiservices.apiregistration.k8s.io//v1.example.com";

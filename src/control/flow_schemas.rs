@@ -99,7 +99,7 @@ pub(super) fn priority_level_exists(cache: &Cache, name: &str) -> bool {
 mod tests {
     use super::*;
     use crate::Bootstrap;
-    use crate::world::World;
+    use crate::world::{Reconcile, World};
 
     #[test]
     fn a_schema_reports_whether_its_level_is_missing() {

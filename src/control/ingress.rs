@@ -123,7 +123,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::world::World;
+    use crate::world::{Reconcile, World};
 
     fn addresses(world: &World, name: &str) -> Value {
         let ingress = world.get(&format!("ingresses.networking.k8s.io/default/{name}"));

@@ -148,7 +148,7 @@ mod tests {
 
     use super::*;
     use crate::endpoints::EndpointSlices;
-    use crate::world::World;
+    use crate::world::{Reconcile, World};
 
     fn create_node(world: &mut World, name: &str, addresses: Value, labels: Value) {
         let ready = json!({"type": "Ready", "status": "True"});

@@ -101,7 +101,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::world::World;
+    use crate::world::{Reconcile, World};
 
     #[test]
     fn pods_of_a_missing_node_are_deleted_and_others_stay() {

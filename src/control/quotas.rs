@@ -149,7 +149,7 @@ fn as_merge_patch(quota: &ResourceQuota, mut status: Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::world::{World, key};
+    use crate::world::{Reconcile, World, key};
 
     fn quota(hard: &Value) -> Value {
         json!({"metadata": {"name": "q", "namespace": "default"}, "spec": {"hard": hard}})

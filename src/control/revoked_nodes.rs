@@ -84,7 +84,7 @@ mod tests {
     use kagero_resource::cache::nodes::CONTACT;
 
     use super::*;
-    use crate::world::World;
+    use crate::world::{Reconcile, World};
 
     #[test]
     fn revoked_workers_are_deleted_but_nodes_without_a_join_token_stay() {

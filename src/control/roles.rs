@@ -252,7 +252,7 @@ mod tests {
     use kagero_resource::rbac::{Access, Policy, User};
 
     use super::*;
-    use crate::world::World;
+    use crate::world::{Reconcile, World};
 
     /// Whether the stored roles allow this request for a member of a group.
     fn is_allowed(world: &World, group: &str, access: &Access<'_>) -> bool {

@@ -217,7 +217,7 @@ fn enable_tokens(cache: &Cache, outcome: &mut Outcome) {
 mod tests {
     use super::*;
     use crate::Bootstrap;
-    use crate::world::World;
+    use crate::world::{Reconcile, World};
 
     /// Each namespace gets the ConfigMap, and the ConfigMap is restored if it is deleted or changed.
     ///

@@ -58,11 +58,11 @@ impl Checkpoint for NoCheckpoint {
 }
 
 /// Stores the bytes in memory, for tests.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 #[derive(Debug, Default)]
-pub(crate) struct MemoryCheckpoint(std::cell::RefCell<Option<Vec<u8>>>);
+pub struct MemoryCheckpoint(std::cell::RefCell<Option<Vec<u8>>>);
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Checkpoint for MemoryCheckpoint {
     fn put(&self, bytes: &[u8]) -> io::Result<()> {
         self.0.replace(Some(bytes.to_vec()));

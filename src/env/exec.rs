@@ -104,7 +104,7 @@ pub enum ExecError {
 
 /// Wraps a connection to a pod's port as an [`Exec`]. The `Exec` ends when the server closes its side of the
 /// connection.
-pub(super) fn exec_from_stream(stream: BoxStream) -> Exec {
+pub fn exec_from_stream(stream: BoxStream) -> Exec {
     let (read, write) = tokio::io::split(stream);
     let command_io = CommandIo {
         stdin: Some(Box::new(write)),
@@ -116,26 +116,26 @@ pub(super) fn exec_from_stream(stream: BoxStream) -> Exec {
 }
 
 /// The runtime's side of a running command.
-pub(super) struct CommandIo {
-    pub(super) stdin: Option<Box<dyn AsyncWrite + Unpin>>,
-    pub(super) stdout: Option<Box<dyn AsyncRead + Unpin>>,
-    pub(super) stderr: Option<Box<dyn AsyncRead + Unpin>>,
+pub struct CommandIo {
+    /// The command's standard input.
+    pub stdin: Option<Box<dyn AsyncWrite + Unpin>>,
+    /// Its standard output.
+    pub stdout: Option<Box<dyn AsyncRead + Unpin>>,
+    /// Its standard error.
+    pub stderr: Option<Box<dyn AsyncRead + Unpin>>,
     /// Changes the terminal's size.
-    pub(super) resize: Option<Box<dyn Fn(TerminalSize)>>,
+    pub resize: Option<Box<dyn Fn(TerminalSize)>>,
 }
 
 impl CommandIo {
     /// Copies data between the command and a client until the command exits or the client disconnects. The future
     /// `exit` must wait for the command's exit. Dropping that future earlier must kill the command.
-    pub(super) fn connect(
-        self,
-        exit: impl Future<Output = Result<i32, ExecError>> + 'static,
-    ) -> Exec {
+    pub fn connect(self, exit: impl Future<Output = Result<i32, ExecError>> + 'static) -> Exec {
         self.copy_until(Some(exit))
     }
 
     /// Copies data in both directions until stdout and stderr reach EOF, or the client disconnects.
-    pub(super) fn connect_until_eof(self) -> Exec {
+    pub fn connect_until_eof(self) -> Exec {
         self.copy_until(None::<std::future::Ready<_>>)
     }
 
@@ -189,7 +189,7 @@ impl CommandIo {
 ///
 /// The command may never read that input. So `stdin` is also closed [`INPUT_DRAIN_TIMEOUT`] after the second result,
 /// a guard, is dropped. Keep the guard for as long as the output is forwarded.
-pub(super) fn forward_stdin(
+pub fn forward_stdin(
     mut stdin: impl AsyncWrite + Unpin + 'static,
 ) -> (mpsc::Sender<Bytes>, oneshot::Receiver<()>) {
     let (sender, mut pieces) = mpsc::channel::<Bytes>(EXEC_PIECES_MAX);

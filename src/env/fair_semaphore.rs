@@ -21,6 +21,7 @@ pub struct FairPermit<'a> {
 }
 
 impl FairSemaphore {
+    /// A semaphore with this many permits.
     pub fn new(permits: usize) -> Self {
         Self {
             shared: Semaphore::new(permits),

@@ -50,11 +50,11 @@ pub trait Machine {
 }
 
 /// Reports the value in the cell as the process's memory usage.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 #[derive(Default)]
-pub(crate) struct FakeMachine(pub std::cell::Cell<u64>);
+pub struct FakeMachine(pub std::cell::Cell<u64>);
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Machine for FakeMachine {
     fn register(&self, _: &Registry) -> Result<(), prometheus::Error> {
         Ok(())
@@ -168,7 +168,7 @@ pub fn memory_total_bytes() -> ProcResult<u64> {
 }
 
 /// The most processes and threads that this machine can have: the lower of the kernel's two limits.
-pub(super) fn pids_max() -> Option<u64> {
+pub fn pids_max() -> Option<u64> {
     ["pid_max", "threads-max"]
         .into_iter()
         .filter_map(kernel_setting)
@@ -356,7 +356,7 @@ impl Collector for SourceCollector {
 
 /// `PRETTY_NAME` of os-release(5). The file is read only once, because the node reports this name each time the leader
 /// polls the node.
-pub(super) fn os_image() -> &'static str {
+pub fn os_image() -> &'static str {
     static NAME: LazyLock<String> = LazyLock::new(|| {
         let text = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
         let name = text

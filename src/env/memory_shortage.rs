@@ -16,13 +16,13 @@ use tokio::time::Instant;
 use super::machine::Machine;
 
 /// While memory is short, each limit is divided by this number.
-pub(crate) const LIMIT_DIVISOR: usize = 8;
+pub const LIMIT_DIVISOR: usize = 8;
 /// Memory is not short while the process may still take this many bytes, because all requests together need less.
 const AMPLE_BYTES: u64 = 2 << 30;
 /// A request that waits keeps old values of the cluster state in memory. So it is ended once this many bytes of the
 /// state have changed during the wait. With this limit, a client that reads 100 MB/s can list 1 GB while the state
 /// changes at 25 MB/s.
-pub(crate) const OLD_BYTES_MAX: usize = 256 << 20;
+pub const OLD_BYTES_MAX: usize = 256 << 20;
 /// How long a reading of the process's memory usage is used. Otherwise each request could read a file in /proc.
 const READING_TTL: Duration = Duration::from_millis(10);
 
@@ -42,16 +42,16 @@ struct Monitor {
 
 /// A reading of the process's memory usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct MemoryUsage {
+pub struct MemoryUsage {
     /// Bytes that the process takes or has reserved; 0 if the machine does not report its memory.
-    pub(crate) resident: u64,
+    pub resident: u64,
     /// Bytes that it may use.
-    pub(crate) limit: u64,
+    pub limit: u64,
 }
 
 impl MemoryUsage {
     /// Whether the process takes or has reserved more than this percentage of its limit.
-    pub(crate) fn is_above(self, percent: u64) -> bool {
+    pub fn is_above(self, percent: u64) -> bool {
         self.resident > self.limit / 100 * percent
     }
 }
@@ -69,23 +69,23 @@ impl MemoryShortage {
     }
 
     /// Returns `limit`, or a lower limit if memory is short or nearly short.
-    pub(crate) fn current_limit(&self, limit: usize) -> usize {
+    pub fn current_limit(&self, limit: usize) -> usize {
         limit / self.divisor()
     }
 
     /// Whether `amount` is within the [current limit](Self::current_limit). A small amount needs no reading, so a node
     /// with few requests never reads its memory usage.
-    pub(crate) fn allows(&self, amount: usize, limit: usize) -> bool {
+    pub fn allows(&self, amount: usize, limit: usize) -> bool {
         amount <= limit / LIMIT_DIVISOR || amount <= self.current_limit(limit)
     }
 
     /// Whether a request may keep the view `old` any longer. See [`OLD_BYTES_MAX`].
-    pub(crate) fn allows_old_view(&self, old: &View, newest: &View) -> bool {
+    pub fn allows_old_view(&self, old: &View, newest: &View) -> bool {
         self.allows(newest.bytes_replaced_since(old) as usize, OLD_BYTES_MAX)
     }
 
     /// The process's memory usage. The reading is at most [`READING_TTL`] old.
-    pub(crate) fn usage(&self) -> MemoryUsage {
+    pub fn usage(&self) -> MemoryUsage {
         let Some(monitor) = &self.0 else {
             return MemoryUsage::default();
         };
@@ -103,14 +103,14 @@ impl MemoryShortage {
 
     /// Sets how much more memory the process may need at any moment. Later readings of this value and of its clones
     /// count it as used.
-    pub(crate) fn set_reserved_bytes(&self, bytes: u64) {
+    pub fn set_reserved_bytes(&self, bytes: u64) {
         if let Some(monitor) = &self.0 {
             monitor.reserved_bytes.set(bytes);
         }
     }
 
     /// Makes the next call of [`Self::usage`] take a new reading.
-    pub(crate) fn forget_reading(&self) {
+    pub fn forget_reading(&self) {
         if let Some(monitor) = &self.0 {
             monitor.last_reading.set(None);
         }
@@ -131,10 +131,10 @@ impl MemoryShortage {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl MemoryShortage {
     /// Returns a value that reports no shortage, and a function that begins or ends a shortage.
-    pub(crate) fn for_test() -> (Self, impl Fn(bool)) {
+    pub fn for_test() -> (Self, impl Fn(bool)) {
         let machine = Rc::new(super::machine::FakeMachine::default());
         let shortage = Self::new(machine.clone(), 1_000);
         let shared = shortage.clone();

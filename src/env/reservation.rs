@@ -56,6 +56,7 @@ impl Reservation {
     }
 
     /// Moves the whole amount to a new reservation.
+    #[must_use]
     pub fn take(&mut self) -> Self {
         let empty = Self::new(self.limit, &self.total, &self.shortage);
         std::mem::replace(self, empty)

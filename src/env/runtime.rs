@@ -6,10 +6,12 @@
 //! again. A runtime makes no decisions. The module `agent` decides what to restart, pull or remove.
 
 use std::collections::BTreeMap;
+use std::fs::{File, TryLockError};
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::Context;
 use async_trait::async_trait;
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -180,6 +182,41 @@ pub struct RuntimeOptions {
     pub reserved_memory_bytes: u64,
 }
 
+/// The default of `--image-dir`.
+pub const IMAGE_DIR: &str = "/var/lib/kagero/images";
+
+impl RuntimeOptions {
+    /// Default options for a node that keeps its run and data files in `directory`.
+    pub fn in_directory(directory: &Path) -> Self {
+        Self {
+            run_dir: directory.to_owned(),
+            data_dir: directory.join("data"),
+            image_dir: IMAGE_DIR.into(),
+            registry_mirrors: BTreeMap::new(),
+            oci_runtime: None,
+            over_ipv6: false,
+            reserved_memory_bytes: 0,
+        }
+    }
+
+    /// Locks the run directory until the returned file is dropped or this process ends. The run directory identifies a
+    /// node's containers, so two processes with the same run directory would stop each other's containers.
+    pub fn lock_run_dir(&self) -> anyhow::Result<File> {
+        let path_text = self.run_dir.display();
+        let lock = File::open(&self.run_dir).with_context(|| format!("--run-dir {path_text}"))?;
+        match lock.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => anyhow::bail!(
+                "--run-dir {path_text}: another kagero process of this machine uses it; each node needs its own --name or --run-dir"
+            ),
+            Err(TryLockError::Error(error)) => {
+                tracing::warn!(%error, "cannot lock --run-dir {path_text}; make sure that no other kagero process uses it");
+            }
+        }
+        Ok(lock)
+    }
+}
+
 /// A runtime's version, for the Node's `nodeInfo`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuntimeVersion {
@@ -248,7 +285,7 @@ pub type LogPieces = mpsc::Receiver<Result<Bytes, LogError>>;
 pub const LOG_PIECES_MAX: usize = 2;
 
 /// Parses the content of pull secrets, and merges their credentials.
-pub(super) fn credentials_of(secrets: &[Vec<u8>]) -> Result<Credentials, PullError> {
+pub fn credentials_of(secrets: &[Vec<u8>]) -> Result<Credentials, PullError> {
     let mut credentials = Credentials::default();
     for secret in secrets {
         let parsed = Credentials::from_secret(secret);
@@ -340,7 +377,7 @@ pub enum ResizeError {
 
 impl ResizeError {
     /// Refuses a memory limit below what the container uses.
-    pub(super) fn check_memory_limit(limit: Option<u64>, usage: u64) -> Result<(), Self> {
+    pub fn check_memory_limit(limit: Option<u64>, usage: u64) -> Result<(), Self> {
         match limit {
             Some(limit) if limit < usage => Err(Self::InUse { limit, usage }),
             _ => Ok(()),
@@ -364,7 +401,7 @@ pub enum PullError {
 
 impl PullError {
     /// The error for a name that is not a valid image reference, worded as in the kubelet.
-    pub(super) fn invalid_name(image: &str, error: ReferenceError) -> Self {
+    pub fn invalid_name(image: &str, error: ReferenceError) -> Self {
         Self::Name(format!("couldn't parse image name {image:?}: {error}"))
     }
 }

@@ -139,7 +139,7 @@ async fn connect_to_first(
 }
 
 /// Wraps a blocking connection that another thread has opened.
-pub(super) fn from_std(stream: std::net::TcpStream) -> io::Result<BoxStream> {
+pub fn from_std(stream: std::net::TcpStream) -> io::Result<BoxStream> {
     stream.set_nonblocking(true)?;
     let stream = TcpStream::from_std(stream)?;
     configure(&stream)?;

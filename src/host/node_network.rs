@@ -32,7 +32,7 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The capabilities that a user other than root needs for the pod network: to change routes and rules, to find and
 /// enter a pod's namespace, to listen on ports 53, 80 and 443, and to run `iptables-legacy`.
-pub(crate) const NETWORK_CAPABILITIES: CapabilitySet = CapabilitySet::NET_ADMIN
+pub const NETWORK_CAPABILITIES: CapabilitySet = CapabilitySet::NET_ADMIN
     .union(CapabilitySet::SYS_PTRACE)
     .union(CapabilitySet::SYS_ADMIN)
     .union(CapabilitySet::NET_BIND_SERVICE)
@@ -297,24 +297,24 @@ fn removed_error() -> io::Error {
 }
 
 /// Whether this process may create the pod network. It must run as root, or have [`NETWORK_CAPABILITIES`].
-pub(crate) fn has_network_capabilities() -> bool {
+pub fn has_network_capabilities() -> bool {
     let capabilities = rustix::thread::capabilities(None);
     rustix::process::geteuid().is_root()
         || capabilities.is_ok_and(|sets| sets.effective.contains(NETWORK_CAPABILITIES))
 }
 
 /// Whether the node with this run directory had a pod address range in an earlier run.
-pub(crate) fn had_range(run_dir: &Path) -> bool {
+pub fn had_range(run_dir: &Path) -> bool {
     run_dir.join(RANGE_FILE).exists()
 }
 
 /// Whether an address belongs to this machine. That includes the gateways of all its nodes.
-pub(crate) fn is_local_address(address: impl Into<IpAddr>) -> bool {
+pub fn is_local_address(address: impl Into<IpAddr>) -> bool {
     UdpSocket::bind((address.into(), 0)).is_ok()
 }
 
 /// The source address that this machine uses for its default route in the given IP family.
-pub(crate) fn default_address(family: IpFamily) -> io::Result<IpAddr> {
+pub fn default_address(family: IpFamily) -> io::Result<IpAddr> {
     // Addresses reserved for documentation stand in for any host on the internet.
     let (bind_address, remote_address): (IpAddr, IpAddr) = match family {
         IpFamily::V4 => (Ipv4Addr::UNSPECIFIED.into(), [203, 0, 113, 1].into()),

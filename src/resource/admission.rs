@@ -9,4 +9,4 @@
 
 pub(crate) mod limit_range;
 pub(crate) mod pod_security;
-pub(crate) mod quota;
+pub mod quota;

@@ -59,13 +59,13 @@ pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 pub use custom::{CustomDefinition, CustomObject, kinds_without_own_table};
 use entry::Entry;
 pub use entry::PodSummary;
-pub(crate) use entry::decoded_pod_bytes;
+pub use entry::decoded_pod_bytes;
 pub use filling::{AppliedChanges, Filling};
 use index::Index;
 pub use partial::{Decode, Partial, hide_managed_fields};
 pub use release::{PodRelease, SweepResult};
 pub use revisions::CachedRevision;
-pub(crate) use revisions::StoredData;
+pub use revisions::StoredData;
 pub use table::Table;
 use usage::ClusterUsage;
 

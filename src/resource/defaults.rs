@@ -2,7 +2,7 @@
 //! defaults of other kinds are in `defaults/`.
 
 pub(crate) mod batch;
-pub(crate) mod pod;
+pub mod pod;
 pub(crate) mod pod_resources;
 pub(crate) mod service;
 pub(crate) mod storage;

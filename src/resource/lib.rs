@@ -5,18 +5,18 @@
 //! transaction and a reply. This module does not depend on HTTP or actors.
 
 pub mod account_token;
-pub(crate) mod admission;
+pub mod admission;
 pub mod apply;
 pub mod bound_objects;
 pub mod cache;
 pub mod cel;
 pub mod cron;
 pub mod custom;
-pub(crate) mod defaults;
+pub mod defaults;
 pub mod discovery;
 pub mod external_calls;
 pub mod flow;
-pub(crate) mod fnv;
+pub mod fnv;
 pub mod indexes;
 pub(crate) mod ip_range;
 pub mod kinds;

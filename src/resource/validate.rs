@@ -7,7 +7,7 @@ mod address;
 pub(crate) mod admission;
 pub(crate) mod admission_policy;
 mod affinity;
-pub(crate) mod autoscaler;
+pub mod autoscaler;
 pub(crate) mod batch;
 pub(crate) mod certificates;
 pub(crate) mod config;
@@ -28,7 +28,7 @@ mod pod_dns;
 mod pod_resources;
 pub(crate) mod pod_update;
 pub(crate) mod pod_warnings;
-pub(crate) mod priority_class;
+pub mod priority_class;
 mod probe;
 pub(crate) mod rbac;
 pub(crate) mod service;
@@ -36,7 +36,7 @@ pub(crate) mod service_range;
 pub(crate) mod storage;
 mod volume;
 pub(crate) mod webhook;
-pub(crate) mod workload;
+pub mod workload;
 
 use std::fmt;
 

@@ -16,7 +16,7 @@ use super::hash::StableHash;
 use super::{Event, Operation, Record, Revision};
 
 /// Memory for a record without its value, in bytes: its key, its place in the map and the allocation headers.
-/// `tests/cache_memory.rs` measures it.
+/// `tests/memory/cache.rs` measures it.
 pub const RECORD_BYTES: u64 = 256;
 
 /// The state of the store at one revision. It is cheap to clone and to keep, because it shares all unchanged records

@@ -289,7 +289,14 @@ fn completions_and_version_go_to_standard_output() {
     let (code, out, _) = result_of(kagero(&["version"], &[]));
     assert_eq!(
         (code, out),
-        (0, format!("kagero {}\n", env!("CARGO_PKG_VERSION")))
+        (
+            0,
+            format!(
+                "kagero {} (commit {})\n",
+                env!("CARGO_PKG_VERSION"),
+                env!("KAGERO_BUILD_COMMIT")
+            )
+        )
     );
 }
 

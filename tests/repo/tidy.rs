@@ -13,7 +13,7 @@ use std::process::Command;
 use source::{Source, after_closing_brace};
 
 /// Texts of the form `file:line: rule`.
-type Violations = Vec<String>;
+pub type Violations = Vec<String>;
 
 /// The rooms, in order. A room may import only the rooms that are on earlier lines of this list.
 const ROOMS: [&[&str]; 9] = [
@@ -317,7 +317,7 @@ fn collect_rust_files(directory: &Path, files: &mut Vec<String>) {
     }
 }
 
-fn sources() -> Vec<Source> {
+pub fn sources() -> Vec<Source> {
     let mut files = Vec::new();
     for directory in ["src", "sim", "tests"] {
         collect_rust_files(Path::new(directory), &mut files);

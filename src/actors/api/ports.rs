@@ -103,7 +103,8 @@ pub fn read_object(
     serde_json::from_slice(&record.value).map_err(|error| Status::internal(error.to_string()))
 }
 
-pub(crate) fn port_number(port: &Value) -> Option<u16> {
+/// The port that a JSON number names, if it is one.
+pub fn port_number(port: &Value) -> Option<u16> {
     u16::try_from(port.as_u64()?).ok()
 }
 

@@ -55,10 +55,10 @@ pub enum DialError {
 }
 
 /// The two halves of a connection to another node.
-pub(crate) type Connection = (Outbox<FromDialler>, Inbox<FromListener>);
+pub type Connection = (Outbox<FromDialler>, Inbox<FromListener>);
 
 /// Connects to the member at `address`. Fails if the node there is not a member. Must be called inside a `LocalSet`.
-pub(crate) async fn dial(
+pub async fn dial(
     network: &dyn Network,
     address: &str,
     from: Option<PeerIntroduction>,
@@ -74,7 +74,7 @@ pub(crate) async fn dial(
 ///
 /// The check stops two attacks. A worker that has taken over another node's address does not receive that node's data.
 /// A worker that registers with a member's address cannot make the leader send the worker's pods to that member.
-pub(crate) async fn dial_node(
+pub async fn dial_node(
     network: &dyn Network,
     address: &str,
     node: &str,
@@ -96,7 +96,7 @@ fn io_error(reason: &str) -> DialError {
 }
 
 /// Like [`dial`], but the remote node need not be a member. Also returns the role of the remote node.
-pub(crate) async fn dial_any_role(
+pub async fn dial_any_role(
     network: &dyn Network,
     address: &str,
     from: Option<PeerIntroduction>,

@@ -32,7 +32,7 @@ mod pressure;
 /// By default, the state may take 1/12 of a machine's memory. A leader needs much more memory than the state itself: it
 /// also keeps a decoded copy of each pod, and an encoded copy of the state while it sends a snapshot. For a state that
 /// consists only of pods, the factor is 7.8. So with a full state, a leader uses two thirds of the memory.
-/// `tests/cache_memory.rs` prints the measured factors.
+/// `tests/memory/cache.rs` prints the measured factors.
 const MEMORY_DIVISOR: u64 = 12;
 /// The largest default quota, in bytes. It is etcd's default. Larger states have not been tested.
 const DEFAULT_BYTES_MAX: u64 = 2 << 30;

@@ -324,12 +324,12 @@ async fn with_blobs<T: Send + 'static>(
 }
 
 /// The error for an invalid request.
-pub(crate) fn invalid(reason: &dyn std::fmt::Display) -> Status {
+pub fn invalid(reason: &dyn std::fmt::Display) -> Status {
     Status::new(400, "BadRequest", reason.to_string())
 }
 
 /// The error for something that was not found.
-pub(crate) fn not_found(text: String) -> Status {
+pub fn not_found(text: String) -> Status {
     Status::new(404, "NotFound", text)
 }
 

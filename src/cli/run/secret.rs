@@ -255,7 +255,7 @@ async fn reload_secret_loop(
 mod tests {
     use fake_clouds::vaults::{ADDRESSES, Rights};
     use kagero_client::secret_source::VAULT_RELOAD_INTERVAL;
-    use kagero_env::cloud::vault::tests::fake;
+    use kagero_env::cloud::vault::fake;
     use kagero_env::network::Network;
     use kagero_env::testing::network::TestNet;
 

@@ -7,7 +7,7 @@ use kagero_resource::cache::usage::NodeUsage;
 use kagero_resource::outside_metrics::{MetricQuery, Reading, Readings};
 
 use super::*;
-use crate::world::World;
+use crate::world::{Reconcile, World};
 
 fn cpu_metrics(target: Value) -> Value {
     json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}])

@@ -1,7 +1,7 @@
 //! Tests of the CronJob controller: when it starts Jobs, and which Jobs it keeps.
 
 use super::*;
-use crate::world::{World, key};
+use crate::world::{Reconcile, World, key};
 
 const CRON: &str = "cronjobs.batch/default/c";
 

@@ -7,7 +7,7 @@ use kagero_resource::cache::pods::is_active;
 use kagero_resource::{PatchType, ResourceName, Verb};
 
 use super::*;
-use crate::world::{World, key, template};
+use crate::world::{Reconcile, World, key, template};
 
 const SET: &str = "daemonsets.apps/default/d";
 

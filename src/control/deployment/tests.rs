@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::Deployments;
-use crate::world::{World, key, template};
+use crate::world::{Reconcile, World, key, template};
 use crate::{Controller, ReplicaSets};
 
 const CONTROLLERS: [&dyn Controller; 2] = [&Deployments, &ReplicaSets];

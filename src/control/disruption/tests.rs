@@ -3,7 +3,7 @@
 use kagero_resource::{Plan, PlanInputs, PodSecurity, Request, ResourceName, Status, Verb, plan};
 
 use super::*;
-use crate::world::{World, key, template};
+use crate::world::{Reconcile, World, key, template};
 use crate::{Deployments, ReplicaSets};
 
 const BUDGET: &str = "poddisruptionbudgets.policy/default/b";

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::world::{World, key};
+use crate::world::{Reconcile, World, key};
 use crate::{Controller, GarbageCollector};
 
 /// Creates a Service with port 80 that selects `app=web`. `spec` overrides parts of the Service's spec.

@@ -9,7 +9,7 @@ use kagero_resource::ObjectKey;
 use kagero_resource::cache::Partial;
 use serde_json::{Value, json};
 
-use crate::world::{World, template};
+use crate::world::{Reconcile, World, template};
 use crate::{Bootstrap, Controller, DEPENDENTS_MAX, controllers};
 
 const DEPLOYMENT: &str = "deployments.apps/default/web";

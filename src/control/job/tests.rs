@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::tally::INDEX_FAILURES;
 use super::*;
-use crate::world::{World, key};
+use crate::world::{Reconcile, World, key};
 use crate::{GarbageCollector, PodCleanup};
 
 const JOB: &str = "jobs.batch/default/j";

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::world::World;
+use crate::world::{Reconcile, World};
 
 const NAMESPACE_KEY: &str = "namespaces//shop";
 

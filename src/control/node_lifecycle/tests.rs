@@ -8,7 +8,7 @@ use kagero_resource::{ObjectKey, Verb};
 use serde_json::{Value, json};
 
 use super::NodeLifecycle;
-use crate::world::{World, key, template};
+use crate::world::{Reconcile, World, key, template};
 use crate::{Controller, OUTCOME_WRITES_MAX, ReplicaSets};
 
 fn set_ready(world: &mut World, node: &str, status: &str) {

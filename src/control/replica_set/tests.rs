@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{ReplicaSets, ReplicationControllers};
 use crate::Controller;
-use crate::world::{World, key, template};
+use crate::world::{Reconcile, World, key, template};
 
 fn world(replicas: i32) -> World {
     let mut world = World::new();

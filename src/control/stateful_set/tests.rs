@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::GarbageCollector;
-use crate::world::{World, template};
+use crate::world::{Reconcile, World, template};
 
 const SET_KEY: &str = "statefulsets.apps/default/db";
 

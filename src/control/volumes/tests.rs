@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::local_path::{self, FolderAction, folder_action, should_provision};
 use super::{EphemeralVolumes, VolumeClaims, Volumes};
 use crate::Bootstrap;
-use crate::world::{World, key};
+use crate::world::{Reconcile, World, key};
 
 pub(super) const CLAIM_KEY: &str = "persistentvolumeclaims/default/data";
 

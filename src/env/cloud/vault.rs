@@ -216,34 +216,31 @@ fn with_json(request: RequestBuilder, body: &Value) -> RequestBuilder {
     request.body(body.to_string())
 }
 
-#[cfg(test)]
-pub(crate) mod tests {
-    use std::cell::RefCell;
+/// Creates a fake vault that stores `text`. Returns a client for the vault, and the state of the fake cloud.
+#[cfg(any(test, feature = "testing"))]
+pub fn fake(address: &str, text: &str) -> (Vault, Rc<std::cell::RefCell<fake_clouds::State>>) {
+    let state = Rc::new(std::cell::RefCell::new(fake_clouds::State::default()));
+    state.borrow_mut().vault.versions.push(text.to_owned());
+    let server_state = state.clone();
+    let web = Web::without_network(Rc::new(move |request| {
+        Box::pin(std::future::ready(
+            server_state.borrow_mut().answer("n1", &request),
+        ))
+    }));
+    let vault = Vault {
+        address: address.parse().expect("the test names a vault"),
+        web: web.expect("a client without a network starts"),
+        clock: Rc::new(crate::clock::SystemClock::new()),
+        entropy: Entropy::from_seed(1),
+    };
+    (vault, state)
+}
 
-    use fake_clouds::State;
+#[cfg(test)]
+mod tests {
     use fake_clouds::vaults::{ADDRESSES, Rights};
 
     use super::*;
-    use crate::clock::SystemClock;
-
-    /// Creates a fake vault that stores `text`. Returns a client for the vault, and the state of the fake cloud.
-    pub(crate) fn fake(address: &str, text: &str) -> (Vault, Rc<RefCell<State>>) {
-        let state = Rc::new(RefCell::new(State::default()));
-        state.borrow_mut().vault.versions.push(text.to_owned());
-        let server_state = state.clone();
-        let web = Web::without_network(Rc::new(move |request| {
-            Box::pin(std::future::ready(
-                server_state.borrow_mut().answer("n1", &request),
-            ))
-        }));
-        let vault = Vault {
-            address: address.parse().unwrap(),
-            web: web.unwrap(),
-            clock: Rc::new(SystemClock::new()),
-            entropy: Entropy::from_seed(1),
-        };
-        (vault, state)
-    }
 
     #[tokio::test]
     async fn read_returns_the_newest_version_in_each_cloud() {

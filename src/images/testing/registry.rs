@@ -252,7 +252,7 @@ fn read_request(reader: &mut impl BufRead) -> Option<Request> {
 
 impl DockerRegistry {
     /// Stores an image, as `docker push` does.
-    pub fn push(&self, repository: &str, tag: &str, image: &PackedImage) {
+    pub(crate) fn push(&self, repository: &str, tag: &str, image: &PackedImage) {
         let repository_url = format!("http://{}/v2/{repository}", self.address);
         let upload_directory = TempDir::new().unwrap();
         let send = |content: &[u8], media_type: &str, arguments: &[&str]| {

@@ -172,7 +172,7 @@ fn packets_that_cannot_be_encrypted_are_dropped_in_both_directions() {
     }
 }
 
-/// These tests need WireGuard, so they run on Debian's kernel (see `tests/debian-kernel`).
+/// These tests need WireGuard, so they run on Debian's kernel (see `tests/tools/debian-kernel`).
 mod debian_kernel {
     use super::*;
 
@@ -196,7 +196,7 @@ mod debian_kernel {
     }
 
     #[test]
-    #[ignore = "needs tests/debian-kernel"]
+    #[ignore = "needs tests/tools/debian-kernel"]
     fn wireguard_carries_ipv4_and_ipv6_over_ipv4_or_ipv6() {
         let [mut one, mut two] = Node::pair_with_keys();
         allow_only_wireguard(&one);
@@ -230,7 +230,7 @@ mod debian_kernel {
     }
 
     #[test]
-    #[ignore = "needs tests/debian-kernel"]
+    #[ignore = "needs tests/tools/debian-kernel"]
     fn wireguard_survives_restarts_and_blocks_former_peers() {
         let addresses = ["198.51.100.1", "198.51.100.2"];
         let [mut one, mut two] = Node::pair_with_keys();

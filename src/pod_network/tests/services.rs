@@ -305,7 +305,7 @@ fn removing_the_last_node_removes_the_rules_and_routes_of_services() {
     );
 }
 
-/// This test needs SCTP, so it runs on Debian's kernel (see `tests/debian-kernel`).
+/// This test needs SCTP, so it runs on Debian's kernel (see `tests/tools/debian-kernel`).
 mod debian_kernel {
     use std::io::{Read, Write};
     use std::net::SocketAddr;
@@ -315,7 +315,7 @@ mod debian_kernel {
     use super::*;
 
     #[test]
-    #[ignore = "needs tests/debian-kernel"]
+    #[ignore = "needs tests/tools/debian-kernel"]
     fn a_service_forwards_sctp() {
         let mut node = Node::new();
         node.set_endpoints(binding_at(WEB, Protocol::Sctp), &[2], NOT_STICKY);

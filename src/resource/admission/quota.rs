@@ -22,7 +22,7 @@ use crate::kinds::registry::{Kind, kinds};
 use crate::schema::quantity::Quantity;
 
 /// Amounts by their names in a quota: `pods`, `requests.cpu`, `count/jobs.batch`.
-pub(crate) type Amounts = BTreeMap<String, Quantity>;
+pub type Amounts = BTreeMap<String, Quantity>;
 
 /// Kinds that a quota can name by their plural alone: `secrets` means the same as `count/secrets`.
 pub(crate) const OBJECT_COUNT_RESOURCES: [&str; 4] = [
@@ -56,16 +56,19 @@ const STORAGE_CLASS_SUFFIX: &str = ".storageclass.storage.k8s.io/";
 
 /// An object whose usage is counted against quotas.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Object<'a> {
+pub enum Object<'a> {
+    /// A pod.
     Pod(&'a Pod),
+    /// A Service.
     Service(&'a Service),
+    /// A claim of a volume.
     Claim(&'a PersistentVolumeClaim),
     /// An object of any other kind. Quotas limit only the number of these objects.
     Other,
 }
 
 /// Converts a sum of the resource `name` to a quantity. Sums of CPU are in millicores, all other sums in whole units.
-pub(crate) fn to_quantity(name: &str, sum: u64) -> Quantity {
+pub fn to_quantity(name: &str, sum: u64) -> Quantity {
     if name == "cpu" {
         Quantity::from_millis(sum)
     } else {
@@ -74,7 +77,7 @@ pub(crate) fn to_quantity(name: &str, sum: u64) -> Quantity {
 }
 
 /// Formats an amount of the resource `name` as Kubernetes does, for example `64Mi` or `200m`.
-pub(crate) fn format_amount(name: &str, amount: Quantity) -> String {
+pub fn format_amount(name: &str, amount: Quantity) -> String {
     let resource = name.rsplit('/').next().unwrap_or(name);
     let is_in_bytes = ["memory", "storage"]
         .iter()
@@ -90,11 +93,7 @@ pub(crate) fn format_amount(name: &str, amount: Quantity) -> String {
 ///
 /// For a pod that is being deleted, also returns the time until its grace period ends. The pod's usage drops at that
 /// time, even if the pod is not written again.
-pub(crate) fn usage(
-    kind_prefix: &str,
-    object: Object<'_>,
-    now: Timestamp,
-) -> (Amounts, Option<Duration>) {
+pub fn usage(kind_prefix: &str, object: Object<'_>, now: Timestamp) -> (Amounts, Option<Duration>) {
     let one = Quantity::from_units(1);
     let mut used = Amounts::from([(format!("count/{kind_prefix}"), one)]);
     let mut time_until_change = None;
@@ -187,7 +186,7 @@ fn claim_usage(claim: &PersistentVolumeClaim) -> Amounts {
 }
 
 /// Whether objects with the store prefix `kind_prefix` can add to the usage of the quota resource `name`.
-pub(crate) fn kind_counts_toward(kind_prefix: &str, name: &str) -> bool {
+pub fn kind_counts_toward(kind_prefix: &str, name: &str) -> bool {
     if name.strip_prefix("count/") == Some(kind_prefix) {
         return true;
     }
@@ -237,7 +236,7 @@ pub(crate) fn is_countable(name: &str) -> bool {
 }
 
 /// Whether an object matches all scopes of a quota.
-pub(crate) fn is_in_scope(quota: &ResourceQuota, object: Object<'_>) -> bool {
+pub fn is_in_scope(quota: &ResourceQuota, object: Object<'_>) -> bool {
     let Some(spec) = &quota.spec else {
         return true;
     };
@@ -337,7 +336,7 @@ fn has_cross_namespace_affinity(pod: &Pod) -> bool {
 }
 
 /// The limits of a quota (`spec.hard`), without the resources whose usage cannot be computed.
-pub(crate) fn hard_limits(quota: &ResourceQuota) -> Amounts {
+pub fn hard_limits(quota: &ResourceQuota) -> Amounts {
     let hard = quota.spec.as_ref().and_then(|spec| spec.hard.as_ref());
     let hard = hard
         .into_iter()

@@ -23,7 +23,7 @@ const OBJECT_BYTES: usize = 96;
 const MAP_ENTRY_BYTES: usize = 64;
 
 /// Estimates the memory that a decoded pod takes, in bytes.
-pub(crate) fn decoded_pod_bytes(pod: &Pod, json: &[u8]) -> usize {
+pub fn decoded_pod_bytes(pod: &Pod, json: &[u8]) -> usize {
     // Braces and commas in a text are counted too. At worst, a pod then stays decoded without need.
     let small_value_bytes = json.iter().map(|byte| match byte {
         b'{' => OBJECT_BYTES,

@@ -25,11 +25,11 @@ pub struct CachedRevision {
 }
 
 /// The field `data` as it appears in the text of a stored ControllerRevision, with its name.
-pub(crate) struct StoredData(String);
+pub struct StoredData(String);
 
 impl StoredData {
     /// Encodes `data` as the store would.
-    pub(crate) fn of(data: Value) -> Self {
+    pub fn of(data: Value) -> Self {
         let mut revision = json!({});
         revision["data"] = data;
         restore_sources(&mut revision);
@@ -62,7 +62,7 @@ struct Spec {
 impl CachedRevision {
     /// Whether the revision has this `data`. It compares texts, as Kubernetes does, because decoding each revision of
     /// a workload could take minutes.
-    pub(crate) fn has_data(&self, data: &StoredData) -> bool {
+    pub fn has_data(&self, data: &StoredData) -> bool {
         // Fields are stored in sorted order, so the first field with this name is the revision's own.
         let start = memmem::find(&self.json, br#""data":"#);
         start.is_some_and(|start| self.json[start..].starts_with(data.0.as_bytes()))

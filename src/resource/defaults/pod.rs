@@ -156,7 +156,7 @@ fn default_requests_to_limits(resources: &mut Value) {
 
 /// The default pull policy. It is `Always` for the tag `latest` (explicit or implied), because that tag may point to
 /// a new image at any time. The policy of an invalid image name does not matter, because nothing can be pulled.
-pub(crate) fn pull_policy(image: &str) -> &'static str {
+pub fn pull_policy(image: &str) -> &'static str {
     match image::parse(image) {
         Ok(
             Reference {

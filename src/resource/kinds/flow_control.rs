@@ -125,7 +125,7 @@ fn set_level_defaults(object: &mut Value) {
 /// The default objects of every cluster, each with the plural name of its kind. The priority levels have the same names
 /// and concurrency shares as in Kubernetes, so that third-party FlowSchemas can refer to them. Kubernetes' levels for
 /// nodes are omitted, because Kagero's nodes and controllers do not use the HTTP API.
-pub(crate) fn default_objects() -> impl Iterator<Item = (&'static str, Value)> {
+pub fn default_objects() -> impl Iterator<Item = (&'static str, Value)> {
     let limited_level = |shares: u32, lendable_percent: u32, response: &str| {
         let limited_settings = json!({"nominalConcurrencyShares": shares, "lendablePercent": lendable_percent, "limitResponse": {"type": response}});
         json!({"type": "Limited", "limited": limited_settings})

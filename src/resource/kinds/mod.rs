@@ -19,7 +19,7 @@ mod disruption_budget;
 mod endpoints;
 mod event;
 mod extension;
-pub(crate) mod flow_control;
+pub mod flow_control;
 pub mod info;
 mod ingress;
 mod job;

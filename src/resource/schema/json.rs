@@ -17,7 +17,7 @@ const MAP_BYTES: usize = 640;
 ///
 /// # Panics
 /// If `value` is neither an object nor null. Callers must check the type first.
-pub(crate) fn ensure_object<'a>(value: &'a mut Value, key: &str) -> &'a mut Value {
+pub fn ensure_object<'a>(value: &'a mut Value, key: &str) -> &'a mut Value {
     let member = &mut value[key];
     if member.is_null() {
         *member = json!({});
@@ -54,7 +54,7 @@ pub fn items(list: &Value) -> &[Value] {
 }
 
 /// Iterates mutably over the items of the list at `key`; empty if the list is missing.
-pub(crate) fn items_mut<'a>(value: &'a mut Value, key: &str) -> std::slice::IterMut<'a, Value> {
+pub fn items_mut<'a>(value: &'a mut Value, key: &str) -> std::slice::IterMut<'a, Value> {
     match value.get_mut(key).and_then(Value::as_array_mut) {
         Some(items) => items.iter_mut(),
         None => [].iter_mut(),

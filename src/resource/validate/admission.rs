@@ -114,7 +114,7 @@ fn check_limit_order(item: &Value, path: &str, causes: &mut Causes) {
 }
 
 /// Validates a `ResourceQuota`.
-pub(crate) fn quota(object: &Value, causes: &mut Causes) {
+pub fn quota(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let hard_limits = spec["hard"].as_object();
     check_count(

@@ -17,7 +17,7 @@ const WINDOW_SECONDS_MAX: i64 = 3_600;
 const METRICS_MAX: usize = 64;
 
 /// Validates an `autoscaling/v2 HorizontalPodAutoscaler`.
-pub(crate) fn autoscaler(object: &Value, causes: &mut Causes) {
+pub fn autoscaler(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     for field in ["kind", "name"] {
         if non_empty_str(&spec["scaleTargetRef"][field]).is_none() {

@@ -7,7 +7,7 @@ use super::fields::check_one_of;
 
 /// The built-in classes for system pods, as (name, priority, description). All other classes must have a lower
 /// priority.
-pub(crate) const SYSTEM_CLASSES: [(&str, i32, &str); 2] = [
+pub const SYSTEM_CLASSES: [(&str, i32, &str); 2] = [
     (
         "system-cluster-critical",
         2_000_000_000,

@@ -74,7 +74,7 @@ pub(crate) fn replication_controller(object: &Value, causes: &mut Causes) {
 }
 
 /// Validates an `apps/v1 DaemonSet`.
-pub(crate) fn daemon_set(object: &Value, causes: &mut Causes) {
+pub fn daemon_set(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let selector = check_common_spec(spec, "daemonset", causes);
     forbid_hash_label(spec, selector, REVISION_LABEL, "revision", causes);
@@ -112,7 +112,7 @@ pub(crate) fn daemon_set(object: &Value, causes: &mut Causes) {
 }
 
 /// Validates an `apps/v1 StatefulSet`.
-pub(crate) fn stateful_set(object: &Value, causes: &mut Causes) {
+pub fn stateful_set(object: &Value, causes: &mut Causes) {
     let spec = &with_pvc_volumes(&object["spec"]);
     let selector = check_common_spec(spec, "statefulset", causes);
     forbid_hash_label(spec, selector, REVISION_LABEL, "revision", causes);

@@ -1,4 +1,4 @@
-//! [`Source`]: a Rust file, prepared for the style checks in `tests/tidy.rs`. It holds the complete text, and a copy
+//! [`Source`]: a Rust file, prepared for the style checks in `tests/repo/tidy.rs`. It holds the complete text, and a copy
 //! without comments and literals.
 //!
 //! This is not a parser: the checks look only for words and braces.

@@ -5,7 +5,7 @@
 //! still their old one.
 //!
 //! The survivor is always the leader: every run checks that all acknowledged writes are kept, and only the leader is
-//! sure to have them all. `tests/e2e_recover.rs` shows with real processes
+//! sure to have them all. `tests/cluster/recover.rs` shows with real processes
 //! what is lost if a follower survives.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The named scenarios. Seeds that once failed are kept as regression tests in `tests/pinned.rs`.
+//! The named scenarios. Seeds that once failed are kept as regression tests in `tests/simulation/pinned.rs`.
 //!
 //! A scenario injects faults and checks its own expectations. The module `checkers` checks what must always be true,
 //! and `settle.rs` checks what must be true at the end of every run.

@@ -8,7 +8,7 @@ use kagero_resource::ObjectKey;
 use kagero_resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
 use serde_json::{Value, json};
 
-use crate::world::{World, template};
+use crate::world::{Reconcile, World, template};
 use crate::{Controller, NodeLifecycle, ReplicaSets};
 
 const CONTROLLERS: [&dyn Controller; 2] = [&NodeLifecycle, &ReplicaSets];

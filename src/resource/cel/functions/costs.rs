@@ -1,7 +1,7 @@
 //! The extra evaluation steps of expensive calls. A call is expensive if its result is larger than its arguments, or if
 //! it takes longer than the size of its arguments suggests.
 //!
-//! `tests/attacks/run cel` measures whether each function costs enough.
+//! `tests/manual/attacks/run cel` measures whether each function costs enough.
 
 use super::super::steps::Steps;
 use super::super::value::Val;
