@@ -57,7 +57,7 @@ enum ImageCommand {
         #[arg(long, value_name = "NAME")]
         name: Option<String>,
     },
-    /// Pull an image from its registry, with the credentials in ~/.docker/config.json
+    /// Pull an image from its registry, with the credentials in /root/.docker/config.json
     Pull {
         /// The image, e.g. nginx:1.27 or registry.example:5000/app@sha256:…
         #[arg(value_name = "IMAGE")]
