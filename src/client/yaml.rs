@@ -3,6 +3,7 @@
 
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;
+use serde_saphyr::granit_parser::{self, Event, Parser, ScalarKind};
 
 /// Why a text is not YAML, with line and column.
 #[derive(Debug, thiserror::Error)]
@@ -46,11 +47,54 @@ fn parse_with(text: &str, duplicate_keys: DuplicateKeyPolicy) -> Result<Value, Y
         leading_zero_numbers_as_strings: true,
         allow_numeric_underscores: false,
         lowercase_radix_prefixes_only: true,
+        null_as_string: true,
         ignore_binary_tag_for_string: true,
         // The lines around an error may hold a key.
         with_snippet: false,
     };
-    serde_saphyr::from_str_with_options(text, options).map_err(|error| YamlError(error.to_string()))
+    let text = quote_ambiguous(text.trim_start_matches('\u{feff}'));
+    serde_saphyr::from_str_with_options(&text, options)
+        .map_err(|error| YamlError(error.to_string()))
+}
+
+/// Puts quotes around the values that `serde_saphyr` has no option to read as libyaml does: a hash such as `1234e567` is
+/// text, and a block that ends the file without a line break gets none. The caller's parser reports syntax errors.
+fn quote_ambiguous(text: &str) -> String {
+    let options = granit_parser::options! { block_scalar_eof_without_line_feed: true };
+    let (mut quoted, mut copied, mut previous_end) = (String::new(), 0, 0);
+    for (event, span) in Parser::new_from_str_with_options(text, options).map_while(Result::ok) {
+        let Some(range) = span.byte_range() else {
+            continue;
+        };
+        if let Event::Scalar { value, style, .. } = event {
+            let start = match style.kind() {
+                ScalarKind::Plain if value.parse().is_ok_and(f64::is_infinite) => Some(range.start),
+                ScalarKind::Literal | ScalarKind::Folded
+                    if range.end == text.len() && !text.ends_with('\n') =>
+                {
+                    block_header(text, previous_end)
+                }
+                _ => None,
+            };
+            if let Some(start) = start {
+                quoted += &text[copied..start];
+                quoted += &Value::from(value).to_string();
+                copied = range.end;
+            }
+        }
+        previous_end = range.end;
+    }
+    quoted + &text[copied..]
+}
+
+/// The position of the first `|` or `>` from `from` on that is not in a comment.
+fn block_header(text: &str, from: usize) -> Option<usize> {
+    let mut is_comment = false;
+    let offset = text[from..].find(|character| {
+        is_comment = character == '#' || (is_comment && character != '\n');
+        !is_comment && "|>".contains(character)
+    });
+    Some(from + offset?)
 }
 
 /// Splits a file into its documents, each with the number of lines before it. YAML forbids the markers `---` and `...`
@@ -88,6 +132,23 @@ mod tests {
         assert_eq!(parse(&to_text(&value)).unwrap(), value);
         let key = "k".repeat(300);
         assert_eq!(to_text(&json!({"key": key})), format!("key: {key}\n"));
+    }
+
+    #[test]
+    fn hashes_and_a_last_line_without_a_break_keep_their_text() {
+        for (text, value) in [
+            (
+                "\u{feff}é: [1234e567, 1e3]",
+                json!({"é": ["1234e567", 1000.0]}),
+            ),
+            ("null: x", json!({"null": "x"})),
+            ("a: |\r\n  x\r\n  \"y", json!({"a": "x\n\"y"})),
+            ("a|b: # >\n- >+ # c\n  x\n  y", json!({"a|b": ["x y"]})),
+            ("a: |\n  x\n", json!({"a": "x\n"})),
+            ("a: |\n  x\nb: 1", json!({"a": "x\n", "b": 1})),
+        ] {
+            assert_eq!(parse(text).unwrap(), value, "{text:?}");
+        }
     }
 
     #[test]
