@@ -12,8 +12,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// This many allocations always make mimalloc return its free pages. mimalloc's threshold (`generic_collect`) is
-/// 10,000, and mimalloc checks the threshold every 1,000 allocations. All these allocations together take 0.3 ms.
-const ALLOCATION_COUNT: usize = 11_000;
+/// 10,000, and mimalloc checks the threshold every 1,000 allocations. Each time it returns the pages of only a quarter of
+/// its arenas, and a node has one arena for each 16 MiB. All these allocations together take about 1 ms.
+const ALLOCATION_COUNT: usize = 4 * 11_000;
 /// The size of each allocation. It is too large for mimalloc's fast path (`MI_SMALL_SIZE_MAX`, 1 KiB).
 const ALLOCATION_BYTES: usize = 2 << 10;
 
