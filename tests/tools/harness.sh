@@ -196,10 +196,12 @@ tallied() {
 start_simulation() {
   touch "$scratch/simulation.log"
   set -m
-  "$@" </dev/null >>"$scratch/simulation.log" 2>&1 &
+  (
+    renice -n 19 -p "$BASHPID" >/dev/null
+    "$@"
+  ) </dev/null >>"$scratch/simulation.log" 2>&1 &
   simulation_pid=$!
   set +m
-  renice -n 19 -g "$simulation_pid" >/dev/null || echo "the simulation has already ended, or keeps its priority"
 }
 
 # Prints the output of that command until it has ended.
