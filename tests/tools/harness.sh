@@ -154,7 +154,7 @@ check() {
   # Into a file, not a pipe: `left_behind` would find the pipe's other process.
   "$@" >"$log" 2>&1 || failed=1
   cat "$log"
-  ((failed == 0)) || tell_again "$name" '^error|^ +--> |^Diff in|^(process|container|directory) ' "$log"
+  ((failed == 0)) || tell_again "$name" '^error|^warning|^ +--> |^Diff in|^(process|container|directory) ' "$log"
   close "$name" $((1 - failed)) "$failed"
 }
 
