@@ -1,8 +1,10 @@
 //! Starts the background actors. The actors on the leader save the cluster's state to the archive (an object store),
-//! apply manifests, and warn when the state reaches its size quota. The actors on every node manage volume folders and
+//! apply manifests, and warn when the state reaches its size quota. The actors on every node manage
 //! the pod network, sign certificates, and watch for the cloud's notice that the machine will be terminated.
 //!
 //! Part of `node.rs`.
+
+use std::rc::Rc;
 
 use actix::prelude::*;
 use kagero_actors::account_secrets::AccountSecrets;
@@ -27,8 +29,6 @@ use kagero_actors::raft::cluster_view::ClusterView;
 use kagero_actors::raft::peer::{LeaderListener, RaftPeer};
 use kagero_actors::replica::Replica;
 use kagero_actors::services::{self, ServiceProxy};
-use kagero_actors::worker::folders::{self, FolderProvisioner};
-use kagero_actors::worker::moves::has_unsaved_volume;
 use kagero_actors::worker::routes::keep_routes_updated;
 use kagero_actors::worker::session::LeaderSession;
 use kagero_actors::worker::termination_watcher::{Collaborators, TerminationWatcher};
@@ -161,21 +161,6 @@ pub(super) fn start_snapshots(
     (snapshots.recipient(), leader_listeners)
 }
 
-/// Starts the actor that creates and removes the folders of this node's volumes.
-pub(super) fn start_folders(env: &Env, node: &str, store_service: &Addr<StoreService>) {
-    FolderProvisioner(folders::Dependencies {
-        node: node.to_owned(),
-        runtime: env.runtime.clone(),
-        objects: env.objects.clone(),
-        read: store_service.clone().recipient(),
-        watch: store_service.clone().recipient(),
-        submit: store_service.clone().recipient(),
-        clock: env.clock.clone(),
-        entropy: env.entropy.clone(),
-    })
-    .start();
-}
-
 /// Starts the tasks that sign users' certificates, and that write ServiceAccount tokens into Secrets. The tasks do
 /// their work only while this node is the leader.
 pub(super) fn start_signers(
@@ -202,31 +187,14 @@ pub(super) fn start_signers(
     kagero_env::task::spawn(signer.run());
 }
 
-/// Returns a function that reports whether this node still has volumes to save before its machine shuts down.
-pub(super) fn unsaved_volumes_check(
-    env: &Env,
-    node: &str,
-    cluster_view: watch::Receiver<Option<ClusterView>>,
-) -> Box<dyn Fn() -> bool> {
-    let (has_object_store, node) = (env.objects.is_some(), node.to_owned());
-    Box::new(move || {
-        let cluster_view = cluster_view.borrow();
-        has_object_store
-            && cluster_view
-                .as_ref()
-                .is_some_and(|cluster_view| has_unsaved_volume(&cluster_view.view, &node))
-    })
-}
-
 /// Starts the actor that watches for this machine's termination notice.
 pub(super) fn watch_termination(
     env: &Env,
-    contact: &Contact,
     (leader_session, membership): (&Addr<LeaderSession>, &Addr<Membership>),
     cluster_view: &watch::Receiver<Option<ClusterView>>,
+    has_unsaved_volumes: Rc<dyn Fn() -> bool>,
 ) {
     let cluster_view = cluster_view.clone();
-    let has_unsaved_volumes = unsaved_volumes_check(env, &contact.name, cluster_view.clone());
     let is_voter = move || {
         let cluster_view = cluster_view.borrow();
         let soft_state = cluster_view

@@ -16,23 +16,21 @@ use kagero_actors::api::proxy::ApiProxy;
 use kagero_actors::api::store_service::StoreService;
 use kagero_actors::archive::Archive;
 use kagero_actors::archive::snapshots::SaveNow;
-use kagero_actors::ingress::{self, IngressOptions};
+use kagero_actors::ingress::IngressOptions;
 use kagero_actors::leader::manifests::Manifest;
 use kagero_actors::membership::joiner::apis::FindReplicas;
 use kagero_actors::membership::joiner::restore::RestoreState;
 use kagero_actors::membership::joiner::{Joiner, JoinerConfig};
 use kagero_actors::membership::leadership_transfer::{Leaving, SetLeaving};
 use kagero_actors::membership::voters::Membership;
-use kagero_actors::membership::workers::{CallQueue, RevocationCache, WorkerService};
-use kagero_actors::metrics::{IngressMetrics, RaftMetrics};
+use kagero_actors::metrics::RaftMetrics;
 use kagero_actors::protocol::client::RpcClient;
 use kagero_actors::protocol::messages::Watch;
 use kagero_actors::protocol::wire::Contact;
 use kagero_actors::raft::cluster_view::ClusterView;
 use kagero_actors::raft::peer::RaftPeer;
 use kagero_actors::recovery::{Dependencies, RecoveryCoordinator};
-use kagero_actors::registry::image_service::ImageService;
-use kagero_actors::server::{self, PeerRouter, PodStreams};
+use kagero_actors::server;
 use kagero_actors::worker::agent::{LeaseStore, NodeAgent, TokenIssuer};
 use kagero_actors::worker::session::assigning::IsDrained;
 use kagero_actors::worker::session::{LeaderSession, TerminationNotice};
@@ -51,12 +49,15 @@ use rand::RngCore;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+mod any_node;
 mod background;
+mod backups;
 mod consensus;
 mod contact;
 mod registry;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 use consensus::{Consensus, OutboundActors};
 use contact::{bound_address, build_contact, listen_error_mapper, listen_for_pods, node_info};
@@ -159,7 +160,7 @@ pub struct Node {
     save_now: Option<Recipient<SaveNow>>,
     /// Returns whether this node still has to save a movable volume. Such a volume follows its pods: the old node saves
     /// it to the archive, and the new node restores it from there.
-    has_unsaved_volumes: Box<dyn Fn() -> bool>,
+    has_unsaved_volumes: Rc<dyn Fn() -> bool>,
 }
 
 /// The result of the leader's attempt to save the cluster's state just before its process exits.
@@ -296,9 +297,10 @@ async fn start_parts(env: Env, options: Options) -> Result<Node, StartError> {
     let image_service = registry::start(&env, &options, &actors).await?;
     let peer_router = actors.peer_router(&env, &options, id, contact, image_service);
     kagero_env::task::spawn(server::serve(peer_listener, peer_router));
-    background::start_folders(&env, &options.name, &actors.store_service);
-    let has_unsaved_volumes =
-        background::unsaved_volumes_check(&env, &options.name, actors.cluster_view.clone());
+    let has_unsaved_volumes = volumes::start(&actors, &env, &options, id);
+    let addrs = (&actors.leader_session, &actors.membership);
+    background::watch_termination(&env, addrs, &actors.cluster_view, has_unsaved_volumes.clone());
+    backups::start(&actors, &env, &options, id);
     background::start_pod_network(&actors, &env, &options, id);
     let http_state = actors.http_state(&env, &options, metrics_registry.clone(), api_address);
     actors.serve_ingresses(&env, options, id, &metrics_registry)?;
@@ -466,7 +468,6 @@ impl NodeActors {
             unattended: options.auto_recover,
         })
         .start();
-        background::watch_termination(env, contact, (&leader_session, &membership), &cluster_view);
         background::start_signers(env, cluster_view.clone(), &store_service);
         Ok(Self {
             peer,
@@ -524,70 +525,6 @@ impl NodeActors {
             memory_shortage: options.memory_shortage(env),
             audit: options.audit.clone(),
             login: options.login.clone(),
-        }
-    }
-
-    /// Starts the Ingress server, if `options` enable it.
-    fn serve_ingresses(
-        &self,
-        env: &Env,
-        options: Options,
-        id: PeerId,
-        metrics_registry: &Registry,
-    ) -> prometheus::Result<()> {
-        let Some(ingress) = options.ingress else {
-            return Ok(());
-        };
-        let dependencies = ingress::Dependencies {
-            incarnation: id,
-            node_name: options.name,
-            cluster_view: self.cluster_view.clone(),
-            submit: self.store_service.clone().recipient(),
-            clock: env.clock.clone(),
-            entropy: env.entropy.clone(),
-            metrics: IngressMetrics::new(metrics_registry)?,
-            workers: env.workers.clone(),
-        };
-        ingress::start(
-            ingress,
-            &dependencies,
-            env.machine.open_files_max(),
-            options.process_memory_bytes,
-        );
-        Ok(())
-    }
-
-    /// Builds the router that passes other nodes' requests to this node's actors.
-    fn peer_router(
-        &self,
-        env: &Env,
-        options: &Options,
-        id: PeerId,
-        contact: Contact,
-        images: ImageService,
-    ) -> PeerRouter {
-        PeerRouter {
-            images,
-            pod_streams: PodStreams::new(env.clock.clone(), options.memory_shortage(env)),
-            workers: WorkerService {
-                network: env.network.clone(),
-                signer: Signer::new(env.network.clone()),
-                clock: env.clock.clone(),
-                entropy: env.entropy.clone(),
-                cluster_view: self.cluster_view.clone(),
-                revocation_cache: RevocationCache::default(),
-                queue: CallQueue::default(),
-            },
-            id,
-            contact,
-            peer: self.peer.clone(),
-            store_service: self.store_service.clone(),
-            membership: self.membership.clone(),
-            joiner: self.joiner.clone(),
-            recovery_coordinator: self.recovery_coordinator.clone(),
-            rpc_client: self.rpc_client.clone(),
-            leader_session: self.leader_session.clone(),
-            agent: self.agent.clone(),
         }
     }
 }

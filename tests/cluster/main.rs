@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
+mod backup;
 mod cli;
 mod demo;
 mod everyday;
@@ -16,3 +17,4 @@ mod recover;
 mod registry;
 mod restore;
 mod streams;
+mod upgrade;

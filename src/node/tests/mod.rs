@@ -1,12 +1,15 @@
 //! Tests that run whole nodes, with all their actors, on an in-memory network.
 
 mod answers;
+mod any_node;
+mod backups;
 mod claims;
 mod cloud;
 mod cluster;
 mod host;
 mod pod_certificates;
 mod pools;
+mod reboots;
 mod recovery;
 mod restore;
 mod state_quota;
