@@ -5,6 +5,7 @@
 //! file. But the files of a volume are replaced one by one, not all at once.
 
 pub mod beneath;
+mod disk;
 mod errors;
 mod folder;
 mod host_path;
@@ -25,6 +26,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use rustix::fs::statvfs;
 use tokio::sync::Semaphore;
 
+pub use self::disk::FolderDisk;
 pub use self::errors::{RemoveError, VolumeError};
 use kagero_agent::bounds::PATH_BYTES_MAX;
 use kagero_agent::{File, Mount, MountSource, PodDiskUse, Supply, Volume, VolumeContent};
@@ -67,6 +69,8 @@ pub struct VolumeStore {
     sees_host: bool,
     /// Held while a pod's large files are written, so that two such writes do not rely on the same free space.
     large_write_lock: Arc<Mutex<()>>,
+    /// Holds the folders of PersistentVolumes instead of `data_dir`, in tests and in the simulation.
+    other_disk: Option<Arc<dyn FolderDisk>>,
 }
 
 impl VolumeStore {
@@ -79,7 +83,27 @@ impl VolumeStore {
             parents_mode: CLOSED_MODE,
             sees_host: false,
             large_write_lock: Arc::default(),
+            other_disk: None,
         }
+    }
+
+    /// A store that has only the folders of PersistentVolumes, on `disk`. Its runtime must keep the other volumes of
+    /// pods itself. Nothing is measured or unmounted.
+    pub fn on_disk(disk: Arc<dyn FolderDisk>) -> Self {
+        Self {
+            other_disk: Some(disk),
+            ..Self::new("", "")
+        }
+    }
+
+    /// Where the folders of PersistentVolumes and their records are.
+    pub fn disk(&self) -> Arc<dyn FolderDisk> {
+        self.other_disk.clone().unwrap_or_else(|| {
+            Arc::new(disk::HostDisk {
+                dir: self.data_dir.join(folder::STORAGE_DIR),
+                parents_mode: self.parents_mode,
+            })
+        })
     }
 
     /// Configures the store for containers that run as ordinary processes of this host. The directories above the
@@ -246,9 +270,7 @@ impl VolumeStore {
     /// Creates the folder of a PersistentVolume, unless it exists, and returns its path. `size` limits its content, in
     /// bytes.
     pub async fn make_folder(&self, name: &str, size: Option<u64>) -> Result<String, VolumeError> {
-        let (dir, mode) = (self.data_dir.join(folder::STORAGE_DIR), self.parents_mode);
-        let folder = name.to_owned();
-        let path = run_blocking(move || folder::make(&dir, &folder, mode, size)).await;
+        let path = self.disk().make(name, size).await;
         path.map_err(|error| VolumeError::Write {
             volume: name.to_owned(),
             reason: error.to_string(),
@@ -257,19 +279,21 @@ impl VolumeStore {
 
     /// Whether the folder of a PersistentVolume exists.
     pub fn has_folder(&self, name: &str) -> bool {
-        self.data_dir.join(folder::STORAGE_DIR).join(name).is_dir()
+        self.disk().exists(name)
     }
 
     /// Removes the folder of a PersistentVolume with everything in it.
     pub async fn remove_folder(&self, name: &str) -> Result<(), RemoveError> {
-        let (dir, name) = (self.data_dir.join(folder::STORAGE_DIR), name.to_owned());
-        let removed = run_blocking(move || folder::remove(&dir, &name)).await;
+        let removed = self.disk().remove(name).await;
         removed.map_err(|error| RemoveError::Engine(error.to_string()))
     }
 
     /// Unmounts all volumes, so that the node's directories can be removed safely. If an NFS or SMB volume were still
     /// mounted, the removal would delete the server's files.
     pub async fn unmount_all(&self) -> Result<(), RemoveError> {
+        if self.other_disk.is_some() {
+            return Ok(());
+        }
         let (dir, pods_dir) = (
             self.data_dir.join(folder::STORAGE_DIR),
             self.run_dir.join("pods"),
@@ -286,6 +310,9 @@ impl VolumeStore {
 
     /// Returns the disk's capacity and free space, and the space that each pod's emptyDirs use on the disk, by pod UID.
     pub async fn measure(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodDiskUse>) {
+        if self.other_disk.is_some() {
+            return (None, BTreeMap::new());
+        }
         let (store, uids) = (self.clone(), uids.to_vec());
         run_blocking(move || {
             let disk = statvfs(&store.data_dir).ok().map(|disk| Supply {

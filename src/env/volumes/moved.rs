@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::io::{self, BufRead, BufWriter, Read, Write};
+use std::path::PathBuf;
 
 use bytes::{Buf, Bytes};
 use futures::future::join;
@@ -10,6 +11,7 @@ use futures::stream::{self, StreamExt};
 use kagero_images::{pack_folder, unpack_folder};
 use tokio::sync::mpsc;
 
+use super::disk::HostDisk;
 use super::{VolumeError, VolumeStore, folder, run_blocking, sized};
 use crate::objects::Pieces;
 
@@ -23,29 +25,7 @@ const UNFINISHED_SUFFIX: &str = "~unfinished";
 impl VolumeStore {
     /// Packs the folder of a PersistentVolume. The folder must not be in use meanwhile.
     pub fn pack_folder(&self, name: &str) -> Pieces {
-        let (dir, name) = (self.data_dir.join(folder::STORAGE_DIR), name.to_owned());
-        let (sender, receiver) = mpsc::channel(PIECES_MAX);
-        crate::task::spawn(run_blocking(move || {
-            let writer = BufWriter::with_capacity(PIECE_BYTES, ChannelWriter(sender.clone()));
-            let packed = folder::validate_name(&name).and_then(|name| {
-                let path = dir.join(name);
-                // After a reboot, the folder's file system may not be mounted yet.
-                sized::mount(&path)?;
-                pack_folder(&path, writer)
-            });
-            // An empty piece marks the end. Sending fails if the receiver no longer wants the rest.
-            let _ = sender.blocking_send(packed.map(|()| Bytes::new()));
-        }));
-        let pieces = stream::unfold(Some(receiver), |receiver| async move {
-            let mut receiver = receiver?;
-            match receiver.recv().await {
-                Some(Ok(piece)) if piece.is_empty() => None,
-                Some(Ok(piece)) => Some((Ok(piece), Some(receiver))),
-                Some(Err(error)) => Some((Err(error), None)),
-                None => Some((Err(io::Error::other("packing it was interrupted")), None)),
-            }
-        });
-        pieces.boxed_local()
+        self.disk().pack(name)
     }
 
     /// Creates the folder of a PersistentVolume from the output of [`Self::pack_folder`], and returns its path. The
@@ -54,46 +34,10 @@ impl VolumeStore {
         &self,
         name: &str,
         size: Option<u64>,
-        mut pieces: Pieces,
+        pieces: Pieces,
     ) -> Result<String, VolumeError> {
-        let (dir, parents_mode) = (self.data_dir.join(folder::STORAGE_DIR), self.parents_mode);
-        let (sender, receiver) = mpsc::channel(PIECES_MAX);
-        let fetching = async move {
-            while let Some(piece) = pieces.next().await {
-                if sender.send(piece).await.is_err() {
-                    return;
-                }
-            }
-        };
-        let folder = name.to_owned();
-        let unpacking = run_blocking(move || {
-            let unfinished_name = format!("{folder}{UNFINISHED_SUFFIX}");
-            // Add 2 %: the content of a full file system may need slightly more space when it is written again.
-            let size = size.map(|size| size + size / 50);
-            // Remove what an interrupted attempt has left.
-            folder::remove(&dir, &unfinished_name)?;
-            let path = folder::make(&dir, &unfinished_name, parents_mode, size)?;
-            let reader = ChannelReader {
-                receiver,
-                piece: Bytes::new(),
-            };
-            let may_fill_disk = size.is_some(); // a folder with a size limit has its own file system
-            if let Err(error) = unpack_folder(reader, path.as_ref(), may_fill_disk) {
-                // The incomplete folder would waste space. If it cannot be removed now, the next attempt removes it.
-                let _ = folder::remove(&dir, &unfinished_name);
-                return Err(error);
-            }
-            let final_path = dir.join(folder::validate_name(&folder)?);
-            // A folder with a size limit stores its file system in an image file. Rename that file first and the folder
-            // last, because the folder's final name marks the move as complete.
-            sized::rename(path.as_ref(), &final_path)?;
-            fs::rename(path, final_path)?;
-            // The copy on the sending node is removed soon, so the rename must be durable.
-            fs::File::open(&dir)?.sync_all()?;
-            folder::make(&dir, &folder, parents_mode, size)
-        });
-        let ((), path) = join(fetching, unpacking).await;
-        path.map_err(|error: io::Error| VolumeError::Write {
+        let path = self.disk().unpack(name, size, pieces).await;
+        path.map_err(|error| VolumeError::Write {
             volume: name.to_owned(),
             reason: error.to_string(),
         })
@@ -102,19 +46,83 @@ impl VolumeStore {
     /// The names of the folders on this node that belong to a PersistentVolume, including unfinished ones. A folder's
     /// name begins with the volume's name and `_`.
     pub async fn folders_of(&self, volume: &str) -> Vec<String> {
-        let (dir, prefix) = (
-            self.data_dir.join(folder::STORAGE_DIR),
-            format!("{volume}_"),
-        );
-        run_blocking(move || {
-            let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-            // Skip the image files of folders with a size limit.
-            let folders = entries.filter(|entry| entry.path().is_dir());
-            let names = folders.filter_map(|entry| entry.file_name().into_string().ok());
-            names.filter(|name| name.starts_with(&prefix)).collect()
-        })
-        .await
+        let mut names = self.disk().list().await.unwrap_or_default();
+        let prefix = format!("{volume}_");
+        names.retain(|name| name.starts_with(&prefix));
+        names
     }
+}
+
+/// Packs the folder `name` in `dir`.
+pub(super) fn pack(dir: PathBuf, name: String) -> Pieces {
+    let (sender, receiver) = mpsc::channel(PIECES_MAX);
+    crate::task::spawn(run_blocking(move || {
+        let writer = BufWriter::with_capacity(PIECE_BYTES, ChannelWriter(sender.clone()));
+        let packed = folder::validate_name(&name).and_then(|name| {
+            let path = dir.join(name);
+            // After a reboot, the folder's file system may not be mounted yet.
+            sized::mount(&path)?;
+            pack_folder(&path, writer)
+        });
+        // An empty piece marks the end. Sending fails if the receiver no longer wants the rest.
+        let _ = sender.blocking_send(packed.map(|()| Bytes::new()));
+    }));
+    let pieces = stream::unfold(Some(receiver), |receiver| async move {
+        let mut receiver = receiver?;
+        match receiver.recv().await {
+            Some(Ok(piece)) if piece.is_empty() => None,
+            Some(Ok(piece)) => Some((Ok(piece), Some(receiver))),
+            Some(Err(error)) => Some((Err(error), None)),
+            None => Some((Err(io::Error::other("packing it was interrupted")), None)),
+        }
+    });
+    pieces.boxed_local()
+}
+
+/// Creates `folder` from the output of [`pack`], and returns its path.
+pub(super) async fn unpack(
+    disk: HostDisk,
+    folder: String,
+    size: Option<u64>,
+    mut pieces: Pieces,
+) -> io::Result<String> {
+    let HostDisk { dir, parents_mode } = disk;
+    let (sender, receiver) = mpsc::channel(PIECES_MAX);
+    let fetching = async move {
+        while let Some(piece) = pieces.next().await {
+            if sender.send(piece).await.is_err() {
+                return;
+            }
+        }
+    };
+    let unpacking = run_blocking(move || {
+        let unfinished_name = format!("{folder}{UNFINISHED_SUFFIX}");
+        // Add 2 %: the content of a full file system may need slightly more space when it is written again.
+        let size = size.map(|size| size + size / 50);
+        // Remove what an interrupted attempt has left.
+        folder::remove(&dir, &unfinished_name)?;
+        let path = folder::make(&dir, &unfinished_name, parents_mode, size)?;
+        let reader = ChannelReader {
+            receiver,
+            piece: Bytes::new(),
+        };
+        let may_fill_disk = size.is_some(); // a folder with a size limit has its own file system
+        if let Err(error) = unpack_folder(reader, path.as_ref(), may_fill_disk) {
+            // The incomplete folder would waste space. If it cannot be removed now, the next attempt removes it.
+            let _ = folder::remove(&dir, &unfinished_name);
+            return Err(error);
+        }
+        let final_path = dir.join(folder::validate_name(&folder)?);
+        // A folder with a size limit stores its file system in an image file. Rename that file first and the folder
+        // last, because the folder's final name marks the move as complete.
+        sized::rename(path.as_ref(), &final_path)?;
+        fs::rename(path, final_path)?;
+        // The copy on the sending node is removed soon, so the rename must be durable.
+        fs::File::open(&dir)?.sync_all()?;
+        folder::make(&dir, &folder, parents_mode, size)
+    });
+    let ((), path) = join(fetching, unpacking).await;
+    path
 }
 
 /// A writer that sends its bytes to a channel.
