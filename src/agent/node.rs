@@ -8,6 +8,7 @@
 //! - A *unique* pod, such as a pod of a StatefulSet, must never run on two nodes at once. It may only run while the
 //!   node holds a *lease*: a permission from the leader that expires.
 
+mod claims;
 mod definitions;
 mod pressure;
 mod rounds;
@@ -517,6 +518,7 @@ impl Agent {
             .lease
             .filter(|lease| Some(lease.leader_term) == self.leader_term);
         let others_requests = self.allocated_to_others(uid);
+        let stopping_writer = self.stopping_writer(uid);
         let Some(state) = self.pods.get_mut(uid) else {
             return;
         };
@@ -531,6 +533,7 @@ impl Agent {
             actions,
             may_start_unique: lease.is_some_and(|lease| lease.start),
             render_limiter: &mut self.render_limiter,
+            stopping_writer,
         };
         state.plan(may_kill, &mut step);
         state.emit_events(actions);

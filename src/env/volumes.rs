@@ -9,6 +9,8 @@ mod disk;
 mod errors;
 mod folder;
 mod host_path;
+#[cfg(any(test, feature = "testing"))]
+mod memory_disk;
 pub mod message;
 mod mount_points;
 mod mounted;
@@ -28,6 +30,8 @@ use tokio::sync::Semaphore;
 
 pub use self::disk::FolderDisk;
 pub use self::errors::{RemoveError, VolumeError};
+#[cfg(any(test, feature = "testing"))]
+pub use self::memory_disk::MemoryDisk;
 use kagero_agent::bounds::PATH_BYTES_MAX;
 use kagero_agent::{File, Mount, MountSource, PodDiskUse, Supply, Volume, VolumeContent};
 

@@ -1,10 +1,8 @@
-//! Starts the actors that create, move and remove the folders of this node's volumes.
+//! Starts the tasks that create, move and remove the folders of this node's volumes.
 
 use std::rc::Rc;
 
-use actix::Actor;
-use kagero_actors::worker::folders::{self, FolderProvisioner};
-use kagero_actors::worker::moves::has_unsaved_volume;
+use kagero_actors::worker::folders;
 use kagero_env::Env;
 use kagero_raft::PeerId;
 
@@ -15,27 +13,18 @@ pub(super) fn start(
     actors: &NodeActors,
     env: &Env,
     options: &Options,
-    _id: PeerId,
+    id: PeerId,
 ) -> Rc<dyn Fn() -> bool> {
-    let store_service = &actors.store_service;
-    FolderProvisioner(folders::Dependencies {
+    let (replica, submit) = actors.volume_access(env, options, id);
+    let dependencies = folders::Dependencies {
         node: options.name.clone(),
         runtime: env.runtime.clone(),
         objects: env.objects.clone(),
-        read: store_service.clone().recipient(),
-        watch: store_service.clone().recipient(),
-        submit: store_service.clone().recipient(),
+        read: actors.store_service.clone().recipient(),
+        watch: actors.store_service.clone().recipient(),
+        submit,
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
-    })
-    .start();
-    let (has_object_store, node) = (env.objects.is_some(), options.name.clone());
-    let cluster_view = actors.cluster_view.clone();
-    Rc::new(move || {
-        let cluster_view = cluster_view.borrow();
-        has_object_store
-            && cluster_view
-                .as_ref()
-                .is_some_and(|cluster_view| has_unsaved_volume(&cluster_view.view, &node))
-    })
+    };
+    folders::start(dependencies, replica)
 }

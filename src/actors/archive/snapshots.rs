@@ -1,5 +1,6 @@
 //! [`Snapshots`] runs on the leader, and periodically saves the cluster's state to the archive (an object store) if the
-//! state has changed.
+//! state has changed. A change of a PersistentVolume is saved at once, because it says where data is. A volume that has
+//! moved may be used only after that (`control/volumes/follow.rs`).
 //!
 //! Taking a snapshot is O(1). The snapshot is encoded in pieces, so that the node's only thread is not blocked, and a
 //! separate task uploads it. One save runs at a time, so at most one encoded state is in memory.
@@ -12,13 +13,20 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolume;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_control::volumes::local_path::mark_in_snapshot_request;
 use kagero_control::{EventSource, Level, event};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
+use kagero_env::worker_threads::LONG_BYTES_MIN;
+use kagero_resource::Request;
+use kagero_resource::cache::storage::{AWAITS_SNAPSHOT, annotation};
 use kagero_resource::request::time;
-use kagero_store::Revision;
+use kagero_store::{Event, Record, Revision, View};
+use memchr::memmem;
 use prometheus::{IntCounter, IntGauge, Registry};
+use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -36,6 +44,14 @@ const FIRST_SNAPSHOT_DELAY_MS: u64 = 5_000;
 const RETRY_DELAY_MS: u64 = 1_000;
 /// The longest pause after a failed save.
 const RETRY_DELAY_MS_MAX: u64 = 60_000;
+/// The time from a change of a volume to its snapshot. Changes come in groups, and one snapshot covers them.
+const VOLUME_SNAPSHOT_DELAY: Duration = Duration::from_millis(100);
+/// The shortest pause between a save and the next one for volumes. After a longer save, the pause grows with that
+/// save, so that the leader does not encode a large state all the time.
+const VOLUME_SNAPSHOT_PAUSE_MIN: Duration = Duration::from_millis(500);
+/// The longest pause after a failed save while a change of a volume is unsaved. Pods may be waiting for it.
+const VOLUME_RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+const VOLUMES_PREFIX: &str = "persistentvolumes/";
 /// A namespace that exists in every cluster. Events about the whole cluster refer to it.
 const EVENT_NAMESPACE: &str = "kube-system";
 
@@ -47,6 +63,8 @@ pub struct SnapshotMetrics {
     snapshots_saved: IntCounter,
     failures: IntCounter,
     node_list_failures: IntCounter,
+    /// `node_list_failures` under its former name, for existing dashboards and alerts.
+    roster_failures: IntCounter,
     /// 1 while saves are refused because the archive belongs to another cluster.
     is_refused: IntGauge,
 }
@@ -78,6 +96,10 @@ impl SnapshotMetrics {
                 "kagero_node_list_failures_total",
                 "Node lists that this node could not save beside the snapshots",
             )?,
+            roster_failures: counter(
+                "kagero_roster_failures_total",
+                "Another name of kagero_node_list_failures_total",
+            )?,
             is_refused: gauge(
                 "kagero_snapshot_refused",
                 "1 on a leader that saves nothing because the archive belongs to another cluster",
@@ -88,6 +110,7 @@ impl SnapshotMetrics {
     /// Counts a node list that could not be saved.
     pub(super) fn count_node_list_failure(&self) {
         self.node_list_failures.inc();
+        self.roster_failures.inc();
     }
 }
 
@@ -123,6 +146,10 @@ pub struct Snapshots {
     leader_term: Option<u64>,
     timer: Option<SpawnHandle>,
     is_saving: bool,
+    /// Whether a volume has changed since the last save began, or that save has failed to cover such a change.
+    has_unsaved_volume: bool,
+    /// The earliest time of the next save for a volume.
+    volume_save_allowed_at: Instant,
     /// The newest revision that this node has certainly saved since it became the leader.
     saved_revision: Option<Revision>,
     /// The number of failed saves since the last successful one.
@@ -148,6 +175,8 @@ struct SaveFinished {
     started_at: Instant,
     /// When the save began, on the wall clock.
     wall_time: Timestamp,
+    /// Whether the save had to cover a change of a volume.
+    was_for_volume: bool,
     result: Result<Outcome, OwnershipError>,
 }
 
@@ -159,6 +188,8 @@ impl Snapshots {
             leader_term: None,
             timer: None,
             is_saving: false,
+            has_unsaved_volume: false,
+            volume_save_allowed_at: Instant::now(),
             saved_revision: None,
             consecutive_failures: 0,
             encryption_fingerprint: None,
@@ -190,7 +221,11 @@ impl Snapshots {
                 "the cluster's secret was replaced: snapshots are encrypted with the new one";
             self.write_event(Level::Normal, "SecretReplaced", message);
         }
-        let job = self.new_save_job();
+        let job = SaveJob {
+            submit: Some(self.deps.submit.clone()),
+            ..self.new_save_job()
+        };
+        let was_for_volume = std::mem::take(&mut self.has_unsaved_volume);
         let own_address = ctx.address();
         let (started_at, wall_time) = (Instant::now(), job.wall_time);
         let saving = async move {
@@ -198,6 +233,7 @@ impl Snapshots {
             own_address.do_send(SaveFinished {
                 started_at,
                 wall_time,
+                was_for_volume,
                 result,
             });
         };
@@ -209,7 +245,16 @@ impl Snapshots {
             archive_owner: self.deps.archive_owner.clone(),
             wall_time: self.deps.clock.wall_time(),
             saved_revision: self.saved_revision,
+            submit: None,
         }
+    }
+
+    /// The time until a change of a volume is saved.
+    fn volume_save_delay(&self) -> Duration {
+        let pause = self
+            .volume_save_allowed_at
+            .saturating_duration_since(Instant::now());
+        pause.max(VOLUME_SNAPSHOT_DELAY).min(self.deps.interval)
     }
 
     /// Applies `change` to the current status, and publishes the result.
@@ -289,9 +334,55 @@ struct SaveJob {
     archive_owner: ArchiveOwner,
     wall_time: Timestamp,
     saved_revision: Option<Revision>,
+    /// Where to report that moved volumes are saved; `None` if the job must not wait for a write.
+    submit: Option<Recipient<Submit>>,
+}
+
+/// Whether a PersistentVolume was created or deleted, or has changed in more than its status.
+fn changes_volume(event: &Event) -> bool {
+    // A large volume is not decoded on this thread. It counts as changed.
+    let without_status = |record: &Option<Record>| {
+        let record = record
+            .as_ref()
+            .filter(|record| record.value.len() < LONG_BYTES_MIN)?;
+        let mut volume: Value = serde_json::from_slice(&record.value).ok()?;
+        volume.as_object_mut()?.remove("status");
+        volume
+            .get_mut("metadata")?
+            .as_object_mut()?
+            .remove("managedFields");
+        Some(volume)
+    };
+    event.key.starts_with(VOLUMES_PREFIX)
+        && without_status(&event.previous)
+            .is_none_or(|old| Some(old) != without_status(&event.current))
+}
+
+/// For each volume that waits for a snapshot, the request that ends its wait.
+fn requests_for_waiting_volumes(view: &View) -> Vec<Request> {
+    let finder = memmem::Finder::new(AWAITS_SNAPSHOT);
+    view.range(VOLUMES_PREFIX)
+        .filter(|(_, record)| finder.find(&record.value).is_some())
+        .filter_map(|(_, record)| serde_json::from_slice::<PersistentVolume>(&record.value).ok())
+        .filter(|volume| annotation(&volume.metadata, AWAITS_SNAPSHOT).is_some())
+        .map(|volume| mark_in_snapshot_request(&volume.metadata))
+        .collect()
 }
 
 impl SaveJob {
+    /// Lets pods use the moved volumes of a state that is in the archive. A volume whose write fails waits for the next
+    /// save.
+    async fn release_volumes(&self, view: &View) {
+        let requests = requests_for_waiting_volumes(view);
+        let Some(submit) = self.submit.as_ref().filter(|_| !requests.is_empty()) else {
+            return;
+        };
+        let replies = submit.send(Submit(requests)).await.unwrap_or_default();
+        for status in replies.into_iter().filter_map(Result::err) {
+            tracing::warn!(%status, "cannot record that a moved volume is in a snapshot");
+        }
+    }
+
     async fn save(self) -> Result<Outcome, OwnershipError> {
         // The Raft peer returns no snapshot if this node is no longer the leader, and no answer if the node is
         // stopping.
@@ -307,6 +398,7 @@ impl SaveJob {
         } = leader_snapshot;
         let revision = snapshot.view().revision();
         if self.saved_revision == Some(revision) {
+            self.release_volumes(snapshot.view()).await;
             return Ok(Outcome::Unchanged);
         }
         self.archive_owner.ensure_ownership(cluster).await?;
@@ -326,6 +418,7 @@ impl SaveJob {
             .archive
             .save_snapshot(&header, body)
             .await?;
+        self.release_volumes(&view).await;
         // The new snapshot is saved, so a failure to remove old ones only costs storage.
         match self.archive_owner.archive.prune_snapshots(cluster).await {
             Ok(removed) => tracing::trace!(removed, "removed older snapshots"),
@@ -350,13 +443,18 @@ impl Actor for Snapshots {
 impl Handler<BecameLeader> for Snapshots {
     type Result = ();
 
-    fn handle(&mut self, BecameLeader { term, .. }: BecameLeader, ctx: &mut Self::Context) {
+    fn handle(&mut self, BecameLeader { term, view }: BecameLeader, ctx: &mut Self::Context) {
         self.leader_term = Some(term);
         self.saved_revision = None;
         // Publish an initial status, which only names the object store.
         self.publish_status(|_| {});
+        self.has_unsaved_volume = !requests_for_waiting_volumes(&view).is_empty();
         if !self.is_saving {
-            let first_delay = Duration::from_millis(FIRST_SNAPSHOT_DELAY_MS);
+            let first_delay = if self.has_unsaved_volume {
+                self.volume_save_delay()
+            } else {
+                Duration::from_millis(FIRST_SNAPSHOT_DELAY_MS)
+            };
             self.set_timer(first_delay.min(self.deps.interval), ctx);
         }
     }
@@ -365,8 +463,16 @@ impl Handler<BecameLeader> for Snapshots {
 impl Handler<Applied> for Snapshots {
     type Result = ();
 
-    /// Does nothing, because [`SaveJob::save`] detects changes by comparing revisions.
-    fn handle(&mut self, _: Applied, _: &mut Self::Context) {}
+    /// Only volumes matter here. [`SaveJob::save`] detects all other changes by comparing revisions.
+    fn handle(&mut self, applied: Applied, ctx: &mut Self::Context) {
+        if self.has_unsaved_volume || !applied.events.iter().any(changes_volume) {
+            return;
+        }
+        self.has_unsaved_volume = true;
+        if !self.is_saving && self.leader_term.is_some() {
+            self.set_timer(self.volume_save_delay(), ctx);
+        }
+    }
 }
 
 impl Handler<LostLeadership> for Snapshots {
@@ -407,8 +513,17 @@ impl Handler<SaveFinished> for Snapshots {
         let SaveFinished {
             started_at,
             wall_time,
+            was_for_volume,
             result,
         } = finished;
+        self.volume_save_allowed_at = Instant::now()
+            + match result {
+                Ok(_) => started_at
+                    .elapsed()
+                    .clamp(VOLUME_SNAPSHOT_PAUSE_MIN, VOLUME_RETRY_DELAY_MAX),
+                Err(_) => VOLUME_RETRY_DELAY_MAX,
+            };
+        self.has_unsaved_volume |= was_for_volume && result.is_err();
         let wait = match result {
             Err(error) => {
                 self.on_failure(&error);
@@ -420,6 +535,7 @@ impl Handler<SaveFinished> for Snapshots {
                 self.deps.interval.saturating_sub(started_at.elapsed())
             }
         };
-        self.set_timer(wait, ctx);
+        let volume_delay = self.has_unsaved_volume.then(|| self.volume_save_delay());
+        self.set_timer(volume_delay.map_or(wait, |delay| delay.min(wait)), ctx);
     }
 }

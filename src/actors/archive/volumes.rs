@@ -4,12 +4,15 @@
 //! (`actors/worker/moves.rs`). The uploaded copy is called a *saved volume*. Only the leader removes saved volumes,
 //! because only the leader knows for sure whether a PersistentVolumeClaim still needs one. In this file, "claim" always
 //! means a PersistentVolumeClaim.
+//!
+//! Each claim's newest *owner object* (`actors/worker/folders/owner.rs`) stays for good: it is tiny, and a state of any
+//! age may be restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kagero_control::volumes::local_path::saved_volumes_folder;
+use kagero_control::volumes::local_path::{parse_owner_object_name, saved_volumes_folder};
 use kagero_env::pace::Pace;
 use kagero_resource::cache::storage::{LEAVING, RESTORE, parse_move_id};
 use kagero_store::View;
@@ -69,12 +72,13 @@ impl VolumeMoves {
     }
 
     /// Whether the volume that was saved for this claim and move is no longer needed. `age_seconds` is the time since
-    /// the move began, in seconds.
-    fn is_obsolete(&self, claim: &str, move_id: u64, age_seconds: u64) -> bool {
+    /// the move began, in seconds. `was_used` says whether a node has ever taken the data of this move or a later one.
+    fn is_obsolete(&self, claim: &str, move_id: u64, age_seconds: u64, was_used: bool) -> bool {
         let retention = match self.last_move_by_claim.get(claim) {
-            None => DELETED_CLAIM_RETENTION_SECONDS,
+            // Otherwise this may be the only copy, of a claim that a restored state has forgotten.
+            None if was_used => DELETED_CLAIM_RETENTION_SECONDS,
             Some(Some(last_move_id)) if *last_move_id >= move_id => MIN_RETENTION_SECONDS,
-            Some(_) => UNCONFIRMED_MOVE_RETENTION_SECONDS,
+            _ => UNCONFIRMED_MOVE_RETENTION_SECONDS,
         };
         age_seconds > retention && !self.in_progress.contains(&(claim.to_owned(), move_id))
     }
@@ -94,15 +98,27 @@ impl Archive {
             return Ok(0);
         };
         let now = u64::try_from(now.as_second()).unwrap_or_default();
+        let mut newest_used = BTreeMap::<String, u64>::new();
+        for (claim, move_id) in paths
+            .iter()
+            .filter_map(|path| parse_owner_object_name(&folder, path))
+        {
+            let newest = newest_used.entry(claim.to_owned()).or_default();
+            *newest = move_id.max(*newest);
+        }
         // Select the paths to delete. A path is `<folder><claim UID>/<move id>`. The move id is the time at which the
         // move was requested.
         paths.retain(|path| {
+            if let Some((claim, move_id)) = parse_owner_object_name(&folder, path) {
+                return newest_used.get(claim) > Some(&move_id);
+            }
             let parts = path.strip_prefix(&folder);
             let parts = parts.and_then(|parts| parts.split_once('/'));
             parts.is_some_and(|(claim, move_id)| {
                 let move_id = move_id.parse::<u64>();
                 move_id.is_ok_and(|move_id| {
-                    moves.is_obsolete(claim, move_id, now.saturating_sub(move_id))
+                    let was_used = newest_used.get(claim) >= Some(&move_id);
+                    moves.is_obsolete(claim, move_id, now.saturating_sub(move_id), was_used)
                 })
             })
         });
@@ -176,5 +192,31 @@ mod tests {
         assert_eq!(archive.prune_volumes(&state.view(), now).await.unwrap(), 3);
         let remaining = [names[3], names[4], names[6]];
         assert_eq!(bucket.names("volumes/"), remaining);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_newest_owner_stays_and_so_does_data_that_no_node_has_taken() {
+        let bucket = MemoryObjectStore::default();
+        let names = [
+            "taken/1",
+            "taken/1.owner",
+            "taken/2",
+            "taken/2.owner",
+            "waiting/2",
+        ];
+        let names = names.map(|name| format!("volumes/ours/{name}"));
+        for name in &names {
+            bucket.as_objects().create(name, Vec::new()).await.unwrap();
+        }
+        let mut state = Store::new();
+        let namespace = json!({"metadata": {"uid": "ours"}}).to_string();
+        store::write(&mut state, "namespaces//kube-system", Some(&namespace));
+        let two_days = Timestamp::from_second(2 * 24 * 3_600).unwrap();
+        let archive = Archive::new(bucket.as_objects());
+        archive
+            .prune_volumes(&state.view(), two_days)
+            .await
+            .unwrap();
+        assert_eq!(bucket.names("volumes/"), names[3..]);
     }
 }

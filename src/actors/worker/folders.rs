@@ -1,253 +1,192 @@
-//! [`FolderProvisioner`] creates and removes the folders of this node's PersistentVolumes, like an external provisioner
-//! in Kubernetes.
+//! Creates, checks and removes the folders of this node's PersistentVolumes, like an external provisioner in
+//! Kubernetes. `control/volumes` decides what the cluster wants, and the node agent mounts the folders into pods.
 //!
-//! The actor reads this node's own copy of the state. `control/volumes` decides what to create or remove, and the node
-//! agent mounts the folders into pods. The folder is always changed first, and the PersistentVolume object second. If
-//! the process exits between the two steps, the next process repeats the work, so no folder is forgotten.
+//! One task follows the state. Another compares it with the disk whenever a volume or a claim has changed:
+//!
+//! | what | file |
+//! |---|---|
+//! | a volume of this node | `folders/named.rs` |
+//! | a folder without a volume | `folders/unnamed.rs` |
+//! | a claim that waits for this node | `folders/provision.rs` |
+//!
+//! The disk is always changed first, and the PersistentVolume second. If the process exits between the two steps, the
+//! next process repeats the work, so no folder is forgotten.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub(super) mod catalog;
+mod named;
+mod owner;
+pub(super) mod provision;
+pub(super) mod state;
+mod unnamed;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use bytes::Bytes;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use memchr::memmem;
-
-use super::moves::Moves;
-pub use super::volume_support::Dependencies;
+use k8s_openapi::api::core::v1::PersistentVolume;
 use kagero_control::Level;
-use kagero_control::volumes::local_path::{self, FolderAction, folder_action, should_provision};
-use kagero_resource::cache::storage::{RESTORE, class_name, parse_move_id};
-use kagero_store::Record;
+use kagero_control::volumes::found::FoundFolder;
+use kagero_env::pace::Pace;
+use kagero_resource::cache::storage::{folder_name_of, folder_node};
+use kagero_store::{Record, View};
+use tokio::time::{sleep, timeout};
 
-use super::volume_support::{DecodeLimiter, folder_of};
+use super::moves::has_unsaved_volume;
+pub use super::volume_support::Dependencies;
+use super::volume_support::NodeVolumes;
 use crate::protocol::messages::{Consistency, GetView, Watch};
+use crate::replica::Replica;
+use state::State;
 
-/// The key prefix that matches both `persistentvolumes/` and `persistentvolumeclaims/`.
-const PREFIX: &str = "persistentvolume";
 /// The delay before a failed operation is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// The pause before the state is read again: after a watch has ended, or while this node has not joined a cluster.
+/// The pause between two comparisons. It merges the changes of a busy cluster.
+const COMPARE_PAUSE: Duration = Duration::from_millis(20);
+/// The pause of [`FolderProvisioner`] before it reads the state again.
 const REREAD_DELAY: Duration = Duration::from_millis(500);
 
-/// The actor. It only runs a `ProvisionerTask`, until the node stops.
+/// Starts the tasks, which read the state from `replica` until the node stops. Returns a function that reports whether
+/// this node still has volumes to save before its machine shuts down.
+pub fn start(deps: Dependencies, mut replica: Replica) -> Rc<dyn Fn() -> bool> {
+    let volumes = NodeVolumes::new(deps);
+    let this = volumes.clone();
+    kagero_env::task::spawn(async move {
+        let follow_state = async {
+            while let Some(update) = replica.next().await {
+                this.advance(update.view.clone(), update.changes()).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = follow_state => {}
+            () = this.compare_forever() => {}
+        }
+    });
+    Rc::new(move || {
+        let deps = &volumes.deps;
+        deps.objects.is_some() && has_unsaved_volume(&volumes.state().view, &deps.node)
+    })
+}
+
+/// Like [`start`], as an actor that needs no [`Replica`]. It works only while the node is a member of the Raft group.
 pub struct FolderProvisioner(pub Dependencies);
 
 impl Actor for FolderProvisioner {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        let provisioner = ProvisionerTask {
-            deps: self.0.clone(),
-            moves: Moves::new(self.0.clone()),
-            limiter: DecodeLimiter::default(),
-            last_errors: BTreeMap::new(),
-            checked_volumes: BTreeSet::new(),
+        let volumes = NodeVolumes::new(self.0.clone());
+        let this = volumes.clone();
+        let follow_state = async move {
+            while let Ok(answer) = this.deps.read.send(GetView(Consistency::AtLeast(0))).await {
+                if let Ok(view) = answer {
+                    let (prefix, after) = (String::new(), view.revision());
+                    this.advance(view, None).await;
+                    if let Ok(Ok(mut changes)) = this.deps.watch.send(Watch { prefix, after }).await
+                        && changes.backlog.is_empty()
+                    {
+                        changes.events.recv().await;
+                    }
+                }
+                sleep(REREAD_DELAY).await;
+            }
         };
-        ctx.spawn(provisioner.run().into_actor(self));
+        ctx.spawn(follow_state.into_actor(self));
+        ctx.spawn(async move { volumes.compare_forever().await }.into_actor(self));
     }
 }
 
-/// The task that watches PersistentVolumes and their claims, and creates or removes their folders.
-struct ProvisionerTask {
-    deps: Dependencies,
-    /// Uploads and downloads the volumes that move between nodes.
-    moves: Moves,
-    limiter: DecodeLimiter,
-    /// The last reported error for each claim or volume that failed, by the object's key.
-    last_errors: BTreeMap<String, String>,
-    /// The volumes of this node whose folders have been checked since this process started.
-    checked_volumes: BTreeSet<String>,
-}
+impl NodeVolumes {
+    /// Takes in a new state.
+    async fn advance(&self, view: View, changes: Option<&BTreeMap<String, Option<Record>>>) {
+        let mut state = self.state();
+        let has_changed = state.advance(&self.deps.node, view, changes).await;
+        self.newest_state.replace(state);
+        if has_changed {
+            self.changed.notify_one();
+        }
+    }
 
-impl ProvisionerTask {
-    async fn run(mut self) {
+    async fn compare_forever(&self) {
+        // Without a state, every folder would look as if it had no volume.
+        self.changed.notified().await;
         loop {
-            let read = self.deps.read.send(GetView(Consistency::AtLeast(0)));
-            let Ok(answer) = read.await else {
-                // The node is stopping.
-                return;
-            };
-            let Ok(view) = answer else {
-                tokio::time::sleep(REREAD_DELAY).await;
-                continue;
-            };
-            for (key, record) in view.range(PREFIX) {
-                self.reconcile(key, record).await;
+            let is_done = self.compare(&self.state()).await;
+            sleep(COMPARE_PAUSE).await;
+            if is_done {
+                self.changed.notified().await;
+            } else {
+                // Both a change and the end of the delay lead to the next attempt.
+                timeout(RETRY_DELAY, self.changed.notified()).await.ok();
             }
-            let watch = Watch {
-                prefix: PREFIX.to_owned(),
-                after: view.revision(),
-            };
-            // Drop the view early: while it exists, the old values of all changed objects stay in memory.
-            drop(view);
-            let Ok(Ok(mut changes)) = self.deps.watch.send(watch).await else {
-                tokio::time::sleep(RETRY_DELAY).await;
-                continue;
-            };
-            let mut batch = std::mem::take(&mut changes.backlog);
-            loop {
-                for event in &batch {
-                    if let Some(record) = &event.current {
-                        self.reconcile(&event.key, record).await;
-                    } else {
-                        self.last_errors.remove(&*event.key);
-                        self.checked_volumes.remove(&*event.key);
-                    }
-                }
-                let next = changes.events.recv();
-                batch = if self.last_errors.is_empty() {
-                    match next.await {
-                        Some(events) => events.to_vec(),
-                        None => break,
-                    }
-                } else {
-                    match tokio::time::timeout(RETRY_DELAY, next).await {
-                        Ok(Some(events)) => events.to_vec(),
-                        // Read the whole state again. This also retries the objects in `last_errors`.
-                        Ok(None) | Err(_) => break,
-                    }
+        }
+    }
+
+    /// Takes the next step for each volume, folder and claim of this node. Returns false if a step has failed.
+    async fn compare(&self, state: &State) -> bool {
+        let (mut is_done, mut pace) = (true, Pace::start());
+        for volume in state.volumes.values() {
+            pace.pause_if_due().await;
+            if let Err(message) = self.reconcile_volume(state, volume).await {
+                let meta = &volume.metadata;
+                let reason = match meta.deletion_timestamp {
+                    Some(_) => "VolumeFailedDelete",
+                    None => "FolderFailed",
                 };
+                self.report("PersistentVolume", meta, Level::Warning, reason, &message);
+                is_done = false;
             }
-            tokio::time::sleep(REREAD_DELAY).await;
         }
-    }
-
-    /// Creates or removes the folder for one claim or volume, if this node is responsible for it.
-    async fn reconcile(&mut self, key: &str, record: &Record) {
-        let json = &record.value;
-        if !self.mentions_node(json) {
-            return;
+        // Before the claims, so that the leader hears of a found folder even if no claim waits here.
+        if let Err(message) = self.catalog.load().await {
+            self.warn_once("folders", &message);
+            is_done = false;
         }
-        self.limiter.wait(json.len()).await;
-        let result = if key.starts_with("persistentvolumeclaims/") {
-            self.provision(json).await
-        } else {
-            if self.checked_volumes.insert(key.to_owned()) {
-                self.check_folder(record).await;
+        let named = state.named_folders(&self.deps.node);
+        for folder in self.catalog.names() {
+            pace.pause_if_due().await;
+            if !named.contains(folder.as_str())
+                && let Err(message) = self.check_unnamed(state, &folder).await
+            {
+                self.warn_once(&folder, &message);
+                is_done = false;
             }
-            self.reclaim(record).await
-        };
-        match result {
-            Ok(()) => drop(self.last_errors.remove(key)),
-            Err(message) => {
-                tracing::warn!(
-                    key,
-                    message,
-                    "cannot make or remove the folder of a PersistentVolume"
+        }
+        for claim in state.claims.values() {
+            pace.pause_if_due().await;
+            if let Err(message) = self.provision(state, claim).await {
+                self.report_on_claim(
+                    &claim.metadata,
+                    Level::Warning,
+                    "ProvisioningFailed",
+                    &message,
                 );
-                let previous_error = self.last_errors.insert(key.to_owned(), message.clone());
-                if previous_error.as_ref() != Some(&message) {
-                    self.report_failure(json, &message);
-                }
+                is_done = false;
             }
         }
+        is_done
     }
 
-    /// Checks, once per process, whether the folder of a volume still exists. The folder may have been lost with the
-    /// machine's disk. Reports a missing folder, and creates an empty folder if the StorageClass says `recreate-empty`.
-    async fn check_folder(&mut self, record: &Record) {
-        let Ok(volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
-            return;
+    async fn reconcile_volume(
+        &self,
+        state: &State,
+        volume: &PersistentVolume,
+    ) -> Result<(), String> {
+        let is_own = folder_node(volume) == Some(self.deps.node.as_str());
+        let Some(folder) = folder_name_of(volume).filter(|_| is_own) else {
+            return Ok(());
         };
-        let (Some(may_recreate), Some(folder)) = (
-            local_path::may_recreate_local_folder(&volume, &self.deps.node),
-            folder_of(&volume),
-        ) else {
-            return;
-        };
-        if self.deps.runtime.has_folder(folder) {
-            return;
+        self.catalog.load().await?;
+        if let Some(found) = FoundFolder::of(volume) {
+            return self.check_announcement(state, volume, &found).await;
         }
-        let (reason, message) = if may_recreate {
-            let size = local_path::enforced_size(&volume);
-            if let Err(error) = self.deps.runtime.make_folder(folder, size).await {
-                tracing::warn!(folder, %error, "cannot recreate the folder of a PersistentVolume");
-                return;
-            }
-            (
-                "VolumeRecreated",
-                "its folder was gone, perhaps with the disk. Its class says recreate-empty, so it has a new, empty one",
-            )
-        } else {
-            (
-                "FolderMissing",
-                "its folder is gone, perhaps with the disk. Its pods wait; to give up the data, delete the claim",
-            )
-        };
         let meta = &volume.metadata;
-        self.deps
-            .write_event("PersistentVolume", meta, Level::Warning, reason, message);
-    }
-
-    /// Whether the JSON contains this node's name. Most objects belong to other nodes, and this check avoids decoding
-    /// them.
-    fn mentions_node(&self, json: &Bytes) -> bool {
-        let quoted_name = format!("\"{}\"", self.deps.node);
-        memmem::find(json, quoted_name.as_bytes()).is_some()
-    }
-
-    /// Creates the folder for a claim that was assigned to this node, and then creates the PersistentVolume. If the
-    /// claim's volume is moving here from another node, starts its download instead.
-    async fn provision(&self, json: &Bytes) -> Result<(), String> {
-        let Ok(claim) = serde_json::from_slice::<PersistentVolumeClaim>(json) else {
-            return Ok(());
-        };
-        if !should_provision(&claim, &self.deps.node) {
-            return Ok(());
+        if meta.deletion_timestamp.is_none() {
+            return self.check_volume(state, volume, folder).await;
         }
-        let volume_name = local_path::volume_name(&claim.metadata);
-        if let Some(move_id) = parse_move_id(&claim.metadata, RESTORE) {
-            self.moves.start_download(&claim.metadata, move_id);
-            return Ok(());
-        }
-        let class = class_name(&claim).unwrap_or_default();
-        let class = self.deps.storage_class(class).await?;
-        let folder = local_path::folder_name(&volume_name, &claim.metadata);
-        let size = local_path::size_limit_for_claim(&claim, &class);
-        let created = self.deps.runtime.make_folder(&folder, size).await;
-        let path = created.map_err(|error| error.to_string())?;
-        let request = local_path::create_volume_request(&claim, &class, &self.deps.node, &path);
-        self.deps.submit(request).await.map(drop)
-    }
-
-    /// Handles a volume that is being deleted: removes the folder if the reclaim policy requires it, and then removes
-    /// the volume's finalizer. If the volume is moving to another node, also starts its upload or removes the old local
-    /// copy.
-    async fn reclaim(&self, record: &Record) -> Result<(), String> {
-        let Ok(mut volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
-            return Ok(());
-        };
-        volume.metadata.resource_version = Some(record.mod_revision.to_string());
-        self.moves.reconcile(&volume);
-        let Some(folder_action) = folder_action(&volume, &self.deps.node) else {
-            return Ok(());
-        };
-        if let (FolderAction::Remove, Some(folder)) = (folder_action, folder_of(&volume)) {
-            let removed = self.deps.runtime.remove_folder(folder).await;
-            removed.map_err(|error| error.to_string())?;
-        }
-        self.deps
-            .submit(local_path::remove_finalizer_request(&volume))
-            .await
-            .map(drop)
-    }
-
-    /// Writes a warning Event about a volume or a claim.
-    fn report_failure(&self, json: &Bytes, message: &str) {
-        let Ok(object) = serde_json::from_slice::<serde_json::Value>(json) else {
-            return;
-        };
-        let Ok(meta) = serde_json::from_value(object["metadata"].clone()) else {
-            return;
-        };
-        let is_claim = object["kind"] == "PersistentVolumeClaim";
-        let (kind, reason) = if is_claim {
-            ("PersistentVolumeClaim", "ProvisioningFailed")
-        } else {
-            ("PersistentVolume", "VolumeFailedDelete")
-        };
-        self.deps
-            .write_event(kind, &meta, Level::Warning, reason, message);
+        let record = self.catalog.get(folder);
+        let owns_folder = record.is_none_or(|record| meta.name.as_ref() == Some(&record.volume));
+        self.reclaim(volume, folder, owns_folder).await
     }
 }

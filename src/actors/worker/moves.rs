@@ -1,15 +1,16 @@
-//! [`Moves`] copies volumes between this node's disk and the object store. It uploads a volume before this machine is
-//! terminated, and downloads a volume that moves to this node.
+//! Copies volumes between this node's disk and the object store. It uploads a volume before this machine is terminated,
+//! and downloads a volume that moves to this node.
 //!
 //! `control/volumes/follow.rs` decides which volumes move. `folders.rs` reads that decision from the cluster's state
 //! and calls this module. Each copy is a separate task, because a copy can take minutes. A copy is retried until it
 //! succeeds or the move is cancelled. A move's id is the time at which the move was requested.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::cell::Cell;
+use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -17,20 +18,22 @@ use kagero_control::Level;
 use kagero_control::volumes::local_path::{
     self, pending_move_id, saved_object_name, saved_volumes_folder, should_provision,
 };
-use kagero_env::objects::Objects;
-use kagero_env::volumes::VolumeStore;
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::pods::{is_terminated, node_name};
 use kagero_resource::cache::storage::{
-    FORMER_NODE, RESTORE, SAVED, annotation, claims_of, class_name, folder_node, follows_pods,
-    parse_move_id,
+    AWAITS_SNAPSHOT, RESTORE, SAVED, annotation, claims_of, class_name, folder_name_of,
+    folder_node, follows_pods, parse_move_id,
 };
 use kagero_store::View;
 use memchr::memmem;
+use rand::RngCore;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
-use super::volume_support::{DecodeLimiter, Dependencies, folder_of};
+use super::folders::catalog::{FolderRecord, Standing};
+use super::folders::provision::{new_record, next_folder};
+use super::folders::state::{claim_key, claim_of, volume_key};
+use super::volume_support::NodeVolumes;
 
 /// The delay before a failed operation is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -39,18 +42,10 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 const DOWNLOAD_FAILURES_MAX: u32 = 10;
 /// How often a move checks whether its next step can begin.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// An upload without progress for this long is reported. Even the 15 s of a plain shutdown leave time for that.
+const STALL_TIME: Duration = Duration::from_secs(5);
 /// Searching a text in an object is about this many times faster than decoding the object.
 const SEARCH_SPEEDUP: usize = 64;
-
-/// Starts the tasks that move volumes, and ensures that the same task does not run twice at the same time.
-#[derive(Clone)]
-pub(super) struct Moves {
-    deps: Dependencies,
-    /// The names of the running tasks.
-    running_tasks: Rc<RefCell<BTreeSet<String>>>,
-    /// Clients can start any number of moves, and each move reads its objects again and again.
-    limiter: DecodeLimiter,
-}
 
 /// Reads an object from this node's copy of the state; `None` if it is absent or unreadable.
 fn read_object<T: DeserializeOwned>(view: &View, key: &str) -> Option<T> {
@@ -60,14 +55,6 @@ fn read_object<T: DeserializeOwned>(view: &View, key: &str) -> Option<T> {
 /// The size of a stored object; 0 if it is absent.
 fn stored_bytes(view: &View, key: &str) -> usize {
     view.get(key).map_or(0, |record| record.value.len())
-}
-
-/// Reads a volume, with its `resourceVersion` set for a conditional write.
-fn read_volume(view: &View, name: &str) -> Option<PersistentVolume> {
-    let key = format!("persistentvolumes//{name}");
-    let mut volume: PersistentVolume = read_object(view, &key)?;
-    volume.metadata.resource_version = Some(view.get(&key)?.mod_revision.to_string());
-    Some(volume)
 }
 
 /// Whether `node` has a volume that must move with its pods and is not uploaded yet. If so, the node's machine should
@@ -99,123 +86,76 @@ fn must_move_with_pods(view: &View, volume: &PersistentVolume) -> Option<bool> {
     Some(follows_pods(&claim, class.as_ref(), volume))
 }
 
-impl Moves {
-    pub(super) fn new(deps: Dependencies) -> Self {
-        Self {
-            deps,
-            running_tasks: Rc::default(),
-            limiter: DecodeLimiter::default(),
-        }
-    }
-
-    /// Waits until the object with this key may be decoded, and returns the state at that time.
-    async fn view_for_decoding(&self, key: &str) -> Option<View> {
-        let bytes = stored_bytes(&self.deps.view().await?, key);
-        self.limiter.wait(bytes).await;
-        self.deps.view().await
-    }
-
-    /// Spawns a task, unless a task with the same name is already running.
-    fn spawn_once(&self, name: String, work: impl Future<Output = ()> + 'static) {
-        if !self.running_tasks.borrow_mut().insert(name.clone()) {
-            return;
-        }
-        let running_tasks = self.running_tasks.clone();
-        kagero_env::task::spawn(async move {
-            work.await;
-            running_tasks.borrow_mut().remove(&name);
-        });
-    }
-
-    /// Uploads the volume if it is leaving this node. Removes the old local copies if the volume has already left.
-    pub(super) fn reconcile(&self, volume: &PersistentVolume) {
-        let name = volume.metadata.name.clone().unwrap_or_default();
-        if let Some(move_id) = pending_move_id(volume, &self.deps.node) {
-            let moves = self.clone();
-            let task_name = format!("save {name} {move_id}");
-            self.spawn_once(task_name, async move { moves.save(&name, move_id).await });
-        } else if annotation(&volume.metadata, FORMER_NODE) == Some(self.deps.node.as_str()) {
-            let (moves, volume) = (self.clone(), volume.clone());
-            let task_name = format!("clean {name}");
-            self.spawn_once(task_name, async move {
-                moves.remove_stale_copies(&name, &volume).await;
-            });
-        }
+impl NodeVolumes {
+    /// Starts to upload a volume that is leaving this node.
+    pub(super) fn start_saving(&self, name: &str, move_id: u64) {
+        let (this, name) = (self.clone(), name.to_owned());
+        let task_name = format!("save {name} {move_id}");
+        self.spawn_once(task_name, async move { this.save(&name, move_id).await });
     }
 
     /// Starts to download the data that another node has saved for a claim, in order to create the claim's volume here.
-    pub(super) fn start_download(&self, claim: &ObjectMeta, move_id: u64) {
-        let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
-        let key = ObjectKey::new(or_empty(&claim.namespace), or_empty(&claim.name));
-        let moves = self.clone();
-        let task_name = format!("fetch {key} {move_id}");
-        self.spawn_once(task_name, async move {
-            moves.download_until_done(&key, move_id).await;
+    pub(super) fn start_download(&self, claim: &ObjectKey, move_id: u64) {
+        let (this, key) = (self.clone(), claim.clone());
+        self.spawn_once(format!("fetch {key} {move_id}"), async move {
+            this.download_until_done(&key, move_id).await;
         });
-    }
-
-    /// Returns the object store and the local volume store. A move needs both.
-    fn stores(&self) -> Result<(&dyn Objects, &VolumeStore), String> {
-        let objects = self.deps.objects.as_deref();
-        let objects = objects.ok_or("this node has no object store; start it with --snapshots")?;
-        let volumes = self.deps.runtime.volume_store();
-        Ok((
-            objects,
-            volumes.ok_or("its container runtime keeps no volumes")?,
-        ))
     }
 
     /// Uploads a volume. Retries until that succeeds or the move is cancelled.
     async fn save(&self, name: &str, move_id: u64) {
-        let mut last_error = String::new();
-        while let Some((view, volume)) = self.volume_to_save(name, move_id).await {
-            let Some(claim) = claim_of(&volume) else {
+        while let Some((view, volume)) = self.volume_to_save(name, move_id) {
+            let (Some(claim), Some(folder)) = (claim_of(&volume), folder_name_of(&volume)) else {
+                sleep(RETRY_DELAY).await;
+                continue;
+            };
+            if !self.is_unused_or_sleep(&view, &claim).await {
+                continue;
+            }
+            drop(view);
+            let start_time = Instant::now();
+            let bytes = match self.upload(name, folder, &claim, move_id).await {
+                Ok(bytes) => bytes,
+                Err(error) => {
+                    let message = format!("Cannot save volume {name}, so it stays here: {error}");
+                    self.report_on_claim(&claim, Level::Warning, "VolumeNotSaved", &message);
+                    sleep(RETRY_DELAY).await;
+                    continue;
+                }
+            };
+            // Check again: a force-deleted pod may have started a container during the upload.
+            let Some((view, _)) = self.volume_to_save(name, move_id) else {
                 return;
             };
             if !self.is_unused_or_sleep(&view, &claim).await {
                 continue;
             }
-            let start_time = Instant::now();
-            match self.upload(&view, &volume, &claim, move_id).await {
-                Ok(bytes) => {
-                    // Check again: a force-deleted pod may have started a container during the upload.
-                    let Some((view, _)) = self.volume_to_save(name, move_id).await else {
-                        return;
-                    };
-                    if !self.is_unused_or_sleep(&view, &claim).await {
-                        continue;
-                    }
-                    let seconds = start_time.elapsed().as_secs_f64();
-                    tracing::info!(volume = name, bytes, seconds, "saved a volume");
-                    let megabytes = bytes / 1_000_000;
-                    let message = format!(
-                        "Saved volume {name} to the object store: {megabytes} MB, packed, in {seconds:.1} s"
-                    );
-                    if self.record_saved(name, move_id).await {
-                        self.write_event(&claim, Level::Normal, "VolumeSaved", &message);
-                    }
-                    return;
-                }
-                Err(error) => {
-                    tracing::warn!(volume = name, error, "cannot save a volume");
-                    if last_error != error {
-                        let message =
-                            format!("Cannot save volume {name}, so it stays here: {error}");
-                        self.write_event(&claim, Level::Warning, "VolumeNotSaved", &message);
-                        last_error = error;
-                    }
-                    sleep(RETRY_DELAY).await;
-                }
+            let (megabytes, seconds) = (bytes / 1_000_000, start_time.elapsed().as_secs_f64());
+            let hand_over =
+                |record: &mut FolderRecord| record.standing = Standing::HandedOver { move_id };
+            if let Err(error) = self
+                .catalog
+                .update(folder, Standing::Current, hand_over)
+                .await
+            {
+                // The move goes on: the disk may be about to vanish, and then the data would be lost.
+                let message = format!(
+                    "A restored cluster may take the old copy on this node for the newest: {error}"
+                );
+                self.report_on_claim(&claim, Level::Warning, "FolderFailed", &message);
             }
+            let message = format!(
+                "Saved volume {name} to the object store: {megabytes} MB, packed, in {seconds:.1} s"
+            );
+            return self.record_saved(name, move_id, &claim, &message).await;
         }
     }
 
     /// Returns the current state and the volume, if this node must still save the volume for this move.
-    async fn volume_to_save(&self, name: &str, move_id: u64) -> Option<(View, PersistentVolume)> {
-        let key = format!("persistentvolumes//{name}");
-        let view = self.view_for_decoding(&key).await?;
-        let volume = read_volume(&view, name)?;
-        (pending_move_id(&volume, &self.deps.node) == Some(move_id)).then_some((view, volume))
+    fn volume_to_save(&self, name: &str, move_id: u64) -> Option<(View, Rc<PersistentVolume>)> {
+        let state = self.state();
+        let volume = state.volumes.get(&volume_key(name))?.clone();
+        (pending_move_id(&volume, &self.deps.node) == Some(move_id)).then_some((state.view, volume))
     }
 
     /// Returns true if no pod uses the claim. Otherwise sleeps briefly and returns false, so that the caller can retry.
@@ -272,97 +212,106 @@ impl Moves {
         Ok(false)
     }
 
-    /// Packs the volume's folder and uploads it. Returns the number of bytes sent.
+    /// Packs the folder of the volume `name` and uploads it. Returns the number of bytes sent.
     async fn upload(
         &self,
-        view: &View,
-        volume: &PersistentVolume,
+        name: &str,
+        folder: &str,
         claim: &ObjectMeta,
         move_id: u64,
     ) -> Result<u64, String> {
-        let (objects, volumes) = self.stores()?;
-        let folder = folder_of(volume).ok_or("the volume has no folder")?;
-        let object = saved_data_name(view, claim, move_id)?;
-        let sent = objects.upload(&object, volumes.pack_folder(folder));
-        sent.await.map_err(|error| error.to_string())
+        let (objects, volumes) = (self.objects()?, self.volume_store()?);
+        // An old copy must not get a new generation by moving.
+        if let Some(record) = self.catalog.get(folder)
+            && record.standing != (Standing::HandedOver { move_id })
+        {
+            if let Some(objection) = record.objection(folder) {
+                return Err(objection);
+            }
+            if record.generation >= move_id {
+                return Err("the leader has yet to give the move a new id".to_owned());
+            }
+        }
+        let object = saved_data_name(&self.state().view, claim, move_id)?;
+        let progress_at = Rc::new(Cell::new(Instant::now()));
+        let progress = progress_at.clone();
+        let pieces = volumes
+            .pack_folder(folder)
+            .inspect(move |_| progress.set(Instant::now()));
+        tokio::select! {
+            biased;
+            sent = objects.upload(&object, pieces.boxed_local()) => sent.map_err(|error| error.to_string()),
+            never = self.report_stalls(name, claim, objects.url(), &progress_at) => match never {},
+        }
     }
 
-    /// Records in the cluster's state that the volume is saved. Returns false if the move was cancelled in the
-    /// meantime.
-    async fn record_saved(&self, name: &str, move_id: u64) -> bool {
-        while let Some((_, volume)) = self.volume_to_save(name, move_id).await {
+    /// Reports an upload that has stalled. A store that drops packets gives no error before the machine is gone.
+    async fn report_stalls(
+        &self,
+        name: &str,
+        claim: &ObjectMeta,
+        store: &str,
+        progress_at: &Cell<Instant>,
+    ) -> Infallible {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            if progress_at.get().elapsed() >= STALL_TIME {
+                let message = format!(
+                    "Volume {name} is not saved yet: {store} has taken no data for {} s. The node keeps trying",
+                    STALL_TIME.as_secs()
+                );
+                self.report_on_claim(claim, Level::Warning, "VolumeNotSaved", &message);
+            }
+        }
+    }
+
+    /// Records in the cluster's state that the volume is saved, and then writes `message` as an Event. Returns once this
+    /// node's state shows that, or that the move was cancelled.
+    async fn record_saved(&self, name: &str, move_id: u64, claim: &ObjectMeta, message: &str) {
+        let mut is_recorded = false;
+        while let Some((_, volume)) = self.volume_to_save(name, move_id) {
+            // The write is repeated even after a success, because a recovery may undo it.
             match self
                 .deps
                 .submit(local_path::mark_saved_request(&volume, move_id))
                 .await
             {
-                Ok(true) => return true,
-                Ok(false) => {}
-                Err(error) => {
-                    tracing::warn!(
-                        volume = name,
-                        error,
-                        "cannot tell the leader that a volume is saved"
+                Ok(true) if !is_recorded => {
+                    is_recorded = true;
+                    tracing::info!(volume = name, "{message}");
+                    self.deps.write_event(
+                        "PersistentVolumeClaim",
+                        claim,
+                        Level::Normal,
+                        "VolumeSaved",
+                        message,
                     );
                 }
+                Ok(_) => {}
+                Err(error) => self.warn_once(
+                    name,
+                    &format!("cannot tell the leader that the volume is saved: {error}"),
+                ),
             }
             sleep(POLL_INTERVAL).await;
-        }
-        false
-    }
-
-    /// Removes this node's outdated copies of a volume that has moved to another node.
-    async fn remove_stale_copies(&self, name: &str, volume: &PersistentVolume) {
-        let runtime = &self.deps.runtime;
-        let Some(store) = runtime.volume_store() else {
-            return;
-        };
-        // A folder's name ends with the id of the move that created the folder. Later moves have larger ids. The
-        // original folder has no id (`None`), which compares as smaller than every id.
-        let current_move_id = parse_move_id(&volume.metadata, RESTORE);
-        let move_id_of = |folder: &str| {
-            let end = folder.rsplit('_').next()?;
-            end.split('~').next()?.parse::<u64>().ok()
-        };
-        for folder in store.folders_of(name).await {
-            if move_id_of(&folder) >= current_move_id {
-                continue;
-            }
-            match runtime.remove_folder(&folder).await {
-                Ok(()) => tracing::info!(folder, "removed the copy of a volume that is elsewhere"),
-                Err(error) => tracing::warn!(folder, %error, "cannot remove the copy of a volume"),
-            }
         }
     }
 
     /// Downloads a claim's data. Retries until that succeeds or the move is cancelled.
     async fn download_until_done(&self, key: &ObjectKey, move_id: u64) {
-        let (mut last_error, mut failures) = (String::new(), 0);
-        while let Some((view, claim)) = self.claim_to_restore(key, move_id).await {
-            let name = local_path::volume_name(&claim.metadata);
-            // If a PersistentVolume with this name exists, wait. It is either the old volume, which will soon be
-            // deleted, or the new volume, which will soon be bound.
-            let has_volume = view.get(&format!("persistentvolumes//{name}")).is_some();
-            let result = if has_volume {
-                Ok(())
-            } else {
-                self.download(&view, &claim, move_id).await
-            };
-            let Err(error) = result else {
+        let mut failures = 0;
+        while let Some(claim) = self.claim_to_restore(key, move_id) {
+            let Err(error) = self.download(&claim, move_id).await else {
                 sleep(POLL_INTERVAL).await;
                 continue;
             };
-            tracing::warn!(%key, error, "cannot fetch a volume");
-            if last_error != error {
-                let message = format!("Cannot fetch its saved volume: {error}");
-                self.write_event(
-                    &claim.metadata,
-                    Level::Warning,
-                    "VolumeNotFetched",
-                    &message,
-                );
-                last_error = error;
-            }
+            let message = format!("Cannot fetch its saved volume: {error}");
+            self.report_on_claim(
+                &claim.metadata,
+                Level::Warning,
+                "VolumeNotFetched",
+                &message,
+            );
             failures += 1;
             if failures == DOWNLOAD_FAILURES_MAX {
                 failures = 0;
@@ -379,62 +328,42 @@ impl Moves {
         }
     }
 
-    /// Returns the current state and the claim, if this node must still restore the claim's volume for this move.
-    async fn claim_to_restore(
-        &self,
-        key: &ObjectKey,
-        expected_move_id: u64,
-    ) -> Option<(View, PersistentVolumeClaim)> {
-        let store_key = format!("persistentvolumeclaims/{}/{}", key.namespace, key.name);
-        let view = self.view_for_decoding(&store_key).await?;
-        let mut claim: PersistentVolumeClaim = read_object(&view, &store_key)?;
-        claim.metadata.resource_version = Some(view.get(&store_key)?.mod_revision.to_string());
-        let is_wanted = should_provision(&claim, &self.deps.node)
-            && parse_move_id(&claim.metadata, RESTORE) == Some(expected_move_id);
-        is_wanted.then_some((view, claim))
+    /// Returns the claim, if this node must still create the claim's volume for this move.
+    fn claim_to_restore(&self, key: &ObjectKey, move_id: u64) -> Option<Rc<PersistentVolumeClaim>> {
+        let state = self.state();
+        let claim = state.claims.get(&claim_key(key))?;
+        let volume = volume_key(&local_path::volume_name(&claim.metadata));
+        let is_wanted = should_provision(claim, &self.deps.node)
+            && parse_move_id(&claim.metadata, RESTORE) == Some(move_id)
+            && state.view.get(&volume).is_none();
+        is_wanted.then(|| claim.clone())
     }
 
     /// Downloads a claim's data into a new folder, and creates the PersistentVolume for that folder.
-    async fn download(
-        &self,
-        view: &View,
-        claim: &PersistentVolumeClaim,
-        move_id: u64,
-    ) -> Result<(), String> {
-        let (objects, volumes) = self.stores()?;
-        let meta = &claim.metadata;
-        let volume = local_path::volume_name(meta);
-        let folder = local_path::folder_name(&volume, meta);
-        let class = self
-            .deps
-            .storage_class(class_name(claim).unwrap_or_default())
-            .await?;
+    async fn download(&self, claim: &PersistentVolumeClaim, move_id: u64) -> Result<(), String> {
+        let folder = next_folder(&claim.metadata);
+        let class = self.state().class_of(claim).await?;
         let size = local_path::size_limit_for_claim(claim, &class);
-        let path = if volumes.has_folder(&folder) {
-            // The folder is complete. Only the PersistentVolume is missing.
-            volumes.make_folder(&folder, size).await
-        } else {
+        // An existing folder is complete, and keeps its record. Only the PersistentVolume is missing.
+        if !self.volume_store()?.has_folder(&folder) {
             let start_time = Instant::now();
-            let object = saved_data_name(view, meta, move_id)?;
-            let download = objects.download(&object).await;
-            let download = download.map_err(|error| error.to_string())?;
-            let pieces = download.ok_or_else(|| format!("{} has no {object}", objects.url()))?;
-            let path = volumes.unpack_folder(&folder, size, pieces).await;
-            tracing::info!(
-                volume,
-                seconds = start_time.elapsed().as_secs_f64(),
-                "fetched a volume"
-            );
-            path
-        };
-        let path = path.map_err(|error| error.to_string())?;
-        let request = local_path::create_volume_request(claim, &class, &self.deps.node, &path);
+            let object = saved_data_name(&self.state().view, &claim.metadata, move_id)?;
+            let copy = self.deps.entropy.clone().next_u64();
+            self.fetch(
+                &object,
+                &folder,
+                new_record(claim, Standing::Arrived { copy }),
+                size,
+            )
+            .await?;
+            let seconds = start_time.elapsed().as_secs_f64();
+            tracing::info!(folder, seconds, "fetched a volume");
+        }
+        let path = self.make_folder(&folder, size).await?;
+        let (node, extra) = (&self.deps.node, Some((AWAITS_SNAPSHOT, "true")));
+        let request =
+            local_path::create_annotated_volume_request(claim, &class, node, &path, extra);
         self.deps.submit(request).await.map(drop)
-    }
-
-    fn write_event(&self, claim: &ObjectMeta, level: Level, reason: &str, message: &str) {
-        self.deps
-            .write_event("PersistentVolumeClaim", claim, level, reason, message);
     }
 }
 
@@ -444,15 +373,4 @@ fn saved_data_name(view: &View, claim: &ObjectMeta, move_id: u64) -> Result<Stri
         saved_volumes_folder(view).ok_or("the cluster has no namespace kube-system yet")?;
     let uid = claim.uid.as_deref().unwrap_or_default();
     Ok(saved_object_name(&folder, uid, move_id))
-}
-
-/// The claim that a volume belongs to.
-fn claim_of(volume: &PersistentVolume) -> Option<ObjectMeta> {
-    let claim_ref = volume.spec.as_ref()?.claim_ref.as_ref()?;
-    Some(ObjectMeta {
-        namespace: claim_ref.namespace.clone(),
-        name: claim_ref.name.clone(),
-        uid: claim_ref.uid.clone(),
-        ..ObjectMeta::default()
-    })
 }

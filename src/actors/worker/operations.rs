@@ -14,6 +14,7 @@ use kagero_env::runtime::{ContainerRuntime, ListError, PullError, StartError};
 use kagero_resource::limits::without_middle;
 
 use super::checks::check;
+use super::folders::catalog::check_before_start;
 
 /// The time limit for starting or removing a container or a sandbox, and for other short operations. Even a busy
 /// container runtime needs only seconds.
@@ -102,6 +103,9 @@ async fn perform(
 ) -> Outcome {
     match operation {
         Operation::WriteVolumes { pod, volumes } => {
+            if let Err(objection) = check_before_start(runtime, &volumes).await {
+                return failed_outcome(Failure::Other, &objection);
+            }
             outcome_of(runtime.write_volumes(&pod, &volumes).await)
         }
         Operation::StartSandbox(spec) => match runtime.start_sandbox(&spec).await {

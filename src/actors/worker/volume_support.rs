@@ -1,25 +1,30 @@
 //! Helpers for `folders.rs` and `moves.rs`: access to the cluster's state, to the disk and to the object store.
 
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use actix::Recipient;
-use k8s_openapi::api::core::v1::PersistentVolume;
-use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_control::{EventSource, Level, event};
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
 use kagero_env::objects::Objects;
 use kagero_env::runtime::ContainerRuntime;
+use kagero_env::volumes::VolumeStore;
 use kagero_env::worker_threads::LONG_BYTES_MIN;
-use kagero_store::View;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
+use tokio::time::Instant;
 
-use crate::protocol::messages::{Consistency, GetView, Submit, Watch};
+use super::folders::catalog::{Catalog, FolderRecord};
+use super::folders::state::{State, key_of};
+use crate::protocol::messages::{GetView, Submit, Watch};
 
-/// The delay between attempts to read the state while this node has not joined a cluster yet.
-const JOIN_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How many subjects' last messages are remembered. Beyond that, a message may be repeated.
+const REPORTED_SUBJECTS_MAX: usize = 10_000;
+/// After this time, a problem that is seen again is reported again.
+const REPEAT_DELAY: Duration = Duration::from_secs(600);
 /// The pause for each [`LONG_BYTES_MIN`] bytes of decoded objects. Decoding them takes about half of this time.
 const DECODE_PAUSE: Duration = Duration::from_millis(2);
 
@@ -50,9 +55,9 @@ pub struct Dependencies {
     pub runtime: Rc<dyn ContainerRuntime>,
     /// The object store, which holds volumes while they move between nodes.
     pub objects: Option<Rc<dyn Objects>>,
-    /// Returns this node's copy of the cluster's state.
+    /// Returns this node's copy of the cluster's state, for `FolderProvisioner`.
     pub read: Recipient<GetView>,
-    /// Reports changes of the state.
+    /// Reports changes of the state, for `FolderProvisioner`.
     pub watch: Recipient<Watch>,
     /// Submits writes to the cluster.
     pub submit: Recipient<Submit>,
@@ -63,32 +68,6 @@ pub struct Dependencies {
 }
 
 impl Dependencies {
-    /// Waits until this node has a copy of the state, and returns the copy. Returns `None` if the node is stopping.
-    pub(super) async fn view(&self) -> Option<View> {
-        loop {
-            match self
-                .read
-                .send(GetView(Consistency::AtLeast(0)))
-                .await
-                .ok()?
-            {
-                Ok(view) => return Some(view),
-                Err(_) => tokio::time::sleep(JOIN_RETRY_DELAY).await,
-            }
-        }
-    }
-
-    /// Reads the StorageClass with this name.
-    pub(super) async fn storage_class(&self, name: &str) -> Result<StorageClass, String> {
-        let view = self.read.send(GetView(Consistency::AtLeast(0))).await;
-        let view = view.ok().and_then(Result::ok);
-        let key = format!("storageclasses.storage.k8s.io//{name}");
-        let record = view.as_ref().and_then(|view| view.get(&key));
-        let record =
-            record.ok_or_else(|| format!("storageclass.storage.k8s.io {name:?} not found"))?;
-        serde_json::from_slice(&record.value).map_err(|error| error.to_string())
-    }
-
     /// Submits a write, and returns whether it was applied. A missing object or a conflict gives `Ok(false)`.
     pub(super) async fn submit(&self, request: kagero_resource::Request) -> Result<bool, String> {
         let replies = self.submit.send(Submit(vec![request])).await;
@@ -121,10 +100,158 @@ impl Dependencies {
     }
 }
 
-/// The name of a volume's folder.
-pub(super) fn folder_of(volume: &PersistentVolume) -> Option<&str> {
-    let source = volume.spec.as_ref()?.local.as_ref()?;
-    source.path.rsplit('/').next()
+/// What the tasks that manage this node's volumes share. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct NodeVolumes {
+    pub(super) deps: Rc<Dependencies>,
+    pub(super) catalog: Rc<Catalog>,
+    pub(super) newest_state: Rc<RefCell<State>>,
+    /// Notified when the state should be compared with the disk again.
+    pub(super) changed: Rc<Notify>,
+    /// Clients can start any number of moves, and each move reads its objects again and again.
+    pub(super) limiter: DecodeLimiter,
+    /// The names of the tasks of `folders/owner.rs` that have found another owner.
+    pub(super) lost_moves: Rc<RefCell<BTreeSet<String>>>,
+    running_tasks: Rc<RefCell<BTreeSet<String>>>,
+    /// The last message about each subject, and when it was given.
+    reported: Rc<RefCell<BTreeMap<String, (String, Instant)>>>,
+}
+
+impl NodeVolumes {
+    pub(super) fn new(deps: Dependencies) -> Self {
+        Self {
+            catalog: Rc::new(Catalog::new(&*deps.runtime)),
+            deps: Rc::new(deps),
+            newest_state: Rc::default(),
+            changed: Rc::default(),
+            limiter: DecodeLimiter::default(),
+            lost_moves: Rc::default(),
+            running_tasks: Rc::default(),
+            reported: Rc::default(),
+        }
+    }
+
+    /// The newest state that this node has seen. It is empty before the first one.
+    pub(super) fn state(&self) -> State {
+        self.newest_state.borrow().clone()
+    }
+
+    /// The time in the unit of generations and move ids.
+    pub(super) fn now_seconds(&self) -> u64 {
+        u64::try_from(self.deps.clock.wall_time().as_second()).unwrap_or_default()
+    }
+
+    pub(super) fn objects(&self) -> Result<&dyn Objects, &'static str> {
+        let objects = self.deps.objects.as_deref();
+        objects.ok_or("this node has no object store; start it with --snapshots")
+    }
+
+    pub(super) fn volume_store(&self) -> Result<&VolumeStore, &'static str> {
+        let store = self.deps.runtime.volume_store();
+        store.ok_or("its container runtime keeps no volumes")
+    }
+
+    /// Creates a folder, unless it exists. Returns its path.
+    pub(super) async fn make_folder(
+        &self,
+        folder: &str,
+        size: Option<u64>,
+    ) -> Result<String, String> {
+        let path = self.deps.runtime.make_folder(folder, size).await;
+        path.map_err(|error| error.to_string())
+    }
+
+    pub(super) async fn remove_folder(&self, folder: &str) -> Result<(), String> {
+        let removed = self.deps.runtime.remove_folder(folder).await;
+        removed.map_err(|error| error.to_string())
+    }
+
+    /// Spawns a task, unless a task with the same name is running. When it has ended, the state is compared with the
+    /// disk again.
+    pub(super) fn spawn_once(&self, name: String, work: impl Future<Output = ()> + 'static) {
+        if !self.running_tasks.borrow_mut().insert(name.clone()) {
+            return;
+        }
+        let this = self.clone();
+        kagero_env::task::spawn(async move {
+            work.await;
+            this.running_tasks.borrow_mut().remove(&name);
+            this.changed.notify_one();
+        });
+    }
+
+    pub(super) fn is_running(&self, task_name: &str) -> bool {
+        self.running_tasks.borrow().contains(task_name)
+    }
+
+    /// Whether `message` differs from the last one about `subject`, or that one is old.
+    fn is_news(&self, subject: String, message: &str) -> bool {
+        let mut reported = self.reported.borrow_mut();
+        if reported.len() >= REPORTED_SUBJECTS_MAX {
+            reported.clear();
+        }
+        let is_repeated =
+            |(last, at): &(String, Instant)| last == message && at.elapsed() < REPEAT_DELAY;
+        let is_news = !reported.get(&subject).is_some_and(is_repeated);
+        if is_news {
+            reported.insert(subject, (message.to_owned(), Instant::now()));
+        }
+        is_news
+    }
+
+    /// Logs a problem that has no object for an Event, unless it was the last one of its subject.
+    pub(super) fn warn_once(&self, subject: &str, message: &str) {
+        if self.is_news(subject.to_owned(), message) {
+            tracing::warn!(subject, "{message}");
+        }
+    }
+
+    /// Writes an Event and a line of the log, unless they would repeat the object's last ones with this reason.
+    pub(super) fn report(
+        &self,
+        kind: &'static str,
+        meta: &ObjectMeta,
+        level: Level,
+        reason: &str,
+        message: &str,
+    ) {
+        let (object, uid) = (key_of(meta), meta.uid.as_deref().unwrap_or_default());
+        if !self.is_news(format!("{kind} {object} {uid} {reason}"), message) {
+            return;
+        }
+        match level {
+            Level::Normal => tracing::info!(%object, reason, "{message}"),
+            Level::Warning => tracing::warn!(%object, reason, "{message}"),
+        }
+        self.deps.write_event(kind, meta, level, reason, message);
+    }
+
+    pub(super) fn report_on_claim(
+        &self,
+        claim: &ObjectMeta,
+        level: Level,
+        reason: &str,
+        message: &str,
+    ) {
+        self.report("PersistentVolumeClaim", claim, level, reason, message);
+    }
+
+    /// Reports on the claim that a record names. The claim may not exist.
+    pub(super) fn report_on_record(
+        &self,
+        record: &FolderRecord,
+        level: Level,
+        reason: &str,
+        message: &str,
+    ) {
+        let claim = ObjectMeta {
+            namespace: Some(record.claim.namespace.clone()),
+            name: Some(record.claim.name.clone()),
+            uid: Some(record.claim_uid.clone()),
+            ..ObjectMeta::default()
+        };
+        self.report_on_claim(&claim, level, reason, message);
+    }
 }
 
 #[cfg(test)]
@@ -133,7 +260,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn tasks_that_decode_large_objects_take_turns() {
-        let (limiter, start) = (DecodeLimiter::default(), tokio::time::Instant::now());
+        let (limiter, start) = (DecodeLimiter::default(), Instant::now());
         limiter.wait(1_000).await;
         assert_eq!(start.elapsed(), Duration::ZERO);
         futures::future::join_all((0..10).map(|_| limiter.wait(LONG_BYTES_MIN))).await;

@@ -33,6 +33,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, ResourceRequirements};
+use kagero_resource::ObjectKey;
 use kagero_resource::cache::pods::{Requests, ephemeral_containers};
 use kagero_resource::cache::reads::ReadTarget;
 use slot::Backoff;
@@ -54,6 +55,8 @@ pub(super) struct StepContext<'a> {
     /// Whether unique pods (pods that must never run on two nodes at once) may start, because no other node runs them.
     pub(super) may_start_unique: bool,
     pub(super) render_limiter: &'a mut RenderLimiter,
+    /// The name of a pod that must end before this pod starts, because it may still write to this pod's volume.
+    pub(super) stopping_writer: Option<String>,
 }
 
 /// The fields of an [`EventContent`](super::checks::EventContent): whether it is a warning, the reason and the message.
@@ -274,6 +277,21 @@ impl PodState {
     pub(super) fn is_deleted(&self) -> bool {
         let assignment = self.desired.as_ref();
         assignment.is_some_and(|a| a.pod.metadata.deletion_timestamp.is_some())
+    }
+
+    /// Whether the pod is meant to end, but still has a container that runs or is being started.
+    pub(super) fn is_stopping(&self) -> bool {
+        let is_start = |entry: &InFlight| matches!(entry, InFlight::Start(_));
+        (!self.is_active() || self.is_deleted())
+            && (self.all_slots().any(Slot::is_running) || self.in_flight.values().any(is_start))
+    }
+
+    /// Whether the pod may use this claim. A pod whose definition never reached this process may use any claim of its
+    /// namespace.
+    pub(super) fn may_use_claim(&self, claim: &ObjectKey) -> bool {
+        let is_unknown = self.desired.is_none() && self.spec_hashes.is_empty();
+        self.pod.namespace == claim.namespace
+            && (is_unknown || self.reads.contains(&ReadTarget::Claim(claim.clone())))
     }
 
     /// Whether the pod is completely removed and the leader no longer wants it.

@@ -413,6 +413,12 @@ impl PodState {
         if self.volumes_hash.is_none() {
             return false;
         }
+        if let Some(name) = &step.stopping_writer {
+            self.last_error = Some(format!(
+                "waiting for pod {name} to end, because it may still write to this pod's volume"
+            ));
+            return false;
+        }
         let attempt = self.sandbox_attempt;
         let context = self.context(assignment, step.node);
         if let Err(error) = render::check_handler(&context) {

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume};
 use kagero_resource::ObjectKey;
 use kagero_resource::cache::reads::ReadTarget;
 
@@ -478,4 +478,43 @@ fn a_pod_without_its_definition_still_fails_after_its_deletion_is_undone() {
         }));
     }
     assert_eq!(world.pods["p"]["status"]["reason"], "OutOfdefinitions");
+}
+
+#[test]
+fn a_replacement_starts_on_a_folder_only_after_the_pod_before_it_has_ended() {
+    for has_restarted in [false, true] {
+        let mut world = World::new();
+        let volumes = r#"[{"name":"v","persistentVolumeClaim":{"claimName":"data"}}]"#;
+        let spec =
+            format!(r#"{{"containers":[{{"name":"c","image":"i:1"}}],"volumes":{volumes}}}"#);
+        let assign_only = |world: &mut World, uid: &str| {
+            world.pods.insert(uid.into(), pod_json(uid, &spec).unwrap());
+            let volume: PersistentVolume =
+                serde_json::from_value(json!({"spec": {"local": {"path": "/v"}}})).unwrap();
+            let target = ReadTarget::Claim(ObjectKey::new("default", "data"));
+            world.feed(Input::Desired(Desired {
+                leader_term: world.leader_term,
+                full: true,
+                maps: vec![(target, Some(Arc::new(volume.into())))],
+                upsert: vec![world.desired_pod(uid)],
+                ..Desired::default()
+            }));
+            world.feed(Input::Tick);
+        };
+        world.feed(world.inventory_input());
+        assign_only(&mut world, "old");
+        if has_restarted {
+            world.agent = Agent::new(node());
+            world.feed(world.inventory_input());
+        }
+        world.hanging_operation = Some("stop-container".to_owned());
+        assign_only(&mut world, "new");
+        let status = world.pods["new"]["status"].to_string();
+        assert!(status.contains("waiting for pod old to end"), "{status}");
+        world.hanging_operation = None;
+        world.exit_containers(|_| true, 0);
+        world.finish_hanging_operations("old");
+        world.feed(Input::Tick);
+        assert_eq!(world.pods["new"]["status"]["phase"], "Running");
+    }
 }

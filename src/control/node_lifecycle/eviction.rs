@@ -2,13 +2,15 @@
 //!
 //! The default delay differs from Kubernetes. When a node stops sending heartbeats, its pods are replaced after seconds
 //! instead of five minutes, because Kagero expects nodes to die. A pod can set a toleration to change this delay.
+//! A pod that can run on no other node is not replaced: it may well keep running, and its replacement could only wait.
 
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod, Taint};
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod, Taint};
 use kagero_resource::cache::nodes::is_ready;
 use kagero_resource::cache::pods::{is_terminated, is_terminating, is_unique};
+use kagero_resource::cache::storage::{bound_volume, claims_of, is_usable_on};
 use kagero_resource::cache::taints::{NOT_READY, UNREACHABLE, taints, tolerations};
 use kagero_resource::{Cache, Deletion, ObjectKey};
 use rand::RngCore;
@@ -22,6 +24,8 @@ const COMPONENT: &str = "taint-eviction-controller";
 const EVICTION_DELAY: Duration = Duration::from_secs(5);
 /// In a full outage (no node is ready), unready nodes keep their pods. This is the time until the next check.
 const OUTAGE_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How often to check whether a pod of an unready node can still run nowhere else.
+const HELD_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Evicts pods that do not tolerate the node's NoExecute taints, or whose toleration has expired.
 ///
@@ -70,6 +74,12 @@ pub(super) fn evict(
             if outcome.is_full() {
                 return;
             }
+            let has_own_delay = tolerations(pod, taint).next().is_some();
+            if is_due_to_health && !has_own_delay && is_held_by_volume(cache, key, pod_key, pod) {
+                // The claim may be deleted, or get another volume. Neither is a change of the node or the pod.
+                outcome.requeue_within(HELD_RETRY_DELAY);
+                continue;
+            }
             match toleration_duration(pod, taint, is_due_to_health) {
                 None => {}
                 Some(duration) if duration > elapsed => {
@@ -79,6 +89,24 @@ pub(super) fn evict(
             }
         }
     }
+}
+
+/// Whether the pod has a volume that no other node can use. A pod that is being deleted, or whose claim is, is not held.
+/// Neither is a pod by a volume that is made anew for its replacement.
+fn is_held_by_volume(cache: &Cache, node: &ObjectKey, key: &ObjectKey, pod: &Pod) -> bool {
+    let mut claims = claims_of(pod).filter(|claim_use| !claim_use.ephemeral);
+    !is_terminating(pod)
+        && claims.any(|claim_use| {
+            let key = ObjectKey::new(&key.namespace, claim_use.claim);
+            let claim = cache.get::<PersistentVolumeClaim>(&key);
+            let stays = claim.is_some_and(|claim| claim.metadata.deletion_timestamp.is_none());
+            bound_volume(cache, &key)
+                .filter(|_| stays)
+                .is_some_and(|volume| {
+                    let mut nodes = cache.list::<Node>();
+                    nodes.all(|(key, other)| is_usable_on(volume, other) == (key == node))
+                })
+        })
 }
 
 /// The node's NoExecute taint with this key. If the node does not have the taint yet, returns a new one.

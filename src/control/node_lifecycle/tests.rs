@@ -449,3 +449,47 @@ fn the_pods_of_a_node_are_evicted_in_batches() {
     world.settle(&[&NodeLifecycle]);
     assert!(world.pods().is_empty());
 }
+
+#[test]
+fn a_pod_stays_on_a_silent_node_while_its_volume_is_there() {
+    let mut world = world(&["n1", "n2"]);
+    world.patch(
+        "nodes//n1",
+        json!({"metadata": {"labels": {"disk": "yes"}}}),
+    );
+    for (name, operator) in [("held", "Exists"), ("shared", "NotIn")] {
+        let meta = json!({"name": name, "namespace": "default"});
+        let (modes, size) = (json!(["ReadWriteOnce"]), json!({"storage": "1Gi"}));
+        let values = (operator == "NotIn").then_some(["no"]);
+        let term =
+            json!({"matchExpressions": [{"key": "disk", "operator": operator, "values": values}]});
+        let spec = json!({
+            "accessModes": modes, "capacity": size, "local": {"path": "/data"}, "claimRef": meta,
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
+        });
+        world.create(
+            "persistentvolumes",
+            json!({"metadata": {"name": name}, "spec": spec}),
+        );
+        let spec =
+            json!({"accessModes": modes, "resources": {"requests": size}, "volumeName": name});
+        world.create(
+            "persistentvolumeclaims",
+            json!({"metadata": meta, "spec": spec}),
+        );
+        let claim_key = format!("persistentvolumeclaims/default/{name}");
+        world.merge(&claim_key, json!({"status": {"phase": "Bound"}}));
+        let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": name}});
+        let spec = json!({"containers": [{"name": "c", "image": "i"}], "volumes": [volume]});
+        world.create("pods", json!({"metadata": meta, "spec": spec}));
+        world.run_pod(name, "n1");
+    }
+    set_ready(&mut world, "n1", "Unknown");
+    world.advance_clock(Duration::from_secs(3_600));
+    world.settle(&[&NodeLifecycle]);
+    assert_eq!(world.names::<Pod>(), ["held"]);
+    assert!(requeue_after(&mut world).is_some());
+    world.delete("persistentvolumeclaims/default/held", "Background");
+    world.settle(&[&NodeLifecycle]);
+    assert!(world.pods().is_empty());
+}

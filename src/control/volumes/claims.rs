@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use k8s_openapi::api::storage::v1::StorageClass;
 use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
 use kagero_resource::cache::storage::{
-    CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RECREATED_AT, RESTORE, SAVED,
+    CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RECREATED_AT, RESTORE, RESTORE_FROM, SAVED,
     SELECTED_NODE, STORAGE_PROVISIONER, annotation, best_available_volume, bytes, class_name,
     class_of, default_class, folder_node, mismatch, phase, pods_using_claim, refers_to_claim,
     requested_bytes, volume_name, waits_for_first_consumer,
@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use super::super::kinds::has_finalizer;
 use super::super::patches::{remove_finalizers_patch, version_precondition};
 use super::super::{Controller, Level, Outcome, ReconcileError};
+use super::found::claim_generation;
 use super::{EventBuilder, WRITER, local_path, lost};
 
 /// The condition that says why a claim has no volume, or cannot use its volume. Kubernetes has no such condition; it
@@ -100,10 +101,13 @@ impl Controller for VolumeClaims {
             events: EventBuilder { now, entropy },
             outcome: Outcome::default(),
         };
-        match volume_name(claim) {
-            _ if claim.metadata.deletion_timestamp.is_some() => reconciler.finalize(),
-            Some(name) => reconciler.bind(name),
-            None => reconciler.find_or_provision_volume(),
+        if claim.metadata.deletion_timestamp.is_some() {
+            reconciler.finalize();
+        } else if !reconciler.handle_found_folders() {
+            match volume_name(claim) {
+                Some(name) => reconciler.bind(name),
+                None => reconciler.find_or_provision_volume(),
+            }
         }
         Ok(reconciler.outcome)
     }
@@ -204,6 +208,14 @@ impl ClaimReconciler<'_> {
         if self.advance_move(volume, &volume_key) {
             return;
         }
+        if phase(self.claim) == "Pending" && self.lacks_backup(volume) {
+            let message = format!(
+                "Its volume {} was not filled from the backup in {RESTORE_FROM}. Only a new folder can be filled, by a \
+                 node with a current Kagero. Create the claim again, or remove the annotation to use the volume as it is",
+                volume_key.name
+            );
+            return self.report_waiting(Level::Warning, "RestoreFailed", &message);
+        }
         let status = self.claim.status.as_ref();
         let reported_capacity = status.and_then(|status| status.capacity.as_ref());
         if phase(self.claim) != "Bound" || reported_capacity != spec.capacity.as_ref() {
@@ -261,6 +273,13 @@ impl ClaimReconciler<'_> {
         }
     }
 
+    /// Whether the claim asks for a backup's data, and its first volume was made without it.
+    fn lacks_backup(&self, volume: &PersistentVolume) -> bool {
+        annotation(&self.claim.metadata, RESTORE_FROM).is_some()
+            && annotation(&volume.metadata, RESTORE_FROM).is_none()
+            && claim_generation(self.claim, Some(volume)) == 0
+    }
+
     /// Removes the volume of a node that is gone, so that the next pod gets an empty volume.
     fn discard_lost_volume(
         &mut self,
@@ -271,7 +290,10 @@ impl ClaimReconciler<'_> {
         let event = self
             .events
             .claim_event(self.claim, Level::Warning, "VolumeRecreated", message);
-        let now = self.events.now.as_second().to_string();
+        // The time is the new folder's generation, which must grow even if the clock goes back.
+        let now = u64::try_from(self.events.now.as_second()).unwrap_or_default();
+        let generation = claim_generation(self.claim, Some(volume));
+        let now = now.max(generation.saturating_add(1)).to_string();
         let patch = json!({"metadata": {"annotations": {SELECTED_NODE: null, RECREATED_AT: now}}});
         let patch = WRITER.patch::<PersistentVolumeClaim>(self.key, patch);
         self.outcome.write(patch);
@@ -352,6 +374,7 @@ impl ClaimReconciler<'_> {
             selected_node_name.and_then(|name| self.cache.get::<Node>(&ObjectKey::new("", name)));
         // `spec.volumeName` is immutable, so a claim that already names a volume cannot take a different volume.
         if volume_name(self.claim).is_none()
+            && annotation(&self.claim.metadata, RESTORE_FROM).is_none()
             && let Some(volume) =
                 best_available_volume(self.cache, self.claim, node.map(|node| &**node))
         {
@@ -368,6 +391,11 @@ impl ClaimReconciler<'_> {
             return self.report_waiting(Level::Warning, "ProvisioningFailed", &message);
         };
         let provisioner = class.provisioner.as_str();
+        if provisioner != LOCAL_PATH && annotation(&self.claim.metadata, RESTORE_FROM).is_some() {
+            let message =
+                format!("{RESTORE_FROM} needs a StorageClass with the provisioner {LOCAL_PATH}");
+            return self.report_waiting(Level::Warning, "RestoreFailed", &message);
+        }
         if provisioner == NO_PROVISIONER {
             let message = "no persistent volume of its class is free for this claim, and the class has no provisioner";
             return self.report_waiting(Level::Normal, "FailedBinding", message);

@@ -12,8 +12,9 @@
 //! | the volume's folder is in the object store | the old node (`actors/worker/moves.rs`) | `saved` on the volume |
 //! | the saved copy is the only valid copy | this file | `restore` on the claim |
 //! | the volume is deleted, and the claim waits for a node | this file | |
-//! | the claim has a new volume with the same data | the new node | `restore` on the new volume |
-//! | the move is complete | this file | no `restore` on the claim |
+//! | the claim has a new volume with the same data | the new node | `restore` and `awaits-snapshot` on the new volume |
+//! | a snapshot in the object store has the new volume | `actors/archive/snapshots.rs` | no `awaits-snapshot` |
+//! | the claim is bound, and the move is complete | this file | no `restore` on the claim |
 //!
 //! If the folder is not saved in time, the volume stays on its node, like a volume without `kagero.dev/follow`.
 
@@ -24,8 +25,8 @@ use kagero_resource::ObjectKey;
 use kagero_resource::cache::nodes::termination_notice_of;
 use kagero_resource::cache::pods::is_terminated;
 use kagero_resource::cache::storage::{
-    FORMER_NODE, LEAVING, RECLAIM_POLICY, RESTORE, SAVED, SELECTED_NODE, annotation, class_of,
-    folder_node, follows_pods, parse_move_id, phase, pods_using_claim,
+    AWAITS_SNAPSHOT, FORMER_NODE, LEAVING, RECLAIM_POLICY, RESTORE, SAVED, SELECTED_NODE,
+    annotation, class_of, folder_node, follows_pods, parse_move_id, phase, pods_using_claim,
 };
 use serde_json::{Value, json};
 
@@ -33,6 +34,7 @@ use super::super::Level;
 use super::super::patches::version_precondition;
 use super::WRITER;
 use super::claims::ClaimReconciler;
+use super::found::volume_generation;
 use super::local_path;
 
 /// How often to check whether the pods that use a volume have ended. Polling is needed because a pod can end without
@@ -83,6 +85,12 @@ impl ClaimReconciler<'_> {
         let is_restored_from_expected_copy =
             parse_move_id(volume_meta, RESTORE) == move_id_to_restore;
         let is_ready_to_bind = !is_bound && node_stays && is_restored_from_expected_copy;
+        if is_ready_to_bind && annotation(volume_meta, AWAITS_SNAPSHOT).is_some() {
+            let message = "The volume has moved. Its pods start once the leader has saved a snapshot that says so; \
+                           `kagero status` shows whether snapshots are saved";
+            self.report_waiting(Level::Normal, "VolumeAwaitsSnapshot", message);
+            return true;
+        }
         if move_id_to_restore.is_none() || is_ready_to_bind {
             return false;
         }
@@ -97,7 +105,7 @@ impl ClaimReconciler<'_> {
         true
     }
 
-    fn annotate_claim(&mut self, annotations: Value) {
+    pub(super) fn annotate_claim(&mut self, annotations: Value) {
         let mut metadata = version_precondition(&self.claim.metadata);
         metadata.insert("annotations".into(), annotations);
         let patch = json!({ "metadata": metadata });
@@ -119,7 +127,10 @@ impl ClaimReconciler<'_> {
         };
         let notice = termination_notice_of(node);
         let is_leaving = annotation(&volume.metadata, LEAVING).is_some();
-        if is_leaving && notice.is_some() {
+        let generation = volume_generation(volume);
+        // A node that takes a folder back uses up the id of that move. Such a move is cancelled, and begins again.
+        let is_id_unused = parse_move_id(&volume.metadata, LEAVING) > Some(generation);
+        if is_id_unused && notice.is_some() {
             let message = format!(
                 "The machine of node {name} will be terminated. The node saves the volume, which then follows its pods \
                  to another node"
@@ -137,15 +148,13 @@ impl ClaimReconciler<'_> {
         }
         let now = u64::try_from(self.events.now.as_second()).unwrap_or_default();
         // The id of a move is the current time. The id must grow with each move, even if the clock goes back.
-        let min_move_id = parse_move_id(&volume.metadata, RESTORE)
-            .map_or(0, |last_move_id| last_move_id.saturating_add(1));
-        // At this point, `is_leaving` means that the notice was withdrawn. `None` then removes the annotation
-        // `LEAVING`.
+        let min_move_id = generation.saturating_add(1);
+        // At this point, `is_leaving` means that the move is cancelled. `None` then removes the annotation `LEAVING`.
         let move_id = (!is_leaving).then(|| now.max(min_move_id).to_string());
         let mut metadata = version_precondition(&volume.metadata);
         metadata.insert("annotations".into(), json!({ LEAVING: move_id }));
         let patch = WRITER.patch::<PersistentVolume>(volume_key, json!({ "metadata": metadata }));
-        if is_leaving {
+        if is_leaving && notice.is_none() {
             let message = format!("Node {name} stays, and the volume stays on it");
             let event = self
                 .events

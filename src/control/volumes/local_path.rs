@@ -12,10 +12,11 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kagero_resource::cache::nodes::{is_ready, termination_notice_of};
 use kagero_resource::cache::storage::{
-    FOLDER_FINALIZER, FORMER_NODE, IS_DEFAULT_CLASS, LEAVING, LOCAL_PATH, NODE_LOST_POLICY,
-    PROVISIONED_BY, RECLAIM_POLICY, RECREATE_EMPTY, RECREATED_AT, RESTORE, SAVED, SELECTED_NODE,
-    SIZE_ENFORCED, SIZE_POLICY, STORAGE_PROVISIONER, VOLUME_PROTECTION, annotation, bytes,
-    folder_node, parse_move_id, phase, requested_bytes,
+    AWAITS_SNAPSHOT, FOLDER_FINALIZER, FORMER_NODE, FOUND_FOR, GENERATION, IS_DEFAULT_CLASS,
+    LEAVING, LOCAL_PATH, NODE_LOST_POLICY, PROVISIONED_BY, RECLAIM_POLICY, RECREATE_EMPTY,
+    RECREATED_AT, RESTORE, SAVED, SELECTED_NODE, SIZE_ENFORCED, SIZE_POLICY, STORAGE_PROVISIONER,
+    USE_FOLDER, VOLUME_PROTECTION, annotation, bytes, folder_node, parse_move_id, phase,
+    requested_bytes,
 };
 use kagero_resource::{Cache, ObjectKey, Request, ResourceName, Writer};
 use kagero_store::View;
@@ -25,7 +26,8 @@ use crate::patches::{remove_finalizers_patch, version_precondition};
 
 /// Name of the class that every cluster has from the start, as in k3s.
 pub const CLASS: &str = "local-path";
-const WRITER: Writer = Writer {
+const OWNER_SUFFIX: &str = ".owner";
+pub(super) const WRITER: Writer = Writer {
     user: "system:kagero:local-path-provisioner",
 };
 
@@ -75,6 +77,17 @@ pub fn saved_object_name(folder: &str, claim_uid: &str, move_id: u64) -> String 
     format!("{folder}{claim_uid}/{move_id}")
 }
 
+/// The name of the object in `folder` that says which copy of a move was used (`actors/worker/folders/owner.rs`).
+pub fn owner_object_name(folder: &str, claim_uid: &str, move_id: u64) -> String {
+    saved_object_name(folder, claim_uid, move_id) + OWNER_SUFFIX
+}
+
+/// The claim's UID and the move's id in a name of [`owner_object_name`].
+pub fn parse_owner_object_name<'a>(folder: &str, name: &'a str) -> Option<(&'a str, u64)> {
+    let (claim_uid, rest) = name.strip_prefix(folder)?.split_once('/')?;
+    Some((claim_uid, rest.strip_suffix(OWNER_SUFFIX)?.parse().ok()?))
+}
+
 /// The request that lets the scheduler choose another node for a claim. A node sends it if it cannot create the volume.
 pub fn deselect_node_request(claim: &PersistentVolumeClaim) -> Request {
     let mut metadata = version_precondition(&claim.metadata);
@@ -97,6 +110,46 @@ pub fn mark_saved_request(volume: &PersistentVolume, move_id: u64) -> Request {
     metadata.insert("annotations".into(), json!({SAVED: move_id.to_string()}));
     let name = volume.metadata.name.as_deref().unwrap_or_default();
     WRITER.patch::<PersistentVolume>(&ObjectKey::new("", name), json!({"metadata": metadata}))
+}
+
+/// The request that reports that a snapshot in the object store has this volume.
+pub fn mark_in_snapshot_request(volume: &ObjectMeta) -> Request {
+    // Any later version of the same object is as good, so the version is no precondition.
+    let patch = json!({"metadata": {"uid": volume.uid, "annotations": {AWAITS_SNAPSHOT: null}}});
+    let name = volume.name.as_deref().unwrap_or_default();
+    WRITER.patch::<PersistentVolume>(&ObjectKey::new("", name), patch)
+}
+
+/// The request that sets the generation of a volume. The request fails if the volume has changed in the meantime.
+pub fn set_generation_request(volume: &PersistentVolume, generation: u64) -> Request {
+    let mut metadata = version_precondition(&volume.metadata);
+    metadata.insert(
+        "annotations".into(),
+        json!({GENERATION: generation.to_string()}),
+    );
+    let name = volume.metadata.name.as_deref().unwrap_or_default();
+    WRITER.patch::<PersistentVolume>(&ObjectKey::new("", name), json!({"metadata": metadata}))
+}
+
+/// The request that removes the operator's [`USE_FOLDER`] from a claim, so that it does not decide a later case too.
+pub fn remove_choice_request(claim: &ObjectMeta) -> Request {
+    let mut metadata = version_precondition(claim);
+    metadata.insert("annotations".into(), json!({USE_FOLDER: null}));
+    let text = |text: &Option<String>| text.clone().unwrap_or_default();
+    let key = ObjectKey::new(text(&claim.namespace), text(&claim.name));
+    WRITER.patch::<PersistentVolumeClaim>(&key, json!({"metadata": metadata}))
+}
+
+/// The request that deletes a volume.
+pub fn delete_volume_request(volume: &ObjectMeta) -> Request {
+    let name = volume.name.as_deref().unwrap_or_default();
+    WRITER.delete::<PersistentVolume>(&ObjectKey::new("", name), volume)
+}
+
+/// The node affinity of a volume whose folder is on `node`.
+pub(super) fn node_affinity(node: &str) -> Value {
+    let term = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
+    json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [term]}]}})
 }
 
 /// A volume's reference to its claim.
@@ -139,6 +192,17 @@ pub fn create_volume_request(
     node: &str,
     path: &str,
 ) -> Request {
+    create_annotated_volume_request(claim, class, node, path, None)
+}
+
+/// Like [`create_volume_request`], with one more annotation, given as name and value.
+pub fn create_annotated_volume_request(
+    claim: &PersistentVolumeClaim,
+    class: &StorageClass,
+    node: &str,
+    path: &str,
+    extra: Option<(&str, &str)>,
+) -> Request {
     let spec = claim.spec.as_ref();
     let resources = spec.and_then(|spec| spec.resources.as_ref());
     let parameters = class.parameters.as_ref();
@@ -154,10 +218,11 @@ pub fn create_volume_request(
             annotations[name] = json!(value);
         }
     }
+    if let Some((name, value)) = extra {
+        annotations[name] = json!(value);
+    }
     let reclaim_policy =
         annotation(&claim.metadata, RECLAIM_POLICY).or(class.reclaim_policy.as_deref());
-    let hostname_term =
-        json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
     let object = json!({
         "apiVersion": "v1",
         "kind": "PersistentVolume",
@@ -171,7 +236,7 @@ pub fn create_volume_request(
             "capacity": resources.and_then(|resources| resources.requests.as_ref()),
             "claimRef": claim_reference(&claim.metadata),
             "local": {"path": path},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [hostname_term]}]}},
+            "nodeAffinity": node_affinity(node),
             "persistentVolumeReclaimPolicy": reclaim_policy,
             "storageClassName": class.metadata.name,
             "volumeMode": "Filesystem",
@@ -183,7 +248,8 @@ pub fn create_volume_request(
 /// Whether `node` may create an empty folder for a volume whose folder is missing. A folder is missing, for example,
 /// after the machine has restarted with another disk. `None` if the volume is not on `node`, or is being deleted.
 pub fn may_recreate_local_folder(volume: &PersistentVolume, node: &str) -> Option<bool> {
-    let is_live = volume.metadata.deletion_timestamp.is_none();
+    let meta = &volume.metadata;
+    let is_live = meta.deletion_timestamp.is_none() && annotation(meta, FOUND_FOR).is_none();
     (is_live && folder_node(volume) == Some(node))
         .then(|| annotation(&volume.metadata, NODE_LOST_POLICY) == Some(RECREATE_EMPTY))
 }

@@ -63,7 +63,8 @@ pub(super) fn check_node(
         ));
     }
     Verdict::WaitForNode(format!(
-        "Its volume {volume} is on node {name}, which {what_happened}. Its pods wait until the node is back; to give up the \
-         data, delete the claim"
+        "Its volume {volume} is on node {name}, which {what_happened}. Its pods wait until that node is back, or \
+         until a node to which the volume has moved reports its copy. If neither will happen, restore the claim from a \
+         backup: `kagero backup list`"
     ))
 }

@@ -7,11 +7,15 @@
 //! A volume of the StorageClass `local-path` is a folder on one node. That node creates and removes the folder
 //! (`actors/worker/folders.rs`). The module [`local_path`] builds the API requests that the node sends.
 
+mod attach;
+#[cfg(test)]
+mod attach_tests;
 mod claims;
 mod ephemeral;
 mod follow;
 #[cfg(test)]
 mod follow_tests;
+pub mod found;
 pub mod local_path;
 mod lost;
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::world::{Reconcile, World, key};
 
 pub(super) const CLAIM_KEY: &str = "persistentvolumeclaims/default/data";
 
-fn world(nodes: &[&str]) -> World {
+pub(super) fn world(nodes: &[&str]) -> World {
     let mut world = World::new();
     for node in nodes {
         add_node(&mut world, node);
@@ -39,7 +39,7 @@ fn add_node(world: &mut World, name: &str) {
     );
 }
 
-fn claim(overrides: Value) -> Value {
+pub(super) fn claim(overrides: Value) -> Value {
     let mut spec =
         json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
     json_patch::merge(&mut spec, &overrides);

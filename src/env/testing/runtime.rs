@@ -15,6 +15,7 @@ use crate::runtime::{
     RemoveError, ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer,
     StartedSandbox, StopError, VersionError, VolumeError,
 };
+use crate::volumes::VolumeStore;
 
 /// A runtime that runs no containers.
 pub struct IdleRuntime {
@@ -31,6 +32,8 @@ pub struct IdleRuntime {
     pub network_problem: Option<String>,
     /// The UIDs of the pods for which `start_sandbox` was called.
     pub started_sandboxes: Rc<RefCell<Vec<String>>>,
+    /// Holds the folders of PersistentVolumes.
+    pub volume_store: Option<VolumeStore>,
 }
 
 impl IdleRuntime {
@@ -45,6 +48,7 @@ impl IdleRuntime {
             usage_hangs: false,
             network_problem: None,
             started_sandboxes: Rc::default(),
+            volume_store: None,
         }
     }
 }
@@ -85,6 +89,10 @@ impl ContainerRuntime for IdleRuntime {
 
     async fn remove_pod(&self, _: &str) -> Result<(), RemoveError> {
         Ok(())
+    }
+
+    fn volume_store(&self) -> Option<&VolumeStore> {
+        self.volume_store.as_ref()
     }
 
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<StartedSandbox, SandboxError> {

@@ -13,4 +13,5 @@ mod reboots;
 mod recovery;
 mod restore;
 mod state_quota;
+mod volumes;
 mod workers;

@@ -66,6 +66,23 @@ pub const RECREATED_AT: &str = "kagero.dev/anew";
 pub const RECLAIM_POLICY: &str = "kagero.dev/reclaim-policy";
 /// Annotation set together with [`RESTORE`]: the node that saved the volume. That node deletes its local copy.
 pub const FORMER_NODE: &str = "kagero.dev/former-node";
+/// Annotation of a volume that has just moved. The leader removes it once a snapshot in the object store has the
+/// volume. The claim is not bound before that.
+pub const AWAITS_SNAPSHOT: &str = "kagero.dev/awaits-snapshot";
+/// Annotation of a volume: the generation of its folder, if the folder's name does not show it.
+pub const GENERATION: &str = "kagero.dev/generation";
+/// Annotation of a volume that only announces a folder that no other volume names: the UID of the folder's claim.
+pub const FOUND_FOR: &str = "kagero.dev/found-for";
+/// Annotation of a claim, by the control plane: the existing folder that the claim's next volume must have.
+pub const ATTACH: &str = "kagero.dev/attach";
+/// Annotation of a claim, by an operator: the name of the folder that the claim must use, or [`START_EMPTY`]. It is
+/// removed once it is carried out.
+pub const USE_FOLDER: &str = "kagero.dev/use-folder";
+/// Value of [`USE_FOLDER`]: the claim goes on without the folders that were found for its name.
+pub const START_EMPTY: &str = "empty";
+/// Annotation of a new claim: the backup in the object store from which its folder is filled. Its first volume gets
+/// this annotation too.
+pub const RESTORE_FROM: &str = "kagero.dev/restore-from";
 
 /// Parameter of a StorageClass of [`LOCAL_PATH`]: whether the size that a claim requests is enforced.
 pub const SIZE_POLICY: &str = "kagero.dev/size";
@@ -218,6 +235,12 @@ pub fn folder_node(volume: &PersistentVolume) -> Option<&str> {
     let requirement = terms.first()?.match_expressions.as_ref()?.first()?;
     let name = requirement.values.as_ref()?.first()?;
     is_local_path.then_some(name)
+}
+
+/// The last part of the path of a `local` volume.
+pub fn folder_name_of(volume: &PersistentVolume) -> Option<&str> {
+    let source = volume.spec.as_ref()?.local.as_ref()?;
+    source.path.trim_end_matches('/').rsplit('/').next()
 }
 
 /// Whether a volume can be used on a node.

@@ -199,3 +199,16 @@ fn a_long_message_of_a_claim_is_shortened_for_its_pods() {
     let plan = place(&cache(&objects));
     assert!(plan.unschedulable[0].1.len() < 2_000);
 }
+
+#[test]
+fn a_worker_gets_a_new_volume_unless_it_comes_from_the_object_store() {
+    for (annotation, expected) in [("other", 1), (RESTORE, 0), (RESTORE_FROM, 0)] {
+        let mut worker = node("n1", "4", "4Gi");
+        let contact = json!({"api": "n1:6443", "token": "t"}).to_string();
+        worker.1["metadata"]["annotations"] =
+            json!({kagero_resource::cache::nodes::CONTACT: contact});
+        let claim = claim(json!({"metadata": {"annotations": {annotation: "1"}}}));
+        let plan = place(&cache(&[worker, storage_class(), claim, pod("p")]));
+        assert_eq!(plan.selected_nodes.len(), expected, "{annotation}");
+    }
+}

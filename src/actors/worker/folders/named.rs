@@ -1,0 +1,270 @@
+//! Looks after the folders that this node's PersistentVolumes name: compares each volume with its folder's record, and
+//! removes the folder of a deleted volume.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kagero_control::Level;
+use kagero_control::volumes::found::volume_generation;
+use kagero_control::volumes::local_path::{self, FolderAction, folder_action};
+use kagero_resource::cache::storage::{
+    FOLLOW_PODS, LEAVING, SAVED, START_EMPTY, USE_FOLDER, annotation, follows_pods, parse_move_id,
+    phase,
+};
+
+use super::super::volume_support::NodeVolumes;
+use super::catalog::{FolderRecord, Standing};
+use super::state::{State, claim_of, key_of};
+
+/// The record of a current folder, according to its volume.
+fn record_from_volume(volume: &PersistentVolume) -> FolderRecord {
+    let claim = claim_of(volume).unwrap_or_default();
+    FolderRecord {
+        claim: key_of(&claim),
+        claim_uid: claim.uid.unwrap_or_default(),
+        volume: volume.metadata.name.clone().unwrap_or_default(),
+        generation: volume_generation(volume),
+        standing: Standing::Current,
+    }
+}
+
+impl NodeVolumes {
+    /// Handles a volume of this node that is not being deleted.
+    pub(super) async fn check_volume(
+        &self,
+        state: &State,
+        volume: &PersistentVolume,
+        folder: &str,
+    ) -> Result<(), String> {
+        let expected = record_from_volume(volume);
+        let claim = state.claim(&expected.claim).await;
+        let claim = claim.filter(|claim| claim.metadata.uid.as_ref() == Some(&expected.claim_uid));
+        let choice = claim
+            .as_ref()
+            .and_then(|claim| annotation(&claim.metadata, USE_FOLDER));
+        if !self.deps.runtime.has_folder(folder) {
+            return self.on_missing_folder(volume, folder, choice).await;
+        }
+        // Even if the record cannot be written, because the disk is full.
+        if let Some(move_id) = local_path::pending_move_id(volume, &self.deps.node) {
+            self.start_saving(&expected.volume, move_id);
+        }
+        let Some(claim) = &claim else {
+            return Ok(());
+        };
+        self.check_follow_works(state, claim, volume).await;
+        let chosen_at = (choice == Some(folder)).then(|| self.now_seconds());
+        let saved_move_id = parse_move_id(&volume.metadata, SAVED);
+        let updated = self.catalog.replace(folder, |record| {
+            Some(updated_record(record, expected, saved_move_id, chosen_at))
+        });
+        updated.await?;
+        let Some(record) = self.catalog.get(folder) else {
+            return Ok(());
+        };
+        let generation = volume_generation(volume);
+        match record.standing {
+            Standing::Current if record.generation > generation => {
+                let request = local_path::set_generation_request(volume, record.generation);
+                self.deps.submit(request).await?;
+            }
+            Standing::Current if phase(claim) == "Bound" => {
+                self.finish_choice(state, claim, folder).await?;
+            }
+            Standing::Arrived { .. } if phase(claim) == "Bound" => {
+                self.start_taking(folder, &record);
+            }
+            Standing::HandedOver { move_id }
+                if saved_move_id.is_none()
+                    && parse_move_id(&volume.metadata, LEAVING) != Some(move_id) =>
+            {
+                // The move was cancelled or forgotten. The conditional write proves that it is over, and its id is not
+                // used again.
+                if generation < move_id {
+                    let request = local_path::set_generation_request(volume, move_id);
+                    self.deps.submit(request).await?;
+                } else {
+                    self.start_taking(folder, &record);
+                }
+            }
+            Standing::Replaced | Standing::Unknown => {
+                let message = record.objection(folder).unwrap_or_default();
+                self.report_on_record(&record, Level::Warning, "FolderNotCurrent", &message);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Removes the operator's choice from a bound claim once it has been carried out. Reports one that cannot be.
+    async fn finish_choice(
+        &self,
+        state: &State,
+        claim: &PersistentVolumeClaim,
+        folder: &str,
+    ) -> Result<(), String> {
+        let meta = &claim.metadata;
+        let Some(choice) = annotation(meta, USE_FOLDER) else {
+            return Ok(());
+        };
+        let announced = state.announced_folders(&key_of(meta)).await;
+        if announced
+            .iter()
+            .any(|found| choice == START_EMPTY || choice == found.folder)
+        {
+            // The leader has yet to act on it.
+            return Ok(());
+        }
+        if choice == START_EMPTY || choice == folder {
+            self.deps
+                .submit(local_path::remove_choice_request(meta))
+                .await?;
+        } else {
+            let message = format!(
+                "The claim uses folder {folder} until a node reports the folder that {USE_FOLDER} names. \
+                 `kubectl get pv` lists the found folders"
+            );
+            self.report_on_claim(meta, Level::Warning, "FolderNotFound", &message);
+        }
+        Ok(())
+    }
+
+    /// Warns early about a volume that is meant to follow its pods, but cannot.
+    async fn check_follow_works(
+        &self,
+        state: &State,
+        claim: &PersistentVolumeClaim,
+        volume: &PersistentVolume,
+    ) {
+        let Err(problem) = self.objects() else {
+            return;
+        };
+        let class = state.class_of(claim).await.ok();
+        if follows_pods(claim, class.as_deref(), volume) {
+            let message = format!(
+                "{FOLLOW_PODS} cannot work, so the volume is lost with this machine's disk: {problem}"
+            );
+            self.report_on_claim(
+                &claim.metadata,
+                Level::Warning,
+                "VolumeCannotFollow",
+                &message,
+            );
+        }
+    }
+
+    /// Reports a missing folder. Creates an empty one if the operator has chosen that, or if the StorageClass says
+    /// `recreate-empty` and the data is not known to be elsewhere.
+    async fn on_missing_folder(
+        &self,
+        volume: &PersistentVolume,
+        folder: &str,
+        choice: Option<&str>,
+    ) -> Result<(), String> {
+        let standing = self.catalog.get(folder).map(|record| record.standing);
+        let has_moved = matches!(
+            standing,
+            Some(Standing::HandedOver { .. } | Standing::Replaced)
+        );
+        let class_recreates =
+            local_path::may_recreate_local_folder(volume, &self.deps.node) == Some(true);
+        let mut record = record_from_volume(volume);
+        let meta = &volume.metadata;
+        let message = if choice == Some(START_EMPTY) {
+            record.generation = self.now_seconds().max(record.generation.saturating_add(1));
+            "its folder was gone. As its claim's annotation asks, it has a new, empty one"
+        } else if class_recreates && !has_moved {
+            "its folder was gone, perhaps with the disk. Its class says recreate-empty, so it has a new, empty one"
+        } else {
+            let why = if has_moved {
+                "the volume has moved to another node, which the cluster's restored state does not know"
+            } else {
+                "perhaps its disk is not mounted or was replaced, or the cluster's state is older than the disk"
+            };
+            let message = format!(
+                "folder {folder} is gone: {why}. Its pods wait. A node with a newer copy attaches it when it joins; \
+                 `kagero backup list` shows the backups. To go on with an empty folder, annotate the claim with \
+                 {USE_FOLDER}={START_EMPTY}"
+            );
+            self.report(
+                "PersistentVolume",
+                meta,
+                Level::Warning,
+                "FolderMissing",
+                &message,
+            );
+            self.report_on_record(&record, Level::Warning, "FolderMissing", &message);
+            return Ok(());
+        };
+        self.catalog.replace(folder, |_| Some(record)).await?;
+        self.make_folder(folder, local_path::enforced_size(volume))
+            .await?;
+        self.deps.write_event(
+            "PersistentVolume",
+            meta,
+            Level::Warning,
+            "VolumeRecreated",
+            message,
+        );
+        Ok(())
+    }
+
+    /// Handles a volume that is being deleted: removes the folder if the reclaim policy requires it, and then removes
+    /// the volume's finalizer. `owns_folder` is false if the folder has served another volume since. That happens in a
+    /// restored state, and the folder is then left as it is.
+    pub(super) async fn reclaim(
+        &self,
+        volume: &PersistentVolume,
+        folder: &str,
+        owns_folder: bool,
+    ) -> Result<(), String> {
+        match folder_action(volume, &self.deps.node) {
+            None => return Ok(()),
+            Some(_) if !owns_folder => {}
+            Some(FolderAction::Remove) => {
+                self.remove_folder(folder).await?;
+                self.catalog.replace(folder, |_| None).await?;
+            }
+            Some(FolderAction::Keep) => self.release(folder).await?,
+        }
+        let request = local_path::remove_finalizer_request(volume);
+        self.deps.submit(request).await.map(drop)
+    }
+
+    /// Records that a folder was kept on purpose, without a volume.
+    pub(super) async fn release(&self, folder: &str) -> Result<(), String> {
+        let release = |record: &mut FolderRecord| record.standing = Standing::Released;
+        self.catalog
+            .update(folder, Standing::Current, release)
+            .await
+    }
+}
+
+/// The record that a folder must have, given that its volume is `expected`. `chosen_at` is the time if the operator has
+/// chosen this folder.
+fn updated_record(
+    record: Option<FolderRecord>,
+    expected: FolderRecord,
+    saved_move_id: Option<u64>,
+    chosen_at: Option<u64>,
+) -> FolderRecord {
+    let Some(record) = record else {
+        return expected;
+    };
+    let newest = record.generation.max(expected.generation);
+    let (standing, generation) = match (record.standing, chosen_at) {
+        // A release without records has saved the folder, or the disk was full then.
+        (Standing::Current | Standing::Released, _) => match saved_move_id {
+            Some(move_id) if move_id > newest => (Standing::HandedOver { move_id }, newest),
+            _ => (Standing::Current, newest),
+        },
+        // A move that is in progress is not disturbed.
+        (_, Some(now)) if saved_move_id.is_none() => {
+            (Standing::Current, now.max(newest.saturating_add(1)))
+        }
+        (standing, _) => (standing, record.generation),
+    };
+    FolderRecord {
+        generation,
+        standing,
+        ..expected
+    }
+}

@@ -1,0 +1,190 @@
+//! Looks after the folders that no PersistentVolume names. An old copy of a moved volume is removed. A folder that may
+//! have a claim's newest data is announced (`control/volumes/found.rs`), and is never removed unasked.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kagero_control::Level;
+use kagero_control::volumes::found::{Attachment, FoundFolder, claim_generation};
+use kagero_control::volumes::local_path::{self, should_provision};
+use kagero_resource::cache::storage::{
+    ATTACH, FORMER_NODE, RESTORE, SELECTED_NODE, USE_FOLDER, annotation, parse_move_id, phase,
+};
+
+use super::super::volume_support::NodeVolumes;
+use super::catalog::{FolderRecord, Standing};
+use super::state::{State, volume_key};
+
+impl NodeVolumes {
+    /// Handles a folder, or the record of a removed folder, that no volume names.
+    pub(super) async fn check_unnamed(&self, state: &State, folder: &str) -> Result<(), String> {
+        let Some(record) = self.catalog.get(folder) else {
+            return Ok(());
+        };
+        let namesake = state.claim(&record.claim).await;
+        let namesake = namesake.as_deref();
+        if namesake.is_some_and(|claim| self.is_meant_for(claim, folder)) {
+            return Ok(());
+        }
+        let claim = namesake.filter(|claim| claim.metadata.uid.as_ref() == Some(&record.claim_uid));
+        if !self.deps.runtime.has_folder(folder) {
+            // While its claim exists, the record still tells a restored state that the volume has moved.
+            return match claim {
+                Some(_) => Ok(()),
+                None => self.catalog.replace(folder, |_| None).await,
+            };
+        }
+        let choice = namesake.and_then(|claim| annotation(&claim.metadata, USE_FOLDER));
+        if choice == Some(folder) && record.standing != Standing::Released {
+            let choose = |record: &mut FolderRecord| record.standing = Standing::Current;
+            self.catalog.update(folder, record.standing, choose).await?;
+            return self.announce(state, folder, &record).await;
+        }
+        match claim {
+            Some(claim) => self.compare_with_claim(state, claim, folder, &record).await,
+            None if record.standing == Standing::Current
+                && !self.catalog.is_empty(folder).await? =>
+            {
+                self.announce(state, folder, &record).await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the claim's volume is about to be created with this folder.
+    fn is_meant_for(&self, claim: &PersistentVolumeClaim, folder: &str) -> bool {
+        let (meta, node) = (&claim.metadata, self.deps.node.as_str());
+        match Attachment::of(meta) {
+            Some(attachment) => {
+                attachment.folder == folder && annotation(meta, SELECTED_NODE) == Some(node)
+            }
+            None => {
+                should_provision(claim, node)
+                    && folder.split('~').next()
+                        == Some(&*local_path::folder_name(
+                            &local_path::volume_name(meta),
+                            meta,
+                        ))
+            }
+        }
+    }
+
+    /// Handles a folder whose claim exists, and has another folder or none.
+    async fn compare_with_claim(
+        &self,
+        state: &State,
+        claim: &PersistentVolumeClaim,
+        folder: &str,
+        record: &FolderRecord,
+    ) -> Result<(), String> {
+        let meta = &claim.metadata;
+        let key = volume_key(&local_path::volume_name(meta));
+        let volume = state.read::<PersistentVolume>(&key).await;
+        let generation = claim_generation(claim, volume.as_deref());
+        let (own_generation, is_copy_of_move) = match record.standing {
+            Standing::HandedOver { move_id } => (move_id, true),
+            Standing::Arrived { .. } => (record.generation, true),
+            _ => (record.generation, false),
+        };
+        if is_copy_of_move && generation < own_generation {
+            // The state has forgotten the move.
+            self.start_taking(folder, record);
+            return Ok(());
+        }
+        if record.standing == Standing::Current && generation <= own_generation {
+            // An empty first folder is left when two nodes have tried to create the same volume.
+            if own_generation > 0 || !self.catalog.is_empty(folder).await? {
+                self.announce(state, folder, record).await?;
+            }
+            return Ok(());
+        }
+        // The claim is bound only when a snapshot has its new volume. Until then, every copy stays.
+        let is_settled = phase(claim) == "Bound"
+            && [RESTORE, ATTACH]
+                .iter()
+                .all(|name| annotation(meta, name).is_none());
+        let Some(volume) = volume.filter(|_| is_settled) else {
+            return Ok(());
+        };
+        let moved_in = parse_move_id(&volume.metadata, RESTORE);
+        let was_sent = self.catalog.is_unrecorded(folder)
+            && annotation(&volume.metadata, FORMER_NODE) == Some(self.deps.node.as_str())
+            && moved_in > Some(own_generation);
+        let is_unfinished = folder.contains('~');
+        if was_sent || is_unfinished || is_copy_of_move && moved_in >= Some(own_generation) {
+            if let Some(move_id) = moved_in.filter(|_| was_sent && !is_unfinished) {
+                let hand_over =
+                    |record: &mut FolderRecord| record.standing = Standing::HandedOver { move_id };
+                self.catalog
+                    .update(folder, record.standing, hand_over)
+                    .await?;
+            }
+            self.remove_folder(folder).await?;
+            tracing::info!(folder, "removed the copy of a volume that is elsewhere");
+        } else if is_copy_of_move || record.standing == Standing::Current {
+            // The claim's data does not stem from this copy, or that is not certain.
+            let replace = |record: &mut FolderRecord| record.standing = Standing::Replaced;
+            self.catalog
+                .update(folder, record.standing, replace)
+                .await?;
+            let message = format!(
+                "The claim has a newer folder than {folder}, which stays on this node's disk. {}",
+                record.override_advice(folder)
+            );
+            self.report_on_claim(meta, Level::Normal, "FolderLeft", &message);
+        }
+        Ok(())
+    }
+
+    /// A folder of this node, as it is announced.
+    pub(super) fn as_found(&self, folder: &str, record: &FolderRecord) -> FoundFolder {
+        FoundFolder {
+            node: self.deps.node.clone(),
+            folder: folder.to_owned(),
+            claim: record.claim.clone(),
+            claim_uid: record.claim_uid.clone(),
+            generation: record.generation,
+        }
+    }
+
+    async fn announce(
+        &self,
+        state: &State,
+        folder: &str,
+        record: &FolderRecord,
+    ) -> Result<(), String> {
+        let found = self.as_found(folder, record);
+        if state.view.get(&volume_key(&found.volume_name())).is_some() {
+            return Ok(());
+        }
+        self.report_on_record(record, Level::Warning, "FolderFound", &found.question());
+        let path = self.make_folder(folder, None).await?;
+        self.deps
+            .submit(found.announce_request(&path))
+            .await
+            .map(drop)
+    }
+
+    /// Handles the volume that announces a found folder of this node.
+    pub(super) async fn check_announcement(
+        &self,
+        state: &State,
+        volume: &PersistentVolume,
+        found: &FoundFolder,
+    ) -> Result<(), String> {
+        let folder = found.folder.as_str();
+        let record = self.catalog.get(folder);
+        let is_true = self.deps.runtime.has_folder(folder)
+            && !state.named_folders(&self.deps.node).contains(folder)
+            && record.is_some_and(|record| {
+                record.standing == Standing::Current && self.as_found(folder, &record) == *found
+            });
+        if volume.metadata.deletion_timestamp.is_some() {
+            let claim = state.claim(&found.claim).await;
+            let is_wanted = claim.is_some_and(|claim| self.is_meant_for(&claim, folder));
+            self.reclaim(volume, folder, is_true && !is_wanted).await?;
+        } else if !is_true {
+            let request = local_path::delete_volume_request(&volume.metadata);
+            self.deps.submit(request).await?;
+        }
+        Ok(())
+    }
+}

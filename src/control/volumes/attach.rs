@@ -1,0 +1,211 @@
+//! Gives a found folder (`found.rs`) back to its claim, and keeps a claim from starting empty beside one.
+//!
+//! A folder is attached without asking only if it was made for this very claim, and is at least as new as the folder
+//! that the state names. A claim with the same name and another UID may be meant to start empty, so there the operator
+//! decides, with the annotation `kagero.dev/use-folder`.
+//!
+//! | step | done by | resulting state |
+//! |---|---|---|
+//! | the folder is chosen | this file | `attach` on the claim |
+//! | no pod uses the claim, and its volume is deleted; that volume's folder stays | this file | the claim is `Pending` |
+//! | the claim has a volume with the found folder | the folder's node | |
+//! | the claim is bound | this file | no `attach` on the claim |
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use kagero_resource::ObjectKey;
+use kagero_resource::cache::nodes::join_token;
+use kagero_resource::cache::pods::{is_terminated, is_terminating};
+use kagero_resource::cache::storage::{
+    ATTACH, FORMER_NODE, LOCAL_PATH, RECLAIM_POLICY, RESTORE, RESTORE_FROM, SELECTED_NODE,
+    START_EMPTY, STORAGE_PROVISIONER, USE_FOLDER, annotation, class_of, folder_name_of,
+    folder_node, phase, pods_using_claim, volume_name,
+};
+use serde_json::json;
+
+use super::super::Level;
+use super::claims::ClaimReconciler;
+use super::found::{
+    Attachment, FoundFolder, NAME_PREFIX, claim_generation, is_first_folder, volume_generation,
+};
+use super::{WRITER, local_path};
+
+/// How often to check whether the pods of the replaced volume have ended.
+const IN_USE_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+impl<'a> ClaimReconciler<'a> {
+    /// Takes the next step for the found folders of this claim. Returns true if nothing else may be done with the claim.
+    pub(super) fn handle_found_folders(&mut self) -> bool {
+        let (cache, claim) = (self.cache, self.claim);
+        let meta = &claim.metadata;
+        let volume_key = ObjectKey::new("", local_path::volume_name(meta));
+        let is_local_path =
+            class_of(cache, claim).is_some_and(|class| class.provisioner == LOCAL_PATH);
+        if !is_local_path || volume_name(claim).is_some_and(|name| name != volume_key.name) {
+            return false;
+        }
+        let volume = cache.get::<PersistentVolume>(&volume_key);
+        let volume = volume.map(|volume| &**volume);
+        let mut candidates = Vec::new();
+        for (announcement, found) in self.found_folders() {
+            let is_in_use = volume.is_some_and(|volume| {
+                folder_node(volume) == Some(found.node.as_str())
+                    && folder_name_of(volume) == Some(found.folder.as_str())
+            });
+            if is_in_use {
+                self.withdraw(announcement);
+            } else {
+                candidates.push((announcement, found));
+            }
+        }
+        candidates.sort_by_key(|(_, found)| std::cmp::Reverse(found.generation));
+
+        let generation = claim_generation(claim, volume);
+        let choice = annotation(meta, USE_FOLDER);
+        let mut folders = candidates.iter().map(|(_, found)| found);
+        if let Some(chosen) = folders.clone().find(|found| choice == Some(&*found.folder)) {
+            // The operator's choice also counts more than folders on nodes that are away.
+            let now = u64::try_from(self.events.now.as_second()).unwrap_or_default();
+            let newest = folders.fold(generation, |newest, found| newest.max(found.generation));
+            self.begin_attaching(chosen, now.max(newest.saturating_add(1)), volume);
+            return true;
+        }
+        if let Some(newer) = folders.find(|found| self.is_newer(found, generation, volume)) {
+            self.begin_attaching(newer, newer.generation.saturating_add(1), volume);
+            return true;
+        }
+        if choice == Some(START_EMPTY) {
+            for (announcement, _) in &candidates {
+                self.withdraw(announcement);
+            }
+        }
+        if let Some(attachment) = Attachment::of(meta) {
+            return self.continue_attaching(&attachment, volume, &volume_key);
+        }
+        let is_new = volume.is_none() && is_first_folder(claim);
+        let is_decided = choice.is_some() || annotation(meta, RESTORE_FROM).is_some();
+        match candidates.first() {
+            Some((_, found)) if is_new && !is_decided => {
+                self.report_waiting(Level::Warning, "FolderFound", &found.question());
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// The found folders of claims with this claim's name, each with the volume that announces it.
+    fn found_folders(&self) -> Vec<(&'a PersistentVolume, FoundFolder)> {
+        let cache = self.cache;
+        let first = ObjectKey::new("", NAME_PREFIX);
+        let volumes = cache.list_after::<PersistentVolume>(Some(&first));
+        volumes
+            .take_while(|(key, _)| key.name.starts_with(NAME_PREFIX))
+            .filter(|(_, volume)| volume.metadata.deletion_timestamp.is_none())
+            .filter_map(|(_, volume)| Some((&**volume, FoundFolder::of(volume)?)))
+            .filter(|(_, found)| found.claim == *self.key)
+            .collect()
+    }
+
+    /// Whether `found` certainly has this claim's newest data. `generation` and `volume` are what the state knows.
+    fn is_newer(
+        &self,
+        found: &FoundFolder,
+        generation: u64,
+        volume: Option<&PersistentVolume>,
+    ) -> bool {
+        // A worker must not be able to draw a claim, and with it the claim's pods and their Secrets, to itself.
+        let node = self.cache.get::<Node>(&ObjectKey::new("", &found.node));
+        let is_trusted = node.is_some_and(|node| join_token(node).is_none());
+        // Only one copy of a move is ever used. But a claim whose first volume was forgotten may have got a second one.
+        let is_twin = found.generation == 0 && volume.is_some();
+        self.claim.metadata.uid.as_ref() == Some(&found.claim_uid)
+            && found.generation >= generation
+            && !is_twin
+            && is_trusted
+    }
+
+    /// Deletes the announcement of a found folder. The folder stays.
+    fn withdraw(&mut self, announcement: &PersistentVolume) {
+        let meta = &announcement.metadata;
+        let key = ObjectKey::new("", meta.name.as_deref().unwrap_or_default());
+        self.outcome
+            .write(WRITER.delete::<PersistentVolume>(&key, meta));
+    }
+
+    fn begin_attaching(
+        &mut self,
+        found: &FoundFolder,
+        generation: u64,
+        volume: Option<&PersistentVolume>,
+    ) {
+        let folder = found.folder.clone();
+        let mut annotations = json!({
+            ATTACH: json!(Attachment { folder, generation }).to_string(),
+            SELECTED_NODE: found.node,
+            STORAGE_PROVISIONER: LOCAL_PATH,
+            USE_FOLDER: null,
+            RESTORE: null,
+            FORMER_NODE: null,
+        });
+        if let Some(spec) = volume.and_then(|volume| volume.spec.as_ref()) {
+            annotations[RECLAIM_POLICY] = json!(spec.persistent_volume_reclaim_policy);
+        }
+        self.annotate_claim(annotations);
+    }
+
+    /// Returns false once the claim may be bound to `volume`.
+    fn continue_attaching(
+        &mut self,
+        attachment: &Attachment,
+        volume: Option<&PersistentVolume>,
+        volume_key: &ObjectKey,
+    ) -> bool {
+        let meta = &self.claim.metadata;
+        let is_attached = volume.is_some_and(|volume| {
+            folder_name_of(volume) == Some(attachment.folder.as_str())
+                && volume_generation(volume) >= attachment.generation
+        });
+        if is_attached {
+            let is_bound = phase(self.claim) == "Bound";
+            if is_bound {
+                self.annotate_claim(json!({ATTACH: null, RECLAIM_POLICY: null}));
+            }
+            return is_bound;
+        }
+        // First, so that no further pod is bound to the node of the replaced volume.
+        if phase(self.claim) != "Pending" {
+            let pending = self.reset_to_pending_request();
+            self.outcome.write(pending);
+            return true;
+        }
+        let (cache, key) = (self.cache, self.key);
+        let pods = pods_using_claim(cache, key).filter(|pod| !is_terminated(pod));
+        let mut is_used = false;
+        for pod in pods {
+            is_used = true;
+            if !is_terminating(pod) && !self.outcome.is_full() {
+                let name = pod.metadata.name.as_deref().unwrap_or_default();
+                let pod_key = ObjectKey::new(&key.namespace, name);
+                self.outcome
+                    .write(WRITER.delete::<Pod>(&pod_key, &pod.metadata));
+            }
+        }
+        let node = annotation(meta, SELECTED_NODE).unwrap_or_default();
+        let message = format!(
+            "The claim gets its data back from folder {} on node {node}. Its pods are replaced",
+            attachment.folder
+        );
+        self.report_waiting(Level::Normal, "FolderAttaching", &message);
+        match volume {
+            _ if is_used => self.outcome.requeue_within(IN_USE_RETRY_DELAY),
+            Some(volume) => self.force_delete_volume(volume, volume_key),
+            // The way out if the folder or its node never comes back.
+            None if annotation(meta, USE_FOLDER) == Some(START_EMPTY) => {
+                self.annotate_claim(json!({ATTACH: null}));
+            }
+            None => {}
+        }
+        true
+    }
+}

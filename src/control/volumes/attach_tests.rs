@@ -1,0 +1,182 @@
+//! Tests what a claim does about folders that nodes have found, and about a volume that is not yet what it must be.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kagero_resource::cache::storage::{
+    ATTACH, AWAITS_SNAPSHOT, GENERATION, RESTORE, RESTORE_FROM, SELECTED_NODE, START_EMPTY,
+    USE_FOLDER, class_of,
+};
+use serde_json::{Value, json};
+
+use super::found::{Attachment, FoundFolder};
+use super::local_path::{create_annotated_volume_request, mark_in_snapshot_request, volume_name};
+use super::tests::{
+    CLAIM_KEY, claim, phase, run_pod_with_claim, select_node, settle, world, world_with_bound_claim,
+};
+use super::{VolumeClaims, Volumes};
+use crate::world::{Reconcile, World, key};
+
+/// Runs the controllers, but no node.
+fn settle_leader(world: &mut World) {
+    world.settle(&[&VolumeClaims, &Volumes]);
+}
+
+fn read_claim(world: &World) -> PersistentVolumeClaim {
+    (**world
+        .cache
+        .get::<PersistentVolumeClaim>(&key("data"))
+        .unwrap())
+    .clone()
+}
+
+fn annotation(world: &World, name: &str) -> Value {
+    world.get(CLAIM_KEY).unwrap()["metadata"]["annotations"][name].clone()
+}
+
+fn annotate(world: &mut World, name: &str, value: &str) {
+    world.patch(
+        CLAIM_KEY,
+        json!({"metadata": {"annotations": {name: value}}}),
+    );
+    settle_leader(world);
+}
+
+/// Lets `n2` announce a folder of the claim `data`. Returns the folder's name.
+fn announce(world: &mut World, claim_uid: &str, generation: u64) -> String {
+    let found = FoundFolder {
+        node: "n2".into(),
+        folder: format!("pvc-{claim_uid}_default_data_{generation}"),
+        claim: key("data"),
+        claim_uid: claim_uid.into(),
+        generation,
+    };
+    world.submit(&found.announce_request(&format!("/n2/{}", found.folder)));
+    settle_leader(world);
+    found.folder
+}
+
+/// Lets `n2` create the claim's volume.
+fn create_volume(world: &mut World, folder: &str, extra: Option<(&str, &str)>) {
+    let claim = read_claim(world);
+    let class = class_of(&world.cache, &claim).unwrap().clone();
+    let path = format!("/n2/{folder}");
+    world.submit(&create_annotated_volume_request(
+        &claim, &class, "n2", &path, extra,
+    ));
+    settle_leader(world);
+}
+
+#[test]
+fn a_newer_folder_of_the_same_claim_replaces_its_volume_once_its_pods_have_ended() {
+    let (mut world, volume_key) = world_with_bound_claim(None);
+    world.patch(
+        &volume_key,
+        json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}}),
+    );
+    run_pod_with_claim(&mut world, "db", "n1");
+    let uid = read_claim(&world).metadata.uid.unwrap();
+    let folder = announce(&mut world, &uid, 70);
+    assert_eq!(phase(&world, CLAIM_KEY), "Pending");
+    assert_eq!(annotation(&world, SELECTED_NODE), "n2");
+    assert!(world.get(&volume_key).is_some(), "the pod has not ended");
+    world.remove_terminating_pods();
+    settle_leader(&mut world);
+    assert!(world.pods().is_empty() && world.get(&volume_key).is_none());
+
+    create_volume(&mut world, &folder, Some((GENERATION, "71")));
+    assert_eq!(
+        settle(&mut world),
+        Vec::<String>::new(),
+        "no folder is removed"
+    );
+    assert_eq!(phase(&world, CLAIM_KEY), "Bound");
+    assert_eq!(annotation(&world, ATTACH), Value::Null);
+    assert_eq!(
+        world.cluster_scoped_names::<PersistentVolume>(),
+        [format!("pvc-{uid}")]
+    );
+    assert_eq!(
+        world.get(&volume_key).unwrap()["spec"]["persistentVolumeReclaimPolicy"],
+        "Retain"
+    );
+    announce(&mut world, &uid, 69);
+    assert_eq!(
+        annotation(&world, ATTACH),
+        Value::Null,
+        "an older folder changes nothing"
+    );
+}
+
+#[test]
+fn a_bound_claim_takes_a_doubtful_folder_only_by_the_operators_choice() {
+    for is_same_claim in [true, false] {
+        let (mut world, _) = world_with_bound_claim(None);
+        let uid = read_claim(&world).metadata.uid.unwrap();
+        let folder = if is_same_claim {
+            announce(&mut world, &uid, 0)
+        } else {
+            announce(&mut world, "former", 70)
+        };
+        assert_eq!(phase(&world, CLAIM_KEY), "Bound");
+        annotate(&mut world, USE_FOLDER, &folder);
+        let generation = world.now.as_second() as u64;
+        let attachment = Attachment::of(&read_claim(&world).metadata);
+        assert_eq!(attachment, Some(Attachment { folder, generation }));
+        assert_eq!(annotation(&world, USE_FOLDER), Value::Null);
+    }
+}
+
+#[test]
+fn a_new_claim_does_not_start_empty_on_any_node_while_a_folder_with_its_name_is_found() {
+    let mut world = world(&["n1", "n2"]);
+    let folder = announce(&mut world, "former", 0);
+    world.create("persistentvolumeclaims", claim(json!({})));
+    select_node(&mut world, "n1");
+    settle(&mut world);
+    assert_eq!(phase(&world, CLAIM_KEY), "Pending");
+    let event = world.events.last().unwrap();
+    assert!(
+        event.starts_with("FolderFound") && event.contains(&format!("{USE_FOLDER}={folder}")),
+        "{event}"
+    );
+    annotate(&mut world, USE_FOLDER, START_EMPTY);
+    assert_eq!(
+        settle(&mut world),
+        Vec::<String>::new(),
+        "no folder is removed"
+    );
+    assert_eq!(phase(&world, CLAIM_KEY), "Bound");
+    assert_eq!(world.cluster_scoped_names::<PersistentVolume>().len(), 1);
+}
+
+#[test]
+fn a_moved_volume_is_bound_only_when_a_snapshot_has_it() {
+    let mut world = world(&["n1", "n2"]);
+    world.create("persistentvolumeclaims", claim(json!({})));
+    world.merge(
+        CLAIM_KEY,
+        json!({"metadata": {"annotations": {RESTORE: "70"}}}),
+    );
+    annotate(&mut world, SELECTED_NODE, "n2");
+    create_volume(&mut world, "moved", Some((AWAITS_SNAPSHOT, "true")));
+    assert_eq!(phase(&world, CLAIM_KEY), "Pending");
+    let name = volume_name(&read_claim(&world).metadata);
+    let volume = world.get(&format!("persistentvolumes//{name}")).unwrap();
+    let meta = serde_json::from_value(volume["metadata"].clone()).unwrap();
+    world.submit(&mark_in_snapshot_request(&meta));
+    settle_leader(&mut world);
+    assert_eq!(phase(&world, CLAIM_KEY), "Bound");
+}
+
+/// A node of an earlier release ignores the annotation.
+#[test]
+fn a_claim_that_asks_for_a_backup_is_not_bound_to_an_empty_volume() {
+    let backup = "backups/volumes/default/data/1";
+    for (extra, expected) in [(None, "Pending"), (Some((RESTORE_FROM, backup)), "Bound")] {
+        let mut world = world(&["n1", "n2"]);
+        world.create("persistentvolumeclaims", claim(json!({})));
+        annotate(&mut world, RESTORE_FROM, backup);
+        annotate(&mut world, SELECTED_NODE, "n2");
+        create_volume(&mut world, "first", extra);
+        assert_eq!(phase(&world, CLAIM_KEY), expected);
+    }
+}

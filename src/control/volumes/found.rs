@@ -1,0 +1,156 @@
+//! Folders that no PersistentVolume names. They appear when the cluster's state is restored from a snapshot that is
+//! older than the disks, or is lost.
+//!
+//! A node announces such a *found folder* as a released PersistentVolume with the name `found-…`, so that the leader
+//! knows about it and an operator can handle it with `kubectl`. `attach.rs` gives it back to its claim.
+//!
+//! The *generation* orders the folders that a claim has had. It is a time in seconds, and grows whenever the claim gets
+//! another folder. A claim's first folder has generation 0.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_resource::cache::storage::{
+    ATTACH, FOLDER_FINALIZER, FOUND_FOR, GENERATION, LOCAL_PATH, PROVISIONED_BY, RECREATED_AT,
+    RESTORE, START_EMPTY, USE_FOLDER, annotation, folder_name_of, folder_node, parse_move_id,
+    volume_name,
+};
+use kagero_resource::{ObjectKey, Request, ResourceName};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::local_path::{WRITER, node_affinity};
+
+/// The start of the name of a PersistentVolume that announces a found folder.
+pub const NAME_PREFIX: &str = "found-";
+
+/// A folder with a claim's data that no PersistentVolume names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundFolder {
+    /// The node that has the folder.
+    pub node: String,
+    /// The folder's name.
+    pub folder: String,
+    /// The claim that used the folder last.
+    pub claim: ObjectKey,
+    /// The UID of that claim.
+    pub claim_uid: String,
+    /// The folder's generation.
+    pub generation: u64,
+}
+
+impl FoundFolder {
+    /// The folder that `volume` announces; `None` for an ordinary volume.
+    pub fn of(volume: &PersistentVolume) -> Option<Self> {
+        let claim_uid = annotation(&volume.metadata, FOUND_FOR)?.to_owned();
+        let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
+        Some(Self {
+            node: folder_node(volume)?.to_owned(),
+            folder: folder_name_of(volume)?.to_owned(),
+            claim: ObjectKey::new(claim.namespace.clone()?, claim.name.clone()?),
+            claim_uid,
+            generation: parse_move_id(&volume.metadata, GENERATION)?,
+        })
+    }
+
+    /// The name of the PersistentVolume that announces the folder.
+    pub fn volume_name(&self) -> String {
+        let (uid, generation, node) = (&self.claim_uid, self.generation, &self.node);
+        format!("{NAME_PREFIX}{uid}-{generation}-{node}")
+    }
+
+    /// The request that announces the folder, which is at `path`.
+    pub fn announce_request(&self, path: &str) -> Request {
+        let object = json!({
+            "apiVersion": "v1",
+            "kind": "PersistentVolume",
+            "metadata": {
+                "name": self.volume_name(),
+                "annotations": {
+                    PROVISIONED_BY: LOCAL_PATH,
+                    FOUND_FOR: self.claim_uid,
+                    GENERATION: self.generation.to_string(),
+                },
+                "finalizers": [FOLDER_FINALIZER],
+            },
+            "spec": {
+                "accessModes": ["ReadWriteOnce"],
+                // The size is unknown, but the field is required.
+                "capacity": {"storage": "1"},
+                // No claim has this UID, so none is ever bound to this volume.
+                "claimRef": {
+                    "apiVersion": "v1",
+                    "kind": "PersistentVolumeClaim",
+                    "namespace": self.claim.namespace,
+                    "name": self.claim.name,
+                    "uid": "found",
+                },
+                "local": {"path": path},
+                "nodeAffinity": node_affinity(&self.node),
+                "persistentVolumeReclaimPolicy": "Retain",
+            },
+        });
+        WRITER.create(ResourceName::of::<PersistentVolume>(), "", object)
+    }
+
+    /// Tells the operator about the folder, and how to decide.
+    pub fn question(&self) -> String {
+        let (folder, node) = (&self.folder, &self.node);
+        let ObjectKey { namespace, name } = &self.claim;
+        format!(
+            "Folder {folder} on node {node} holds data of a claim {namespace}/{name}, but belongs to no volume. To use \
+             that data: `kubectl annotate --overwrite -n {namespace} pvc {name} {USE_FOLDER}={folder}`. To go on \
+             without it, use the value `{START_EMPTY}`; the folder then stays on the disk"
+        )
+    }
+}
+
+/// The leader's decision that a claim gets a found folder. It is stored in the claim's annotation [`ATTACH`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attachment {
+    /// The folder's name. Its node is the claim's selected node.
+    pub folder: String,
+    /// The generation that the folder gets.
+    pub generation: u64,
+}
+
+impl Attachment {
+    /// The attachment that is in progress for a claim.
+    pub fn of(claim: &ObjectMeta) -> Option<Self> {
+        serde_json::from_str(annotation(claim, ATTACH)?).ok()
+    }
+}
+
+/// The parts of a name that `local_path::folder_name` has built: the claim, the claim's UID, and the generation.
+pub fn parse_folder_name(folder: &str) -> Option<(ObjectKey, &str, u64)> {
+    let mut parts = folder.strip_prefix("pvc-")?.split('_');
+    let (uid, namespace, name) = (parts.next()?, parts.next()?, parts.next()?);
+    let generation = parts.next().map_or(Some(0), |text| text.parse().ok())?;
+    Some((ObjectKey::new(namespace, name), uid, generation))
+}
+
+/// The generation of a volume's folder.
+pub fn volume_generation(volume: &PersistentVolume) -> u64 {
+    let in_name = folder_name_of(volume).and_then(parse_folder_name);
+    let in_name = in_name.map(|(_, _, generation)| generation);
+    let annotated = [GENERATION, RESTORE].map(|name| parse_move_id(&volume.metadata, name));
+    let generations = annotated.into_iter().chain([in_name]).flatten();
+    generations.max().unwrap_or_default()
+}
+
+/// The generation of the folder that a claim has in `volume`, or is about to get.
+pub fn claim_generation(claim: &PersistentVolumeClaim, volume: Option<&PersistentVolume>) -> u64 {
+    let meta = &claim.metadata;
+    let generations = [
+        parse_move_id(meta, RESTORE),
+        parse_move_id(meta, RECREATED_AT),
+        Attachment::of(meta).map(|attachment| attachment.generation),
+        volume.map(volume_generation),
+    ];
+    generations.into_iter().flatten().max().unwrap_or_default()
+}
+
+/// Whether the folder that a claim is about to get is its first. A claim that was created from another claim's manifest
+/// may have that claim's annotations, but has no volume's name yet.
+pub fn is_first_folder(claim: &PersistentVolumeClaim) -> bool {
+    volume_name(claim).is_none() || claim_generation(claim, None) == 0
+}
