@@ -19,17 +19,20 @@ use kagero_raft::ClusterId;
 use kagero_store::Store;
 use tokio::time::timeout;
 
+mod backups;
 mod claim;
 mod format;
 mod node_list;
 pub mod node_lists;
 pub mod ownership;
+mod remedy;
 pub(super) mod restore_record;
 pub mod snapshots;
 #[cfg(test)]
 mod tests;
 mod volumes;
 
+pub use backups::{ListedSnapshot, SnapshotKind, VolumeBackup};
 pub use claim::{Claim, ClaimRefused, EpochClaims, Purpose};
 pub use format::{Header, SnapshotError, SnapshotName, decode, encode};
 pub use node_list::{ListedNode, NodeList, NodeListName, listed_nodes};
@@ -44,7 +47,7 @@ const SMALL_OBJECT_BYTES_MAX: u64 = 16 << 20;
 /// The size limit for reading and writing a snapshot. The whole snapshot is held in memory, next to the decoded state.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
 /// How many snapshots the current epoch and the previous epoch each keep. The older
-/// snapshots are fallbacks in case the newest snapshot is damaged.
+/// snapshots are fallbacks in case the newest snapshot is damaged. `backups.rs` keeps hourly and daily copies.
 const SNAPSHOTS_KEPT: usize = 3;
 /// How many earlier epochs keep at least their newest snapshot, in case a restore was a mistake.
 const EARLIER_EPOCHS_KEPT: usize = 3;
@@ -56,7 +59,10 @@ pub enum ArchiveError {
     #[error(transparent)]
     Objects(#[from] ObjectsError),
     /// The object store did not answer in time.
-    #[error("{store} did not {operation} {name} within {} s", .within.as_secs())]
+    #[error(
+        "{store} did not {operation} {name} within {} s; check that the store is up, and that this node reaches it",
+        .within.as_secs()
+    )]
     Timeout {
         /// The store's URL.
         store: String,
@@ -93,8 +99,9 @@ pub enum ArchiveError {
     },
     /// There are snapshots, and none of them can be read.
     #[error(
-        "none of the snapshots in {store} can be read ({}); to start without them, remove them or use another URL",
-        .skipped.join("; ")
+        "none of the snapshots in {store} can be read ({}); {}",
+        .skipped.join("; "),
+        remedy::for_problems(.skipped)
     )]
     NoReadableSnapshot {
         /// The store's URL.
@@ -290,7 +297,7 @@ impl Archive {
                             skipped,
                         }));
                     }
-                    Err(error) => error.to_string(),
+                    Err(error) => remedy::problem(&bytes, &error),
                 },
             };
             tracing::error!(snapshot = path, problem, "a snapshot cannot be used");

@@ -7,9 +7,11 @@
 pub mod account_secrets;
 pub mod api;
 pub mod archive;
+pub mod backup;
 pub mod cache_lag;
 mod cancellation;
 pub mod certificates;
+pub mod disk;
 pub mod epoch;
 pub mod follow;
 pub mod ingress;

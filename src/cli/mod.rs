@@ -1,5 +1,5 @@
-//! The command line: `run`, `dev`, `demo`, `secret`, `kubeconfig`, `token`, `revoke`, `status`, `evict`, `image`, `recover` and some small
-//! commands.
+//! The command line: `run`, `dev`, `demo`, `secret`, `kubeconfig`, `token`, `revoke`, `status`, `evict`, `image`, `recover`, `backup`
+//! and some small commands.
 //!
 //! `run` starts a node in this process. Most other commands start `kagero run` as child processes, or send HTTP
 //! requests to a node like any other client. `kubeconfig`, `token`, `image` and `secret` (except `secret rotate`)
@@ -19,6 +19,7 @@ mod manifests;
 pub mod pause;
 mod progress;
 mod real_env;
+mod reset;
 pub mod run;
 mod settings;
 mod signals;
@@ -36,7 +37,7 @@ use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
 use kagero_client::output::{print, print_stderr};
 pub use kagero_client::{access, client, secret_source};
-use kagero_client::{evict, recover, revoke, roll, rotate, status};
+use kagero_client::{backup, evict, recover, revoke, roll, rotate, status};
 use kagero_env::timers;
 
 /// Exit code of a command that failed.
@@ -106,6 +107,12 @@ pub enum Command {
     /// Recover a cluster that has permanently lost a majority of its voters
     #[command(after_help = recover::EXAMPLES)]
     Recover(recover::RecoverArgs),
+    /// Save, list and show backups, and restore deleted objects and volumes from them
+    #[command(after_help = backup::EXAMPLES)]
+    Backup(backup::BackupArgs),
+    /// Set this machine's copies of the cluster's state aside, so that it starts empty
+    #[command(after_help = reset::EXAMPLES)]
+    Reset(reset::ResetArgs),
     /// Remove a node and everything it created from this machine
     #[command(after_help = uninstall::EXAMPLES)]
     Uninstall(uninstall::UninstallArgs),
@@ -186,6 +193,8 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         Command::Roll(arguments) => run_in_actix(arguments.execute()),
         Command::Image(arguments) => run_in_actix(arguments.execute()),
         Command::Recover(arguments) => run_if_usable(arguments.check(), arguments.execute()),
+        Command::Backup(arguments) => run_in_actix(arguments.execute()),
+        Command::Reset(arguments) => arguments.execute(),
         Command::Uninstall(arguments) => run_in_actix(arguments.execute()),
         Command::Completion { shell } => {
             // Written to memory first, because `generate` panics if it cannot write.

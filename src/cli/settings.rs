@@ -63,10 +63,12 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
     };
     let Ok(Some(path)) = subcommand_matches.try_get_one::<std::path::PathBuf>("config") else {
         let mut cli = Cli::from_arg_matches(&matches)?;
-        if let super::Command::Status(status) = &mut cli.command {
-            let choice = status.choose_cluster(subcommand_matches);
-            choice.map_err(|error| error.format(&mut Cli::command()))?;
-        }
+        let choice = match &mut cli.command {
+            super::Command::Status(status) => status.choose_cluster(subcommand_matches),
+            super::Command::Backup(backup) => backup.cluster.decide(subcommand_matches),
+            _ => Ok(()),
+        };
+        choice.map_err(|error| error.format(&mut Cli::command()))?;
         return Ok(cli);
     };
     let root_command = Cli::command();

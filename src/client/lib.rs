@@ -4,7 +4,9 @@
 
 pub mod access;
 pub mod addresses;
+pub mod backup;
 pub mod client;
+pub mod cluster_choice;
 mod cost;
 mod credentials;
 pub mod evict;

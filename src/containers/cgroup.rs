@@ -234,6 +234,25 @@ impl Cgroup {
         parse_field(&text, "oom_kill").is_some_and(|kills| kills > 0)
     }
 
+    /// The processes in the cgroup and in the cgroups below it, which a privileged container may create.
+    pub(crate) fn pids(&self) -> io::Result<Vec<i32>> {
+        let (mut pids, mut pending) = (Vec::new(), self.directories()[..1].to_vec());
+        while let Some(directory) = pending.pop() {
+            let text = match fs::read_to_string(directory.join("cgroup.procs")) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                text => text?,
+            };
+            pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
+            let entries = fs::read_dir(&directory).into_iter().flatten().flatten();
+            pending.extend(
+                entries
+                    .map(|entry| entry.path())
+                    .filter(|path| path.is_dir()),
+            );
+        }
+        Ok(pids)
+    }
+
     /// Kills all processes in the cgroup.
     pub(crate) fn kill(&self) {
         for directory in self.directories() {

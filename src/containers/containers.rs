@@ -389,6 +389,12 @@ impl Containers {
         update().context(|| format!("cannot limit {id}"))
     }
 
+    /// The ids of all processes of a container; none if it does not exist.
+    pub fn pids(&self, id: &str) -> Result<Vec<i32>, Error> {
+        let pids = Cgroup::at(&self.cgroup_path(id)).pids();
+        pids.context(|| format!("cannot list the processes of {id}"))
+    }
+
     /// Returns a container's resource usage; `None` if it does not exist.
     pub fn usage(&self, id: &str) -> Option<Usage> {
         Cgroup::at(&self.cgroup_path(id)).usage()

@@ -5,6 +5,9 @@
 //! A runtime must not depend on state in memory: after a restart, [`ContainerRuntime::list`] must find everything
 //! again. A runtime makes no decisions. The module `agent` decides what to restart, pull or remove.
 
+mod freeze;
+mod spool;
+
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::net::IpAddr;
@@ -18,11 +21,14 @@ use jiff::Timestamp;
 use kagero_images::Credentials;
 use tokio::sync::{mpsc, watch};
 
+pub use self::freeze::{FreezeError, Frozen, FrozenContainers};
+pub use self::spool::spool;
 use super::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use super::volumes::VolumeStore;
 pub use super::volumes::{RemoveError, VolumeError};
 use kagero_agent::{
-    ContainerSpec, Inventory, Limits, PodDiskUse, PodRef, PodUsage, SandboxSpec, Supply, Volume,
+    ContainerRecord, ContainerSpec, Inventory, Limits, PodDiskUse, PodRef, PodUsage, SandboxSpec,
+    Supply, Volume,
 };
 use kagero_resource::image::ReferenceError;
 
@@ -123,6 +129,18 @@ pub trait ContainerRuntime {
 
     /// Changes the resource limits of a running container. Succeeds if the container has ended.
     async fn resize_container(&self, id: &str, limits: Limits) -> Result<(), ResizeError>;
+
+    /// Stops all processes of these running containers until the result is dropped. If the node's process dies
+    /// meanwhile, its next process thaws them. Only one call may be in effect at a time.
+    async fn freeze(&self, _containers: &[ContainerRecord]) -> Result<Frozen, FreezeError> {
+        let name = self.name();
+        Err(FreezeError(format!("the runtime {name:?} cannot do that")))
+    }
+
+    /// The containers that [`freeze`](Self::freeze) has stopped. They cannot answer probes.
+    fn frozen(&self) -> Option<&FrozenContainers> {
+        None
+    }
 
     /// Removes a container and its log. A running container is killed first.
     async fn remove_container(&self, id: &str) -> Result<(), RemoveError>;

@@ -4,6 +4,7 @@
 //! It uses the crate `object_store`, which takes credentials from the usual variables (`AWS_*`, `AZURE_*`, `GOOGLE_*`)
 //! or from the machine's own identity.
 
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
@@ -32,6 +33,8 @@ const PART_BYTES: usize = 8 << 20;
 const CONCURRENT_PARTS_MAX: usize = 4;
 /// Prefixes of the environment variables for credentials, regions and endpoints.
 const VARIABLE_PREFIXES: [&str; 3] = ["AWS_", "AZURE_", "GOOGLE_"];
+/// The largest object that is written a second time, to see whether the store refuses that.
+const PROBE_BYTES_MAX: usize = 64 << 10;
 /// The supported URL schemes.
 const SCHEMES: [&str; 4] = ["file", "s3", "az", "gs"];
 
@@ -71,6 +74,8 @@ pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     /// The folder of a `file://` store.
     folder: Option<PathBuf>,
+    /// Whether the store honours "create only if absent"; `None` until that has been tried.
+    honours_conditions: Cell<Option<bool>>,
 }
 
 impl Bucket {
@@ -97,6 +102,7 @@ impl Bucket {
                 return Err(BucketError::NoFolder(folder.display().to_string()));
             }
             root_folder = Some(folder.clone());
+            // With `fsync`, a file is synced, then gets its name by a link or a rename, and then its folder is synced.
             Arc::new(LocalFileSystem::new_with_prefix(folder)?.with_fsync(true))
         } else {
             install_tls_provider();
@@ -120,8 +126,50 @@ impl Bucket {
         Ok(Self {
             url,
             store,
+            honours_conditions: Cell::new(root_folder.is_some().then_some(true)),
             folder: root_folder,
         })
+    }
+
+    /// The error for a failed request, with what the operator can do about it.
+    fn failure(&self, operation: &'static str, name: &str, error: &Error) -> ObjectsError {
+        let text = error.to_string();
+        let has = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
+        let is_unsupported = matches!(error, Error::NotImplemented { .. })
+            || has(&["NotImplemented", "Not Implemented"]);
+        let remedy = if self.folder.is_some() {
+            if has(&["No space left", "Disk quota exceeded"]) {
+                "free some space on that disk; the objects that it has are intact"
+            } else {
+                "the folder must be readable and writable, on a file system with hard links"
+            }
+        } else if is_unsupported && operation == "write" {
+            "Kagero needs conditional writes (If-None-Match), so that only one node can restore the cluster: upgrade \
+             the store, or use another one"
+        } else if has(&["401 Unauthorized", "403 Forbidden"]) {
+            "check this node's credentials (AWS_*, AZURE_*, GOOGLE_* or the machine's identity) and their rights"
+        } else {
+            "check that the store is up, that the bucket exists, and that this node reaches it"
+        };
+        self.error(operation, name, &format!("{text}; {remedy}"))
+    }
+
+    /// Writes a new object again, with the same content. Some stores accept that although it is conditional.
+    async fn probe_conditions(&self, path: &Path, payload: PutPayload) {
+        let again = self.store.put_opts(path, payload, PutMode::Create.into());
+        let is_honoured = match again.await {
+            Ok(_) => false,
+            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => true,
+            Err(_) => return, // the next object is tried
+        };
+        self.honours_conditions.set(Some(is_honoured));
+        if !is_honoured {
+            tracing::error!(
+                store = self.url,
+                "the object store ignores conditional writes (If-None-Match), so after the loss of all machines two \
+                 nodes could each restore a cluster of their own: upgrade the store, or use another one"
+            );
+        }
     }
 
     /// Returns an error if the folder of a `file://` store has vanished (it was probably unmounted). Without this
@@ -159,11 +207,19 @@ impl Objects for Bucket {
         self.check_mounted("write", name).await?;
         let payload: PutPayload = pieces.into_iter().collect();
         let path = Path::from(name);
+        let should_probe =
+            self.honours_conditions.get().is_none() && payload.content_length() <= PROBE_BYTES_MAX;
+        let probe = should_probe.then(|| payload.clone());
         let put = self.store.put_opts(&path, payload, PutMode::Create.into());
         match put.await {
-            Ok(_) => Ok(true),
+            Ok(_) => {
+                if let Some(payload) = probe {
+                    self.probe_conditions(&path, payload).await;
+                }
+                Ok(true)
+            }
             Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(false),
-            Err(error) => Err(self.error("write", name, &error)),
+            Err(error) => Err(self.failure("write", name, &error)),
         }
     }
 
@@ -172,7 +228,7 @@ impl Objects for Bucket {
         let response = match self.store.get(&Path::from(name)).await {
             Ok(response) => response,
             Err(Error::NotFound { .. }) => return Ok(None),
-            Err(error) => return Err(self.error("read", name, &error)),
+            Err(error) => return Err(self.failure("read", name, &error)),
         };
         let bytes = response.meta.size;
         if bytes > bytes_max {
@@ -182,13 +238,13 @@ impl Objects for Bucket {
         }
         let body = response.bytes().await;
         body.map(Some)
-            .map_err(|error| self.error("read", name, &error))
+            .map_err(|error| self.failure("read", name, &error))
     }
 
     async fn upload(&self, name: &str, mut pieces: Pieces) -> Result<u64, ObjectsError> {
         self.check_mounted("write", name).await?;
         let upload = self.store.put_multipart(&Path::from(name)).await;
-        let upload = upload.map_err(|error| self.error("write", name, &error))?;
+        let upload = upload.map_err(|error| self.failure("write", name, &error))?;
         let mut parts = WriteMultipart::new_with_chunk_size(upload, PART_BYTES);
         let mut bytes = 0;
         let result = loop {
@@ -213,7 +269,7 @@ impl Objects for Bucket {
             return Err(self.error("write", name, &reason));
         }
         let finished = parts.finish().await;
-        finished.map_err(|error| self.error("write", name, &error))?;
+        finished.map_err(|error| self.failure("write", name, &error))?;
         Ok(bytes)
     }
 
@@ -223,7 +279,7 @@ impl Objects for Bucket {
         let size = match self.store.head(&path).await {
             Ok(meta) => meta.size,
             Err(Error::NotFound { .. }) => return Ok(None),
-            Err(error) => return Err(self.error("read", name, &error)),
+            Err(error) => return Err(self.failure("read", name, &error)),
         };
         let store = Arc::clone(&self.store);
         let parts = stream::iter((0..size).step_by(PART_BYTES)).map(move |begin| {
@@ -243,7 +299,7 @@ impl Objects for Bucket {
         let names = objects.map_ok(|object| object.location.to_string());
         let names: Result<Vec<String>, Error> =
             names.take(LISTED_NAMES_MAX + 1).try_collect().await;
-        let mut names = names.map_err(|error| self.error("list", folder, &error))?;
+        let mut names = names.map_err(|error| self.failure("list", folder, &error))?;
         if names.len() > LISTED_NAMES_MAX {
             let reason = format!(
                 "there are more than {LISTED_NAMES_MAX} objects; does another program use it?"
@@ -258,7 +314,7 @@ impl Objects for Bucket {
         self.check_mounted("delete", name).await?;
         match self.store.delete(&Path::from(name)).await {
             Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(self.error("delete", name, &error)),
+            Err(error) => Err(self.failure("delete", name, &error)),
         }
     }
 }
@@ -267,7 +323,7 @@ impl Objects for Bucket {
 mod server;
 #[cfg(test)]
 mod tests {
-    use super::server::Server;
+    use super::server::{Conditions, Server};
     use super::*;
 
     #[test]
@@ -430,7 +486,37 @@ mod tests {
             let error = error.unwrap().to_string();
             assert!(error.contains("s3://backups/one"), "{error}");
             assert!(error.contains("AccessDenied"), "{error}");
+            assert!(error.contains("check this node's credentials"), "{error}");
         }
         assert_eq!(server.keys(), [""; 0]);
+    }
+
+    #[actix::test]
+    async fn a_store_without_conditional_writes_is_noticed() {
+        for (conditions, expected) in [(Conditions::Honoured, true), (Conditions::Ignored, false)] {
+            let server = Server::start_with("backups", "me", conditions);
+            let bucket = client(&server, "me");
+            assert!(bucket.create("a", vec![Bytes::new()]).await.unwrap());
+            assert_eq!(bucket.honours_conditions.get(), Some(expected));
+        }
+        let server = Server::start_with("backups", "me", Conditions::Refused);
+        let refused = client(&server, "me").create("a", vec![Bytes::new()]).await;
+        let error = refused.unwrap_err().to_string();
+        assert!(error.contains("needs conditional writes"), "{error}");
+    }
+
+    /// A power cut while saving leaves the file that was being written, under another name.
+    #[tokio::test]
+    async fn an_unfinished_file_is_no_object_and_reading_a_folder_creates_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let bucket = Bucket::open(&format!("file://{}", folder.path().display())).unwrap();
+        assert_eq!(bucket.list("a/b/").await.unwrap(), [""; 0]);
+        assert_eq!(bucket.read("a/b/c", 9).await.unwrap(), None);
+        assert!(bucket.download("a/b/c").await.unwrap().is_none());
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        std::fs::write(folder.path().join("a#1"), "torn").unwrap();
+        assert_eq!(bucket.list("").await.unwrap(), [""; 0]);
+        assert!(bucket.create("a", vec!["whole".into()]).await.unwrap());
+        assert_eq!(bucket.read("a", 9).await.unwrap().unwrap(), "whole");
     }
 }

@@ -4,6 +4,7 @@
 pub mod bucket;
 mod cgroup_usage;
 pub mod docker;
+mod freeze;
 mod image_user;
 mod log_files;
 pub mod native;

@@ -19,7 +19,7 @@ use crate::catalog::{discovery, openapi};
 use crate::limits::flow;
 use crate::objects::resources;
 use crate::operations::metrics::RequestLabels;
-use crate::operations::{eviction, health, recovery};
+use crate::operations::{backups, eviction, health, recovery};
 use crate::request::route::OriginalUri;
 use crate::response::answer;
 
@@ -95,6 +95,13 @@ fn routes(config: &mut web::ServiceConfig) {
         .service(
             web::resource("/kagero/v1/recovery")
                 .route(web::post().to(recovery::recover))
+                .default_service(web::to(method_not_allowed)),
+        )
+        .service(route_get("/kagero/v1/backups", backups::list))
+        .service(route_get("/kagero/v1/backups/content", backups::show))
+        .service(
+            web::resource("/kagero/v1/restores")
+                .route(web::post().to(backups::restore))
                 .default_service(web::to(method_not_allowed)),
         )
         .service(

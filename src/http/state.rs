@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use actix::Recipient;
 use kagero_actors::api::admission::Admission;
+use kagero_actors::backup::Backups;
 use kagero_actors::protocol::messages::{
     DescribeCluster, GetView, MeasureCluster, OpenLog, Recover, Submit, Watch,
 };
@@ -44,6 +45,8 @@ pub struct State {
     pub usage: Recipient<MeasureCluster>,
     /// Recovers the cluster after a majority of its members was lost.
     pub recovery: Recipient<Recover>,
+    /// Lists and restores backups; `None` without an object store.
+    pub backups: Option<Backups>,
     /// The registry of request metrics, shown at `/metrics`.
     pub registry: prometheus::Registry,
     /// Reads the time.

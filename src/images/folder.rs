@@ -1,4 +1,4 @@
-//! Packs a folder into one compressed archive and unpacks it again. This is used to move a volume to another machine.
+//! Packs a folder into one compressed archive and unpacks it again. This is used to move and to back up volumes.
 //!
 //! The archive is a zstd-compressed tar stream. It keeps owners, modes, times, extended attributes, hard and symbolic
 //! links, and the holes of sparse files. Sockets and devices are left out: they hold no data, and programs recreate them.
@@ -7,13 +7,14 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::fs::{self, File, Metadata};
 use std::io::{self, BufRead, Write};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{OFlags, lgetxattr, llistxattr};
+use rustix::fs::{Mode, OFlags, lgetxattr, llistxattr, open, openat};
 use rustix::io::Errno;
 use tar::{Builder, EntryType, Header};
 
@@ -24,7 +25,8 @@ const COMPRESSION_LEVEL: i32 = 1;
 /// Linux's limit for the list of extended attribute names, and for one value.
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
-/// Writes an archive of everything in a folder. The folder must not change while it is packed.
+/// Writes an archive of everything in a folder. If the folder changes meanwhile, the archive is inconsistent, but it
+/// never holds a file from outside the folder.
 pub fn pack_folder(folder: &Path, writer: impl Write) -> io::Result<()> {
     let mut packer = Packer {
         folder,
@@ -76,13 +78,16 @@ struct Packer<'a, W: Write> {
 impl<W: Write> Packer<'_, W> {
     /// Adds one file or directory to the archive. For a directory, returns the paths of its children.
     fn add(&mut self, path: &Path) -> io::Result<Vec<PathBuf>> {
-        let full_path = self.folder.join(path);
+        // A container may replace any directory with a link at any time. So the parent is opened without following
+        // links, and no call below follows the last name.
+        let parent = self.open_dir(path.parent().unwrap_or(path))?;
+        let full_path = path_of(&parent).join(path.file_name().unwrap_or(OsStr::new(".")));
         let metadata = fs::symlink_metadata(&full_path)?;
         let kind = metadata.file_type();
         if kind.is_dir() {
             self.append_pax_header(&full_path, &metadata, None)?;
             self.add_entry_without_content(path, &metadata, EntryType::Directory)?;
-            let entries = fs::read_dir(&full_path)?;
+            let entries = fs::read_dir(path_of(&self.open_dir(path)?))?;
             return entries
                 .map(|entry| Ok(path.join(entry?.file_name())))
                 .collect();
@@ -107,16 +112,25 @@ impl<W: Write> Packer<'_, W> {
             self.append_pax_header(&full_path, &metadata, None)?;
             self.add_entry_without_content(path, &metadata, EntryType::Fifo)?;
         } else {
-            let no_follow = i32::try_from(OFlags::NOFOLLOW.bits()).unwrap_or_default();
-            let mut options = OpenOptions::new();
-            let mut file = options
-                .read(true)
-                .custom_flags(no_follow)
-                .open(&full_path)?;
+            let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+            let mut file = File::from(open(&full_path, flags, Mode::empty())?);
+            if !file.metadata()?.is_file() {
+                return Err(io::Error::other("it was replaced meanwhile"));
+            }
             self.append_pax_header(&full_path, &metadata, None)?;
             self.archive.append_file(path, &mut file)?;
         }
         Ok(Vec::new())
+    }
+
+    /// Opens a directory of the folder, and fails if any part of `path` is a symbolic link.
+    fn open_dir(&self, path: &Path) -> io::Result<OwnedFd> {
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let mut dir = open(self.folder, flags, Mode::empty())?;
+        for name in path {
+            dir = openat(&dir, name, flags | OFlags::NOFOLLOW, Mode::empty())?;
+        }
+        Ok(dir)
     }
 
     fn add_entry_without_content(
@@ -162,6 +176,11 @@ impl<W: Write> Packer<'_, W> {
     }
 }
 
+/// A path that leads to an open directory, wherever that is moved.
+fn path_of(dir: &OwnedFd) -> PathBuf {
+    format!("/proc/self/fd/{}", dir.as_raw_fd()).into()
+}
+
 /// Reads all extended attributes of a file. Machine-specific attributes, such as SELinux labels, are dropped later,
 /// during unpacking.
 fn read_xattrs(full_path: &Path) -> io::Result<Vec<(OsString, Vec<u8>)>> {
@@ -186,9 +205,28 @@ fn read_xattrs(full_path: &Path) -> io::Result<Vec<(OsString, Vec<u8>)>> {
 mod tests {
     use std::os::unix::fs::{PermissionsExt, chown, symlink};
 
-    use rustix::fs::{CWD, FileType, Mode, XattrFlags, mknodat, setxattr};
+    use rustix::fs::{CWD, FileType, XattrFlags, mknodat, setxattr};
 
     use super::*;
+
+    #[test]
+    fn a_directory_that_becomes_a_link_while_it_is_packed_is_not_followed() {
+        let [folder, outside] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let inner = folder.path().join("inner");
+        fs::create_dir(&inner).unwrap();
+        fs::write(inner.join("file"), "ours").unwrap();
+        fs::write(outside.path().join("file"), "not ours").unwrap();
+        let mut packer = Packer {
+            folder: folder.path(),
+            archive: Builder::new(Vec::new()),
+            hard_links: BTreeMap::new(),
+        };
+        let children = packer.add(Path::new("./inner")).unwrap();
+        fs::remove_dir_all(&inner).unwrap();
+        symlink(outside.path(), &inner).unwrap();
+        let error = packer.add(&children[0]).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::NotADirectory);
+    }
 
     /// Describes each file in a folder: the content and metadata that must survive packing.
     fn describe_files(folder: &Path) -> BTreeMap<PathBuf, String> {

@@ -1,8 +1,58 @@
-//! Starts the scheduled backups of this node's volumes.
+//! Starts the backups of the state and of this node's volumes.
 
+use std::rc::Rc;
+
+use kagero_actors::archive::Archive;
+use kagero_actors::backup::state::StateBackups;
+use kagero_actors::backup::volumes::VolumeBackups;
+use kagero_actors::backup::{Backups, Reporter};
 use kagero_env::Env;
+use kagero_env::task::spawn;
 use kagero_raft::PeerId;
 
 use super::{NodeActors, Options};
 
-pub(super) fn start(_actors: &NodeActors, _env: &Env, _options: &Options, _id: PeerId) {}
+/// Returns what the API needs to list and restore backups; `None` without an object store.
+pub(super) fn start(
+    actors: &NodeActors,
+    env: &Env,
+    options: &Options,
+    id: PeerId,
+) -> Option<Backups> {
+    let (replica, submit) = actors.volume_access(env, options, id);
+    let reporter = Reporter {
+        node: options.name.clone(),
+        submit,
+        clock: env.clock.clone(),
+        entropy: env.entropy.clone(),
+    };
+    let archive = env.objects.clone().map(Archive::new);
+    let cluster_view = actors.cluster_view.clone();
+    let volumes = VolumeBackups {
+        archive: archive.clone(),
+        runtime: env.runtime.clone(),
+        is_leading: Rc::new(move || {
+            let cluster_view = cluster_view.borrow();
+            cluster_view
+                .as_ref()
+                .is_some_and(|own| own.soft_state.is_leading)
+        }),
+        reporter: reporter.clone(),
+    };
+    spawn(volumes.run(replica));
+    // Only members do the rest, and they may write any object.
+    let reporter = Reporter {
+        submit: actors.store_service.clone().recipient(),
+        ..reporter
+    };
+    let archive = archive?;
+    let state = StateBackups {
+        archive: archive.clone(),
+        cluster_view: actors.cluster_view.clone(),
+        save_now: actors.save_now.clone()?,
+        take_snapshot: actors.peer.clone().recipient(),
+        reporter: reporter.clone(),
+    };
+    spawn(state.run());
+    Some(Backups::new(archive, reporter, env.workers.clone()))
+}

@@ -389,3 +389,29 @@ async fn impersonating_an_internal_user_or_a_group_without_a_user_is_refused() {
     let request = request.insert_header(("impersonate-group", "system:masters"));
     send(&api, request).await.assert_fails(400, "BadRequest");
 }
+
+#[actix_web::test]
+async fn only_an_administrator_of_the_cluster_may_use_backups() {
+    let (_backend, api) = start().await;
+    let paths = json!({"verbs": ["*"], "nonResourceURLs": ["*"]});
+    let resources = |verb: &str| json!({"verbs": [verb], "apiGroups": ["*"], "resources": ["*"]});
+    // The administrator only learns that there is no object store.
+    for (name, verb, code) in [("reader", "get", 403), ("administrator", "*", 412)] {
+        let role = json!({"metadata": {"name": name}, "rules": [paths, resources(verb)]});
+        create(&api, &format!("{RBAC}/clusterroles"), &role).await;
+        let binding = json!({
+            "metadata": {"name": name},
+            "roleRef": {"kind": "ClusterRole", "name": name},
+            "subjects": [user(name)],
+        });
+        create(&api, &format!("{RBAC}/clusterrolebindings"), &binding).await;
+        for request in [
+            TestRequest::get().uri("/kagero/v1/backups"),
+            TestRequest::get().uri("/kagero/v1/backups/content"),
+            TestRequest::post().uri("/kagero/v1/restores"),
+        ] {
+            let answer = send_as(&api, name, request).await;
+            assert_eq!(answer.code, code, "{name}: {}", answer.text());
+        }
+    }
+}

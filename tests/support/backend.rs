@@ -387,6 +387,7 @@ impl Handler<DescribeCluster> for Backend {
             recovery: None,
             restore: None,
             snapshots: None,
+            at_risk: None,
             quota: None,
             members: vec![MemberStatus {
                 name: "n1".into(),
@@ -493,6 +494,7 @@ pub fn state(backend: &Addr<Backend>) -> State {
         memory_shortage: MemoryShortage::default(),
         server_address: "127.0.0.1:6443".into(),
         audit: None,
+        backups: None,
         login: None,
     }
 }

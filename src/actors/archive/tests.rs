@@ -1,9 +1,14 @@
 //! Tests the archive with an in-memory object store. The archive holds snapshots, node lists and claims. A claim is an
 //! object that gives an epoch (one generation of a cluster) to one process.
 
+use kagero_env::entropy::Entropy;
+use kagero_env::network::PeerRole;
+use kagero_env::sealed::SealedObjects;
+use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
 use kagero_raft::PeerId;
 use kagero_store::Operation;
+use kagero_trust::ClusterSecret;
 
 use super::*;
 
@@ -303,4 +308,35 @@ async fn the_newest_undamaged_snapshot_is_found() {
     bucket.broken.set(true);
     let error = archive.newest_snapshot(None).await.unwrap_err().to_string();
     assert!(error.contains("out of order"), "{error}");
+}
+
+#[tokio::test]
+async fn each_reason_why_no_snapshot_can_be_read_has_its_own_remedy() {
+    let archive_with = |bucket: &MemoryObjectStore, secret: Option<&str>| {
+        let Some(secret) = secret else {
+            return Archive::new(bucket.as_objects());
+        };
+        let secret = ClusterSecret::parse(&secret.repeat(32)).unwrap();
+        let network = TestNet::default().network_as(PeerRole::Member, &secret);
+        let sealed = SealedObjects::new(bucket.as_objects(), network, Entropy::from_seed(1), false);
+        Archive::new(Rc::new(sealed))
+    };
+    for (writer, reader, remedy) in [
+        (None, Some("a"), "start once with --open-snapshots"),
+        (Some("a"), Some("b"), "the secret that the cluster had then"),
+        (Some("a"), None, "with the cluster's --secret"),
+        (Some("a"), Some("a"), "put an intact copy back"),
+        (None, None, "put an intact copy back"),
+    ] {
+        let bucket = MemoryObjectStore::default();
+        let path = save_snapshot(&archive_with(&bucket, writer), 1, 1, 9).await;
+        if writer == reader {
+            bucket.damage(&path);
+        }
+        let found = archive_with(&bucket, reader).newest_snapshot(None).await;
+        let error = found.unwrap_err().to_string();
+        assert!(error.contains(remedy), "{error}");
+        assert!(!error.contains("remove"), "{error}");
+        assert_eq!(error.contains("elsewhere"), writer == reader, "{error}");
+    }
 }

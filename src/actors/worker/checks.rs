@@ -12,8 +12,25 @@ use kagero_env::runtime::ContainerRuntime;
 const OUTPUT_BYTES_MAX: usize = 10 << 10;
 
 /// Runs a check against a container, for at most `timeout`. `container_id` is the id that the runtime gave the
-/// container.
+/// container. A container that is frozen for a backup is checked after its thaw.
 pub(super) async fn check(
+    runtime: &dyn ContainerRuntime,
+    prober: &dyn Prober,
+    container_id: &str,
+    check: &Check,
+    timeout: Duration,
+) -> Verdict {
+    let run = || check_once(runtime, prober, container_id, check, timeout);
+    let Some(frozen) = runtime.frozen() else {
+        return run().await;
+    };
+    let has_passed = |verdict: &Verdict| matches!(verdict, Verdict::Succeeded | Verdict::Warned(_));
+    frozen
+        .check_while_thawed(container_id, run, has_passed)
+        .await
+}
+
+async fn check_once(
     runtime: &dyn ContainerRuntime,
     prober: &dyn Prober,
     container_id: &str,

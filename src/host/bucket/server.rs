@@ -13,11 +13,21 @@ use actix_web::http::{Method, header};
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer, web};
 use bytes::Bytes;
 
+/// What the server does with a conditional write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Conditions {
+    #[default]
+    Honoured,
+    Ignored,
+    Refused,
+}
+
 /// The server's only bucket: its name, the access key id of its owner, and its objects.
 #[derive(Debug, Default)]
 struct State {
     bucket: &'static str,
     access_key_id: &'static str,
+    conditions: Conditions,
     objects: Mutex<BTreeMap<String, Bytes>>,
 }
 
@@ -31,9 +41,18 @@ pub(super) struct Server {
 impl Server {
     /// Serves a bucket on loopback. Only requests with the access key id `access_key_id` are allowed.
     pub(super) fn start(bucket: &'static str, access_key_id: &'static str) -> Self {
+        Self::start_with(bucket, access_key_id, Conditions::Honoured)
+    }
+
+    pub(super) fn start_with(
+        bucket: &'static str,
+        access_key_id: &'static str,
+        conditions: Conditions,
+    ) -> Self {
         let state = Arc::new(State {
             bucket,
             access_key_id,
+            conditions,
             ..State::default()
         });
         let data = web::Data::from(state.clone());
@@ -93,8 +112,14 @@ async fn handle_request(
     }
     let mut objects = state.objects.lock().expect("the lock is not poisoned");
     match (request.method(), key) {
+        // Real stores answer 501, which the client would repeat for several seconds.
+        (&Method::PUT, _) if state.conditions == Conditions::Refused => {
+            HttpResponse::BadRequest().body("<Error><Code>NotImplemented</Code></Error>")
+        }
         (&Method::PUT, _)
-            if header(header::IF_NONE_MATCH) == Some("*") && objects.contains_key(key) =>
+            if state.conditions == Conditions::Honoured
+                && header(header::IF_NONE_MATCH) == Some("*")
+                && objects.contains_key(key) =>
         {
             HttpResponse::PreconditionFailed()
                 .body("<Error><Code>PreconditionFailed</Code></Error>")

@@ -10,6 +10,7 @@ mod creations;
 mod errors;
 mod events;
 mod exec;
+mod freeze;
 mod helper;
 mod image;
 mod labels;
@@ -49,9 +50,10 @@ use kagero_agent::{
 };
 use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use kagero_env::runtime::{
-    ContainerRuntime, Gateway, ListError, LogError, LogPieces, LogQuery, NetworkError, PullError,
-    RemoveError, ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer,
-    StartedSandbox, StopError, VersionError, VolumeError, credentials_of,
+    ContainerRuntime, FreezeError, Frozen, FrozenContainers, Gateway, ListError, LogError,
+    LogPieces, LogQuery, NetworkError, PullError, RemoveError, ResizeError, RuntimeVersion,
+    SandboxError, StartError, StartedContainer, StartedSandbox, StopError, VersionError,
+    VolumeError, credentials_of,
 };
 use kagero_env::volumes::{VolumeStore, run_blocking};
 use kagero_resource::image as image_reference;
@@ -114,6 +116,7 @@ pub struct DockerRuntime {
     states: states::StateCache,
     creations: creations::Creations,
     start_locks: start::StartLocks,
+    frozen: FrozenContainers,
     port_limiter: super::native::exec::ExecLimiter,
     change_count: Rc<watch::Sender<u64>>,
     tasks: Vec<actix_rt::task::JoinHandle<()>>,
@@ -163,6 +166,7 @@ impl DockerRuntime {
             states: states::StateCache::default(),
             creations: creations::Creations::default(),
             start_locks: start::StartLocks::default(),
+            frozen: FrozenContainers::default(),
             port_limiter: super::native::exec::ExecLimiter::default(),
             change_count,
             tasks: tasks.collect(),
@@ -530,6 +534,14 @@ impl ContainerRuntime for DockerRuntime {
             }
             _ => Ok(()),
         }
+    }
+
+    async fn freeze(&self, containers: &[ContainerRecord]) -> Result<Frozen, FreezeError> {
+        self.pause(containers).await
+    }
+
+    fn frozen(&self) -> Option<&FrozenContainers> {
+        Some(&self.frozen)
     }
 
     async fn remove_container(&self, id: &str) -> Result<(), RemoveError> {

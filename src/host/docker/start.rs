@@ -34,13 +34,13 @@ const PERMIT_COUNT: u32 = 1_024;
 
 /// The key of the semaphore that all containers with a host path share. A start acquires its pod's semaphore first,
 /// and this semaphore second.
-const HOST_PATHS_KEY: &str = "host paths";
+pub(super) const HOST_PATHS_KEY: &str = "host paths";
 
 /// The first version of the engine's API that can mount the files of an image.
 const IMAGE_MOUNTS_API_VERSION_MIN: (usize, usize) = (1, 48);
 
-/// Decides which containers may start at the same time. Invariant: a container is only paused while the start that
-/// paused it holds all permits.
+/// Decides which containers may start at the same time. Invariant: a container is only paused while the start or
+/// freeze that paused it holds all permits.
 #[derive(Default)]
 pub(super) struct StartLocks {
     /// One semaphore for each pod UID, and one for [`HOST_PATHS_KEY`].
@@ -58,7 +58,7 @@ impl StartLocks {
         )
     }
 
-    async fn acquire(&self, key: &str, is_exclusive: bool) -> OwnedSemaphorePermit {
+    pub(super) async fn acquire(&self, key: &str, is_exclusive: bool) -> OwnedSemaphorePermit {
         let permit_count = if is_exclusive { PERMIT_COUNT } else { 1 };
         let permit = self.semaphore(key).acquire_many_owned(permit_count).await;
         permit.expect("the semaphore is never closed")
@@ -244,7 +244,7 @@ impl PendingStart {
 }
 
 /// Ignores the error if the container has ended or was removed.
-fn ignore_if_ended(error: Error) -> Result<(), Error> {
+pub(super) fn ignore_if_ended(error: Error) -> Result<(), Error> {
     if errors::is_missing(&error) || errors::is_conflict(&error) {
         return Ok(());
     }

@@ -14,7 +14,7 @@ mod stop;
 mod usage;
 mod users;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -35,9 +35,10 @@ use kagero_env::clock::Clock;
 use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use kagero_env::machine::os_image;
 use kagero_env::runtime::{
-    ContainerRuntime, Gateway, ListError, LogError, LogPieces, LogQuery, NetworkError, PullError,
-    RemoveError, ResizeError, RuntimeOptions, RuntimeVersion, SandboxError, StartError,
-    StartedContainer, StartedSandbox, StopError, VersionError, VolumeError, credentials_of,
+    ContainerRuntime, FreezeError, Frozen, FrozenContainers, Gateway, ListError, LogError,
+    LogPieces, LogQuery, NetworkError, PullError, RemoveError, ResizeError, RuntimeOptions,
+    RuntimeVersion, SandboxError, StartError, StartedContainer, StartedSandbox, StopError,
+    VersionError, VolumeError, credentials_of,
 };
 use kagero_env::volumes::{CLOSED_MODE, VolumeStore, run_blocking, run_blocking_with_permit};
 use kagero_images::{Credentials, ImageError, ImageStore};
@@ -46,6 +47,7 @@ use tracing::warn;
 
 use self::labels::Identity;
 use self::users::UserRanges;
+use super::freeze::Freezer;
 use super::log_files::{self, Format, Reader};
 use super::node_network::{self, NodeNetwork};
 
@@ -75,6 +77,7 @@ pub struct NativeRuntime {
     tasks: Vec<actix_rt::task::JoinHandle<()>>,
     exec_limiter: exec::ExecLimiter,
     port_limiter: exec::ExecLimiter,
+    freezer: Freezer,
 }
 
 /// The state that is shared with blocking threads.
@@ -114,6 +117,7 @@ impl NativeRuntime {
         options: RuntimeOptions,
         clock: Rc<dyn Clock>,
     ) -> io::Result<Self> {
+        let freezer = Freezer::open(&options.run_dir);
         let open = move || {
             let inner = Inner::open(kagero, &options)?;
             limits::apply(&inner.settings.cgroup, options.reserved_memory_bytes);
@@ -135,6 +139,7 @@ impl NativeRuntime {
             tasks,
             exec_limiter: exec::ExecLimiter::default(),
             port_limiter: exec::ExecLimiter::default(),
+            freezer,
         })
     }
 
@@ -496,6 +501,23 @@ impl ContainerRuntime for NativeRuntime {
         let id = id.to_owned();
         let resized = self.offload(move |inner| inner.resize_container(&id, limits));
         resized.await
+    }
+
+    async fn freeze(&self, containers: &[ContainerRecord]) -> Result<Frozen, FreezeError> {
+        let ids: Vec<String> = containers.iter().map(|one| one.id.clone()).collect();
+        let (inner, searched_ids) = (Arc::clone(&self.inner), ids.clone());
+        let find_pids = move || {
+            let mut pids = BTreeSet::new();
+            for id in &searched_ids {
+                pids.extend(inner.containers.pids(id).map_err(io::Error::other)?);
+            }
+            Ok(pids)
+        };
+        self.freezer.freeze(&ids, find_pids).await
+    }
+
+    fn frozen(&self) -> Option<&FrozenContainers> {
+        Some(&self.freezer.containers)
     }
 
     async fn remove_container(&self, id: &str) -> Result<(), RemoveError> {

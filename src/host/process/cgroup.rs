@@ -122,6 +122,13 @@ impl Cgroups {
         })
     }
 
+    /// The processes in the cgroup; none if there is no cgroup.
+    pub(super) fn pids(self, id: &str) -> Vec<i32> {
+        let read = |dir: &PathBuf| fs::read_to_string(dir.join("cgroup.procs")).ok();
+        let text = self.dirs(id).first().and_then(read).unwrap_or_default();
+        text.lines().filter_map(|line| line.parse().ok()).collect()
+    }
+
     /// Kills all processes in the cgroup, including those that have left their process group.
     pub(super) fn kill(self, id: &str) {
         for dir in self.dirs(id) {

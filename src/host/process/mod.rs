@@ -41,9 +41,9 @@ use kagero_env::clock::Clock;
 use kagero_env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use kagero_env::machine::os_image;
 use kagero_env::runtime::{
-    ContainerRuntime, ListError, LogError, LogPieces, LogQuery, PullError, RemoveError,
-    ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer, StartedSandbox,
-    StopError, VersionError, VolumeError,
+    ContainerRuntime, FreezeError, Frozen, FrozenContainers, ListError, LogError, LogPieces,
+    LogQuery, PullError, RemoveError, ResizeError, RuntimeVersion, SandboxError, StartError,
+    StartedContainer, StartedSandbox, StopError, VersionError, VolumeError,
 };
 use kagero_env::volumes::{CLOSED_MODE, PASSABLE_MODE, VolumeStore, make_dirs, run_blocking};
 use kagero_resource::image;
@@ -56,6 +56,7 @@ use self::state::{
     ContainerDirectory, SavedContainer, SavedExit, SavedSandbox, StartedProcess, load, paths_in,
     save,
 };
+use super::freeze::Freezer;
 use super::native::HELPER_SUBCOMMAND;
 use super::native::exec::{ExecLimiter, dial, exec_from_socket};
 
@@ -82,6 +83,7 @@ pub struct ProcessRuntime {
     cgroups: Cgroups,
     exec_limiter: ExecLimiter,
     port_limiter: ExecLimiter,
+    freezer: Freezer,
     clock: Rc<dyn Clock>,
     supervision: Rc<Supervision>,
     /// Held while a process is prepared, so that starts run one at a time and other tasks can run between them.
@@ -130,6 +132,7 @@ impl ProcessRuntime {
             cgroups: cgroup::detect(),
             exec_limiter: ExecLimiter::default(),
             port_limiter: ExecLimiter::default(),
+            freezer: Freezer::open(run_dir),
             clock,
             supervision: Rc::new(Supervision {
                 supervised: RefCell::default(),
@@ -373,6 +376,24 @@ impl ContainerRuntime for ProcessRuntime {
         ResizeError::check_memory_limit(limits.memory_bytes, usage.memory_bytes)?;
         let created = self.cgroups.create(id, &limits);
         created.map_err(|error| ResizeError::Engine(error.to_string()))
+    }
+
+    async fn freeze(&self, containers: &[ContainerRecord]) -> Result<Frozen, FreezeError> {
+        let ids: Vec<String> = containers.iter().map(|one| one.id.clone()).collect();
+        let directories = ids.iter().filter_map(|id| self.directory(id));
+        let leaders = directories.filter_map(|directory| process_without_saved_exit(&directory));
+        let leaders: Vec<Process> = leaders.collect();
+        let (cgroups, searched_ids) = (self.cgroups, ids.clone());
+        let find_pids = move || {
+            let mut pids = proc::members_of_groups(&leaders)?;
+            pids.extend(searched_ids.iter().flat_map(|id| cgroups.pids(id)));
+            Ok(pids)
+        };
+        self.freezer.freeze(&ids, find_pids).await
+    }
+
+    fn frozen(&self) -> Option<&FrozenContainers> {
+        Some(&self.freezer.containers)
     }
 
     async fn remove_container(&self, id: &str) -> Result<(), RemoveError> {

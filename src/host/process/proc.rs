@@ -3,7 +3,9 @@
 //! Pids are reused, so a process is identified by its pid and its start time. The exit of a process is detected by
 //! polling, because waiting on a pidfd needs `unsafe` with the current version of tokio.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::io;
 use std::time::Duration;
 
 use kagero_agent::Usage;
@@ -30,6 +32,7 @@ pub(super) struct Process {
 /// The needed fields of `/proc/<pid>/stat`.
 struct Stat {
     is_zombie: bool,
+    group: u64,
     cpu_ticks: u64,
     start_ticks: u64,
 }
@@ -45,10 +48,21 @@ fn stat(pid: i32) -> Option<Stat> {
         is_zombie: fields
             .first()
             .is_some_and(|state| matches!(*state, "Z" | "X")),
+        group: number(2)?,
         // Indexes 11 to 14 are `utime`, `stime`, `cutime` and `cstime`. Index 19 is `starttime`.
         cpu_ticks: (11..=14).filter_map(number).sum(),
         start_ticks: number(19)?,
     })
+}
+
+/// The pids of all processes in the process groups of these leaders.
+pub(super) fn members_of_groups(leaders: &[Process]) -> io::Result<BTreeSet<i32>> {
+    let alive = leaders.iter().filter(|leader| leader.is_alive());
+    let groups: Vec<u64> = alive.map(|leader| leader.pid as u64).collect();
+    let entries = fs::read_dir("/proc")?.flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+    let is_member = |pid: &i32| stat(*pid).is_some_and(|stat| groups.contains(&stat.group));
+    Ok(pids.filter(is_member).collect())
 }
 
 /// Reads `VmRSS` from `/proc/<pid>/status`. The file `stat` is not used, because it counts in pages, whose size varies.

@@ -1,5 +1,6 @@
-//! Endpoints for operators: health, metrics, usage, evictions and recovery.
+//! Endpoints for operators: health, metrics, usage, evictions, recovery and backups.
 
+pub(crate) mod backups;
 pub(crate) mod eviction;
 pub(crate) mod health;
 pub(crate) mod metrics;

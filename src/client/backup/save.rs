@@ -1,0 +1,147 @@
+//! `kagero backup save`: asks for a backup of each claim that has a schedule, and then of the state, and waits for the
+//! answers. Both are annotations; the claim's node and the leader do the work.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_actors::backup::{Answer, BackupList, INTERVAL, REQUEST, STATE_NAMESPACE};
+use kagero_env::entropy::Entropy;
+use kagero_resource::cache::nodes::is_ready;
+use kagero_resource::cache::storage::{annotation, folder_node, phase, volume_name};
+use kagero_resource::request::names;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::{LIST_PATH, decode};
+use crate::client::{Client, ClientError, Patch};
+use crate::output::print_stderr;
+use crate::status::items;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// After this time the command says what it waits for.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// The result for one claim, or for the state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Saved {
+    /// `state`, or a claim as `namespace/name`.
+    pub what: String,
+    /// The snapshot's id, or the name of the volume's backup; "" if there is none.
+    pub backup: String,
+    /// Why there is no backup; "" for a claim that has no data yet.
+    pub error: String,
+}
+
+impl Saved {
+    fn new(what: String, result: anyhow::Result<Answer>) -> Self {
+        let Answer { backup, error, .. } = result.unwrap_or_else(|error| Answer {
+            error: format!("{error:#}"),
+            ..Answer::default()
+        });
+        Self {
+            what,
+            backup,
+            error,
+        }
+    }
+}
+
+/// Backs up everything, and waits for at most `timeout` for the claims, and as long again for the state.
+pub async fn save(client: &Client, timeout: Duration) -> anyhow::Result<Vec<Saved>> {
+    // This fails at once if the object store is missing or down.
+    decode::<BackupList>(client, client.get(LIST_PATH).await)?;
+    let claims = client.get("/api/v1/persistentvolumeclaims").await?;
+    let mut requested = Vec::new();
+    for claim in items(&claims) {
+        let claim = PersistentVolumeClaim::deserialize(claim).context("not a kagero API")?;
+        let meta = &claim.metadata;
+        if annotation(meta, INTERVAL).is_none() || meta.deletion_timestamp.is_some() {
+            continue;
+        }
+        let [namespace, name] =
+            [&meta.namespace, &meta.name].map(|one| one.clone().unwrap_or_default());
+        let path = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}");
+        let asked = match volume_name(&claim) {
+            Some(_) => Some(request(client, &path).await),
+            None => None,
+        };
+        requested.push((format!("{namespace}/{name}"), path, asked));
+    }
+    let (mut results, deadline) = (Vec::new(), Instant::now() + timeout);
+    for (what, path, asked) in requested {
+        let result = match asked {
+            Some(Ok(())) => await_answer(client, &what, &path, deadline).await,
+            Some(Err(error)) => Err(error),
+            None => Ok(Answer::default()),
+        };
+        results.push(Saved::new(what, result));
+    }
+    let path = format!("/api/v1/namespaces/{STATE_NAMESPACE}");
+    let state = async {
+        request(client, &path).await?;
+        await_answer(client, "the state", &path, Instant::now() + timeout).await
+    };
+    results.push(Saved::new("state".to_owned(), state.await));
+    Ok(results)
+}
+
+async fn request(client: &Client, path: &str) -> anyhow::Result<()> {
+    let token = names::uid(&mut Entropy::from_system());
+    let patch = json!({"metadata": {"annotations": {REQUEST: token}}});
+    client.patch(path, Patch::Merge, &patch).await?;
+    Ok(())
+}
+
+/// Waits for the answer to the newest request. If somebody else has asked since, that backup is as good.
+async fn await_answer(
+    client: &Client,
+    what: &str,
+    path: &str,
+    deadline: Instant,
+) -> anyhow::Result<Answer> {
+    let mut speak_at = Some(Instant::now() + SILENCE_MAX);
+    loop {
+        match poll(client, path).await {
+            Ok(Some(answer)) => return Ok(answer),
+            Ok(None) => {}
+            // The cluster elects a leader.
+            Err(error) if error.downcast_ref().and_then(ClientError::code) == Some(503) => {}
+            Err(error) => return Err(error),
+        }
+        anyhow::ensure!(
+            Instant::now() < deadline,
+            "no answer within --timeout; the backup may still be running, or its node has an older version"
+        );
+        if speak_at.take_if(|time| *time <= Instant::now()).is_some() {
+            print_stderr(format_args!("waiting for the backup of {what}"));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Reads an object's answer. Fails if the object is a claim that no node will answer for.
+async fn poll(client: &Client, path: &str) -> anyhow::Result<Option<Answer>> {
+    let object = client.get(path).await?;
+    let answer = Answer::of(&ObjectMeta::deserialize(&object["metadata"])?);
+    if answer.is_some() || object["kind"] != "PersistentVolumeClaim" {
+        return Ok(answer);
+    }
+    let claim = PersistentVolumeClaim::deserialize(&object)?;
+    let (phase, name) = (phase(&claim), volume_name(&claim).unwrap_or_default());
+    anyhow::ensure!(
+        phase == "Bound",
+        "it is {phase}: see `kubectl describe pvc`"
+    );
+    let volume = client
+        .get(&format!("/api/v1/persistentvolumes/{name}"))
+        .await?;
+    if let Some(name) = folder_node(&PersistentVolume::deserialize(&volume)?) {
+        let node = client.get(&format!("/api/v1/nodes/{name}")).await?;
+        let is_ready = is_ready(&Node::deserialize(&node)?);
+        anyhow::ensure!(is_ready, "its node {name} is not ready");
+    }
+    Ok(None)
+}

@@ -1,0 +1,79 @@
+//! `/kagero/v1/backups` and `/kagero/v1/restores`: the routes behind `kagero backup`.
+//!
+//! A snapshot names the objects of all namespaces, and a restore creates any object. So a permission for the path is
+//! not enough: the client must be allowed to do everything.
+
+use actix_web::{HttpRequest, HttpResponse, web};
+use kagero_actors::backup::{Backups, NO_STORE, RestoreReport, RestoreRequest};
+use kagero_actors::protocol::messages::Consistency;
+use kagero_resource::Status;
+use kagero_resource::rbac::Access;
+use serde::Serialize;
+
+use crate::auth::audit::DisconnectGuard;
+use crate::auth::identity::Identity;
+use crate::context::Context;
+use crate::request::body;
+use crate::request::query::Query;
+use crate::response::answer;
+
+/// Lists all snapshots and all backups of volumes.
+pub(crate) async fn list(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
+    respond(async { admit(&request, &context).await?.list().await }.await)
+}
+
+/// Describes a snapshot. The query may name a `snapshot` and a `namespace`.
+pub(crate) async fn show(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
+    let content = async {
+        let backups = admit(&request, &context).await?;
+        let query = Query::parse(request.query_string())?;
+        let (snapshot, namespace) = (query.get("snapshot"), query.get("namespace"));
+        backups.show(snapshot, namespace).await
+    };
+    respond(content.await)
+}
+
+/// Handles the POST of a [`RestoreRequest`].
+pub(crate) async fn restore(
+    request: HttpRequest,
+    context: web::Data<Context>,
+    payload: web::Payload,
+) -> HttpResponse {
+    // The guard writes the audit record if the client disconnects before the response.
+    let audit_guard = DisconnectGuard::new(&context, &request);
+    let result = try_restore(&request, &context, payload).await;
+    audit_guard.disarm();
+    respond(result)
+}
+
+async fn try_restore(
+    request: &HttpRequest,
+    context: &Context,
+    payload: web::Payload,
+) -> Result<RestoreReport, Status> {
+    let backups = admit(request, context).await?.clone();
+    let body = body::read(payload, &context.bodies).await?;
+    let restore: RestoreRequest = serde_json::from_slice(&body)
+        .map_err(|error| Status::bad_request(format!("not a valid restore request: {error}")))?;
+    drop(body);
+    let live = context.view(Consistency::Linearizable).await?;
+    // A restore goes on if its client leaves, so that the objects get their owners.
+    let restoring = kagero_env::task::spawn(async move { backups.restore(restore, live).await });
+    let result = restoring.await;
+    result.map_err(|error| Status::internal(error.to_string()))?
+}
+
+/// Checks that the client is an administrator of the cluster, and that there is an object store.
+async fn admit<'a>(request: &HttpRequest, context: &'a Context) -> Result<&'a Backups, Status> {
+    let (identity, everything) = (Identity::of(request)?, Access::to("*", "*", "*", ""));
+    context.authorize(&identity, &everything).await?;
+    let backups = context.state.backups.as_ref();
+    backups.ok_or_else(|| Status::new(412, "NoObjectStore", NO_STORE))
+}
+
+fn respond(result: Result<impl Serialize, Status>) -> HttpResponse {
+    match result {
+        Ok(response) => HttpResponse::Ok().json(response),
+        Err(status) => answer::failure(&status),
+    }
+}
