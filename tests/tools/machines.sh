@@ -158,14 +158,16 @@ first_process() {
 
 # boot N…
 boot() {
-  local n machine parent
+  local n machine script parent
   for n; do
     machine="$files/$n"
     rm -f "$machine"/{off,stopping,wired,pid}
     cat /proc/sys/kernel/random/uuid >"$machine/boot"
     echo "-- boot" >>"$machine/log"
+    # Expanded here, so that the job's only child is the machine's first process.
+    script="$(declare -f first_process); first_process $(name "$n") 10.0.0.$n"
     machine="$machine" PATH="$files/bin:$PATH" unshare --net --mount --uts --pid --fork --kill-child --mount-proc \
-      bash -ec "$(declare -f first_process); first_process $(name "$n") 10.0.0.$n" >>"$machine/log" 2>&1 </dev/null &
+      bash -ec "$script" >>"$machine/log" 2>&1 </dev/null &
     parent=$!
     disown
     poll_seconds=0.05 await "machine $n starts" pgrep -P "$parent"
@@ -273,8 +275,7 @@ keep_logs() {
     [[ ! -f "$log" ]] || cp "$log" "$folder/machine-$(basename "${log%/log}").log"
   done
   {
-    ask status
-    k get nodes,pods,pvc,pv,events --all-namespaces -o wide --request-timeout=3s
+    ask status && k get nodes,pods,pvc,pv,events --all-namespaces -o wide
     find "$files"/[0-9]*/disk "$store" -maxdepth 4 \( -name images -o -name c \) -prune -o -printf '%TT %9s %p\n'
   } >"$folder/state" 2>&1 || true
   echo "the logs are in $folder"
