@@ -6,13 +6,14 @@
 
 pub mod edges;
 pub mod faults;
+mod fleet;
 pub mod machine;
 mod measurements;
 pub mod plan;
 mod quiet;
 
 use std::cell::{Cell, OnceCell, Ref, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ use rand::{Rng, SeedableRng};
 use tokio::sync::watch;
 
 use crate::checkers::acknowledged::Acknowledged;
+use crate::checkers::stops::StopChecker;
 use crate::history::History;
 use crate::history::applied::AppliedHistory;
 use crate::measure::coverage::{Coverage, EventCounter};
@@ -33,6 +35,7 @@ use crate::measure::meter::Meter;
 use crate::measure::trace::Trace;
 use crate::world::edges::{Bucket, CutLinks, SimCloud, SimNetwork, credentials};
 pub use crate::world::faults::action::DriverAction;
+pub use crate::world::fleet::VolumeEvent;
 use crate::world::machine::{ContainerStop, Machine};
 pub use crate::world::plan::Plan;
 use crate::world::quiet::QuietPeriod;
@@ -63,6 +66,8 @@ pub struct World {
 struct Inner {
     plan: Plan,
     machines: BTreeMap<String, Machine>,
+    /// The machines that belong to the cluster; the others are spare.
+    in_service: RefCell<BTreeSet<String>>,
     processes: RefCell<BTreeMap<String, Process>>,
     cut_links: CutLinks,
     /// The network that the clients use. It authenticates them as administrators.
@@ -75,6 +80,8 @@ struct Inner {
     waiting_for: RefCell<String>,
     first_violation: RefCell<Option<String>>,
     acknowledged: RefCell<Acknowledged>,
+    stops: RefCell<StopChecker>,
+    volume_events: RefCell<Vec<VolumeEvent>>,
     is_writing: Cell<bool>,
     is_watching: Cell<bool>,
     is_workload_changing: Cell<bool>,
@@ -110,9 +117,11 @@ impl World {
             .machine_names()
             .into_iter()
             .map(|name| (name, Machine::default()));
+        let in_service = plan.machine_names().into_iter().take(plan.machine_count);
         let inner = Inner {
             plan: plan.clone(),
             machines: machines.collect(),
+            in_service: RefCell::new(in_service.collect()),
             processes: RefCell::default(),
             cut_links: CutLinks::default(),
             client_network: OnceCell::new(),
@@ -124,6 +133,8 @@ impl World {
             waiting_for: RefCell::default(),
             first_violation: RefCell::default(),
             acknowledged: RefCell::default(),
+            stops: RefCell::default(),
+            volume_events: RefCell::default(),
             is_writing: Cell::new(true),
             is_watching: Cell::new(true),
             is_workload_changing: Cell::new(false),
@@ -442,6 +453,11 @@ impl World {
     /// The writes that were acknowledged so far.
     pub(crate) fn acknowledged(&self) -> std::cell::RefMut<'_, Acknowledged> {
         self.inner.acknowledged.borrow_mut()
+    }
+
+    /// The acknowledged writes with their times; empty in runs without disks.
+    pub(crate) fn stops(&self) -> std::cell::RefMut<'_, StopChecker> {
+        self.inner.stops.borrow_mut()
     }
 
     /// Whether the background writers should continue.

@@ -235,6 +235,7 @@ mod tests {
                 recovery: None,
                 restore: None,
                 snapshots: None,
+                at_risk: None,
                 quota: None,
                 members: members.iter().map(member).collect(),
             },

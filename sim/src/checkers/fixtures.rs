@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kagero_actors::raft::cluster_view::ClusterView;
 use kagero_actors::raft::peer::SoftState;
+use kagero_agent::PodRef;
 use kagero_raft::{ClusterId, PeerId, Role, Term};
 use kagero_store::{
     Command, Event, Operation as StoreOperation, ProposalId, Record, Revision, Store, Transaction,
@@ -16,6 +17,7 @@ use serde_json::json;
 use crate::clients::contenders::{MARK_KEY, POOL_LABEL};
 use crate::history::applied::{AppliedHistory, Content, InitialState, ObjectState, WATCHED_PREFIX};
 use crate::history::{Answer, Moment, Operation, Request};
+use crate::world::edges::VolumeWriter;
 
 /// One change: (revision, object name, previous revision and mark, new mark). The previous state is `None` for a
 /// creation, and the new mark is `None` for a deletion.
@@ -136,4 +138,18 @@ pub(super) fn cluster_view(id: u64, term: Term, role: Role, store: &Store) -> Cl
     };
     let view = store.view();
     ClusterView { view, soft_state }
+}
+
+/// A container that writes to this claim.
+pub(super) fn volume_writer(claim: &str) -> VolumeWriter {
+    VolumeWriter {
+        pod: PodRef {
+            namespace: "default".to_owned(),
+            name: format!("{claim}-0"),
+            uid: "u".to_owned(),
+            unique: true,
+        },
+        claim: claim.to_owned(),
+        folder: format!("pvc-{claim}"),
+    }
 }

@@ -88,6 +88,20 @@ pub fn last_kept_revision(
     Some(find_base(applied_history, *start_revision, beginning).map(|base| base.revision))
 }
 
+/// For each epoch that began after the revision `after`: its first revision, and the revision up to which it must have
+/// kept all changes.
+pub fn bases_after(
+    applied_history: &AppliedHistory,
+    after: Revision,
+) -> Result<Vec<(Revision, Revision)>, WrongInitialState> {
+    let epoch_starts = applied_history.epoch_starts().range(after + 1..);
+    let bases = epoch_starts.map(|(start_revision, beginning)| {
+        let base = find_base(applied_history, *start_revision, beginning)?;
+        Ok((*start_revision, base.revision))
+    });
+    bases.collect()
+}
+
 /// Finds the state from which an epoch must continue, according to the epoch's restore or recovery record.
 fn find_base(
     applied_history: &AppliedHistory,

@@ -15,6 +15,7 @@ pub mod exits;
 #[cfg(test)]
 mod fixtures;
 pub mod forged;
+pub mod forks;
 pub mod initial_states;
 pub mod leaders;
 pub mod linearizable;
@@ -26,7 +27,10 @@ pub mod policies;
 pub mod replicas;
 pub mod revisions;
 pub mod services;
+pub mod stops;
 pub mod unique;
+pub mod volume_data;
+pub mod volume_writers;
 pub mod watches;
 
 use kagero_actors::raft::cluster_view::ClusterView;
@@ -55,6 +59,8 @@ pub struct Checks {
     unique: unique::UniquePodChecker,
     services: services::ServiceChecker,
     addresses: addresses::AddressChecker,
+    forks: forks::ForkChecker,
+    volume_data: volume_data::VolumeDataChecker,
 }
 
 /// A property was violated.
@@ -96,6 +102,15 @@ pub enum Violation {
     /// See [`membership`].
     #[error(transparent)]
     Membership(#[from] membership::UnsafeChange),
+    /// See [`forks`].
+    #[error(transparent)]
+    Forks(#[from] forks::Forked),
+    /// See [`volume_data`].
+    #[error(transparent)]
+    VolumeData(#[from] Box<volume_data::OldData>),
+    /// See [`volume_writers`].
+    #[error(transparent)]
+    VolumeWriters(#[from] volume_writers::TwoWriters),
 }
 
 /// Compares the responses that the clients received (`history`) with the changes that the replicas applied. Calls
@@ -147,6 +162,12 @@ impl Checks {
             world.count(counter, 1);
         }
         self.unique.on_loss(world.take_lost_unique_pods());
+        volume_writers::check(&world.volume_writers())?;
+        for event in world.take_volume_events() {
+            if self.volume_data.observe(event).map_err(Box::new)? {
+                world.count("volumes: data found on another machine", 1);
+            }
+        }
         let correct_endpoints = self.services.observe(world)?;
         if correct_endpoints > 0 {
             world.count("services: endpoints found right", correct_endpoints);
@@ -197,6 +218,9 @@ impl Checks {
     ) -> Result<(), Violation> {
         self.clusters.observe(node, cluster_view)?;
         self.leaders.observe(cluster_view)?;
+        if world.plan().has_disks {
+            self.forks.observe(node, cluster_view)?;
+        }
         self.exits.observe(cluster_view);
         self.revisions.observe(node, cluster_view)?;
         let (epoch, term, applied, revision) = process.metrics.progress();

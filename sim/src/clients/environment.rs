@@ -60,7 +60,7 @@ pub(crate) trait Environment: Clone + 'static {
 
 impl Environment for World {
     fn machines(&self) -> Vec<String> {
-        self.machines().map(str::to_owned).collect()
+        self.machines_in_service()
     }
 
     fn running_machines(&self) -> Vec<String> {

@@ -14,6 +14,7 @@ use kagero_env::Env;
 use kagero_env::entropy::Entropy;
 use kagero_env::machine::NoMachine;
 use kagero_env::objects::Objects;
+use kagero_env::sealed::SealedObjects;
 use kagero_env::worker_threads::WorkerThreads;
 use kagero_node::{self as node, Options};
 use serde_json::Value;
@@ -21,9 +22,10 @@ use serde_json::Value;
 use crate::checkers::Checks;
 use crate::clients;
 use crate::history::applied;
-use crate::run::settle;
+use crate::run::{settle, supervisor};
 use crate::world::edges::{
-    CORRECT_RATE_PERCENT, FakeDataPlane, FakeRuntime, Forger, SimObjects, SimProber, credentials,
+    CORRECT_RATE_PERCENT, EdgeBug, FakeDataPlane, FakeRuntime, Forger, SimObjects, SimProber,
+    credentials,
 };
 use crate::world::faults::injector::Injector;
 use crate::world::faults::links::Links;
@@ -37,6 +39,8 @@ const PEER_PORT: u16 = 7443;
 /// The ports for outgoing connections. turmoil never frees the port of a refused connection, and panics when no port is
 /// free. Its default of 16,384 ports is not enough for a simulated month.
 const EPHEMERAL_PORTS: RangeInclusive<u16> = 10_000..=u16::MAX;
+/// The default of `kagero run`.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(60);
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// Runs the simulation until the scenario is done and the cluster has settled. The first error or violated property
@@ -59,11 +63,15 @@ where
     let mut checks = Checks::default();
     let mut fault_driver = FaultDriver::default();
     world.count(&format!("cloud: {:?}", world.cloud().provider()), 1);
+    for name in world.spare_machines() {
+        fault_driver.switch_off(&mut sim, world, &name);
+    }
     loop {
         world.set_elapsed(sim.elapsed());
         fault_driver.inject_due_faults(&mut sim, world);
         let add_waiting_context = |error| format!("{error}; waiting for {}", world.waiting_for());
         let is_done = sim.step().map_err(add_waiting_context)?;
+        world.let_pods_write();
         checks.observe(world)?;
         world.measure_outage();
         world.update_trace_columns();
@@ -113,7 +121,7 @@ async fn run_host(world: World, name: String, entropy: Entropy) -> turmoil::Resu
         network: Rc::new(world.network(&name)),
         clock: Rc::new(machine.clock().clone()),
         entropy: entropy.clone(),
-        runtime: Rc::new(FakeRuntime::new(machine.clone(), entropy)),
+        runtime: Rc::new(FakeRuntime::new(machine.clone(), entropy).with_bug(plan.edge_bug)),
         data_plane: Rc::new(FakeDataPlane::new(machine.clone())),
         prober: Rc::new(SimProber),
         machine: Rc::new(NoMachine),
@@ -125,19 +133,39 @@ async fn run_host(world: World, name: String, entropy: Entropy) -> turmoil::Resu
         cloud,
         workers: WorkerThreads::none(),
     };
-    let options = node_options(plan, &name, machine_id, boot_id);
+    let mut options = node_options(plan, &name, machine_id, boot_id);
+    if let Some(seeds) = machine.with(|contents| contents.seeds.clone()) {
+        options.seeds = peer_addresses(&seeds);
+    }
     let certificate_renewer = enable_tls(&world, &mut env, &options).await?;
-    let node = node::start(env, options).await?;
+    let disk = plan.has_disks.then(|| {
+        let files = machine.disk().open(env.entropy.clone());
+        let (network, entropy) = (env.network.clone(), env.entropy.clone());
+        let accepts_unencrypted = true;
+        Rc::new(SealedObjects::new(
+            files,
+            network,
+            entropy,
+            accepts_unencrypted,
+        )) as Rc<dyn Objects>
+    });
+    let mut node = node::start_with_disk(env, options, disk).await?;
     if let Some(certificate_renewer) = certificate_renewer {
         certificate_renewer.spawn_renewal(node.find_replicas.clone());
     }
     let process = Process {
         cluster_view: node.cluster_view.clone(),
-        metrics: node.raft_metrics,
+        metrics: node.raft_metrics.clone(),
         id: node.id,
     };
     world.set_process(&name, Some(process));
-    applied::record_replica(world.clone(), name.clone(), node.watch, node.cluster_view).await;
+    let (watch, cluster_view) = (node.watch.clone(), node.cluster_view.clone());
+    let recording = applied::record_replica(world.clone(), name.clone(), watch, cluster_view);
+    if plan.has_disks {
+        tokio::join!(recording, supervisor::supervise(&world, &name, &mut node));
+        return std::future::pending().await;
+    }
+    recording.await;
     let mut exit_reason = node.exit_reason;
     let reason = match exit_reason.wait_for(Option::is_some).await {
         Ok(reason) => reason.clone(),
@@ -194,6 +222,11 @@ fn pods_of_other_nodes(world: &World, node: &str) -> Vec<Value> {
     pods
 }
 
+fn peer_addresses(machines: &[String]) -> Vec<String> {
+    let address = |name| format!("{name}:{PEER_PORT}");
+    machines.iter().map(address).collect()
+}
+
 /// Options of a machine's node.
 fn node_options(plan: &Plan, name: &str, machine_id: String, boot_id: String) -> Options {
     Options {
@@ -201,10 +234,7 @@ fn node_options(plan: &Plan, name: &str, machine_id: String, boot_id: String) ->
         listen: format!("0.0.0.0:{PEER_PORT}"),
         advertise: Some(format!("{name}:{PEER_PORT}")),
         api: format!("0.0.0.0:{API_PORT}"),
-        seeds: plan.machine_names()[..plan.seed_nodes]
-            .iter()
-            .map(|name| format!("{name}:{PEER_PORT}"))
-            .collect(),
+        seeds: peer_addresses(&plan.machine_names()[..plan.seed_nodes]),
         voters: plan.voters,
         may_vote: !plan.tls_worker_names().iter().any(|worker| worker == name),
         init: false,
@@ -222,7 +252,7 @@ fn node_options(plan: &Plan, name: &str, machine_id: String, boot_id: String) ->
         node_ips: plan.address(name).into_iter().collect(),
         machines: plan.machine_options.clone(),
         auto_recover: plan.auto_recover,
-        snapshot_interval: plan.snapshot_interval.unwrap_or(Duration::MAX),
+        snapshot_interval: plan.snapshot_interval.unwrap_or(SNAPSHOT_INTERVAL),
         service_cidr: vec!["10.43.0.0/16".to_owned()],
         pod_security: kagero_resource::PodSecurity::default(),
         manifests: plan.manifests.clone(),
@@ -282,14 +312,14 @@ impl FaultDriver {
         world.record_fault(now, action);
         let links = &mut self.links;
         match action {
-            DriverAction::LoseMachine(name) => {
-                // Cut the links first: the peers of a lost machine must see silence, not closed connections.
-                links.lost.insert(name.clone());
-                links.sync(sim, world);
-                sim.crash(name.as_str());
-                world.cloud().mark_stopped(name);
-                world.machine(name).wipe();
+            DriverAction::LoseMachine(name) => self.switch_off(sim, world, name),
+            DriverAction::EndProcess(name) => {
                 world.set_process(name, None);
+                sim.crash(name.as_str());
+                world.machine(name).disk().abandon_writes();
+                world
+                    .machine(name)
+                    .with(|contents| contents.stop_request = None);
             }
             DriverAction::AnnounceTermination(name, notice_period) => {
                 world.cloud().announce(name, now + *notice_period);
@@ -298,6 +328,9 @@ impl FaultDriver {
                 links.lost.remove(name);
                 links.sync(sim, world);
                 world.cloud().mark_running(name);
+                if world.plan().edge_bug == Some(EdgeBug::ReturnsOldFolders) {
+                    world.machine(name).folders().return_to_previous_boot();
+                }
                 // `bounce` is turmoil's word for restarting a host.
                 sim.bounce(name.as_str());
             }
@@ -324,6 +357,19 @@ impl FaultDriver {
             }
             network_action => links.apply(network_action),
         }
-        links.sync(sim, world);
+        self.links.sync(sim, world);
+    }
+
+    fn switch_off(&mut self, sim: &mut turmoil::Sim<'_>, world: &World, name: &str) {
+        // Cut the links first: the peers of a lost machine must see silence, not closed connections.
+        self.links.lost.insert(name.to_owned());
+        self.links.sync(sim, world);
+        sim.crash(name);
+        world.cloud().mark_stopped(name);
+        world.machine(name).wipe();
+        for counter in world.machine(name).disk().cut_power() {
+            world.count(counter, 1);
+        }
+        world.set_process(name, None);
     }
 }

@@ -7,3 +7,4 @@ pub mod minimise;
 pub mod play;
 pub mod scenarios;
 mod settle;
+mod supervisor;

@@ -14,6 +14,7 @@ use crate::measure::trace::Trace;
 use crate::run::batch::Job;
 use crate::run::driver::run;
 use crate::run::scenarios::Scenario;
+use crate::world::edges::EdgeBug;
 use crate::world::faults::Schedule;
 use crate::world::{Plan, World};
 
@@ -51,6 +52,14 @@ pub fn play_with(
     if let Some(schedule) = schedule {
         plan.schedule = schedule.clone();
     }
+    play_plan(scenario, &plan, records_trace)
+}
+
+/// Runs a scenario with a bug in its simulated disks or runtimes, without a trace.
+pub fn play_with_edge_bug(scenario: &Scenario, seed: u64, bug: EdgeBug) -> RunResult {
+    let mut plan = scenario.plan(seed);
+    plan.edge_bug = Some(bug);
+    let records_trace = false;
     play_plan(scenario, &plan, records_trace)
 }
 

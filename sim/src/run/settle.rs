@@ -13,7 +13,7 @@ use crate::checkers::{
 use crate::clients::CONFIG_MAPS;
 use crate::run::scenarios::steps::{member_roles, ready_nodes};
 use crate::run::scenarios::wait_until;
-use crate::world::{Plan, World};
+use crate::world::World;
 
 /// An idle cluster must write nothing for this long. This detects two controllers that keep reacting to each other.
 const QUIET_TIME: Duration = Duration::from_secs(3);
@@ -26,7 +26,7 @@ pub(crate) async fn settle(
     writers: Vec<JoinHandle<()>>,
     watchers: Vec<JoinHandle<()>>,
 ) -> turmoil::Result {
-    let replicas_wanted = replica_count(world.plan());
+    let replicas_wanted = replica_count(world);
     wait_for_all_members(world).await;
     check_recovery_times(world)?;
     world.stop_writing();
@@ -57,7 +57,7 @@ pub(crate) async fn settle(
     check_initial_states(world)?;
     let evictions = budgets::check(&world.applied_history())?;
     world.count(budgets::EVICTIONS_COUNTER, evictions);
-    for (index, name) in world.machines().enumerate() {
+    for (index, name) in world.machines_in_service().iter().enumerate() {
         let api = world.client(name);
         let list = api
             .get(&format!("{CONFIG_MAPS}?labelSelector=written-by"))
@@ -77,7 +77,7 @@ pub(crate) async fn settle(
 /// Waits until the cluster has all its members. A scenario that continues long after its last fault must call this
 /// function early. Otherwise the `liveness` checker counts the rest of the scenario as recovery time.
 pub(crate) async fn wait_for_all_members(world: &World) {
-    let replicas_wanted = replica_count(world.plan());
+    let replicas_wanted = replica_count(world);
     wait_until(world, "all nodes ready and all voters there", async || {
         check_membership(world, replicas_wanted).await
     })
@@ -86,18 +86,21 @@ pub(crate) async fn wait_for_all_members(world: &World) {
 }
 
 /// The number of voters and standbys of a complete cluster.
-fn replica_count(plan: &Plan) -> usize {
-    plan.machine_count.min(plan.voters + STANDBYS)
+fn replica_count(world: &World) -> usize {
+    let machine_count = world.machines_in_service().len();
+    machine_count.min(world.plan().voters + STANDBYS)
 }
 
 /// Returns `Some` if all nodes are Ready, and the cluster has the wanted number of voters and standbys. Asks the nodes
 /// in turn, and uses the first one that reports all nodes as Ready.
 async fn check_membership(world: &World, replicas_wanted: usize) -> Option<()> {
-    let plan = world.plan();
-    for name in world.machines() {
+    let machines = world.machines_in_service();
+    // With fewer machines than voters, the cluster's history decides how many vote.
+    let voters_wanted = Some(world.plan().voters).filter(|voters| *voters <= machines.len());
+    for name in &machines {
         let api = world.client(name);
         let ready = ready_nodes(&api).await;
-        if ready.len() < plan.machine_count {
+        if ready.len() < machines.len() {
             if !ready.is_empty() {
                 world.set_waiting_for(&format!("all nodes ready; so far {}", ready.join(" ")));
             }
@@ -110,7 +113,8 @@ async fn check_membership(world: &World, replicas_wanted: usize) -> Option<()> {
             "all voters there; so far {voters} of {}",
             roles.len()
         ));
-        return (voters == plan.voters && roles.len() == replicas_wanted).then_some(());
+        let has_all_voters = voters_wanted.is_none_or(|wanted| voters == wanted);
+        return (has_all_voters && roles.len() == replicas_wanted).then_some(());
     }
     None
 }

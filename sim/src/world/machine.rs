@@ -1,6 +1,6 @@
 //! [`Machine`]: a simulated machine. Its containers, its clocks and its checkpoint (the data that one Kagero process
 //! leaves for the next) survive a restart of the process. The containers and the checkpoint are gone when the machine
-//! is lost.
+//! is lost. Its disk, with the node's settings, its copies of the state and the volumes' folders, survives that too.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use kagero_env::checkpoint::Checkpoint;
 use kagero_env::data_plane::{Backends, Binding, MachineRoutes, PodPolicies};
 
 use crate::world::API_PORT;
-use crate::world::edges::{PauseSwitch, SimClock};
+use crate::world::edges::{Disk, PauseSwitch, SimClock, SimFolders, VolumeWriter};
 
 /// One simulated machine. Its process and the simulation's main loop hold clones, which share their state.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +25,17 @@ pub struct Machine {
     contents: Rc<RefCell<Contents>>,
     clock: SimClock,
     pause_switch: PauseSwitch,
+    disk: Disk,
+    folders: SimFolders,
+}
+
+/// Why a process gets SIGTERM.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stop {
+    /// Only the process stops.
+    Process,
+    /// The machine shuts down, so its pods leave first.
+    Machine,
 }
 
 /// A running container that the node's agent (its kubelet) stopped.
@@ -51,6 +62,12 @@ pub struct Contents {
     pub environments: BTreeMap<String, Vec<(String, String)>>,
     /// Volumes as last written, by their pod's UID.
     pub volumes: BTreeMap<String, Vec<Volume>>,
+    /// The containers that write to a claim's folder, by their id.
+    pub writers: BTreeMap<String, VolumeWriter>,
+    /// The seeds in the node's settings, if the operator has changed those of the plan.
+    pub seeds: Option<Vec<String>>,
+    /// Set from the request that the process stops until the process has ended.
+    pub stop_request: Option<Stop>,
     /// The backends of each Service.
     pub services: BTreeMap<Binding, Backends>,
     /// The routes to other machines' pods.
@@ -98,7 +115,23 @@ impl Machine {
         &self.pause_switch
     }
 
-    /// Simulates the loss of the machine: removes everything on it.
+    /// The node's copies of the cluster's state.
+    pub fn disk(&self) -> &Disk {
+        &self.disk
+    }
+
+    /// The folders of the PersistentVolumes.
+    pub fn folders(&self) -> &SimFolders {
+        &self.folders
+    }
+
+    /// Removes the copies of the state and the folders.
+    pub fn erase_disk(&self) {
+        self.disk.erase();
+        self.folders.erase();
+    }
+
+    /// Simulates the loss of the machine: removes everything that is not on its disk.
     pub fn wipe(&self) {
         let lost_pods = self.running_unique_pods();
         self.with(|contents| {
@@ -108,6 +141,8 @@ impl Machine {
             contents.environments.clear();
             contents.start_times.clear();
             contents.volumes.clear();
+            contents.writers.clear();
+            contents.stop_request = None;
             contents.services.clear();
             contents.routes.clear();
             contents.policies = None;
@@ -273,6 +308,7 @@ impl Contents {
 
     /// Ends a running container.
     pub fn exit_container(&mut self, id: &str, code: i32, now: Timestamp) {
+        self.writers.remove(id);
         let Some(record) = self.containers.get_mut(id) else {
             return;
         };

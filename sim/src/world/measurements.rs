@@ -49,6 +49,9 @@ impl World {
         let now = turmoil::sim_elapsed().unwrap_or_default();
         self.inner.quiet_period.borrow_mut().on_served(now);
         self.inner.meter.borrow_mut().on_acknowledged(now, revision);
+        if self.plan().has_disks {
+            self.stops().on_acknowledged(now, revision);
+        }
     }
 
     /// Whether an outage is being measured.

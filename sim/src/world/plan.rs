@@ -8,6 +8,7 @@ use kagero_control::machines::MachineOptions;
 use kagero_raft::Config;
 use kagero_store::HistoryBounds;
 
+use crate::world::edges::EdgeBug;
 use crate::world::faults::Schedule;
 
 /// The default length of a simulation step. Shorter steps make a run slower, and do not find more bugs. With steps of
@@ -25,6 +26,12 @@ pub struct Plan {
     pub seed: u64,
     /// Number of machines; they are named n1, n2, …
     pub machine_count: usize,
+    /// Number of further machines, which are off until the scenario puts them into service.
+    pub spare_machine_count: usize,
+    /// Whether nodes keep copies of the state on their machines' disks, and stop as `kagero run` does.
+    pub has_disks: bool,
+    /// A bug that the run plants in the simulated disks or runtimes.
+    pub edge_bug: Option<EdgeBug>,
     /// Number of seed nodes (unrelated to the random `seed`). Every node gets their addresses, to join the cluster. The
     /// first machines are the seed nodes.
     pub seed_nodes: usize,
@@ -71,6 +78,9 @@ impl Plan {
         Self {
             seed,
             machine_count,
+            spare_machine_count: 0,
+            has_disks: false,
+            edge_bug: None,
             seed_nodes: machine_count.min(3),
             voters: machine_count.min(3),
             tls_worker_count: None,
@@ -91,15 +101,16 @@ impl Plan {
         }
     }
 
-    /// Names of the machines, in order.
+    /// Names of the machines, in order. The spare machines are the last.
     pub fn machine_names(&self) -> Vec<String> {
-        (1..=self.machine_count).map(|n| format!("n{n}")).collect()
+        let count = self.machine_count + self.spare_machine_count;
+        (1..=count).map(|n| format!("n{n}")).collect()
     }
 
     /// Names of the machines that have a join token instead of the secret.
     pub fn tls_worker_names(&self) -> Vec<String> {
-        self.machine_names()
-            .split_off(self.machine_count - self.tls_worker_count.unwrap_or(0))
+        let mut names = self.machine_names();
+        names.split_off(names.len() - self.tls_worker_count.unwrap_or(0))
     }
 
     /// The IP address of a machine, if `pod_network` is set.

@@ -42,7 +42,9 @@ fn classify_action(fault: &DriverAction) -> (Vec<&str>, Option<(&'static str, bo
             (from_ref(name), ("loss", true))
         }
         DriverAction::ReturnMachine(name) => (from_ref(name), ("loss", false)),
-        DriverAction::RestartProcess(name) | DriverAction::StartNextProcess(name) => {
+        DriverAction::RestartProcess(name)
+        | DriverAction::StartNextProcess(name)
+        | DriverAction::EndProcess(name) => {
             return (vec![name], None);
         }
         DriverAction::CutOff(name) | DriverAction::Mute(name) | DriverAction::Deafen(name) => {

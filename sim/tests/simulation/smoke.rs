@@ -156,6 +156,14 @@ fn the_cluster_survives_a_minute_of_faults() {
 }
 
 #[test]
+fn an_operators_ordinary_days_lose_no_data() {
+    // One, two and five machines; only the second seed has an object store.
+    for seed in [7, 8, 11] {
+        assert_trace_contains(&play_passing_seed("operators", seed), "settled");
+    }
+}
+
+#[test]
 fn equal_seeds_give_equal_traces_and_different_seeds_do_not() {
     let (first, second) = (
         play_passing_seed("leader_lost", SEED),

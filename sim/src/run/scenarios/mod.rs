@@ -22,6 +22,7 @@ mod leader_lost;
 mod majority_lost;
 mod minority_lost;
 mod noticed_eviction;
+mod operators;
 mod partition;
 mod process_restarts;
 mod rolling_update;
@@ -239,6 +240,13 @@ pub const ALL: &[Scenario] = &[
         plan: everything_lost::plan,
         required_coverage: everything_lost::REQUIRED_COVERAGE,
         play: |world| Box::pin(everything_lost::play(world)),
+    },
+    Scenario {
+        name: "operators",
+        description: "1 to 7 machines with disks are restarted, switched off, evicted, replaced, added and removed; no data is lost",
+        plan: operators::plan,
+        required_coverage: operators::REQUIRED_COVERAGE,
+        play: |world| Box::pin(operators::play(world)),
     },
     Scenario {
         name: "abandoned_claim",

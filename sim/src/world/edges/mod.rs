@@ -1,9 +1,12 @@
 //! Simulated implementations of `kagero_env`'s traits, which connect a node to the outside world.
 
+mod bugs;
 mod clock;
 mod cloud;
 pub(crate) mod credentials;
 mod data_plane;
+mod disk;
+mod folders;
 mod forger;
 mod network;
 mod objects;
@@ -11,9 +14,12 @@ mod pause_switch;
 mod prober;
 mod runtime;
 
+pub use bugs::EdgeBug;
 pub use clock::{CORRECT_RATE_PERCENT, START_UNIX_SECONDS, SimClock};
 pub use cloud::{POOL, SimCloud};
 pub use data_plane::FakeDataPlane;
+pub use disk::Disk;
+pub use folders::{SimFolders, VolumeWrite, VolumeWriter};
 pub(crate) use forger::{FORGED_REASON, Forger};
 pub use network::{CutLinks, SimNetwork};
 pub use objects::{Bucket, SimObjects};

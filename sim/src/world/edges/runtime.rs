@@ -1,18 +1,19 @@
 //! [`FakeRuntime`]: a container runtime that only keeps records. Operations take simulated time; containers run until
-//! they are stopped.
+//! they are stopped. A container with a claim writes to the claim's folder meanwhile (`folders.rs`).
 //!
 //! While a process is paused, its requests neither start nor make progress, so a request from before the pause may take
 //! effect after the pause. A real container engine would keep working during the pause, so it would finish a request
 //! earlier than this runtime does, but never later.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use kagero_agent::{
     ContainerRecord, ContainerSpec, ContainerState, Inventory, Limits, PodRef, PodUsage,
-    SandboxRecord, SandboxSpec, Volume,
+    SandboxRecord, SandboxSpec, Volume, VolumeContent,
 };
 use kagero_env::clock::Clock;
 use kagero_env::entropy::Entropy;
@@ -22,11 +23,13 @@ use kagero_env::runtime::{
     RemoveError, ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer,
     StartedSandbox, StopError, VersionError, VolumeError,
 };
+use kagero_env::volumes::{FolderDisk as _, VolumeStore};
 use rand::Rng;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
-use crate::world::edges::SimClock;
+use super::folders::STORAGE_DIR;
+use crate::world::edges::{EdgeBug, SimClock, VolumeWriter};
 use crate::world::machine::Machine;
 
 /// Minimum time to create a sandbox; the maximum is three times this (measured with Docker: 200–225 ms on two cores).
@@ -35,6 +38,8 @@ const SANDBOX_START_MS: u64 = 80;
 const CONTAINER_START_MS: u64 = 40;
 /// Time between SIGTERM and the end of a container.
 const TERMINATE_MS: u64 = 20;
+/// The longest such time for a container with a claim. A database needs a while, and writes until its end.
+const WRITER_TERMINATE_MS_MAX: u64 = 3_000;
 /// Exit code of a process that SIGTERM ended.
 const SIGTERM_EXIT_CODE: i32 = 143;
 /// Exit code of a process whose sandbox was removed.
@@ -51,6 +56,8 @@ pub struct FakeRuntime {
     change_count: watch::Sender<u64>,
     /// The node's own address in its pod range; `None` until the node has a range.
     gateway: watch::Sender<Option<Gateway>>,
+    volume_store: VolumeStore,
+    bug: Option<EdgeBug>,
 }
 
 impl FakeRuntime {
@@ -59,11 +66,19 @@ impl FakeRuntime {
         let gateway = machine.with(|contents| contents.gateway);
         Self {
             clock: machine.clock().clone(),
+            volume_store: VolumeStore::on_disk(Arc::new(machine.folders().clone())),
+            bug: None,
             machine,
             entropy,
             change_count: watch::Sender::new(0),
             gateway: watch::Sender::new(gateway.map(as_gateway)),
         }
+    }
+
+    /// Plants this bug, if it is one of the runtime.
+    #[must_use]
+    pub fn with_bug(self, bug: Option<EdgeBug>) -> Self {
+        Self { bug, ..self }
     }
 
     /// Waits while the process is paused.
@@ -82,6 +97,14 @@ impl FakeRuntime {
     fn notify_change(&self) {
         self.change_count.send_modify(|count| *count += 1);
     }
+}
+
+/// The first of these volumes that belongs to a claim: its name, and its folder's name.
+fn claimed_folder(volumes: &[Volume]) -> Option<(&str, &str)> {
+    volumes.iter().find_map(|volume| match &volume.content {
+        VolumeContent::Folder { path } => Some((&*volume.name, path.strip_prefix(STORAGE_DIR)?)),
+        _ => None,
+    })
 }
 
 fn as_gateway(address: Ipv4Addr) -> Gateway {
@@ -138,6 +161,14 @@ impl ContainerRuntime for FakeRuntime {
 
     async fn write_volumes(&self, pod: &PodRef, volumes: &[Volume]) -> Result<(), VolumeError> {
         self.wait_while_paused().await;
+        if let Some((volume, folder)) = claimed_folder(volumes)
+            && !self.machine.folders().exists(folder)
+        {
+            return Err(VolumeError::Write {
+                volume: volume.to_owned(),
+                reason: format!("the folder {folder} of its PersistentVolume is gone"),
+            });
+        }
         self.machine.with(|contents| {
             let uid = pod.uid.clone();
             contents.volumes.insert(uid, volumes.to_vec());
@@ -151,9 +182,8 @@ impl ContainerRuntime for FakeRuntime {
         Ok(())
     }
 
-    async fn make_folder(&self, name: &str, _size: Option<u64>) -> Result<String, VolumeError> {
-        self.wait_while_paused().await;
-        Ok(format!("/storage/{name}"))
+    fn volume_store(&self) -> Option<&VolumeStore> {
+        Some(&self.volume_store)
     }
 
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<StartedSandbox, SandboxError> {
@@ -216,6 +246,15 @@ impl ContainerRuntime for FakeRuntime {
             let now = turmoil::sim_elapsed().unwrap_or_default();
             contents.start_times.insert(id.clone(), now);
             contents.environments.insert(id.clone(), spec.env.clone());
+            let volumes = contents.volumes.get(&spec.pod.uid);
+            if let Some((claim, folder)) = volumes.and_then(|volumes| claimed_folder(volumes)) {
+                let writer = VolumeWriter {
+                    pod: spec.pod.clone(),
+                    claim: claim.to_owned(),
+                    folder: folder.to_owned(),
+                };
+                contents.writers.insert(id.clone(), writer);
+            }
             Ok(id)
         })?;
         self.notify_change();
@@ -225,10 +264,23 @@ impl ContainerRuntime for FakeRuntime {
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), StopError> {
         self.wait_while_paused().await;
         self.machine.with(|contents| contents.record_stop(id));
-        sleep(Duration::from_millis(TERMINATE_MS).min(grace)).await;
+        let writer = self
+            .machine
+            .with(|contents| contents.writers.get(id).cloned());
+        let terminate_ms = if writer.is_some() {
+            self.entropy
+                .clone()
+                .random_range(TERMINATE_MS..=WRITER_TERMINATE_MS_MAX)
+        } else {
+            TERMINATE_MS
+        };
+        sleep(Duration::from_millis(terminate_ms).min(grace)).await;
         self.wait_while_paused().await;
         self.machine.with(|contents| {
             contents.exit_container(id, SIGTERM_EXIT_CODE, self.clock.wall_time());
+            if let (Some(writer), Some(EdgeBug::LeavesWriterRunning)) = (writer, self.bug) {
+                contents.writers.insert(format!("left by {id}"), writer);
+            }
         });
         self.notify_change();
         Ok(())
@@ -248,6 +300,7 @@ impl ContainerRuntime for FakeRuntime {
         self.wait_while_paused().await;
         self.machine.with(|contents| {
             contents.record_stop(id);
+            contents.writers.remove(id);
             contents.containers.remove(id)
         });
         self.notify_change();

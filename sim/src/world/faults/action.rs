@@ -12,15 +12,17 @@ pub enum DriverAction {
     /// The cloud announces that it will terminate the machine after this time. This action is only the announcement;
     /// a later `LoseMachine` removes the machine.
     AnnounceTermination(String, Duration),
-    /// The machine vanishes: its peers see silence, its containers are gone.
+    /// The machine vanishes: its peers see silence, its containers are gone. Only its disk keeps its content.
     LoseMachine(String),
-    /// The machine comes back empty, and its process starts.
+    /// The machine comes back with nothing but its disk, and its process starts.
     ReturnMachine(String),
     /// The machine's process dies and is started again at once. Its containers keep running; its peers see connection
     /// resets.
     RestartProcess(String),
     /// The machine's process has exited by itself, and its supervisor starts a new process.
     StartNextProcess(String),
+    /// The machine's process has stopped on request, and exits. Its containers keep running.
+    EndProcess(String),
     /// Cuts the machine off from all other machines. Clients still reach it.
     CutOff(String),
     /// Drops what the machine sends to other machines.
@@ -58,6 +60,7 @@ impl DriverAction {
             Self::AnnounceTermination(..) => "fault: notice",
             Self::LoseMachine(_) => "fault: lose",
             Self::RestartProcess(_) => "fault: restart",
+            Self::EndProcess(_) => "fault: clean stop",
             Self::CutOff(_) => "fault: cut-off",
             Self::Mute(_) => "fault: mute",
             Self::Deafen(_) => "fault: deaf",

@@ -87,6 +87,7 @@ impl Links {
             | DriverAction::ReturnMachine(_)
             | DriverAction::RestartProcess(_)
             | DriverAction::StartNextProcess(_)
+            | DriverAction::EndProcess(_)
             | DriverAction::AnnounceTermination(..)
             | DriverAction::Pause(_)
             | DriverAction::Resume(_)

@@ -1,0 +1,204 @@
+//! An operator's ordinary days on 1 to 7 machines with disks: random restarts, reboots, power cuts, evictions, and
+//! machines that are added, replaced and removed. In half of the seeds the cluster has an object store.
+//!
+//! After each action, the cluster and its applications must come back without a command. Then the checker `stops`
+//! judges the writes that are lost. The checkers `volume_data`, `volume_writers` and `forks` run all the time.
+
+mod actions;
+mod apps;
+mod machines;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kagero_store::Revision;
+use tokio::time::sleep;
+
+use self::apps::App;
+use super::steps::{leader, wait_for_cluster};
+use crate::checkers::initial_states;
+use crate::world::{Plan, World};
+
+const WRITES_LOST: &str = "stops: writes lost in a power cut";
+const RESTORED_WHOLE: &str = "stops: restored without a loss";
+
+/// Coverage counters that must not be zero after a batch of runs.
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[
+    "operator: restart",
+    "operator: reboot",
+    "operator: roll",
+    "operator: restart all",
+    "operator: reboot all",
+    "operator: power cut",
+    "operator: crash",
+    "operator: partition",
+    "operator: evict",
+    "operator: replace",
+    "operator: grow",
+    "operator: shrink",
+    "operator: redeploy",
+    "operator: install",
+    machines::OLD_DISK_RETURNS,
+    apps::DATA_GIVEN_UP,
+    WRITES_LOST,
+    RESTORED_WHOLE,
+    "disk: write torn",
+    "volumes: data found on another machine",
+    "judged: a restored state",
+];
+
+const MACHINES_MAX: usize = 7;
+/// The number of machines that the operator can add without removing one.
+const SPARE_MACHINES: usize = 3;
+const ACTION_COUNT: usize = 7;
+/// How long the cluster and its applications may need after an action. A restore takes up to 90 s if the object store
+/// fails often (`everything_lost.rs`), and unique pods wait 30 s more.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(120);
+const READINESS_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(super) fn plan(seed: u64) -> Plan {
+    let machine_count = 1 + (seed % MACHINES_MAX as u64) as usize;
+    Plan {
+        has_disks: true,
+        spare_machine_count: SPARE_MACHINES.min(MACHINES_MAX + 1 - machine_count),
+        // The defaults of `kagero run`.
+        voters: 3,
+        snapshot_interval: seed.is_multiple_of(2).then_some(Duration::from_secs(60)),
+        client_pause_factor: 10,
+        time_limit: Duration::from_secs(1_800),
+        ..Plan::new(seed, machine_count)
+    }
+}
+
+/// What the operator knows.
+struct Operator {
+    world: World,
+    /// The machines that the setting `seeds` names.
+    seeds: Vec<String>,
+    /// The spare machines that have been in service, and still have their disks.
+    retired: BTreeSet<String>,
+    apps: Vec<App>,
+    /// The UIDs of the claims whose data the operator has given up.
+    abandoned_claims: BTreeSet<String>,
+    /// When all machines first lost their power during the current action.
+    power_cut_at: Option<Duration>,
+    /// The first revision of the last epoch that was judged.
+    judged_up_to: Revision,
+}
+
+pub(super) async fn play(world: World) -> turmoil::Result {
+    world.allow_container_stops_everywhere();
+    wait_for_cluster(&world).await;
+    let mut operator = Operator {
+        seeds: world.machines_in_service()[..world.plan().seed_nodes].to_vec(),
+        retired: BTreeSet::new(),
+        apps: Vec::new(),
+        abandoned_claims: BTreeSet::new(),
+        power_cut_at: None,
+        judged_up_to: 0,
+        world: world.clone(),
+    };
+    operator.add_app();
+    operator.add_app();
+    operator.wait_until_all_is_well().await?;
+    for _ in 0..ACTION_COUNT {
+        // Most actions follow each other quickly. After a long pause, a power cut must keep the earlier writes.
+        let is_long_pause = operator.one_in(10);
+        let pause_ms = if is_long_pause {
+            60_000..=90_000
+        } else {
+            0..=4_000
+        };
+        world.sleep_random(pause_ms).await;
+        operator.wait_until_all_is_well().await?;
+        operator.act().await?;
+        operator.wait_until_all_is_well().await?;
+        operator.power_cut_at = None;
+    }
+    world.record_able_to_serve();
+    world.record_cluster_complete();
+    Ok(())
+}
+
+impl Operator {
+    /// True with a probability of one in `count`.
+    fn one_in(&self, count: u64) -> bool {
+        self.world.random_range(1..=count) == 1
+    }
+
+    /// A random one of these items.
+    fn choose<T: Clone>(&self, items: &[T]) -> T {
+        items[self.world.random_range(0..=items.len() as u64 - 1) as usize].clone()
+    }
+
+    /// Waits until each node is ready for the next restart, and each application writes to its volume.
+    async fn wait_until_all_is_well(&mut self) -> Result<(), String> {
+        let world = self.world.clone();
+        wait_for(&world, "the cluster and its applications", async || {
+            // A loss is the better explanation of whatever else is wrong, so it is judged first.
+            if let Err(loss) = self.judge_new_epochs() {
+                return Ok(Err(loss));
+            }
+            for name in world.machines_in_service() {
+                readiness(&world, &name).await?;
+            }
+            let api = world.client(&leader(&world).ok_or("there is no leader")?);
+            self.delete_retired_nodes(&api).await?;
+            self.tend_apps(&api).await.map(Ok)
+        })
+        .await?
+    }
+
+    /// Checks which writes the new epochs have lost. The final checks then do not miss these writes.
+    fn judge_new_epochs(&mut self) -> Result<(), String> {
+        let world = &self.world;
+        let bases = initial_states::bases_after(&world.applied_history(), self.judged_up_to);
+        for (start, base) in bases.map_err(|error| error.to_string())? {
+            let verdict = world.stops().check_epoch(base, start, self.power_cut_at);
+            let lost_count = verdict.map_err(|error| error.to_string())?;
+            world.count(WRITES_LOST, lost_count);
+            world.count(RESTORED_WHOLE, u64::from(self.power_cut_at.is_none()));
+            world.acknowledged().allow_loss_between(base, start);
+            self.judged_up_to = start;
+        }
+        Ok(())
+    }
+}
+
+/// Asks `/readyz` of a machine.
+async fn readiness(world: &World, name: &str) -> Result<(), String> {
+    let api = world.client(name).with_timeout(READINESS_TIMEOUT);
+    let answer = api.text("/readyz").await;
+    answer
+        .map(drop)
+        .map_err(|error| format!("{name} is not ready: {error}"))
+}
+
+/// Polls until `poll` succeeds. Fails with its last error after [`RETURN_TIMEOUT`].
+async fn wait_for<T>(
+    world: &World,
+    description: &str,
+    mut poll: impl AsyncFnMut() -> Result<T, String>,
+) -> Result<T, String> {
+    world.set_waiting_for(description);
+    let deadline = world.elapsed() + RETURN_TIMEOUT;
+    let mut last_reason = String::new();
+    loop {
+        match poll().await {
+            Ok(value) => {
+                world.trace_line(&format!("seen: {description}"));
+                return Ok(value);
+            }
+            Err(reason) if world.elapsed() > deadline => {
+                return Err(format!("still after {RETURN_TIMEOUT:?}: {reason}"));
+            }
+            Err(reason) if reason != last_reason => {
+                world.trace_line(&format!("the operator waits: {reason}"));
+                last_reason = reason;
+            }
+            Err(_) => {}
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,243 @@
+//! The random actions. Each begins while all is well, and ends with all machines in service switched on.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use tokio::time::sleep;
+
+use super::{MACHINES_MAX, Operator};
+use crate::world::DriverAction;
+
+/// The shortest notice that the clouds give.
+const NOTICE: Duration = Duration::from_secs(30);
+/// The smallest cluster that keeps its majority when a machine fails without a clean stop.
+const FAULT_TOLERANT_SIZE: usize = 3;
+/// The maximum number of applications.
+const APPS_MAX: usize = 4;
+/// A member that serves clients writes to its disk within this time.
+const DISK_WRITE_TIMEOUT: Duration = Duration::from_secs(65);
+
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    Restart,
+    Reboot,
+    Roll,
+    RestartAll,
+    RebootAll,
+    PowerCut,
+    Crash,
+    Partition,
+    Evict,
+    Replace,
+    Grow,
+    Shrink,
+    Redeploy,
+    Install,
+}
+
+impl Operator {
+    /// The actions that are possible now, each with its name. One that is listed twice is twice as likely.
+    fn possible_actions(&self) -> Vec<(Action, &'static str)> {
+        let size = self.world.machines_in_service().len();
+        let has_spare = !self.world.spare_machines().is_empty();
+        let is_tolerant = size >= FAULT_TOLERANT_SIZE;
+        let table = [
+            (Action::Restart, "restart", 1, true),
+            (Action::Reboot, "reboot", 1, true),
+            (Action::Roll, "roll", 1, size > 1),
+            (Action::RestartAll, "restart all", 1, true),
+            (Action::RebootAll, "reboot all", 2, true),
+            (Action::PowerCut, "power cut", 3, true),
+            (Action::Crash, "crash", 1, is_tolerant),
+            (Action::Partition, "partition", 1, is_tolerant),
+            (Action::Evict, "evict", 2, true),
+            (Action::Replace, "replace", 2, has_spare),
+            (Action::Grow, "grow", 2, has_spare && size < MACHINES_MAX),
+            (Action::Shrink, "shrink", 2, size > 1),
+            (Action::Redeploy, "redeploy", 1, true),
+            (Action::Install, "install", 1, self.apps.len() < APPS_MAX),
+        ];
+        let possible = table.into_iter().filter(|(.., is_possible)| *is_possible);
+        possible
+            .flat_map(|(action, name, weight, _)| std::iter::repeat_n((action, name), weight))
+            .collect()
+    }
+
+    /// Carries out a random action.
+    pub(super) async fn act(&mut self) -> Result<(), String> {
+        let (action, action_name) = self.choose(&self.possible_actions());
+        let machines = self.world.machines_in_service();
+        // A machine with a volume is the more interesting target.
+        let name = if self.one_in(2) {
+            self.choose(&self.apps).machine
+        } else {
+            self.choose(&machines)
+        };
+        let counter = format!("operator: {action_name}");
+        self.world.count(&counter, 1);
+        self.world
+            .trace_line(&format!("{counter} ({name} of {machines:?})"));
+        match action {
+            Action::Restart => self.restart(&name).await?,
+            Action::Reboot => {
+                self.shut_down(&name).await?;
+                self.switch_on_later(&[name]).await;
+            }
+            Action::Roll => self.roll(&machines).await?,
+            Action::RestartAll => {
+                try_join_all(machines.iter().map(|name| self.restart(name))).await?;
+            }
+            Action::RebootAll => self.reboot_all(&machines).await?,
+            Action::PowerCut => self.power_cut(&machines).await,
+            Action::Crash if self.one_in(2) => {
+                self.inject(DriverAction::RestartProcess, &[name]).await;
+            }
+            Action::Crash => {
+                self.cut_power(&name).await;
+                self.switch_on_later(&[name]).await;
+            }
+            Action::Partition => {
+                self.world.ask_driver(DriverAction::CutOff(name.clone()));
+                self.world.sleep_random(3_000..=40_000).await;
+                self.inject(DriverAction::Heal, &[name]).await;
+            }
+            Action::Evict => {
+                self.evict(&name).await?;
+                if machines.len() > 1 && self.one_in(2) {
+                    self.give_up_pinned_data(&name);
+                    self.world.machine(&name).erase_disk();
+                }
+                self.switch_on_later(&[name]).await;
+            }
+            Action::Replace if machines.len() >= FAULT_TOLERANT_SIZE && self.one_in(2) => {
+                self.cut_power(&name).await;
+                self.give_up_all_data(&name);
+                self.retire(&name, false);
+                self.add_machine().await?;
+            }
+            Action::Replace => {
+                self.add_machine().await?;
+                self.wait_until_all_is_well().await?;
+                self.remove_machine(&name).await?;
+            }
+            Action::Grow => self.add_machine().await?,
+            Action::Shrink => self.remove_machine(&name).await?,
+            Action::Redeploy => self.redeploy().await?,
+            Action::Install => self.install(&machines).await,
+        }
+        Ok(())
+    }
+
+    /// Restarts or reboots one machine after the other. Waits only for `/readyz` of the last one.
+    async fn roll(&self, machines: &[String]) -> Result<(), String> {
+        let should_reboot = self.one_in(3);
+        for name in machines {
+            if should_reboot {
+                self.shut_down(name).await?;
+                self.world.sleep_random(1_000..=3_000).await;
+                self.switch_on(name).await;
+            } else {
+                self.restart(name).await?;
+            }
+            self.wait_until_ready(name).await?;
+        }
+        Ok(())
+    }
+
+    /// Shuts all machines down, at once or some seconds apart, sometimes after a notice for all of them.
+    async fn reboot_all(&self, machines: &[String]) -> Result<(), String> {
+        if self.one_in(4) {
+            self.inject(announce, machines).await;
+            self.world.sleep_random(1_000..=10_000).await;
+        }
+        let spread_ms = self.choose(&[0, 500, 5_000, 20_000]);
+        let shut_down = async |name: &String| {
+            self.world.sleep_random(0..=spread_ms).await;
+            self.shut_down(name).await
+        };
+        try_join_all(machines.iter().map(shut_down)).await?;
+        self.switch_on_later(machines).await;
+        Ok(())
+    }
+
+    /// All machines lose their power at once: often while one writes to its disk, and sometimes a second time while the
+    /// cluster comes back.
+    async fn power_cut(&mut self, machines: &[String]) {
+        if self.one_in(2) {
+            self.wait_for_disk_write(machines).await;
+        }
+        self.cut_all_power(machines).await;
+        if self.one_in(4) {
+            self.world.sleep_random(0..=10_000).await;
+            self.cut_all_power(machines).await;
+        }
+    }
+
+    async fn cut_all_power(&mut self, machines: &[String]) {
+        self.power_cut_at.get_or_insert(self.world.elapsed());
+        self.inject(DriverAction::LoseMachine, machines).await;
+        self.switch_on_later(machines).await;
+    }
+
+    async fn wait_for_disk_write(&self, machines: &[String]) {
+        let world = &self.world;
+        let deadline = world.elapsed() + DISK_WRITE_TIMEOUT;
+        let is_writing = |name: &String| world.machine(name).disk().is_writing();
+        while !machines.iter().any(is_writing) && world.elapsed() < deadline {
+            sleep(world.plan().step).await;
+        }
+    }
+
+    /// Installs another application. Sometimes the power fails while the application gets its volume.
+    async fn install(&mut self, machines: &[String]) {
+        self.add_app();
+        if self.one_in(2) {
+            self.apply_newest_app().await;
+            self.world.sleep_random(0..=2_000).await;
+            self.cut_all_power(machines).await;
+        }
+    }
+
+    /// Switches machines on after some seconds, in random order.
+    async fn switch_on_later(&self, machines: &[String]) {
+        // Longer than a client's request may take, so that no client sees the state both before and after a loss.
+        let off_ms_max = self.choose(&[5_000, 5_000, 40_000]);
+        self.world.sleep_random(3_000..=off_ms_max).await;
+        let spread_ms = self.choose(&[0, 1_000, 5_000]);
+        let mut waiting = machines.to_vec();
+        while !waiting.is_empty() {
+            let name = self.choose(&waiting);
+            waiting.retain(|other| *other != name);
+            self.switch_on(&name).await;
+            self.world.sleep_random(0..=spread_ms).await;
+        }
+    }
+
+    /// The cloud takes a machine away after a notice. It asks the machine to shut down, or just switches it off.
+    async fn evict(&self, name: &str) -> Result<(), String> {
+        self.inject(announce, &[name.to_owned()]).await;
+        sleep(NOTICE).await;
+        if self.world.machines_in_service().len() >= FAULT_TOLERANT_SIZE && self.one_in(2) {
+            self.cut_power(name).await;
+            return Ok(());
+        }
+        self.shut_down(name).await
+    }
+
+    /// Removes a machine for good, after an eviction or a plain shutdown.
+    async fn remove_machine(&mut self, name: &str) -> Result<(), String> {
+        if self.one_in(2) {
+            self.evict(name).await?;
+        } else {
+            self.shut_down(name).await?;
+        }
+        self.give_up_pinned_data(name);
+        let keeps_disk = !self.one_in(3);
+        self.retire(name, keeps_disk);
+        Ok(())
+    }
+}
+
+fn announce(name: String) -> DriverAction {
+    DriverAction::AnnounceTermination(name, NOTICE)
+}

@@ -1,0 +1,44 @@
+//! The life of a process on a machine with a disk. The process stops as `kagero run` does, on request or by itself.
+
+use std::time::Duration;
+
+use kagero_node::Node;
+use tokio::time::sleep;
+
+use crate::world::edges::EdgeBug;
+use crate::world::machine::Stop;
+use crate::world::{DriverAction, World};
+
+/// How long pods get to leave a machine that shuts down, as in `kagero run`.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often the process looks for a request to stop.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Waits until the process must stop, stops the node, and asks the driver to end the process.
+pub(super) async fn supervise(world: &World, name: &str, node: &mut Node) {
+    let machine = world.machine(name);
+    let request = loop {
+        if let Some(reason) = node.exit_reason.borrow().as_ref() {
+            world.record_self_exit(name, reason);
+            break None;
+        }
+        if let Some(request) = machine.with(|contents| contents.stop_request) {
+            break Some(request);
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+    if request == Some(Stop::Machine) {
+        node.drain(DRAIN_TIMEOUT).await;
+    }
+    if world.plan().edge_bug == Some(EdgeBug::DropsLastCopy) {
+        machine.disk().drop_changes();
+    }
+    node.stop().await;
+    // A request may also have come while the process was stopping by itself.
+    let is_requested = machine.with(|contents| contents.stop_request.is_some());
+    world.ask_driver(if is_requested {
+        DriverAction::EndProcess(name.to_owned())
+    } else {
+        DriverAction::StartNextProcess(name.to_owned())
+    });
+}

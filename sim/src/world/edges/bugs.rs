@@ -1,0 +1,12 @@
+//! [`EdgeBug`]: bugs that a run can plant in the simulated disk or runtime, to show that a checker finds their effect.
+
+/// A bug in the surroundings of a node. For clients and pods, it has the same effect as a bug in the node would have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EdgeBug {
+    /// While a process stops, its disk confirms each change to the copies of the state, but makes none.
+    DropsLastCopy,
+    /// After a boot, a volume's folder has the content that it had at the boot before.
+    ReturnsOldFolders,
+    /// The runtime reports that a container has stopped, but the container continues to write.
+    LeavesWriterRunning,
+}

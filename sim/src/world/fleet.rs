@@ -1,0 +1,71 @@
+//! The methods of [`World`] for the machines that belong to the cluster, and for the pods that write to their disks.
+
+use super::World;
+use crate::world::edges::{VolumeWrite, VolumeWriter};
+
+/// Something that happened to the data of a claim.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VolumeEvent {
+    /// A pod on this machine read the data, and replaced it.
+    Written(String, VolumeWrite),
+    /// The operator has given up the data of this claim.
+    GivenUp(String),
+}
+
+impl World {
+    /// Names of the machines that belong to the cluster, in order. Such a machine may be off.
+    pub fn machines_in_service(&self) -> Vec<String> {
+        self.inner.in_service.borrow().iter().cloned().collect()
+    }
+
+    /// Names of the other machines, in order.
+    pub fn spare_machines(&self) -> Vec<String> {
+        let in_service = self.inner.in_service.borrow();
+        let spare = self.machines().filter(|name| !in_service.contains(*name));
+        spare.map(str::to_owned).collect()
+    }
+
+    /// Counts a machine as part of the cluster. This does not start the machine.
+    pub fn put_into_service(&self, name: &str) {
+        self.inner.in_service.borrow_mut().insert(name.to_owned());
+    }
+
+    /// Counts a machine as spare. This does not stop the machine.
+    pub fn take_out_of_service(&self, name: &str) {
+        self.inner.in_service.borrow_mut().remove(name);
+    }
+
+    /// The containers that write to a volume, each with its machine's name.
+    pub fn volume_writers(&self) -> Vec<(&str, VolumeWriter)> {
+        let mut writers = Vec::new();
+        for (name, machine) in &self.inner.machines {
+            machine.with(|contents| {
+                let local = contents.writers.values();
+                writers.extend(local.map(|writer| (name.as_str(), writer.clone())));
+            });
+        }
+        writers
+    }
+
+    /// Lets each container that has a volume write the current time to it, in milliseconds. The driver calls this,
+    /// because containers run also while their node's process does not.
+    pub(crate) fn let_pods_write(&self) {
+        let number = self.elapsed().as_millis() as u64;
+        for (name, writer) in self.volume_writers() {
+            let write = self.machine(name).folders().write(writer, number);
+            let event = VolumeEvent::Written(name.to_owned(), write);
+            self.inner.volume_events.borrow_mut().push(event);
+        }
+    }
+
+    /// Tells the checkers that the operator accepts the loss of a claim's data.
+    pub fn give_up_data(&self, claim: &str) {
+        let event = VolumeEvent::GivenUp(claim.to_owned());
+        self.inner.volume_events.borrow_mut().push(event);
+    }
+
+    /// Takes what has happened to the data of claims since the last call.
+    pub(crate) fn take_volume_events(&self) -> Vec<VolumeEvent> {
+        self.inner.volume_events.take()
+    }
+}

@@ -1,0 +1,38 @@
+//! Plants one bug at a time in the simulated disk or runtime of the scenario `operators`. The checker that is meant for
+//! the bug's effect must find it, before any other check does.
+
+use sim::run::play::play_with_edge_bug;
+use sim::run::scenarios::find;
+use sim::world::edges::EdgeBug;
+
+/// A bug has an effect only in a seed with the right action. It must be found within this many seeds.
+const SEEDS_MAX: u64 = 10;
+
+/// Plays seeds until one fails, and checks the failure's text.
+fn assert_found(bug: EdgeBug, expected: &str) {
+    let scenario = find("operators").expect("the scenario should exist");
+    // Odd seeds have no object store, which would make up for a copy that a disk has dropped.
+    let mut seeds = (0..SEEDS_MAX).map(|index| 2 * index + 1);
+    let first_failure =
+        seeds.find_map(|seed| Some((seed, play_with_edge_bug(scenario, seed, bug).failure?)));
+    let (seed, failure) = first_failure.expect("a seed should fail");
+    assert!(failure.contains(expected), "seed {seed}: {failure}");
+}
+
+#[test]
+fn a_copy_that_is_dropped_at_a_clean_stop_is_found() {
+    assert_found(
+        EdgeBug::DropsLastCopy,
+        "a write is lost without a power cut",
+    );
+}
+
+#[test]
+fn a_folder_with_old_content_is_found() {
+    assert_found(EdgeBug::ReturnsOldFolders, "a pod sees old data");
+}
+
+#[test]
+fn a_stopped_pod_that_continues_to_write_is_found() {
+    assert_found(EdgeBug::LeavesWriterRunning, "two pods write to the volume");
+}
