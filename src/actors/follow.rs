@@ -2,11 +2,20 @@
 //!
 //! The copied objects are Nodes, Services, EndpointSlices, ClusterTrustBundles and RuntimeClasses. While any
 //! NetworkPolicy exists, the policies, pods and namespaces are copied too. Any member of the Raft group can send these
-//! objects ([`serve_follower`]). In this file, a *follower* is a node that receives these objects, and not a Raft
+//! objects (`follow/service.rs`). In this file, a *follower* is a node that receives these objects, and not a Raft
 //! follower. The [`Follower`] keeps them in a local store, which its actors read like a replica.
 //!
 //! An attacker may control a worker, so these objects contain no Secret, no ConfigMap and no environment variable. The
 //! leader sends such data to a worker only for the worker's own pods.
+//!
+//! Volumes and Ingresses need other objects, and need to write. Each of them is a *topic* with its own connection
+//! (`follow/subscriber.rs`).
+
+mod forwarder;
+mod selection;
+pub mod service;
+pub mod subscriber;
+mod worker_writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -15,12 +24,11 @@ use std::time::Duration;
 use actix::Addr;
 use bytes::Bytes;
 use kagero_env::entropy::Entropy;
-use kagero_env::frames::{Inbox, Outbox};
+use kagero_env::frames::Outbox;
 use kagero_env::network::Network;
 use kagero_env::pace::Pace;
-use kagero_env::worker_threads::WorkerThreads;
 use kagero_raft::ClusterId;
-use kagero_store::{Operation, Store, View};
+use kagero_store::{Operation, Record, Store, View};
 use rand::Rng;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -28,7 +36,7 @@ use tokio::time::Instant;
 
 use super::membership::joiner::Joiner;
 use super::membership::joiner::apis::FindReplicas;
-use super::membership::workers::{CallQueue, WorkerService};
+use super::membership::workers::CallQueue;
 use super::protocol::dial::dial;
 use super::protocol::wire::{FromDialler, FromListener};
 use super::protocol::workers::StateUpdatePart;
@@ -58,39 +66,18 @@ const PART_OBJECTS_MAX: usize = 256;
 /// A part is also full when building it has taken this long. One large pod takes 30 ms to trim, and adds only a few bytes.
 /// A part can take longer by two or three such pods, because the next change is read ahead.
 const PART_TIME_MAX: Duration = Duration::from_millis(10);
-/// How often a member checks that it still has a leader. Without a leader, its state may be out of date.
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause before a follower connects to another member.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// The epoch number of a follower's local store. The epoch (a cluster's generation) forms the high bits of each
 /// revision. No cluster reaches this epoch, so a follower's revisions always differ from a replica's.
 const MIRROR_EPOCH: u64 = 1 << 23;
 
-/// Streams all changes to a node until it disconnects, or until this member loses contact with the leader.
-pub(super) async fn serve_follower(
-    service: WorkerService,
-    outbox: &Outbox<FromListener>,
-    inbox: &mut Inbox<FromDialler>,
-) {
-    let (cluster_view, queue) = (service.cluster_view, service.queue);
-    let has_leader = |cluster_view: &watch::Receiver<Option<ClusterView>>| {
-        let current = cluster_view.borrow();
-        let soft_state = current.as_ref().map(|current| &current.soft_state);
-        soft_state.is_some_and(|soft_state| soft_state.leader.is_some())
-    };
-    let leader_lost = async {
-        while has_leader(&cluster_view) {
-            tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
-        }
-    };
-    tokio::select! {
-        () = send_changes(Replica::new(cluster_view.clone(), WorkerThreads::none()), outbox, &queue) => {}
-        () = leader_lost => {}
-        // A follower sends nothing after its first frame, so any input means that the connection has ended.
-        _ = inbox.next() => {}
-    }
+/// Whether a node has a replica, and that replica has a leader.
+fn has_leader(cluster_view: Option<&ClusterView>) -> bool {
+    cluster_view.is_some_and(|current| current.soft_state.leader.is_some())
 }
 
+/// Streams the objects for the pods' network, and their changes, until the follower disconnects.
 async fn send_changes(mut replica: Replica, outbox: &Outbox<FromListener>, queue: &CallQueue) {
     let mut had_policies = false;
     while let Some(state_update) = replica.next().await {
@@ -103,7 +90,8 @@ async fn send_changes(mut replica: Replica, outbox: &Outbox<FromListener>, queue
                 let value = record.as_ref().map(|record| &record.value);
                 filter_for_follower(key, value, has_policies)
             });
-            send_parts(outbox, split_into_parts(false, changes), None).await
+            let parts = split_into_parts(false, changes);
+            send_parts(outbox, parts.map(FromListener::StateUpdate), None).await
         } else {
             let prefixes = PUBLIC_PREFIXES.into_iter().chain([
                 POLICIES_PREFIX,
@@ -117,7 +105,8 @@ async fn send_changes(mut replica: Replica, outbox: &Outbox<FromListener>, queue
             // A worker may ask for the whole state on hundreds of connections. The shared queue makes these connections
             // take turns, so that they do not block this thread.
             queue.wait().await;
-            send_parts(outbox, split_into_parts(true, objects), Some(queue)).await
+            let parts = split_into_parts(true, objects);
+            send_parts(outbox, parts.map(FromListener::StateUpdate), Some(queue)).await
         };
         if !is_sent {
             return;
@@ -130,16 +119,13 @@ async fn send_changes(mut replica: Replica, outbox: &Outbox<FromListener>, queue
 /// if the follower has disconnected.
 async fn send_parts(
     outbox: &Outbox<FromListener>,
-    parts: impl Iterator<Item = StateUpdatePart>,
+    parts: impl Iterator<Item = FromListener>,
     queue: Option<&CallQueue>,
 ) -> bool {
     let mut pace = Pace::pausing_after(PART_TIME_MAX);
     for part in parts {
         pace.pause_if_due().await;
-        let sent = outbox
-            .send_when_ready(&FromListener::StateUpdate(part))
-            .await;
-        if sent.is_err() {
+        if outbox.send_when_ready(&part).await.is_err() {
             return false;
         }
         // Yield to other tasks, even if the connection accepts everything at once.
@@ -191,12 +177,30 @@ fn trim_pod(pod: &[u8]) -> Bytes {
     trimmed.to_string().into()
 }
 
+/// A value in a [`StateUpdatePart`].
+trait PartValue {
+    /// Its size, in bytes.
+    fn size(&self) -> usize;
+}
+
+impl PartValue for Bytes {
+    fn size(&self) -> usize {
+        self.len()
+    }
+}
+
+impl PartValue for Record {
+    fn size(&self) -> usize {
+        self.value.len()
+    }
+}
+
 /// Splits one message into parts. If `is_full_state` is true, `changes` holds all copied objects, and there is at least
 /// one part. Otherwise there are no parts if nothing has changed.
-fn split_into_parts(
+fn split_into_parts<V: PartValue>(
     is_full_state: bool,
-    changes: impl Iterator<Item = (String, Option<Bytes>)>,
-) -> impl Iterator<Item = StateUpdatePart> {
+    changes: impl Iterator<Item = (String, Option<V>)>,
+) -> impl Iterator<Item = StateUpdatePart<V>> {
     let mut changes = changes.peekable();
     let mut begins_full_state = is_full_state;
     let mut is_complete = !is_full_state && changes.peek().is_none();
@@ -210,7 +214,7 @@ fn split_into_parts(
             && part.len() < PART_OBJECTS_MAX
             && let Some((key, value)) = changes.next()
         {
-            bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
+            bytes += key.len() + value.as_ref().map_or(0, V::size);
             part.push((key, value));
         }
         is_complete = changes.peek().is_none();
@@ -385,7 +389,11 @@ mod tests {
         assert_eq!(is_last_part, [false, true]);
         assert_eq!(keys(&mirror), ["nodes//a", "nodes//c", "nodes//d"]);
         assert_eq!(revision(&mirror), first_revision);
-        assert!(split_into_parts(false, std::iter::empty()).next().is_none());
+        assert!(
+            split_into_parts::<Bytes>(false, std::iter::empty())
+                .next()
+                .is_none()
+        );
     }
 
     #[test]

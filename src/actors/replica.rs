@@ -2,8 +2,8 @@
 //!
 //! A Raft member holds the whole state in memory. An actor on such a node reads the state that the node's Raft peer has
 //! published, and decodes only the objects that the actor needs ([`Objects`]). On a node that is not a member, the
-//! actor reads a *partial state*, which `follow.rs` receives from a member. The partial state has only the kinds of
-//! objects that are needed for networking.
+//! actor reads a *partial state*, which `follow.rs` receives from a member. A partial state has only the objects for
+//! one job: the pods' network, volumes or Ingresses.
 //!
 //! Several actors read the same kinds, and each decodes every change. So large objects are decoded on worker threads:
 //! even with pauses, two actors together would keep the node's thread busy all the time.
@@ -66,6 +66,8 @@ pub struct Replica {
     cluster_view: watch::Receiver<Option<ClusterView>>,
     /// The state that `follow.rs` receives, for a node that is not a member.
     partial_state: Option<watch::Receiver<Option<View>>>,
+    /// The revision below which states are skipped. `None` if `partial_state` counts its revisions by itself.
+    revision_min: Option<Revision>,
     /// Whether `last_view` came from `partial_state`.
     was_partial: bool,
     /// The state in the last [`StateUpdate`]. The next state is compared with it to find the changes. `None` before the first
@@ -96,6 +98,7 @@ impl Replica {
             workers,
             cluster_view,
             partial_state: None,
+            revision_min: None,
             was_partial: false,
             last_view: None,
             registration: None,
@@ -112,6 +115,16 @@ impl Replica {
         }
     }
 
+    /// Sets a partial state that has the cluster's own revisions (`follow/subscriber.rs`). The reader gets the newer one
+    /// of that state and the replica, and never a state that is older than its previous one.
+    #[must_use]
+    pub fn with_topic(self, partial_state: watch::Receiver<Option<View>>) -> Self {
+        Self {
+            revision_min: Some(0),
+            ..self.with_fallback(partial_state)
+        }
+    }
+
     /// Skips the states from before this process registered its Node. A new process sees such old states while it catches
     /// up. The old states may lack Services and policies that are already in effect on the machine.
     #[must_use]
@@ -122,8 +135,14 @@ impl Replica {
         }
     }
 
-    /// Whether a state is older than this process's registration.
+    /// Whether a state is older than `revision_min`, or than this process's registration.
     fn is_too_old(&mut self, view: &View) -> bool {
+        if let Some(revision_min) = &mut self.revision_min {
+            if view.revision() < *revision_min {
+                return true;
+            }
+            *revision_min = view.revision();
+        }
         let Some((key, id)) = self.registration.as_ref().filter(|_| !self.is_registered) else {
             return false;
         };
@@ -140,11 +159,17 @@ impl Replica {
         let whole_state = cluster_view
             .as_ref()
             .map(|cluster_view| cluster_view.view.clone());
-        match &mut self.partial_state {
-            Some(partial_state) if whole_state.is_none() => {
-                (partial_state.borrow_and_update().clone(), true)
-            }
-            _ => (whole_state, false),
+        let Some(partial_state) = &mut self.partial_state else {
+            return (whole_state, false);
+        };
+        let partial_state = partial_state.borrow_and_update();
+        let revision = |view: &Option<View>| view.as_ref().map(View::revision);
+        let is_newer =
+            self.revision_min.is_some() && revision(&partial_state) > revision(&whole_state);
+        if whole_state.is_none() || is_newer {
+            (partial_state.clone(), true)
+        } else {
+            (whole_state, false)
         }
     }
 
@@ -164,7 +189,7 @@ impl Replica {
         loop {
             let (view, is_partial) = self.newest();
             if std::mem::replace(&mut self.was_partial, is_partial) != is_partial {
-                // The revisions of the two sources are not comparable.
+                // The two sources have different objects, so their states are not compared.
                 (self.last_view, self.is_registered) = (None, false);
             }
             let view = view.filter(|view| !self.is_too_old(view));
@@ -397,6 +422,26 @@ mod tests {
             let read = tokio::time::timeout(Duration::from_secs(1), node.replica.next()).await;
             assert_eq!(read.is_ok(), should_be_read, "incarnation {id}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_of_a_topic_gets_the_newer_source_and_never_goes_back() {
+        let (topic, partial_state) = watch::channel(None);
+        let mut node = Node::new();
+        node.replica = node.replica.with_topic(partial_state);
+        node.write("things.example/a/one", Some(r#"{"colour": "red"}"#));
+        node.publish();
+        assert_eq!(node.read().await, expected(&["a/one"], &["red"]));
+        // The node is dropped from Raft without notice, so its replica stands still.
+        node.write("things.example/a/one", Some(r#"{"colour": "blue"}"#));
+        topic.send_replace(Some(node.store.view()));
+        assert_eq!(node.read().await, expected(&["a/one"], &["blue"]));
+        topic.send_replace(None);
+        let waiting = tokio::time::timeout(Duration::from_secs(60), node.replica.next()).await;
+        assert!(waiting.is_err(), "the old replica is not read again");
+        node.write("things.example/a/one", Some(r#"{"colour": "grey"}"#));
+        node.publish();
+        assert_eq!(node.read().await, expected(&["a/one"], &["grey"]));
     }
 
     #[tokio::test(start_paused = true)]

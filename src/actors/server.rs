@@ -24,10 +24,11 @@ use tokio::time::{Instant, timeout};
 use super::api::store_service::{
     GetClusterView, GetStatusIfLeading, GetUsageIfLeading, StoreService,
 };
-use super::follow::serve_follower;
+use super::follow::service::FollowerService;
 use super::mailbox_window::MailboxWindow;
 use super::membership::admission::Admit;
 use super::membership::formation::VETO_CODE;
+use super::membership::joiner::standing::GetStanding;
 use super::membership::joiner::{Bootstrap, BootstrapRefused, GetJoinState, JoinState, Joiner};
 use super::membership::voters::Membership;
 use super::membership::workers::WorkerService;
@@ -105,6 +106,8 @@ pub struct PeerRouter {
     pub pod_streams: PodStreams,
     /// Serves nodes without the cluster's secret.
     pub workers: WorkerService,
+    /// Reads and writes the state for nodes without a replica.
+    pub followers: FollowerService,
     /// Serves pushed images.
     pub images: ImageService,
 }
@@ -272,9 +275,13 @@ async fn serve_connection(
                 return streams.serve_stream(agent, open, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::WatchState)) => {
-                return serve_follower(peer_router.workers, &outbox, &mut inbox).await;
+                let followers = peer_router.followers;
+                return followers.serve(peer_role, &outbox, &mut inbox).await;
             }
-            Some(Ok(FromDialler::LogAck(_) | FromDialler::Stream(_))) | None => break,
+            Some(Ok(
+                FromDialler::LogAck(_) | FromDialler::Stream(_) | FromDialler::Subscribe(_),
+            ))
+            | None => break,
             Some(Err(error)) => break log_disconnect(&error, address),
         }
     }
@@ -396,6 +403,7 @@ impl PeerRouter {
                 let verdict = self.workers.pod_certificate(peer_role, &call, submit).await;
                 verdict.map(Answer::PodCertificate)
             }
+            Call::Write(request) => self.followers.write(peer_role, *request).await,
             Call::Image(call) => self.images.answer(call).await.map(Answer::Image),
             Call::GetIdentity => self.identity().await.map(Answer::Identity),
             Call::Bootstrap {
@@ -439,6 +447,14 @@ impl PeerRouter {
             Call::GetRecoveryReport => {
                 let report = self.recovery_coordinator.send(GetRecoveryReport).await;
                 report.map_err(stopping)?.map(Answer::RecoveryReport)
+            }
+            Call::Back(request) => {
+                self.joiner.send(*request).await.map_err(stopping)??;
+                Ok(Answer::Agreed)
+            }
+            Call::HandOver(request) => {
+                self.membership.send(request).await.map_err(stopping)??;
+                Ok(Answer::Agreed)
             }
             Call::Promise(promise) => {
                 let promised =
@@ -496,7 +512,10 @@ impl PeerRouter {
             .as_ref()
             .filter(|view| view.soft_state.is_leading);
         let members = view_if_leading.map(|view| &view.soft_state.configuration.contacts);
+        let mut standing = self.joiner.send(GetStanding).await.map_err(stopping)?;
+        standing.memory = standing.memory.filter(|_| cluster.is_none());
         Ok(Identity {
+            standing: Some(Box::new(standing)),
             id: self.id,
             contact: self.contact.clone(),
             cluster,

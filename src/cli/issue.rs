@@ -10,7 +10,7 @@ use kagero_client::secret_source::SecretSource;
 use kagero_env::clock::{Clock, SystemClock};
 use kagero_env::entropy::Entropy;
 use kagero_resource::request::names;
-use kagero_trust::{ADMINS, ClusterSecret, JoinTokenIssuer, TokenScope};
+use kagero_trust::{ADMINS, ClusterSecret, INGRESS_LABEL, JoinTokenIssuer, TokenScope};
 
 use super::run::parse_label;
 
@@ -35,9 +35,10 @@ pub(super) const TOKEN_EXAMPLES: &str = "Example:
   (umask 077; kagero token spot --nodes 'spot-*' --labels pool=spot --secret secret > token)
   kagero run --token /etc/kagero/token --name spot-1 --listen … --api … --seeds …          on each of these machines
 
-Such nodes run pods without the secret. A compromised node exposes its token, its own pods, and the Secrets and ConfigMaps
-that these pods read. It can also read what its network needs: all Nodes, Services and EndpointSlices, and, while any
-NetworkPolicy exists, the policies, the namespaces and parts of all pods.
+Such nodes run pods without the secret. A compromised node exposes its token, its own pods and volumes, and the Secrets and
+ConfigMaps that these pods read. It can also read what its network needs: all Nodes, Services and EndpointSlices, and,
+while any NetworkPolicy exists, the policies, the namespaces and parts of all pods. With --serve-ingresses it also exposes all
+Ingresses, and the Secrets that they name: the certificates' keys and the passwords.
 
 The cluster does not store the token, so it works as long as the cluster's secret is the same, or until you revoke it:
   kagero revoke token/spot";
@@ -54,6 +55,9 @@ pub struct TokenArgs {
     /// Labels to set on these nodes. KEY=* lets each node choose the value with --node-labels; other labels are not allowed
     #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = parse_allowed_label)]
     pub labels: Vec<(String, String)>,
+    /// Let these nodes serve Ingresses. They get the Secrets that Ingresses name: the certificates' keys and the passwords
+    #[arg(long)]
+    pub serve_ingresses: bool,
     /// How long nodes can join with the token, e.g. 12h, 90d or 1y. Joined nodes remain after it expires [default: no
     /// expiry]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_validity)]
@@ -71,12 +75,15 @@ impl TokenArgs {
         let expires_at = self.validity.map(|validity| now + validity);
         let expires_at =
             expires_at.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
-        let scope = TokenScope {
+        let mut scope = TokenScope {
             token: self.name.clone(),
             nodes: self.nodes.clone(),
             labels: self.labels.iter().cloned().collect(),
             expires_at: expires_at.map(|time| time.as_secs()),
         };
+        if self.serve_ingresses {
+            scope.allow_ingresses();
+        }
         let token = JoinTokenIssuer::new(&secret).sign(&scope);
         kagero_client::output::print(format_args!("{token}\n"));
         Ok(())
@@ -101,6 +108,11 @@ fn parse_node_pattern(text: &str) -> Result<String, String> {
 
 /// Parses a label that a token allows. `KEY=*` allows any value, so only the key is checked.
 fn parse_allowed_label(text: &str) -> Result<(String, String), String> {
+    if text.split('=').next() == Some(INGRESS_LABEL) {
+        return Err(format!(
+            "the label {INGRESS_LABEL} gives away the keys of all Ingresses: use --serve-ingresses for that"
+        ));
+    }
     match text.strip_suffix("=*") {
         Some(key) => parse_label(&format!("{key}=any")).map(|(key, _)| (key, "*".to_owned())),
         None => parse_label(text),
@@ -180,6 +192,14 @@ fn parse_validity(text: &str) -> Result<Duration, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_permission_for_ingresses_cannot_be_given_as_a_label() {
+        for value in ["true", "*"] {
+            let error = parse_allowed_label(&format!("{INGRESS_LABEL}={value}")).unwrap_err();
+            assert!(error.contains("--serve-ingresses"), "{error}");
+        }
+    }
 
     #[test]
     fn a_validity_needs_a_unit_and_is_at_most_ten_years() {

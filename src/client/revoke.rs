@@ -3,16 +3,18 @@
 //! Credentials belong to a user, a join token or a worker. A worker is a node that joined with a join token and does
 //! not have the cluster's secret. The command writes the name of the user, token or worker into a ConfigMap that every
 //! node watches. The leader then deletes the revoked Nodes, so that their pods are replaced elsewhere
-//! (`control/revoked_nodes.rs`). The revoked machines may still have the Secrets of their pods, so the command lists
-//! these Secrets.
+//! (`control/revoked_nodes.rs`). The revoked machines may still have the Secrets of their pods, and those of the
+//! Ingresses that they served, so the command lists these Secrets.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use kagero_actors::ingress::named_secrets;
 use kagero_actors::protocol::registration::read_registration;
 use kagero_resource::cache::reads::{ReadTarget, objects_read_by};
+use kagero_trust::INGRESS_LABEL;
 use serde_json::{Value, json};
 
 use super::access::Access;
@@ -33,6 +35,7 @@ Takes effect within 5 seconds, on open connections too. Nodes with the cluster's
 Exit codes: 0 done, 1 failed, 2 bad usage.";
 
 const CONFIG_MAPS_PATH: &str = "/api/v1/namespaces/kube-system/configmaps";
+const INGRESSES_PATH: &str = "/apis/networking.k8s.io/v1/ingresses";
 const CONFIG_MAP_NAME: &str = "kagero-revoked";
 /// The maximum number of attempts to write the ConfigMap. An attempt fails if another client writes at the same time.
 const ATTEMPTS_MAX: usize = 5;
@@ -98,6 +101,9 @@ impl RevokeArgs {
             let pods_path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
             secrets.extend(secrets_read_by(&client.get(&pods_path).await?));
         }
+        if has_ingress_keys(items(&nodes), &affected_nodes) {
+            secrets.extend(secrets_named_by(&client.get(INGRESSES_PATH).await?));
+        }
         add_revocation(&client, data_key, name).await?;
         crate::output::print(format_args!("revoked {name}\n"));
         for (node, token) in &affected_nodes {
@@ -159,6 +165,26 @@ fn secrets_read_by(pods: &Value) -> BTreeSet<String> {
         .collect()
 }
 
+/// Whether the token of one of the affected nodes lets it serve Ingresses.
+fn has_ingress_keys(nodes: &[Value], affected: &[(String, String)]) -> bool {
+    let nodes = nodes
+        .iter()
+        .filter_map(|node| serde_json::from_value(node.clone()).ok());
+    let mut registrations = nodes.filter_map(|node| read_registration(&node));
+    registrations.any(|(_, contact)| {
+        contact.labels.contains_key(INGRESS_LABEL)
+            && affected.iter().any(|(name, _)| *name == contact.name)
+    })
+}
+
+/// The Secrets that these Ingresses name, in the format of [`secrets_read_by`].
+fn secrets_named_by(ingresses: &Value) -> BTreeSet<String> {
+    let ingresses = items(ingresses).iter();
+    let ingresses = ingresses.filter_map(|ingress| serde_json::from_value(ingress.clone()).ok());
+    let secrets = ingresses.flat_map(|ingress| named_secrets(&ingress));
+    secrets.map(|key| format!("  {key}")).collect()
+}
+
 /// Adds `name` as a new line to the ConfigMap's value for `data_key`.
 async fn add_revocation(client: &Client, data_key: &str, name: &str) -> anyhow::Result<()> {
     let path = format!("{CONFIG_MAPS_PATH}/{CONFIG_MAP_NAME}");
@@ -209,6 +235,24 @@ mod tests {
             panic!("registering a new node must create it");
         };
         node
+    }
+
+    #[test]
+    fn the_secrets_of_ingresses_are_listed_for_a_worker_that_had_them() {
+        let mut trusted = contact(5);
+        trusted
+            .labels
+            .insert(INGRESS_LABEL.to_owned(), "true".to_owned());
+        let Verb::Create(trusted) = register(None, PeerId(1), &trusted).verb else {
+            panic!("registering a new node must create it");
+        };
+        let nodes = [node(4, Some("spot")), trusted];
+        let had_keys = |name: &str| has_ingress_keys(&nodes, &[(name.to_owned(), String::new())]);
+        assert_eq!((had_keys("n4"), had_keys("n5")), (false, true));
+        let ingress =
+            json!({"metadata": {"namespace": "a"}, "spec": {"tls": [{"secretName": "b"}]}});
+        let secrets = secrets_named_by(&json!({"items": [ingress]}));
+        assert_eq!(secrets, BTreeSet::from(["  a/b".to_owned()]));
     }
 
     #[test]

@@ -1,33 +1,66 @@
 //! Starts what every node serves, whether or not it has a replica of the state: requests of other nodes, and Ingresses.
+//! Also gives the node's volumes their access to the state.
 
 use actix::Recipient;
+use kagero_actors::follow::Follower;
+use kagero_actors::follow::service::FollowerService;
+use kagero_actors::follow::subscriber::Subscriber;
 use kagero_actors::ingress;
 use kagero_actors::membership::workers::{CallQueue, RevocationCache, WorkerService};
 use kagero_actors::metrics::IngressMetrics;
 use kagero_actors::protocol::messages::Submit;
 use kagero_actors::protocol::wire::Contact;
+use kagero_actors::protocol::workers::Topic;
 use kagero_actors::registry::image_service::ImageService;
 use kagero_actors::replica::Replica;
 use kagero_actors::server::{PeerRouter, PodStreams};
 use kagero_env::Env;
 use kagero_env::signer::Signer;
 use kagero_raft::PeerId;
+use kagero_store::View;
 use prometheus::Registry;
+use tokio::sync::watch;
 
 use super::{NodeActors, Options};
 
 impl NodeActors {
-    /// How this node reads and writes the objects that describe its volumes.
+    /// How this node reads and writes the objects that describe its volumes. With or without a replica, the states never
+    /// go back, and a record's `mod_revision` is its object's `resourceVersion`. `follow/selection.rs` lists the objects
+    /// that a node without a replica gets, and `follow/worker_writes.rs` the writes that a worker may make.
     pub(super) fn volume_access(
         &self,
         env: &Env,
         options: &Options,
         id: PeerId,
     ) -> (Replica, Recipient<Submit>) {
+        let (topic_view, submit) = self.subscribe(env, &options.name, Topic::Volumes);
         let replica = Replica::new(self.cluster_view.clone(), env.workers.clone())
-            .with_fallback(self.partial_view.clone())
+            .with_topic(topic_view)
             .after_registration(&options.name, id);
-        (replica, self.store_service.clone().recipient())
+        (replica, submit)
+    }
+
+    /// Starts to read and write a topic's objects through a member, whenever this node has no replica that is up to
+    /// date.
+    fn subscribe(
+        &self,
+        env: &Env,
+        node: &str,
+        topic: Topic,
+    ) -> (watch::Receiver<Option<View>>, Recipient<Submit>) {
+        let subscriber = Subscriber {
+            follower: Follower {
+                network: env.network.clone(),
+                joiner: self.joiner.clone(),
+                cluster_view: self.cluster_view.clone(),
+                cluster: self.cluster_id.clone(),
+                entropy: env.entropy.clone(),
+            },
+            node: node.to_owned(),
+            topic,
+        };
+        let store_service = self.store_service.clone().recipient();
+        subscriber.start(store_service, self.rpc_client.clone())
     }
 
     /// Starts the Ingress server, if `options` enable it.
@@ -41,11 +74,13 @@ impl NodeActors {
         let Some(ingress) = options.ingress else {
             return Ok(());
         };
+        let (topic_view, submit) = self.subscribe(env, &options.name, Topic::Ingresses);
         let dependencies = ingress::Dependencies {
             incarnation: id,
             node_name: options.name,
             cluster_view: self.cluster_view.clone(),
-            submit: self.store_service.clone().recipient(),
+            topic_view,
+            submit,
             clock: env.clock.clone(),
             entropy: env.entropy.clone(),
             metrics: IngressMetrics::new(metrics_registry)?,
@@ -69,18 +104,21 @@ impl NodeActors {
         contact: Contact,
         images: ImageService,
     ) -> PeerRouter {
+        let workers = WorkerService {
+            network: env.network.clone(),
+            signer: Signer::new(env.network.clone()),
+            clock: env.clock.clone(),
+            entropy: env.entropy.clone(),
+            cluster_view: self.cluster_view.clone(),
+            revocation_cache: RevocationCache::default(),
+            queue: CallQueue::default(),
+        };
+        let submit = self.store_service.clone().recipient();
         PeerRouter {
             images,
             pod_streams: PodStreams::new(env.clock.clone(), options.memory_shortage(env)),
-            workers: WorkerService {
-                network: env.network.clone(),
-                signer: Signer::new(env.network.clone()),
-                clock: env.clock.clone(),
-                entropy: env.entropy.clone(),
-                cluster_view: self.cluster_view.clone(),
-                revocation_cache: RevocationCache::default(),
-                queue: CallQueue::default(),
-            },
+            followers: FollowerService::new(workers.clone(), env.workers.clone(), submit),
+            workers,
             id,
             contact,
             peer: self.peer.clone(),

@@ -138,6 +138,23 @@ impl View {
             })
     }
 
+    /// Updates a copy of some of another store's records to that store's `revision`. The records keep their own
+    /// revisions, so a conditional write can be based on the copy. `None` removes a key.
+    pub fn copy_changes(
+        &mut self,
+        revision: Revision,
+        changes: impl IntoIterator<Item = (String, Option<Record>)>,
+    ) {
+        self.revision = revision;
+        for (key, record) in changes {
+            self.delete(revision, &key);
+            if let Some(record) = record {
+                self.value_bytes += record.value.len() as u64;
+                self.records.insert(key.into(), record);
+            }
+        }
+    }
+
     /// All records from the key `start` to the end of the map.
     pub(super) fn records_from<'a>(
         &'a self,

@@ -26,7 +26,8 @@ pub use request::{CertificateRequest, RequestError};
 pub use seal::Seals;
 pub use secret::{ClusterSecret, SecretError};
 pub use worker::{
-    JoinRequest, JoinToken, JoinTokenIssuer, TokenError, TokenScope, WorkerCertificate, WorkerKey,
+    INGRESS_LABEL, JoinRequest, JoinToken, JoinTokenIssuer, TokenError, TokenScope,
+    WorkerCertificate, WorkerKey,
 };
 
 use x509_cert::der::pem::{LineEnding, encode_string};

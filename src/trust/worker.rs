@@ -44,6 +44,12 @@ const LABEL_ATTRIBUTE_PREFIX: &str = "label/";
 /// In a token, this label value means that each node may choose its own value.
 const ANY_VALUE: &str = "*";
 
+/// A token with this label lets its workers serve Ingresses, and read the Secrets that Ingresses name. The permission
+/// is a label because every version copies a token's labels into the certificate, and because operators can see it.
+pub const INGRESS_LABEL: &str = "kagero.dev/ingress-keys";
+/// The value of [`INGRESS_LABEL`].
+const INGRESS_LABEL_VALUE: &str = "true";
+
 /// What a token allows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenScope {
@@ -233,6 +239,12 @@ impl TokenScope {
             .any(|pattern| matches_pattern(pattern, node))
     }
 
+    /// Lets the token's nodes serve Ingresses.
+    pub fn allow_ingresses(&mut self) {
+        let (key, value) = (INGRESS_LABEL.to_owned(), INGRESS_LABEL_VALUE.to_owned());
+        self.labels.insert(key, value);
+    }
+
     /// The labels that the joining node gets. Fails if the token does not allow the requested name or labels.
     fn labels_for(&self, request: &JoinRequest) -> Result<BTreeMap<String, String>, String> {
         if !self.allows_node(&request.node) {
@@ -306,6 +318,11 @@ impl WorkerCertificate {
             valid_from: validity.not_before.to_system_time(),
             valid_until: validity.not_after.to_system_time(),
         })
+    }
+
+    /// Whether the worker's token lets it serve Ingresses.
+    pub fn may_serve_ingresses(&self) -> bool {
+        self.labels.get(INGRESS_LABEL).map(String::as_str) == Some(INGRESS_LABEL_VALUE)
     }
 
     /// Whether the certificate is valid at the time `now`.
@@ -454,6 +471,25 @@ mod tests {
             worker_certificate.process,
             "a renewal should keep the process id"
         );
+    }
+
+    #[test]
+    fn only_the_token_decides_whether_a_worker_serves_ingresses() {
+        let issuer = JoinTokenIssuer::new(&secret(&["one"]));
+        let key = WorkerKey::new([1; 32]);
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
+        let issue = |scope: &TokenScope, labels: &[_]| {
+            let request = join_request("spot-7", labels);
+            let chain = issuer.certify((scope, &request), (&key.public, None), now, [2; 32]);
+            WorkerCertificate::parse(&chain.ok()?[0])
+        };
+        let mut scope = spot_scope();
+        assert!(!issue(&scope, &[]).unwrap().may_serve_ingresses());
+        assert_eq!(issue(&scope, &[(INGRESS_LABEL, "true")]), None);
+        scope.allow_ingresses();
+        let first = issue(&scope, &[]).unwrap();
+        let renewed = issue(&TokenScope::from(&first), &[]).unwrap();
+        assert!(first.may_serve_ingresses() && renewed.may_serve_ingresses());
     }
 
     #[test]

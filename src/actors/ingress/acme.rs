@@ -73,8 +73,13 @@ struct DueCertificate {
     is_renewal: bool,
 }
 
+/// The key of the challenge responses in the store.
+pub(crate) fn challenges_key() -> String {
+    format!("configmaps/{NAMESPACE}/{CHALLENGES_CONFIG_MAP}")
+}
+
 fn challenges_record(view: &View) -> Option<&Record> {
-    view.get(&format!("configmaps/{NAMESPACE}/{CHALLENGES_CONFIG_MAP}"))
+    view.get(&challenges_key())
 }
 
 /// The revision at which the challenge responses were written. This function is cheaper than [`challenges`], which also

@@ -1,5 +1,5 @@
-//! Serves Ingresses on this node: watches the node's replica of the cluster's state, and builds the routing table for
-//! the HTTP proxy.
+//! Serves Ingresses on this node: watches the cluster's state, and builds the routing table for the HTTP proxy. A node
+//! without a replica gets the objects from a member (`follow/subscriber.rs`).
 //!
 //! The proxy is a separate crate, `src/ingress`. The HTTP and HTTPS ports are bound only while there is an Ingress to
 //! serve, and only if the ports are free. In this way, a web server that already runs on the machine is disturbed as
@@ -13,7 +13,7 @@ mod certificates;
 mod passwords;
 mod routes;
 mod rule_limit;
-mod secrets;
+pub(crate) mod secrets;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -39,6 +39,7 @@ use kagero_resource::cache::ingresses::{SERVES_INGRESS, serves_ingresses};
 use kagero_resource::cache::nodes::INCARNATION;
 use kagero_resource::{ObjectKey, Request, Writer};
 use kagero_store::{Revision, View};
+pub use secrets::named_secrets;
 use serde::Deserialize;
 use serde_json::json;
 use sources::{Sources, Warning};
@@ -98,6 +99,8 @@ pub struct Dependencies {
     pub node_name: String,
     /// This node's copy of the cluster's state, and whether this node is the leader.
     pub cluster_view: watch::Receiver<Option<ClusterView>>,
+    /// The objects that this node gets from a member while it has no replica.
+    pub topic_view: watch::Receiver<Option<View>>,
     /// Submits writes.
     pub submit: Recipient<Submit>,
     /// Provides the timestamps of Events.
@@ -193,7 +196,8 @@ impl IngressServer {
 
     /// Serves until the node stops.
     async fn run(mut self) {
-        let mut replica = Replica::new(self.deps.cluster_view.clone(), self.deps.workers.clone());
+        let mut replica = Replica::new(self.deps.cluster_view.clone(), self.deps.workers.clone())
+            .with_topic(self.deps.topic_view.clone());
         let mut retry = interval_at(timers::deadline(RETRY_INTERVAL), RETRY_INTERVAL);
         retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut newest_view: Option<View> = None;

@@ -110,7 +110,7 @@ impl UserLists {
 
 /// The namespace and name of the Secret that holds the users. As in ingress-nginx, an Ingress may not use a Secret of
 /// another namespace.
-fn secret_key((namespace, basic_auth): &ListKey) -> Result<ObjectKey, String> {
+pub(super) fn secret_key((namespace, basic_auth): &ListKey) -> Result<ObjectKey, String> {
     let namespace_prefix = format!("{namespace}/");
     let name = basic_auth
         .secret

@@ -1,14 +1,32 @@
-//! Finds Secrets in the store.
+//! Finds the Secrets of Ingresses in the store.
 
 use std::collections::BTreeSet;
 
+use k8s_openapi::api::networking::v1::Ingress;
 use kagero_resource::ObjectKey;
 use kagero_store::{Revision, View};
 
+use super::{annotations, passwords};
 use crate::replica::StateUpdate;
 
+/// The Secrets that a node needs in order to serve an Ingress: those with its certificates, and the one with its users.
+pub fn named_secrets(ingress: &Ingress) -> BTreeSet<ObjectKey> {
+    let namespace = ingress.metadata.namespace.clone().unwrap_or_default();
+    let tls = ingress
+        .spec
+        .iter()
+        .flat_map(|spec| spec.tls.iter().flatten());
+    let names = tls.filter_map(|tls| tls.secret_name.as_deref());
+    let names = names.filter(|name| !name.is_empty());
+    let mut secrets: BTreeSet<_> = names.map(|name| ObjectKey::new(&namespace, name)).collect();
+    if let Some(basic_auth) = annotations::read(ingress.metadata.annotations.as_ref()).basic_auth {
+        secrets.extend(passwords::secret_key(&(namespace, basic_auth)).ok());
+    }
+    secrets
+}
+
 /// The key of a Secret in the store.
-pub(super) fn store_key(secret: &ObjectKey) -> String {
+pub(crate) fn store_key(secret: &ObjectKey) -> String {
     format!("secrets/{}/{}", secret.namespace, secret.name)
 }
 

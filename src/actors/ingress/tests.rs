@@ -40,6 +40,9 @@ impl Handler<Submit> for WriteRecorder {
 struct TestNode {
     store: Store,
     cluster_view: watch::Sender<Option<ClusterView>>,
+    topic_view: watch::Sender<Option<View>>,
+    /// Whether the state is published as a replica, or as the objects that a member sends.
+    has_replica: bool,
     http: SocketAddr,
     writes: mpsc::UnboundedReceiver<Request>,
 }
@@ -47,11 +50,13 @@ struct TestNode {
 impl TestNode {
     fn start(http: SocketAddr) -> Self {
         let (cluster_view, receiver) = watch::channel(None);
+        let (topic_view, topic_receiver) = watch::channel(None);
         let (sender, writes) = mpsc::unbounded_channel();
         let deps = Dependencies {
             incarnation: PeerId(10),
             node_name: "n1".to_owned(),
             cluster_view: receiver,
+            topic_view: topic_receiver,
             submit: WriteRecorder(sender).start().recipient(),
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),
@@ -67,6 +72,8 @@ impl TestNode {
         Self {
             store: Store::new(),
             cluster_view,
+            topic_view,
+            has_replica: true,
             http,
             writes,
         }
@@ -77,7 +84,10 @@ impl TestNode {
         let value = value.map(Value::to_string);
         store::write(&mut self.store, key, value.as_deref());
         let published = store::published(&self.store, PeerId(10), Role::Leader);
-        self.cluster_view.send_replace(Some(published));
+        self.topic_view
+            .send_replace((!self.has_replica).then(|| self.store.view()));
+        self.cluster_view
+            .send_replace(self.has_replica.then_some(published));
     }
 
     /// Adds a Service `web` with this endpoint, and an Ingress that routes to the Service. The Ingress names the TLS
@@ -171,6 +181,16 @@ async fn a_node_serves_the_ingresses_in_its_replica() {
     node.set(INGRESS_KEY, None);
     // Wait until the server has released the port.
     while get(node.http).await.is_ok() {}
+}
+
+#[actix::test]
+async fn a_node_serves_ingresses_while_its_replica_comes_and_goes() {
+    let mut node = TestNode::start(reserve_address());
+    for (has_replica, text) in [(false, "first"), (true, "second"), (false, "third")] {
+        node.has_replica = has_replica;
+        node.add_ingress(start_backend(text).await);
+        node.wait_for_response(text).await;
+    }
 }
 
 #[actix::test]

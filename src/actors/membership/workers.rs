@@ -174,14 +174,13 @@ pub(super) fn check_unique_wireguard_key(view: &View, contact: &Contact) -> Resu
 
 /// Whether this certificate belongs to the process that registered the Node with the certificate's node name. With a
 /// stolen token, other processes can get certificates for the same node name.
-pub(super) fn owns_node_name(view: &View, worker: &WorkerCertificate) -> bool {
+pub(crate) fn owns_node_name(view: &View, worker: &WorkerCertificate) -> bool {
     let holder = view.get(&format!("nodes//{}", worker.node));
     let holder = holder.and_then(|record| decode_registered_node(&record.value));
     holder.is_some_and(|(_, _, contact)| {
         // Earlier versions did not record the process id.
-        contact
-            .process
-            .is_none_or(|process| process == worker.process)
+        let is_same_process = contact.process.is_none_or(|id| id == worker.process);
+        contact.token.is_some() && is_same_process
     })
 }
 
@@ -213,7 +212,7 @@ fn check_token(scope: Option<TokenScope>, now: SystemTime) -> Result<TokenScope,
 }
 
 impl WorkerService {
-    pub(super) fn view(&self) -> Result<View, Status> {
+    pub(crate) fn view(&self) -> Result<View, Status> {
         let cluster_view = self.cluster_view.borrow();
         let view = cluster_view.as_ref().map(|current| current.view.clone());
         view.ok_or_else(|| Status::unavailable("this node has no state yet: ask another member"))

@@ -2,7 +2,8 @@
 //! every frame before handling it, and rejects everything that is not allowed here.
 //!
 //! This module does no I/O. `membership/workers.rs` and `membership/pod_certificates.rs` add finer rules for workers:
-//! what a worker may report about itself, and for which pods it receives data.
+//! what a worker may report about itself, and for which pods it receives data. `follow/selection.rs` and
+//! `follow/worker_writes.rs` say which objects it reads and writes.
 
 use kagero_env::network::PeerRole;
 use kagero_raft::{Configuration, Position, RaftSummary};
@@ -36,7 +37,7 @@ impl FromDialler {
     pub fn required_role(&self) -> Role {
         match self {
             Self::Call { call, .. } => call.required_role(),
-            Self::WatchState => Role::Worker,
+            Self::WatchState | Self::Subscribe(_) => Role::Worker,
             Self::Raft(_)
             | Self::Session(_)
             | Self::ReadLog(_)
@@ -55,6 +56,7 @@ impl Call {
             | Self::Join { .. }
             | Self::GetTokens(_)
             | Self::GetPodCertificate(_)
+            | Self::Write(_)
             | Self::Image(ImageCall::Resolve(_) | ImageCall::Locate(_) | ImageCall::ReadBlob(..)) => {
                 Role::Worker
             }
@@ -65,6 +67,8 @@ impl Call {
             | Self::GetUsage
             | Self::GetRecoveryReport
             | Self::Promise(_)
+            | Self::Back(_)
+            | Self::HandOver(_)
             | Self::BeginEpoch(_) => Role::Member,
         }
     }
@@ -105,6 +109,7 @@ impl Answer {
                     is_bootstrapping: false,
                     api_addresses: Vec::new(),
                     peer_addresses: Vec::new(),
+                    standing: None,
                     ..reported
                 }))
             }

@@ -12,10 +12,10 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use kagero_env::data_plane::mode::PodNetworkInfo;
 use kagero_raft::{ClusterId, Configuration, Envelope, PeerId, Position, RecoveryReport};
-use kagero_resource::Status;
 use kagero_resource::cache::usage::NodeUsage;
 use kagero_resource::pod_certificate::Verdict;
-use kagero_store::{Outcome, Revision};
+use kagero_resource::{Reply, Request, Status};
+use kagero_store::{Outcome, Record, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::commit::{Commit, ProposeError};
@@ -23,9 +23,11 @@ use super::images::{ImageAnswer, ImageCall};
 use super::messages::{ClusterStatus, OpenLog};
 use super::node_messages::{HeldPod, NodeDescription, PodEvent, PodReport, WireMap, WirePod};
 use super::recovery::{BeginEpoch, MakePromise};
+use super::standing::{AskBacking, HandOver, Standing};
 use super::streams::{FromPod, ToPod};
 use super::workers::{
     CertificateRequest, IssuedCertificate, PodCertificateCall, PodName, StateUpdatePart,
+    TopicRequest,
 };
 
 /// A node's addresses and properties. The contact is stored in two places: in the Raft configuration, and in the Node
@@ -57,6 +59,9 @@ pub struct Contact {
     /// The node understands the Raft message `Idle`. Earlier versions do not send this field.
     #[serde(default)]
     pub supports_idle: bool,
+    /// The node keeps a copy of the state on its disk while it has a replica. Earlier versions do not send this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_copy: bool,
     /// The largest cluster state that the node can hold, in bytes; 0 from versions that do not send it.
     #[serde(default)]
     pub state_quota: u64,
@@ -121,6 +126,9 @@ pub enum FromDialler {
     /// Subscribe to the objects that a node without a replica needs, and to their changes. Uses its own connection.
     #[serde(rename = "Follow")]
     WatchState,
+    /// Replaces the objects of `WatchState` by those of a topic. It is sent only after `WatchState`, where an earlier
+    /// version takes any frame as the end of the connection, and logs no error.
+    Subscribe(TopicRequest),
 }
 
 /// Frames from the side that listens.
@@ -146,6 +154,15 @@ pub enum FromListener {
     /// The response to [`FromDialler::WatchState`].
     #[serde(rename = "News")]
     StateUpdate(StateUpdatePart),
+    /// The response to [`FromDialler::Subscribe`].
+    TopicUpdate {
+        /// The revision of the state from which the update was taken.
+        revision: Revision,
+        /// The changed records.
+        part: StateUpdatePart<Record>,
+    },
+    /// The node may not have the topic, for this reason.
+    TopicRefused(String),
 }
 
 /// A request to another node.
@@ -192,6 +209,10 @@ pub enum Call {
     /// Begin the epoch that was promised to the receiving node.
     #[serde(rename = "Begin")]
     BeginEpoch(BeginEpoch),
+    /// Allow the sender to restore the cluster from its copy. Sent only to a node that has reported its memory.
+    Back(Box<AskBacking>),
+    /// Go on without a voter that is stopping (leader only). Sent only to a leader that has reported its standing.
+    HandOver(HandOver),
     /// Issue a certificate to a worker that presents its join token.
     GetCertificate(Box<CertificateRequest>),
     /// Create the service account tokens for one of the sender's pods.
@@ -200,6 +221,9 @@ pub enum Call {
     Image(ImageCall),
     /// Request a certificate for one of the sender's pods, or get the result of that request.
     GetPodCertificate(Box<PodCertificateCall>),
+    /// Plan and commit a write for a node without a replica. Earlier versions do not know this call, so it is sent
+    /// only to a member that has answered [`FromDialler::Subscribe`].
+    Write(Box<Request>),
 }
 
 /// The answer to a [`Call`]. Each variant names the call that it answers.
@@ -229,6 +253,8 @@ pub enum Answer {
     /// Answers `BeginEpoch`: the epoch's first revision.
     #[serde(rename = "Begun")]
     EpochBegun(Revision),
+    /// Answers `Back` and `HandOver`.
+    Agreed,
     /// Answers `GetCertificate`.
     Certificate(IssuedCertificate),
     /// Answers `GetTokens`: the pod's tokens, by token name.
@@ -237,6 +263,8 @@ pub enum Answer {
     Image(ImageAnswer),
     /// Answers `GetPodCertificate`.
     PodCertificate(Verdict),
+    /// Answers `Write`.
+    Written(Reply),
 }
 
 /// A node's identity, and what it knows of its cluster.
@@ -268,6 +296,9 @@ pub struct Identity {
     /// Peer addresses of the cluster's members.
     #[serde(rename = "replicas", default)]
     pub peer_addresses: Vec<String>,
+    /// `None` from earlier versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standing: Option<Box<Standing>>,
 }
 
 /// Messages from the leader to a node in their session.

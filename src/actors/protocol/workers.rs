@@ -51,16 +51,36 @@ pub struct PodCertificateCall {
     pub stub: Bytes,
 }
 
+/// The objects that a node without a replica needs for one job, besides its pods' network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Topic {
+    /// Creating, moving and removing the node's volumes.
+    Volumes,
+    /// Serving Ingresses.
+    Ingresses,
+}
+
+/// A node's request for the objects of a topic, and for their changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicRequest {
+    /// The topic.
+    pub topic: Topic,
+    /// The node's name. A worker's name is taken from its certificate instead.
+    pub node: String,
+    /// The id of the node's cluster. Another cluster may have the same secret.
+    pub cluster: u64,
+}
+
 /// One part of an update for a node without a replica. An update contains changes of Nodes, Services and the other
 /// objects that the node needs. A large update is split into several parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StateUpdatePart {
+pub struct StateUpdatePart<V = Bytes> {
     /// True for the first part of an update that contains the whole state. Any object that is missing from that update
     /// was deleted.
     #[serde(rename = "begins")]
     pub begins_full_state: bool,
     /// Keys of the store with their values. The value is `None` if the key was deleted.
-    pub changes: Vec<(String, Option<Bytes>)>,
+    pub changes: Vec<(String, Option<V>)>,
     /// True for the last part of an update.
     #[serde(rename = "ends")]
     pub is_last: bool,

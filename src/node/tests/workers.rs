@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use actix::Actor;
+use kagero_actors::archive::ListedNode;
 use kagero_actors::membership::workers::WorkerService;
 use kagero_actors::protocol::client::{RpcClient, RpcError, RpcRequest};
 use kagero_actors::protocol::commit::Commit;
@@ -13,17 +14,20 @@ use kagero_actors::protocol::dial::{Connection, dial, dial_node, receive_hello};
 use kagero_actors::protocol::images::{ImageCall, PushedImage};
 use kagero_actors::protocol::messages::{LogOptions, OpenLog};
 use kagero_actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
+use kagero_actors::protocol::standing::{AskBacking, Backing, HandOver};
 use kagero_actors::protocol::streams::ToPod;
 use kagero_actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity, ToNode};
-use kagero_actors::protocol::workers::{CertificateRequest, PodCertificateCall, PodName};
+use kagero_actors::protocol::workers::{
+    CertificateRequest, PodCertificateCall, PodName, Topic, TopicRequest,
+};
 use kagero_actors::testing::host::{contact, env, eventually, peer_address, retry_until_ok};
 use kagero_client::client::Client;
 use kagero_env::clock::{Clock, SystemClock};
 use kagero_env::network::{Network, PeerRole};
 use kagero_env::testing::network::TestNet;
 use kagero_raft::{ClusterId, Configuration, PeerId};
-use kagero_resource::Status;
 use kagero_resource::cache::nodes::INCARNATION;
+use kagero_resource::{ResourceName, Status, Writer};
 use kagero_trust::{
     ClusterSecret, JoinRequest, JoinTokenIssuer, TokenScope, WorkerCertificate, WorkerKey,
 };
@@ -196,8 +200,27 @@ fn calls_with_expected_codes(foreign_pod: PodName) -> Vec<(Call, u16)> {
         blobs: String::new(),
         node: "n4".to_owned(),
     };
+    let ask_backing = AskBacking {
+        to: PeerId(1),
+        replaces: None,
+        backing: Backing {
+            epoch: 2,
+            founder: PeerId(4),
+            node: ListedNode::default(),
+        },
+    };
+    let hand_over = HandOver {
+        stopping: BTreeSet::new(),
+        voters: BTreeSet::new(),
+    };
+    let secrets = ResourceName::new("", "v1", "secrets");
+    let write =
+        Writer { user: "admin" }.create(secrets, "default", json!({"metadata": {"name": "a"}}));
     vec![
         (Call::GetIdentity, 0),
+        (Call::Write(Box::new(write)), 403),
+        (Call::Back(Box::new(ask_backing)), 403),
+        (Call::HandOver(hand_over), 403),
         (certificate("n4"), 0),
         (certificate("n1"), 403),
         (join(1), 403),
@@ -238,7 +261,13 @@ fn frames_with_expected_answers() -> Vec<(FromDialler, bool)> {
         leader: String::new(),
         pod_range: None,
     };
+    let topic = TopicRequest {
+        topic: Topic::Volumes,
+        node: "n1".to_owned(),
+        cluster: 1,
+    };
     vec![
+        (FromDialler::Subscribe(topic), false),
         (FromDialler::Raft(Vec::new()), false),
         (FromDialler::Session(open), false),
         (FromDialler::ReadLog(log), false),
@@ -467,6 +496,7 @@ fn a_worker_cannot_make_itself_a_voter_or_set_the_state_quota() {
         is_bootstrapping: false,
         api_addresses: Vec::new(),
         peer_addresses: Vec::new(),
+        standing: None,
     });
     let Some(Answer::Identity(identity)) = answer.trusted_part(&worker()) else {
         panic!("the worker's own name must be accepted");

@@ -1,0 +1,360 @@
+//! The writes that a worker may ask for. An attacker may control a worker, so its request is never passed on: the
+//! member checks every field, and builds a new request from them.
+//!
+//! | object | write |
+//! |---|---|
+//! | PersistentVolume | create it on the worker, for a claim that waits for a volume there |
+//! | PersistentVolume on the worker | set its generation; remove its folder's finalizer |
+//! | announcement of a found folder | create it for one of the worker's claims; delete it |
+//! | one of the worker's claims | ask for another node; remove the operator's choice of a folder; answer a request for a backup |
+//! | the worker's Node | say whether it serves Ingresses, if its token allows that |
+//! | Event | create it about the worker's Node, volumes or claims |
+//!
+//! A claim is the worker's if it was scheduled to it, or has its volume there. A worker has no object store, so it has
+//! no part in moves and restores.
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_control::volumes::found::FoundFolder;
+use kagero_control::volumes::local_path::{should_provision, volume_name};
+use kagero_control::{EventSource, Level, event};
+use kagero_resource::cache::ingresses::SERVES_INGRESS;
+use kagero_resource::cache::storage::{
+    FOLDER_FINALIZER, FOUND_FOR, GENERATION, LOCAL_PATH, NODE_LOST_POLICY, PROVISIONED_BY,
+    SELECTED_NODE, SIZE_POLICY, USE_FOLDER, VOLUME_PROTECTION, annotation, class_name, folder_node,
+};
+use kagero_resource::limits::{CAUSE_BYTES_MAX, truncated, without_middle};
+use kagero_resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb, Writer};
+use kagero_store::{Revision, View};
+use kagero_trust::WorkerCertificate;
+use rand::RngCore;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::selection::{CLAIMS_PREFIX, VOLUMES_PREFIX};
+use crate::backup;
+use crate::membership::workers::owns_node_name;
+
+const WRITER: Writer = Writer {
+    user: "system:kagero:worker",
+};
+/// The fields in the `spec` of a new volume. A field for another kind of volume could name another namespace's Secret.
+const VOLUME_SPEC_FIELDS: [&str; 8] = [
+    "accessModes",
+    "capacity",
+    "claimRef",
+    "local",
+    "nodeAffinity",
+    "persistentVolumeReclaimPolicy",
+    "storageClassName",
+    "volumeMode",
+];
+/// A generation is a time. It may be this far ahead, in seconds, so that another folder can always get a later one.
+const GENERATION_AHEAD_SECONDS_MAX: u64 = 365 * 24 * 3_600;
+
+/// Returns the request to commit for a worker's request. The error is 403 if the worker may not make the write, and 409
+/// if the object is not as the worker has seen it.
+pub(super) fn rebuild(
+    view: &View,
+    worker: &WorkerCertificate,
+    request: &Request,
+    now: Timestamp,
+    entropy: &mut dyn RngCore,
+) -> Result<Request, Status> {
+    require(
+        owns_node_name(view, worker),
+        "write before it has registered its Node",
+    )?;
+    require(request.subresource.is_none(), "write a subresource")?;
+    let node = worker.node.as_str();
+    let namespace = request.namespace.as_deref().unwrap_or_default();
+    let name = request.name.as_deref().unwrap_or_default();
+    let plural = request.resource.plural.as_str();
+    let resource = ResourceName::new("", "v1", plural);
+    let (patch, revision) = match (plural, &request.verb) {
+        ("events", Verb::Create(object)) => return own_event(view, node, object, now, entropy),
+        ("persistentvolumes", Verb::Create(object)) => return new_volume(view, node, object, now),
+        ("persistentvolumes", Verb::Delete(_)) => {
+            let volume = own_volume(view, node, name).ok_or_else(outdated)?;
+            require(FoundFolder::of(&volume).is_some(), "delete a volume")?;
+            return Ok(
+                WRITER.delete::<PersistentVolume>(&ObjectKey::new("", name), &volume.metadata)
+            );
+        }
+        ("persistentvolumes", Verb::Patch(PatchType::Merge, patch)) if namespace.is_empty() => {
+            let (volume, revision) =
+                read_for_patch(view, &format!("{VOLUMES_PREFIX}/{name}"), patch)?;
+            check_volume_patch(&volume, node, patch, now)?;
+            (patch, revision)
+        }
+        ("persistentvolumeclaims", Verb::Patch(PatchType::Merge, patch)) => {
+            let (claim, revision) = read_for_patch::<PersistentVolumeClaim>(
+                view,
+                &format!("{CLAIMS_PREFIX}{namespace}/{name}"),
+                patch,
+            )?;
+            require(
+                is_own_claim(view, node, &claim.metadata),
+                "change another node's claim",
+            )?;
+            check_patch(patch, &[], |name, value| match name {
+                SELECTED_NODE => value.is_null() && should_provision(&claim, node),
+                USE_FOLDER => value.is_null(),
+                _ => name == backup::ANSWER,
+            })?;
+            (patch, revision)
+        }
+        ("nodes", Verb::Patch(PatchType::Merge, patch)) if namespace.is_empty() => {
+            require(name == node, "change another Node")?;
+            let (_, revision) = read_for_patch::<Node>(view, &format!("nodes//{node}"), patch)?;
+            check_patch(patch, &[], |name, value| {
+                let is_id = value.as_str().is_some_and(|id| id.len() <= 16);
+                name == SERVES_INGRESS && worker.may_serve_ingresses() && (is_id || value.is_null())
+            })?;
+            (patch, revision)
+        }
+        _ => return Err(forbidden("make this kind of write")),
+    };
+    // The write must not reach a later version of the object, which may belong to another node.
+    let mut patch = patch.clone();
+    patch["metadata"]["resourceVersion"] = json!(revision.to_string());
+    let verb = Verb::Patch(PatchType::Merge, patch);
+    Ok(WRITER.request(resource, namespace, Some(name), verb))
+}
+
+fn forbidden(what: &str) -> Status {
+    Status::new(403, "Forbidden", format!("a worker may not {what}"))
+}
+
+fn require(is_allowed: bool, what: &str) -> Result<(), Status> {
+    is_allowed.then_some(()).ok_or_else(|| forbidden(what))
+}
+
+fn outdated() -> Status {
+    Status::new(
+        409,
+        "Conflict",
+        "the object has changed, or is not this node's",
+    )
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// Fails unless `object` is a JSON object whose fields are all allowed.
+fn check_fields(object: &Value, is_allowed: impl Fn(&str, &Value) -> bool) -> Result<(), Status> {
+    let fields = object
+        .as_object()
+        .ok_or_else(|| forbidden("leave out or remove a whole part of an object"))?;
+    match fields.iter().find(|(name, value)| !is_allowed(name, value)) {
+        Some((name, _)) => Err(forbidden(&format!(
+            "set {:?} to this value",
+            truncated(name)
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn read<T: DeserializeOwned>(view: &View, key: &str) -> Option<T> {
+    serde_json::from_slice(&view.get(key)?.value).ok()
+}
+
+/// Reads an object and its revision. Fails if the patch is for another version.
+fn read_for_patch<T: DeserializeOwned>(
+    view: &View,
+    key: &str,
+    patch: &Value,
+) -> Result<(T, Revision), Status> {
+    let revision = view.get(key).ok_or_else(outdated)?.mod_revision;
+    let expected = patch["metadata"]["resourceVersion"].as_str();
+    let is_current = expected.is_none_or(|expected| expected.parse() == Ok(revision));
+    let object = is_current.then(|| read(view, key)).flatten();
+    Ok((object.ok_or_else(outdated)?, revision))
+}
+
+/// Fails unless a patch has only preconditions, allowed annotations, and these other fields of `metadata`.
+fn check_patch(
+    patch: &Value,
+    other_fields: &[&str],
+    is_allowed_annotation: impl Fn(&str, &Value) -> bool,
+) -> Result<(), Status> {
+    check_fields(patch, |name, _| name == "metadata")?;
+    check_fields(&patch["metadata"], |name, _| {
+        matches!(name, "uid" | "resourceVersion" | "annotations") || other_fields.contains(&name)
+    })?;
+    let annotations = patch["metadata"].get("annotations");
+    annotations.map_or(Ok(()), |annotations| {
+        check_fields(annotations, is_allowed_annotation)
+    })
+}
+
+fn is_generation(value: &Value, now: Timestamp) -> bool {
+    let latest = u64::try_from(now.as_second()).unwrap_or_default() + GENERATION_AHEAD_SECONDS_MAX;
+    text(value)
+        .parse::<u64>()
+        .is_ok_and(|generation| generation <= latest)
+}
+
+fn own_volume(view: &View, node: &str, name: &str) -> Option<PersistentVolume> {
+    read(view, &format!("{VOLUMES_PREFIX}/{name}"))
+        .filter(|volume| folder_node(volume) == Some(node))
+}
+
+fn is_own_claim(view: &View, node: &str, claim: &ObjectMeta) -> bool {
+    annotation(claim, SELECTED_NODE) == Some(node)
+        || own_volume(view, node, &volume_name(claim)).is_some()
+}
+
+/// Reads the worker's claim that a reference names.
+fn own_claim(view: &View, node: &str, reference: &Value) -> Option<PersistentVolumeClaim> {
+    let (namespace, name) = (text(&reference["namespace"]), text(&reference["name"]));
+    let claim: PersistentVolumeClaim = read(view, &format!("{CLAIMS_PREFIX}{namespace}/{name}"))?;
+    is_own_claim(view, node, &claim.metadata).then_some(claim)
+}
+
+fn check_volume_patch(
+    volume: &PersistentVolume,
+    node: &str,
+    patch: &Value,
+    now: Timestamp,
+) -> Result<(), Status> {
+    require(
+        folder_node(volume) == Some(node),
+        "change another node's volume",
+    )?;
+    let meta = &volume.metadata;
+    check_patch(patch, &["finalizers"], |name, value| {
+        name == GENERATION && is_generation(value, now)
+    })?;
+    let Some(finalizers) = patch["metadata"].get("finalizers") else {
+        return Ok(());
+    };
+    let others = meta
+        .finalizers
+        .iter()
+        .flatten()
+        .filter(|name| *name != FOLDER_FINALIZER);
+    let remaining = finalizers.as_array().into_iter().flatten().map(text);
+    require(
+        meta.deletion_timestamp.is_some() && remaining.eq(others.map(String::as_str)),
+        "change finalizers, except that of a deleted volume's folder",
+    )
+}
+
+/// Builds the request that creates a volume, or the announcement of a found folder.
+fn new_volume(view: &View, node: &str, object: &Value, now: Timestamp) -> Result<Request, Status> {
+    let (annotations, spec) = (&object["metadata"]["annotations"], &object["spec"]);
+    let claim = own_claim(view, node, &spec["claimRef"]).ok_or_else(outdated)?;
+    // A trusted machine may later get the worker's name, and must not mount its own system's folders then.
+    let path = text(&spec["local"]["path"]);
+    require(
+        path.rsplit('/')
+            .next()
+            .is_some_and(|folder| folder.starts_with("pvc-")),
+        "create a volume whose path is not a volume's folder",
+    )?;
+    require(
+        annotations
+            .get(GENERATION)
+            .is_none_or(|value| is_generation(value, now)),
+        "choose a generation in the far future",
+    )?;
+    if annotations.get(FOUND_FOR).is_none() {
+        check_new_volume(&claim, node, object)?;
+        return Ok(WRITER.create(ResourceName::of::<PersistentVolume>(), "", object.clone()));
+    }
+    let volume = PersistentVolume::deserialize(object).ok();
+    let found = volume
+        .as_ref()
+        .and_then(FoundFolder::of)
+        .filter(|found| found.node == node);
+    Ok(found
+        .ok_or_else(|| forbidden("announce another node's folder"))?
+        .announce_request(path))
+}
+
+fn check_new_volume(
+    claim: &PersistentVolumeClaim,
+    node: &str,
+    object: &Value,
+) -> Result<(), Status> {
+    let (meta, spec) = (&object["metadata"], &object["spec"]);
+    if !should_provision(claim, node)
+        || spec["claimRef"]["uid"].as_str() != claim.metadata.uid.as_deref()
+    {
+        return Err(outdated());
+    }
+    check_fields(object, |name, _| {
+        matches!(name, "apiVersion" | "kind" | "metadata" | "spec")
+    })?;
+    check_fields(meta, |name, value| match name {
+        "name" | "annotations" => true,
+        "finalizers" => *value == json!([VOLUME_PROTECTION, FOLDER_FINALIZER]),
+        _ => false,
+    })?;
+    check_fields(&meta["annotations"], |name, _| {
+        [PROVISIONED_BY, GENERATION, NODE_LOST_POLICY, SIZE_POLICY].contains(&name)
+    })?;
+    check_fields(spec, |name, _| VOLUME_SPEC_FIELDS.contains(&name))?;
+    require(
+        meta["name"] == volume_name(&claim.metadata)
+            && meta["annotations"][PROVISIONED_BY] == LOCAL_PATH
+            && spec["storageClassName"].as_str() == class_name(claim),
+        "choose a volume's name, provisioner or class",
+    )?;
+    let hostname = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
+    require(
+        spec["nodeAffinity"]
+            == json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [hostname]}]}}),
+        "create a volume that another node can use",
+    )
+}
+
+/// Builds an Event from the reason, type and message of the worker's Event.
+fn own_event(
+    view: &View,
+    node: &str,
+    object: &Value,
+    now: Timestamp,
+    entropy: &mut dyn RngCore,
+) -> Result<Request, Status> {
+    let involved = &object["involvedObject"];
+    let name = text(&involved["name"]);
+    let (kind, meta) = match text(&involved["kind"]) {
+        "PersistentVolume" => (
+            "PersistentVolume",
+            own_volume(view, node, name).map(|volume| volume.metadata),
+        ),
+        "PersistentVolumeClaim" => (
+            "PersistentVolumeClaim",
+            own_claim(view, node, involved).map(|claim| claim.metadata),
+        ),
+        "Node" if name == node => (
+            "Node",
+            read::<Node>(view, &format!("nodes//{node}")).map(|own| own.metadata),
+        ),
+        _ => ("", None),
+    };
+    let meta =
+        meta.ok_or_else(|| forbidden("write an Event about an object that is not its own"))?;
+    let source = EventSource {
+        component: "worker",
+        api_version: "v1",
+        kind,
+        meta: &meta,
+    };
+    let level = if object["type"] == "Warning" {
+        Level::Warning
+    } else {
+        Level::Normal
+    };
+    let reason = truncated(text(&object["reason"]));
+    let message = without_middle(text(&object["message"]).to_owned(), CAUSE_BYTES_MAX);
+    Ok(event(source, level, &reason, &message, now, entropy))
+}
+
+#[cfg(test)]
+mod tests;
