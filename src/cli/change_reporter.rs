@@ -139,6 +139,7 @@ mod tests {
             recovery: None,
             restore: None,
             snapshots: None,
+            at_risk: None,
             quota: None,
             members: (1..=3).map(member).collect(),
         }

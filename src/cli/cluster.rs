@@ -295,6 +295,8 @@ impl LocalCluster {
                 "reserved-memory",
                 reserved(self.capacity.memory_bytes).to_string(),
             ),
+            // The cluster ends with this command.
+            ("local-snapshots", "false".to_owned()),
             ("log", self.settings.log.clone()),
             ("ingress", node.ingress.join(",")),
             // Allow privileged pods, so that users can try any Kubernetes manifest on their own machine.
@@ -553,6 +555,7 @@ mod tests {
             recovery: None,
             restore: None,
             snapshots: None,
+            at_risk: None,
             quota: None,
             members: members.iter().map(member).collect(),
         }

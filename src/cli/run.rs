@@ -21,7 +21,7 @@ use kagero_env::objects::Objects;
 use kagero_env::runtime::RuntimeOptions;
 use kagero_env::worker_threads;
 use kagero_host::bucket::{self, Bucket};
-use kagero_node::{self as node, FinalSave, Node, Options};
+use kagero_node::{self as node, Options};
 use kagero_resource::PodSecurity;
 use kagero_resource::request::names;
 use kagero_trust::{ClusterSecret, JoinToken};
@@ -44,20 +44,12 @@ pub(super) const EXAMPLES: &str = "Examples:
   One with a configuration file:
     kagero run --config /etc/kagero/config.yaml
 
-SIGTERM, SIGINT and SIGHUP stop the node. A leader transfers leadership first (within 1 s).
-Containers keep running, and the next process adopts them.
+SIGTERM, SIGINT and SIGHUP stop the node. It passes on its leadership, and its vote if the others need that,
+and saves the cluster's state. Containers keep running, and the next process adopts them.
 
 Every option can also be set in the environment as KAGERO_<OPTION> (KAGERO_NODE_LABELS=zone=a)
 or in the YAML file of --config under its name (node-labels: {zone: a}).
 Flags override the environment, and the environment overrides the file.";
-
-/// Timeout for a leadership transfer when the node stops. A transfer usually takes a tenth of this time. A longer
-/// timeout would not help, because a normal election takes about as long.
-pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long a leader that could not transfer leadership may take to save the cluster's state to the object store.
-/// Saving a few MB takes a few seconds. systemd or the cloud kills the process after about twice this time.
-pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Values of `--voter`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -70,6 +62,7 @@ pub enum VoterChoice {
 
 /// Arguments of `kagero run`.
 #[derive(Args, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct RunArgs {
     /// YAML file with these options
     #[arg(long, env = "KAGERO_CONFIG", value_name = "FILE")]
@@ -92,8 +85,8 @@ pub struct RunArgs {
     /// Peer addresses (--listen) of the nodes used to discover the cluster
     #[arg(long, env = "KAGERO_SEEDS", value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_connectable_address)]
     pub seeds: Vec<String>,
-    /// Form a cluster at once if no seed is in one, without waiting for all seeds; with --snapshots, from the newest
-    /// snapshot
+    /// Form a cluster at once if no seed is in one, without waiting for all seeds; from the newest snapshot, if there is
+    /// one. When newly added, it also gives up on the voters that the nodes remember
     #[arg(long, env = "KAGERO_INIT")]
     pub init: bool,
     /// Number of voting nodes: 1, 3 or 5
@@ -133,7 +126,8 @@ pub struct RunArgs {
     /// Directory for pods' files in memory; should be on a tmpfs [default: /run/kagero/NAME]
     #[arg(long, env = "KAGERO_RUN_DIR", value_name = "DIR")]
     pub run_dir: Option<PathBuf>,
-    /// Directory for volumes on disk: pods' emptyDirs and the folders of PersistentVolumes [default: /var/lib/kagero/NAME]
+    /// Directory for what is on disk: pods' emptyDirs, the folders of PersistentVolumes, and copies of the cluster's state
+    /// [default: /var/lib/kagero/NAME]
     #[arg(long, env = "KAGERO_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     /// Containers and their images
@@ -142,6 +136,10 @@ pub struct RunArgs {
     /// Upstream DNS servers for pods' queries for names outside the cluster [default: those in the host's /etc/resolv.conf]
     #[arg(long, env = "KAGERO_DNS_UPSTREAM", value_name = "ADDRESS[:PORT],…", value_delimiter = ',', value_parser = parse_name_server)]
     pub dns_upstream: Vec<SocketAddr>,
+    /// Keep an encrypted copy of the cluster's state in --data-dir, so that the cluster comes back after all machines were
+    /// off. It is written at a stop, when a volume changes, and otherwise at most once a minute; never while idle
+    #[arg(long, env = "KAGERO_LOCAL_SNAPSHOTS", value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
+    pub local_snapshots: bool,
     /// Object store for backups of the cluster's state, in case every machine is lost: file:///FOLDER, s3://, az:// or
     /// gs://BUCKET/PATH
     #[arg(long, env = "KAGERO_SNAPSHOTS", value_name = "URL", value_parser = parse_store_url)]
@@ -320,12 +318,20 @@ impl RunArgs {
         }
         let mut env = real_env::node_env(self.runtime, &runtime_options, &network).await?;
         let _lock = runtime_options.lock_run_dir()?;
+        let state_folder = if self.local_snapshots {
+            local_snapshots::StateFolder::open(&runtime_options.data_dir)?
+        } else {
+            None
+        };
         env.objects = input.object_store;
         let configured_id = self.machine_id.clone();
         let machine_id = self.cloud.connect(&mut env, configured_id).await?;
         self.enable_tls(&mut env, input.secret).await?;
         let certificate_renewer = match input.token {
-            Some(token) => Some(self.join(&mut env, token, &name).await?),
+            Some(token) => Some(
+                self.join(&mut env, token, &name, state_folder.as_ref())
+                    .await?,
+            ),
             None => None,
         };
         let mut options = self.node_options(name, machine_id)?;
@@ -333,7 +339,8 @@ impl RunArgs {
         info!(name = %options.name, runtime = env.runtime.name(), "starting");
         let mut stop_signals = signals::StopSignals::listen()?;
         let runtime = Rc::clone(&env.runtime);
-        let mut node = node::start(env, options).await?;
+        let disk = state_folder.as_ref().map(|folder| folder.sealed(&env));
+        let mut node = node::start_with_disk(env, options, disk).await?;
         if let Some(renewer) = certificate_renewer {
             renewer.spawn_renewal(node.find_replicas.clone());
         }
@@ -355,9 +362,7 @@ impl RunArgs {
         if reason.is_none() {
             cloud::drain_if_machine_shuts_down(&node).await;
         }
-        if !node.transfer_leadership(TRANSFER_TIMEOUT).await {
-            save_state(&node).await;
-        }
+        node.stop().await;
         if timeout(CLOSE_TIMEOUT, runtime.close()).await.is_err() {
             warn!("the container engine is still creating a container, which may be left behind");
         }
@@ -419,25 +424,6 @@ impl RunArgs {
                 .registry(&self.runtime_options(&name)?.data_dir),
             name,
         })
-    }
-}
-
-/// Saves the cluster's state to the object store. Called if leadership could not be transferred.
-async fn save_state(node: &Node) {
-    if node.is_last_voter() {
-        warn!("this node is the cluster's only voter; without it there is no leader");
-    } else {
-        warn!(
-            "could not transfer leadership; the other voters will elect a leader if they have a majority"
-        );
-    }
-    match node.save_state(SAVE_TIMEOUT).await {
-        FinalSave::Saved => info!("saved the cluster's state to the object store"),
-        FinalSave::NoArchive if node.is_last_voter() => {
-            warn!("no --snapshots are configured: the state that only this node holds is lost");
-        }
-        FinalSave::Failed(reason) => warn!(reason, "could not save the cluster's last state"),
-        FinalSave::NoArchive | FinalSave::NotLeader => {}
     }
 }
 
@@ -548,6 +534,7 @@ fn parse_connectable_address(text: &str) -> Result<String, String> {
 mod cloud;
 pub(super) mod containers;
 mod ingress;
+pub(super) mod local_snapshots;
 mod log_lines;
 mod logging;
 mod network;

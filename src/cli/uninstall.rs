@@ -3,7 +3,7 @@
 //! The cluster notices that the node is gone, and other nodes then run its pods. Volumes on this machine's disk are
 //! lost. Backups (`--snapshots`) stay, because they belong to the cluster.
 
-mod settings;
+pub(super) mod settings;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -377,6 +377,7 @@ mod tests {
             members: Vec::new(),
             api_addresses: Vec::new(),
             peer_addresses: Vec::new(),
+            standing: None,
         }
     }
 

@@ -81,6 +81,7 @@ pub(super) fn build_contact(options: &Options, peer: SocketAddr, api: SocketAddr
         labels: options.labels.clone(),
         supports_commit: true,
         supports_idle: true,
+        keeps_copy: false,
         state_quota: options.state_quota,
         pod_cidr: Some(options.pod_cidr.clone()),
         pod_gateway: None,

@@ -5,6 +5,7 @@
 //!
 //! The "archive" is an optional object store that holds snapshots of the cluster's state, and saved volumes.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -15,13 +16,17 @@ use futures::future::LocalBoxFuture;
 use kagero_actors::api::proxy::ApiProxy;
 use kagero_actors::api::store_service::StoreService;
 use kagero_actors::archive::Archive;
+use kagero_actors::archive::ownership::ArchiveOwner;
 use kagero_actors::archive::snapshots::SaveNow;
+use kagero_actors::disk::Disk;
+use kagero_actors::disk::keeper::Keeper;
 use kagero_actors::ingress::IngressOptions;
 use kagero_actors::leader::manifests::Manifest;
 use kagero_actors::membership::joiner::apis::FindReplicas;
 use kagero_actors::membership::joiner::restore::RestoreState;
 use kagero_actors::membership::joiner::{Joiner, JoinerConfig};
 use kagero_actors::membership::leadership_transfer::{Leaving, SetLeaving};
+use kagero_actors::membership::readiness;
 use kagero_actors::membership::voters::Membership;
 use kagero_actors::metrics::RaftMetrics;
 use kagero_actors::protocol::client::RpcClient;
@@ -39,6 +44,7 @@ use kagero_control::machines::MachineOptions;
 use kagero_env::Env;
 use kagero_env::audit::AuditLog;
 use kagero_env::memory_shortage::MemoryShortage;
+use kagero_env::objects::{Objects, ObjectsError};
 use kagero_env::signer::Signer;
 use kagero_http::{self as http, Login};
 use kagero_raft::{self as raft, ClusterId, PeerId, Role};
@@ -55,6 +61,8 @@ mod backups;
 mod consensus;
 mod contact;
 mod registry;
+mod status;
+mod stop;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -62,6 +70,7 @@ mod volumes;
 use consensus::{Consensus, OutboundActors};
 use contact::{bound_address, build_contact, listen_error_mapper, listen_for_pods, node_info};
 pub use registry::RegistryOptions;
+use status::StatusReporter;
 
 /// An operator's options for a node (`kagero run`).
 #[derive(Clone, Debug)]
@@ -156,6 +165,13 @@ pub struct Node {
     /// Looks up the peer addresses of the nodes that hold a Raft replica.
     pub find_replicas: Recipient<FindReplicas>,
     set_leaving: Recipient<SetLeaving>,
+    peer: Addr<RaftPeer>,
+    joiner: Addr<Joiner>,
+    rpc_client: Addr<RpcClient>,
+    archive_owner: Option<ArchiveOwner>,
+    keeper: Option<Keeper>,
+    is_stopping: Rc<Cell<bool>>,
+    readiness: Rc<dyn Fn() -> Result<(), String>>,
     leader_session: Addr<LeaderSession>,
     save_now: Option<Recipient<SaveNow>>,
     /// Returns whether this node still has to save a movable volume. Such a volume follows its pods: the old node saves
@@ -177,6 +193,11 @@ pub enum FinalSave {
 }
 
 impl Node {
+    /// What `/readyz` says on a node with a replica: whether it serves requests, and the next node may be restarted.
+    pub fn readiness(&self) -> Result<(), String> {
+        (self.readiness)()
+    }
+
     /// Announces that this machine is shutting down. Then waits until its pods are gone, and until their movable
     /// volumes are saved to the archive. Waits for at most `time_limit`.
     pub async fn drain(&self, time_limit: Duration) {
@@ -223,8 +244,7 @@ impl Node {
         timeout(time_limit, wait_for_step_down).await.is_ok()
     }
 
-    /// Saves the state to the archive within `time_limit`. A leader calls this before it exits if it could not transfer
-    /// leadership, because writes since the last snapshot may exist nowhere else.
+    /// Saves the state to the archive within `time_limit`. Only the leader can.
     pub async fn save_state(&self, time_limit: Duration) -> FinalSave {
         let Some(save_now) = &self.save_now else {
             return FinalSave::NoArchive;
@@ -266,16 +286,38 @@ pub enum StartError {
     /// Two parts of the program register the same metric.
     #[error("cannot register a metric: {0}")]
     Metric(#[from] prometheus::Error),
+    /// The node's copies of the state cannot be listed or read.
+    #[error(
+        "{0}. Repair that folder; or set it aside with `kagero reset`, if other nodes have the cluster's state"
+    )]
+    Disk(#[from] ObjectsError),
 }
 
 /// Starts a node inside the current actix system (or simulated host). Returns as soon as the node's ports are open. The
 /// node then looks for its cluster in the background.
 pub fn start(env: Env, options: Options) -> LocalBoxFuture<'static, Result<Node, StartError>> {
-    // An `async fn` is compiled in each crate that awaits it, with all tasks that it spawns. A boxed one is compiled once.
-    Box::pin(start_parts(env, options))
+    start_with_disk(env, options, None)
 }
 
-async fn start_parts(env: Env, options: Options) -> Result<Node, StartError> {
+/// Like [`start`]. The node keeps copies of the cluster's state and its members in `disk`, which belongs to it alone.
+pub fn start_with_disk(
+    env: Env,
+    options: Options,
+    disk: Option<Rc<dyn Objects>>,
+) -> LocalBoxFuture<'static, Result<Node, StartError>> {
+    // An `async fn` is compiled in each crate that awaits it, with all tasks that it spawns. A boxed one is compiled once.
+    Box::pin(start_parts(env, options, disk))
+}
+
+async fn start_parts(
+    env: Env,
+    options: Options,
+    disk: Option<Rc<dyn Objects>>,
+) -> Result<Node, StartError> {
+    let disk = match disk {
+        Some(objects) => Some(Disk::open(objects, options.init).await?),
+        None => None,
+    };
     let peer_listener = env.network.listen(&options.listen).await;
     let peer_listener = peer_listener.map_err(listen_error_mapper("--listen", &options.listen))?;
     let api = env.network.listen_for_clients(&options.api).await;
@@ -288,27 +330,46 @@ async fn start_parts(env: Env, options: Options) -> Result<Node, StartError> {
     let mut contact = build_contact(&options, peer_address, api_address);
     let (api, is_api_at_gateway) = listen_for_pods(&env, api, &contact)?;
     (contact.api_at_gateway, contact.pod_network) = (is_api_at_gateway, env.data_plane.info());
+    contact.keeps_copy = disk.is_some();
     tracing::info!(name = options.name, %id, address = contact.address, "incarnation starts");
 
     let metrics_registry = Registry::new();
     env.machine.register(&metrics_registry)?;
     env.machine.measure_event_loop_lag(&metrics_registry)?;
-    let actors = NodeActors::start(&env, &options, id, &contact, &metrics_registry)?;
+    let actors = NodeActors::start(&env, &options, (id, &contact), disk, &metrics_registry)?;
+    let cluster_for_proxy = if options.may_vote {
+        readiness::cluster_once_settled(
+            actors.cluster_id.clone(),
+            actors.cluster_view.clone(),
+            actors.joiner.clone().recipient(),
+            contact.address.clone(),
+            options.voters,
+        )
+    } else {
+        actors.cluster_id.clone()
+    };
     let image_service = registry::start(&env, &options, &actors).await?;
     let peer_router = actors.peer_router(&env, &options, id, contact, image_service);
     kagero_env::task::spawn(server::serve(peer_listener, peer_router));
     let has_unsaved_volumes = volumes::start(&actors, &env, &options, id);
     let addrs = (&actors.leader_session, &actors.membership);
-    background::watch_termination(&env, addrs, &actors.cluster_view, has_unsaved_volumes.clone());
-    backups::start(&actors, &env, &options, id);
+    background::watch_termination(
+        &env,
+        addrs,
+        &actors.cluster_view,
+        has_unsaved_volumes.clone(),
+    );
+    let backups = backups::start(&actors, &env, &options, id);
     background::start_pod_network(&actors, &env, &options, id);
-    let http_state = actors.http_state(&env, &options, metrics_registry.clone(), api_address);
+    let mut http_state = actors.http_state(&env, &options, metrics_registry.clone(), api_address);
+    http_state.backups = backups;
     actors.serve_ingresses(&env, options, id, &metrics_registry)?;
+    let readiness = http_state.readiness.clone();
     let proxy = ApiProxy::new(
         api,
         env.network.clone(),
         actors.cluster_view.clone(),
-        actors.cluster_id.clone(),
+        cluster_for_proxy,
         actors.joiner.clone(),
     );
     kagero_env::task::spawn(http::serve(
@@ -323,7 +384,14 @@ async fn start_parts(env: Env, options: Options) -> Result<Node, StartError> {
         raft_metrics: actors.raft_metrics,
         watch: actors.store_service.recipient(),
         exit_reason: actors.exit_reason,
-        find_replicas: actors.joiner.recipient(),
+        find_replicas: actors.joiner.clone().recipient(),
+        peer: actors.peer,
+        joiner: actors.joiner,
+        rpc_client: actors.rpc_client,
+        archive_owner: actors.archive_owner,
+        keeper: actors.keeper,
+        is_stopping: actors.is_stopping,
+        readiness,
         set_leaving: actors.membership.recipient(),
         leader_session: actors.leader_session,
         save_now: actors.save_now,
@@ -350,6 +418,10 @@ struct NodeActors {
     cluster_id: watch::Receiver<Option<ClusterId>>,
     exit_reason: watch::Receiver<Option<String>>,
     save_now: Option<Recipient<SaveNow>>,
+    archive_owner: Option<ArchiveOwner>,
+    /// Writes this node's copies of the state, if it keeps any.
+    keeper: Option<Keeper>,
+    is_stopping: Rc<Cell<bool>>,
 }
 
 /// Starts the agent, which runs this node's pods, and the actor for this node's connection to the leader. They start
@@ -395,25 +467,26 @@ fn start_agent(
     )
 }
 
-/// Builds the joiner, the actor that finds the node's cluster. If there is an archive, the joiner can also restore the
-/// cluster from the archive.
+/// Builds the joiner, the actor that finds the node's cluster. The joiner can also restore the cluster from the archive or
+/// the disk.
 fn build_joiner(
     env: &Env,
     joiner_config: JoinerConfig,
     rpc_client: Addr<RpcClient>,
     peer: &Addr<RaftPeer>,
-    archive: Option<Archive>,
+    (archive, disk): (Option<Archive>, Option<Disk>),
 ) -> Joiner {
     // A restore starts a new epoch (a generation of the cluster). `start_epoch` asks the Raft peer to do that.
     let (raft_peer, start_epoch) = (peer.clone().recipient(), peer.clone().recipient());
     let joiner = Joiner::new(joiner_config, rpc_client, raft_peer, env.entropy.clone())
         .with_pod_gateway(env.runtime.gateway());
-    match archive {
-        Some(archive) => {
-            joiner.with_archive(RestoreState::new(archive, start_epoch, env.clock.clone()))
-        }
-        None => joiner,
-    }
+    let restore_state = match archive {
+        Some(archive) => RestoreState::new(archive, start_epoch, env.clock.clone()),
+        None => RestoreState::without_archive(start_epoch, env.clock.clone()),
+    };
+    joiner
+        .with_archive(restore_state.with_cloud(env.cloud.clone()))
+        .with_disk(disk)
 }
 
 impl NodeActors {
@@ -421,8 +494,8 @@ impl NodeActors {
     fn start(
         env: &Env,
         options: &Options,
-        id: PeerId,
-        contact: &Contact,
+        (id, contact): (PeerId, &Contact),
+        disk: Option<Disk>,
         metrics: &Registry,
     ) -> Result<Self, StartError> {
         let rpc_client = RpcClient::new(env.network.clone()).start();
@@ -444,9 +517,31 @@ impl NodeActors {
             voters_wanted: options.voters,
         };
         let archive = archive_owner.as_ref().map(|owner| owner.archive.clone());
-        let joiner = build_joiner(env, joiner_config, rpc_client.clone(), &peer, archive);
+        let joiner = build_joiner(
+            env,
+            joiner_config,
+            rpc_client.clone(),
+            &peer,
+            (archive, disk.clone()),
+        );
         let (cluster_id, exit_reason) = (joiner.subscribe(), joiner.exit_reason());
         let joiner = joiner.start();
+        let keeper = disk.map(|disk| Keeper {
+            disk,
+            node: options.name.clone(),
+            has_init: options.init,
+            peer: peer.clone(),
+            cluster_view: cluster_view.clone(),
+            cluster: cluster_id.clone(),
+            find_replicas: joiner.clone().recipient(),
+            submit: store_service.clone().recipient(),
+            clock: env.clock.clone(),
+            entropy: env.entropy.clone(),
+            status: Rc::default(),
+        });
+        if let Some(keeper) = &keeper {
+            keeper.start();
+        }
         let (info, boot_id) = (node_info(env, options, contact), options.boot_id.clone());
         let partial_view = background::start_follower(env, &joiner, &cluster_view, &cluster_id);
         let clients = (joiner.clone(), rpc_client.clone());
@@ -460,7 +555,7 @@ impl NodeActors {
             leader_session: leader_session.clone(),
             joiner: joiner.clone(),
             rpc_client: rpc_client.clone(),
-            archive_owner,
+            archive_owner: archive_owner.clone(),
             cluster_view: cluster_view.clone(),
             clock: env.clock.clone(),
             entropy: env.entropy.clone(),
@@ -485,6 +580,9 @@ impl NodeActors {
             cluster_id,
             exit_reason,
             save_now,
+            archive_owner,
+            keeper,
+            is_stopping: Rc::default(),
         })
     }
 
@@ -497,6 +595,13 @@ impl NodeActors {
     ) -> http::State {
         let (view_for_readiness, cluster_view) =
             (self.cluster_view.clone(), self.cluster_view.clone());
+        let (name, is_stopping) = (options.name.clone(), self.is_stopping.clone());
+        let status_reporter = StatusReporter {
+            leader: self.store_service.clone().recipient(),
+            joiner: self.joiner.clone(),
+            keeper: self.keeper.clone(),
+            cluster_view: self.cluster_view.clone(),
+        };
         http::State {
             submit: self.store_service.clone().recipient(),
             admission: self.outbound.admission.clone(),
@@ -505,18 +610,18 @@ impl NodeActors {
             watch: self.store_service.clone().recipient(),
             logs: self.outbound.pod_connector.clone().recipient(),
             streams: self.outbound.pod_connector.clone().recipient(),
-            cluster: self.store_service.clone().recipient(),
+            cluster: status_reporter.start().recipient(),
             usage: self.store_service.clone().recipient(),
             recovery: self.recovery_coordinator.clone().recipient(),
+            backups: None,
             registry: metrics_registry,
             clock: env.clock.clone(),
             entropy: env.entropy.clone(),
-            readiness: Rc::new(move || match view_for_readiness.borrow().as_ref() {
-                None => Err("not yet part of a cluster".to_owned()),
-                Some(cluster_view) if cluster_view.soft_state.leader.is_none() => {
-                    Err("the cluster has no leader".to_owned())
+            readiness: Rc::new(move || {
+                if is_stopping.get() {
+                    return Err("this node is stopping".to_owned());
                 }
-                Some(_) => Ok(()),
+                readiness::check(view_for_readiness.borrow().as_ref(), &name)
             }),
             workers: env.workers.clone(),
             signer: Signer::new(env.network.clone()),

@@ -44,6 +44,16 @@ pub struct Store {
     pub(super) history: History,
 }
 
+impl From<Snapshot> for Store {
+    fn from(Snapshot { view, outcomes }: Snapshot) -> Self {
+        Self {
+            history: History::starting_after(view.revision()),
+            view,
+            outcomes,
+        }
+    }
+}
+
 impl Store {
     /// An empty store at revision 0.
     pub fn new() -> Self {
@@ -53,12 +63,7 @@ impl Store {
     /// The store as it was when the snapshot was taken. Its history is empty, so watches from earlier revisions get
     /// [`Compacted`].
     pub fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        let Snapshot { view, outcomes } = snapshot::decode(snapshot)?;
-        Ok(Self {
-            history: History::starting_after(view.revision()),
-            view,
-            outcomes,
-        })
+        Ok(snapshot::decode(snapshot)?.into())
     }
 
     /// Sets the limits of the watch history. Replicas may have different limits.

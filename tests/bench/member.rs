@@ -143,6 +143,7 @@ fn configuration(contacts: &[String]) -> Configuration {
         labels: BTreeMap::default(),
         supports_commit: true,
         supports_idle: true,
+        keeps_copy: false,
         state_quota: 0,
         pod_cidr: None,
         pod_gateway: None,

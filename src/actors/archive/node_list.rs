@@ -45,7 +45,7 @@ pub struct NodeList {
 }
 
 /// One node in a [`NodeList`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ListedNode {
     /// Its name.

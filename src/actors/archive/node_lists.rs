@@ -27,8 +27,10 @@ use crate::raft::peer::archive::{LeaderSnapshot, TakeSnapshot};
 const WRITE_INTERVAL_MS: u64 = 1_000;
 /// The longest pause between two writes. The pause is doubled after each failed write, up to this limit.
 const RETRY_DELAY_MS_MAX: u64 = 30_000;
+/// By this time after a node has come or gone, Raft has replaced a dead member. That changes the list, but no object.
+const MEMBERS_SETTLE_DELAY: Duration = Duration::from_secs(20);
 
-/// The actor. Invariant: a timer is set only while this node leads.
+/// The actor. Invariant: `timer` is set only while this node leads.
 pub struct NodeListWriter {
     archive_owner: ArchiveOwner,
     metrics: SnapshotMetrics,
@@ -37,6 +39,8 @@ pub struct NodeListWriter {
     has_changes: bool,
     is_writing: bool,
     timer: Option<SpawnHandle>,
+    /// Compares the list again after [`MEMBERS_SETTLE_DELAY`].
+    second_look: Option<SpawnHandle>,
     /// When the last write began.
     last_write_at: Option<Instant>,
     /// The nodes in the newest list that was certainly written.
@@ -60,6 +64,7 @@ impl NodeListWriter {
             has_changes: false,
             is_writing: false,
             timer: None,
+            second_look: None,
             last_write_at: None,
             saved_nodes: None,
             consecutive_failures: 0,
@@ -178,6 +183,13 @@ impl Handler<Applied> for NodeListWriter {
         if has_registration_change(&events) {
             self.has_changes = true;
             self.schedule_write(ctx);
+            if let Some(earlier) = self.second_look.take() {
+                ctx.cancel_future(earlier);
+            }
+            self.second_look = Some(ctx.run_later(MEMBERS_SETTLE_DELAY, |writer, ctx| {
+                writer.has_changes = true;
+                writer.schedule_write(ctx);
+            }));
         }
     }
 }

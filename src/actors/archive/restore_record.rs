@@ -15,6 +15,9 @@ use super::{Claim, FoundSnapshot};
 
 const RECORD_KIND: RecordKind = RecordKind("restore");
 
+/// The records of this many epochs stay.
+const RECORDS_KEPT: u64 = 10;
+
 const MILLIS_PER_SECOND: i64 = 1_000;
 
 /// Builds the record. `claim` names the new epoch (generation of the cluster) and the node that begins it. `snapshot`
@@ -75,6 +78,11 @@ pub(crate) fn config_map_writes(
         "mayBeLost": record.may_be_lost,
     });
     RECORD_KIND.config_map_writes(record.epoch, record, data, entropy)
+}
+
+/// The writes that remove old records when `epoch` begins. A single machine is restored at each of its restarts.
+pub(crate) fn removals(view: &View, epoch: u64) -> Vec<Operation> {
+    RECORD_KIND.removals(view, epoch.saturating_sub(RECORDS_KEPT))
 }
 
 /// The record of an epoch, if the epoch began with a restore and the record still exists.

@@ -60,6 +60,22 @@ impl RecordKind {
         serde_json::from_str(object["data"][RECORD_KEY].as_str()?).ok()
     }
 
+    /// The writes that remove the records of this kind up to the epoch `last`.
+    pub(crate) fn removals(self, view: &View, last: u64) -> Vec<Operation> {
+        let first_key = self.store_key(0);
+        let prefix = first_key.trim_end_matches('0');
+        let is_old = |key: &&str| {
+            key[prefix.len()..]
+                .parse()
+                .is_ok_and(|epoch: u64| epoch <= last)
+        };
+        let keys = view.range(prefix).map(|(key, _)| key).filter(is_old);
+        keys.map(|key| Operation::Delete {
+            key: key.to_owned(),
+        })
+        .collect()
+    }
+
     fn config_map_name(self, epoch: u64) -> String {
         format!("kagero-{}-{epoch}", self.0)
     }

@@ -11,6 +11,7 @@ use kagero_raft::{ClusterId, Configuration, PeerId};
 use tokio::time::Instant;
 
 use crate::protocol::client::{RpcClient, RpcError, RpcRequest};
+use crate::protocol::errors::stopping;
 use crate::protocol::wire::{Answer, Call, Contact, Identity};
 
 /// A seed that has not answered within this time counts as silent until it is asked again.
@@ -19,44 +20,62 @@ const REQUEST_TIMEOUT_MS: u64 = 1_000;
 /// How long seeds without a cluster wait before they bootstrap a new cluster. All seeds may have restarted while their
 /// old cluster is still alive on other nodes. The delay gives the old cluster's leader time to connect to the seeds.
 /// The leader needs up to 2 s (see `leader/session.rs`), and an election may take another second.
-const BOOTSTRAP_DELAY_MS: u64 = 3_000;
+pub(super) const BOOTSTRAP_DELAY_MS: u64 = 3_000;
 
-/// Delays a bootstrap until the node has been ready for it during [`BOOTSTRAP_DELAY_MS`], without interruption.
+/// Delays a bootstrap until the node has been ready for it for a while, without interruption.
 #[derive(Debug, Default)]
 pub(super) struct BootstrapDelay {
     ready_since: Option<Instant>,
 }
 
 impl BootstrapDelay {
-    /// Whether the node must still wait. `is_ready` says whether the node is ready to bootstrap a cluster. If the node
-    /// is not ready, this returns false, and the delay starts from the beginning next time.
-    pub(super) fn must_wait(&mut self, is_ready: bool) -> bool {
+    /// Whether the node must still wait. `delay` is `None` if the node is not ready to bootstrap a cluster. Then this
+    /// returns false, and the delay starts from the beginning next time.
+    pub(super) fn must_wait(&mut self, delay: Option<Duration>) -> bool {
         let ready_since = self.ready_since.take().unwrap_or_else(Instant::now);
-        self.ready_since = is_ready.then_some(ready_since);
-        is_ready && ready_since.elapsed() < Duration::from_millis(BOOTSTRAP_DELAY_MS)
+        self.ready_since = delay.map(|_| ready_since);
+        delay.is_some_and(|delay| ready_since.elapsed() < delay)
     }
 }
 
 /// Asks a seed for its identity; `None` if it does not answer.
 pub(super) async fn ask_identity(rpc_client: &Addr<RpcClient>, address: &str) -> Option<Identity> {
-    let deadline = Instant::now() + Duration::from_millis(REQUEST_TIMEOUT_MS);
+    try_ask_identity(rpc_client, address).await.ok()
+}
+
+/// Like [`ask_identity`], with the reason why there is no answer.
+pub(super) async fn try_ask_identity(
+    rpc_client: &Addr<RpcClient>,
+    address: &str,
+) -> Result<Identity, RpcError> {
+    match call(rpc_client, address, Call::GetIdentity).await {
+        Ok(Answer::Identity(identity)) => Ok(identity),
+        Ok(other) => {
+            tracing::warn!(address, ?other, "a seed sent the wrong kind of answer");
+            Err(RpcError::Lost(
+                "it sent the wrong kind of answer".to_owned(),
+            ))
+        }
+        Err(error) => {
+            tracing::debug!(address, %error, "a seed does not answer");
+            Err(error)
+        }
+    }
+}
+
+/// Sends a request that the other node answers at once.
+pub(super) async fn call(
+    rpc_client: &Addr<RpcClient>,
+    address: &str,
+    call: Call,
+) -> Result<Answer, RpcError> {
     let request = RpcRequest {
         address: address.to_owned(),
-        call: Call::GetIdentity,
-        deadline,
+        call,
+        deadline: Instant::now() + Duration::from_millis(REQUEST_TIMEOUT_MS),
     };
-    match rpc_client.send(request).await {
-        Ok(Ok(Answer::Identity(identity))) => Some(identity),
-        Ok(Ok(other)) => {
-            tracing::warn!(address, ?other, "a seed sent the wrong kind of answer");
-            None
-        }
-        Ok(Err(error)) => {
-            tracing::debug!(address, %error, "a seed does not answer");
-            None
-        }
-        Err(_) => None,
-    }
+    let answer = rpc_client.send(request).await;
+    answer.unwrap_or_else(|_| Err(RpcError::Refused(stopping())))
 }
 
 /// The seeds' replies to the request to form a new cluster.
@@ -79,21 +98,18 @@ pub(super) async fn ask_to_join_new_cluster(
     configuration: Configuration,
 ) -> BootstrapReplies {
     let requests = others.into_iter().map(async |(id, address)| {
-        let request = RpcRequest {
-            address,
-            call: Call::Bootstrap {
-                cluster,
-                configuration: configuration.clone(),
-            },
-            deadline: Instant::now() + Duration::from_millis(REQUEST_TIMEOUT_MS),
+        let configuration = configuration.clone();
+        let bootstrap = Call::Bootstrap {
+            cluster,
+            configuration,
         };
-        (id, rpc_client.send(request).await)
+        (id, call(&rpc_client, &address, bootstrap).await)
     });
     let mut replies = BootstrapReplies::default();
     for (id, answer) in futures::future::join_all(requests).await {
         match answer {
-            Ok(Ok(Answer::Bootstrapped)) => replies.accepted.push(id),
-            Ok(Err(RpcError::Refused(status))) => replies.vetoed |= status.code == VETO_CODE,
+            Ok(Answer::Bootstrapped) => replies.accepted.push(id),
+            Err(RpcError::Refused(status)) => replies.vetoed |= status.code == VETO_CODE,
             _ => {}
         }
     }

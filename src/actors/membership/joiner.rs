@@ -2,7 +2,8 @@
 //!
 //! A new cluster is bootstrapped only with `--init`, or if all seeds respond, no seed is in a cluster, and no leader
 //! connects for a while. The seed with the lowest address does the bootstrap. If two seeds have the same name, each
-//! seed only logs an error, because only the operator knows which name is wrong. After joining, the joiner keeps this
+//! seed only logs an error, because only the operator knows which name is wrong. If a node remembers a cluster on its
+//! disk, that cluster is restored instead (`joiner/reunion.rs`). After joining, the joiner keeps this
 //! *incarnation* (this process of the node) registered: after a while without a leader, it asks for admission again.
 
 use std::collections::BTreeMap;
@@ -16,15 +17,16 @@ use kagero_raft::{ClusterId, Configuration, PeerId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::formation::{
-    BootstrapDelay, all_have_answered, ask_identity, seed_conflict, silent_seeds,
-};
+use super::formation::{BOOTSTRAP_DELAY_MS, BootstrapDelay, all_have_answered, seed_conflict};
+use crate::disk::Disk;
 use crate::periodic::every_varying;
 use crate::protocol::client::RpcClient;
 use crate::protocol::wire::{Contact, Identity};
 use crate::raft::peer::StartRaft;
 pub use leader_contact::{FoundByLeader, SessionChanged};
 use restore::RestoreState;
+use reunion::Reunion;
+use round::{Answers, Round};
 
 pub mod apis;
 mod bootstrap;
@@ -32,6 +34,9 @@ mod join;
 mod leader_contact;
 pub mod restore;
 mod restore_plan;
+mod reunion;
+mod round;
+pub mod standing;
 mod survivors;
 #[cfg(test)]
 mod tests;
@@ -133,13 +138,21 @@ pub struct Joiner {
     bootstrap_delay: BootstrapDelay,
     /// The address ("" if unknown) of a leader that tried to reach an earlier process of this node, and the time.
     leader_contact: Option<(String, Instant)>,
+    /// Why the last attempt to join failed.
+    join_problem: Option<String>,
     /// The number of attempts to join so far. Each attempt asks a different seed.
     join_attempts: usize,
     /// The reason why this process must exit. `None` while the process may keep running.
     exit_reason: watch::Sender<Option<String>>,
     /// The last logged reason why this node is in no cluster.
     last_reason: String,
-    /// The state for restoring from the archive. `None` if there is no archive.
+    /// Why this node is in no cluster, for the operator.
+    waits_for: String,
+    /// Whether the process is about to end.
+    is_stopping: bool,
+    /// What this node keeps in its data directory, if anything.
+    disk: Option<Disk>,
+    /// The state for restoring from the archive or the disk. `None` if there is neither.
     restore_state: Option<RestoreState>,
     /// The node's own address in its pod network.
     gateway: watch::Receiver<Option<Gateway>>,
@@ -158,8 +171,10 @@ enum Action {
     RestartBootstrap,
     /// Abandon this node's outdated bootstrap attempt, because another node is about to bootstrap a cluster.
     Yield,
-    /// Log this error instead of bootstrapping, because two seed addresses lead to the same node name or process.
+    /// Do nothing for this reason, which may need the operator.
     Refuse(String),
+    /// Restore the cluster that the nodes remember, or wait for its founder to do so.
+    Restore(Reunion),
     /// Ask again later.
     Wait,
 }
@@ -167,10 +182,7 @@ enum Action {
 /// A round of requests to the seeds has ended.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct RoundEnded {
-    /// The seeds that answered, by the address that was asked.
-    identities: BTreeMap<String, Identity>,
-}
+struct RoundEnded(Answers);
 
 impl Joiner {
     /// Creates a joiner. It begins to ask the seeds when the actor starts.
@@ -196,9 +208,13 @@ impl Joiner {
             started: Instant::now(),
             bootstrap_delay: BootstrapDelay::default(),
             leader_contact: None,
+            join_problem: None,
             join_attempts: 0,
             exit_reason: watch::Sender::new(None),
             last_reason: String::new(),
+            waits_for: "it is asking its seeds".to_owned(),
+            is_stopping: false,
+            disk: None,
             restore_state: None,
             gateway: watch::channel(None).1,
         }
@@ -208,6 +224,13 @@ impl Joiner {
     #[must_use]
     pub fn with_pod_gateway(self, gateway: watch::Receiver<Option<Gateway>>) -> Self {
         Self { gateway, ..self }
+    }
+
+    /// Lets the joiner ask the members that `disk` remembers, and restore their cluster. Needs [`Self::with_archive`],
+    /// also if there is no archive.
+    #[must_use]
+    pub fn with_disk(self, disk: Option<Disk>) -> Self {
+        Self { disk, ..self }
     }
 
     /// Returns a channel that receives this node's cluster, once the node has a cluster.
@@ -256,15 +279,64 @@ impl Joiner {
         others.map(|(address, _)| address.as_str())
     }
 
-    /// Logs which seeds this node waits for before a cluster can be bootstrapped.
-    fn log_missing_seeds(&mut self, identities: &BTreeMap<String, Identity>) {
-        let founders: Vec<_> = self.other_bootstrappers(identities).collect();
-        let silent: Vec<_> = silent_seeds(&self.config.seeds, identities).collect();
-        let (founders, silent) = (founders.join(", "), silent.join(", "));
-        if founders.len() + silent.len() > 0 && self.is_new_reason(&format!("{founders}; {silent}"))
-        {
-            tracing::info!(silent, founders, "waiting for other seeds");
+    /// Whether this node is in no cluster, and may begin one at any moment.
+    fn is_bootstrapping(&self) -> bool {
+        let is_claiming = self
+            .restore_state
+            .as_ref()
+            .is_some_and(RestoreState::is_claiming);
+        self.cluster().is_none() && (is_claiming || self.new_cluster.is_some())
+    }
+
+    /// Whether a leader has tried to reach this node or one that answered. Its cluster is then alive on other nodes.
+    fn is_leader_calling(&self, identities: &BTreeMap<String, Identity>) -> bool {
+        self.contacting_leader().is_some()
+            || identities.values().any(|seed| seed.contacted_by_leader)
+    }
+
+    /// Prepares the questions of one round.
+    fn round(&self) -> Round {
+        let leader = self.contacting_leader().filter(|leader| !leader.is_empty());
+        let seeds = self.config.seeds.iter().map(String::as_str).chain(leader);
+        Round {
+            rpc_client: self.rpc_client.clone(),
+            seeds: seeds.map(str::to_owned).collect(),
+            remembered: self
+                .disk
+                .as_ref()
+                .map(|disk| disk.memory().remembered)
+                .unwrap_or_default(),
+            address: self.config.contact.address.clone(),
         }
+    }
+
+    /// What to do about a cluster that the disks remember. `None` if none does, or if a cluster is running.
+    fn action_for_memories(&self, identities: &BTreeMap<String, Identity>) -> Option<Action> {
+        let own = self.disk.as_ref().map(Disk::memory);
+        if let Some(reason) = own.and_then(|own| reunion::replaced_cluster(&own, identities)) {
+            return Some(Action::Refuse(reason));
+        }
+        let is_running =
+            |identity: &Identity| identity.cluster.is_some() && !reunion::is_bystander(identity);
+        if identities.values().any(is_running) {
+            return None;
+        }
+        let seeds: &[String] = if self.config.init {
+            &[]
+        } else {
+            &self.config.seeds
+        };
+        let has_archive = self
+            .restore_state
+            .as_ref()
+            .is_some_and(RestoreState::has_archive);
+        let verdict = reunion::judge(identities, seeds, self.config.id, has_archive)?;
+        if self.is_leader_calling(identities)
+            || self.other_bootstrappers(identities).next().is_some()
+        {
+            return Some(Action::Wait);
+        }
+        Some(verdict.map_or_else(Action::Refuse, Action::Restore))
     }
 
     /// The time until the next round of asking the seeds. While the leader has a session with this node, a round does
@@ -287,26 +359,8 @@ impl Joiner {
             return;
         }
         self.is_busy = true;
-        let (rpc_client, me) = (self.rpc_client.clone(), ctx.address());
-        let mut seeds = self.config.seeds.clone();
-        let leader = self.contacting_leader().filter(|leader| !leader.is_empty());
-        seeds.extend(leader.map(str::to_owned));
-        seeds.sort();
-        seeds.dedup();
-        let requests = async move {
-            let queries = seeds
-                .iter()
-                .map(|address| ask_identity(&rpc_client, address));
-            let answers = futures::future::join_all(queries).await;
-            let identities = seeds
-                .iter()
-                .cloned()
-                .zip(answers)
-                .filter_map(|(seed, identity)| Some((seed, identity?)));
-            me.do_send(RoundEnded {
-                identities: identities.collect(),
-            });
-        };
+        let (round, me) = (self.round(), ctx.address());
+        let requests = async move { me.do_send(RoundEnded(round.ask().await)) };
         ctx.spawn(requests.into_actor(self));
     }
 
@@ -324,6 +378,14 @@ impl Joiner {
                     .unwrap_or_else(|| self.fallback_address()),
             );
         }
+        if self.is_stopping {
+            return Action::Wait;
+        }
+        if self.new_cluster.is_none()
+            && let Some(action) = self.action_for_memories(identities)
+        {
+            return action;
+        }
         let attempt_id = self.new_cluster.as_ref().map(|(cluster, _)| cluster.id);
         let in_other_cluster = |identity: &Identity| {
             cluster_of(identity).is_some() && cluster_of(identity) != attempt_id
@@ -331,9 +393,7 @@ impl Joiner {
         if let Some(address) = self.seed_to_join(identities, in_other_cluster) {
             return Action::Join(address);
         }
-        // If a leader tries to reach this node or a seed, the leader's cluster is still alive on other nodes.
-        let seed_was_contacted = identities.values().any(|seed| seed.contacted_by_leader);
-        if self.contacting_leader().is_some() || seed_was_contacted {
+        if self.is_leader_calling(identities) {
             return Action::Wait;
         }
         let all_answered = all_have_answered(&self.config.seeds, identities);
@@ -467,6 +527,7 @@ impl Actor for Joiner {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        self.look_into_archive();
         self.start_round(ctx);
         every_varying(self, ctx, Self::round_period, Self::start_round);
     }
@@ -475,13 +536,29 @@ impl Actor for Joiner {
 impl Handler<RoundEnded> for Joiner {
     type Result = ();
 
-    fn handle(&mut self, RoundEnded { identities }: RoundEnded, ctx: &mut Self::Context) {
+    fn handle(&mut self, RoundEnded(answers): RoundEnded, ctx: &mut Self::Context) {
         if self.cluster().is_some() {
-            self.forward_new_cluster(&identities, ctx);
+            self.forward_new_cluster(&answers.identities, ctx);
         }
-        let next = self.next_action(&identities);
-        let is_new_attempt = next == Action::Bootstrap && self.new_cluster.is_none();
-        if self.bootstrap_delay.must_wait(is_new_attempt) {
+        let mut next = self.next_action(&answers.identities);
+        // That node is alive, and may have the cluster.
+        let incompatible = answers
+            .errors
+            .values()
+            .find(|error| error.is_incompatible());
+        if let Some(error) = incompatible.filter(|_| !matches!(next, Action::Join(_))) {
+            next = Action::Refuse(error.to_string());
+        }
+        self.waits_for = self.describe_wait(&next, &answers);
+        let identities = answers.identities;
+        let delay = match &next {
+            Action::Bootstrap if self.new_cluster.is_none() => {
+                Some(Duration::from_millis(BOOTSTRAP_DELAY_MS))
+            }
+            Action::Restore(reunion) => Some(reunion.delay),
+            _ => None,
+        };
+        if self.bootstrap_delay.must_wait(delay) {
             self.is_busy = false;
             return;
         }
@@ -508,9 +585,15 @@ impl Handler<RoundEnded> for Joiner {
                     tracing::error!(reason = conflict, "no cluster is formed");
                 }
             }
-            Action::Wait => {
+            Action::Restore(reunion) if reunion.founder.0 == self.config.id => {
+                self.advance_restore(Some(reunion), ctx);
+            }
+            Action::Restore(_) | Action::Wait => {
                 self.is_busy = false;
-                self.log_missing_seeds(&identities);
+                let reason = self.waits_for.clone();
+                if self.is_new_reason(&reason) {
+                    tracing::info!(reason, "waiting for other seeds");
+                }
             }
         }
     }
@@ -522,6 +605,7 @@ impl Handler<Bootstrap> for Joiner {
     fn handle(&mut self, bootstrap: Bootstrap, _: &mut Self::Context) -> Self::Result {
         let (cluster, configuration) = (bootstrap.cluster, bootstrap.configuration);
         let is_other_cluster = |(own, _): &(ClusterId, Configuration)| *own != cluster;
+        let has_members = |disk: &Disk| disk.memory().remembered.members.is_some();
         match self.cluster() {
             Some(own) if own == cluster => Ok(()),
             Some(own) => {
@@ -538,6 +622,10 @@ impl Handler<Bootstrap> for Joiner {
                 );
                 let reason = "this node is bootstrapping another cluster";
                 Err(BootstrapRefused::Invalid(reason))
+            }
+            None if self.config.contact.may_vote && self.disk.as_ref().is_some_and(has_members) => {
+                let reason = "this node has a cluster on its disk".to_owned();
+                Err(BootstrapRefused::ClusterExists(reason))
             }
             None if self.contacting_leader().is_some() => {
                 let reason = "a leader called for an earlier process of this node".to_owned();
@@ -576,14 +664,10 @@ impl Handler<GetJoinState> for Joiner {
 
     fn handle(&mut self, _: GetJoinState, _: &mut Self::Context) -> Self::Result {
         let cluster = self.cluster();
-        let is_claiming = self
-            .restore_state
-            .as_ref()
-            .is_some_and(RestoreState::is_claiming);
         MessageResult(JoinState {
             cluster,
             contacted_by_leader: cluster.is_none() && self.contacting_leader().is_some(),
-            is_bootstrapping: cluster.is_none() && (is_claiming || self.new_cluster.is_some()),
+            is_bootstrapping: self.is_bootstrapping(),
         })
     }
 }

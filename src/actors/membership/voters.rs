@@ -37,6 +37,7 @@ use crate::protocol::client::RpcClient;
 use crate::protocol::errors::{not_leader, stopping};
 use crate::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
 use crate::protocol::registration::{decode_registered_node, read_registration, register};
+use crate::protocol::standing::HandOver;
 use crate::protocol::wire::Contact;
 use crate::raft::peer::transfer::TransferLeadership;
 use crate::raft::peer::{GetStatus, RaftPeer, ReadIndex, Reconfigure};
@@ -101,6 +102,8 @@ pub struct Membership {
     shutdown: ShutdownTransfer,
     instances: InstanceStatuses,
     last_contact: LastContact,
+    /// The processes that have said that they are about to end.
+    stopping: BTreeSet<PeerId>,
 }
 
 impl Membership {
@@ -129,6 +132,7 @@ impl Membership {
             shutdown: ShutdownTransfer::default(),
             instances: InstanceStatuses::new(cloud),
             last_contact: LastContact::default(),
+            stopping: BTreeSet::new(),
         }
     }
 
@@ -170,6 +174,9 @@ impl Membership {
                     silent: self.silence(node),
                     ..node.candidate.clone()
                 });
+        }
+        for (id, candidate) in &mut candidates {
+            candidate.proven_dead |= self.stopping.contains(id);
         }
         candidates
     }
@@ -356,6 +363,24 @@ impl Handler<SetLeaving> for Membership {
     }
 }
 
+impl Handler<HandOver> for Membership {
+    type Result = LocalBoxFuture<'static, Result<(), Status>>;
+
+    fn handle(&mut self, request: HandOver, _: &mut Self::Context) -> Self::Result {
+        let HandOver {
+            stopping: ending,
+            voters,
+        } = request;
+        tracing::info!(?ending, ?voters, "a stopping voter gives its vote away");
+        self.stopping.extend(ending);
+        let change = self.peer.send(Reconfigure(Change::SetVoters(voters)));
+        Box::pin(async move {
+            let result = change.await.map_err(|_| stopping())?;
+            result.map_err(|rejected| Status::unavailable(rejected.to_string()))
+        })
+    }
+}
+
 impl Handler<RaftStatusReceived> for Membership {
     type Result = ();
 
@@ -380,6 +405,7 @@ impl Handler<RaftStatusReceived> for Membership {
         let candidates = self.candidates(&status);
         self.instances.retain(|id| candidates.contains_key(&id));
         self.last_contact.retain(|id| candidates.contains_key(&id));
+        self.stopping.retain(|id| candidates.contains_key(id));
         self.query_cloud(&status, ctx);
         if self.transfer_leadership(&status, &candidates) {
             return self.finish_check(ctx);

@@ -35,6 +35,14 @@ pub(crate) fn no_leader() -> Status {
     Status::unavailable("the cluster has no leader at the moment; try again")
 }
 
+/// How the message of [`no_cluster`] begins.
+pub const NO_CLUSTER: &str = "this node is in no cluster: ";
+
+/// The node has neither joined nor formed a cluster, for this reason.
+pub fn no_cluster(reason: &str) -> Status {
+    Status::unavailable(format!("{NO_CLUSTER}{reason}"))
+}
+
 /// A unique pod (one that must never run on two machines at once) cannot be deleted yet, because its node may still run
 /// the pod. `remaining` is the time until the deletion is safe. Only the leader uses this error.
 pub(crate) fn too_early_to_delete(node: &str, remaining: Duration) -> Status {

@@ -46,6 +46,7 @@ mod propose;
 pub mod recovery;
 pub mod removed;
 pub mod snapshot;
+pub mod state_copy;
 #[cfg(test)]
 mod tests;
 pub mod transfer;

@@ -42,6 +42,7 @@ pub fn contact(number: u16) -> Contact {
         labels: BTreeMap::default(),
         supports_commit: true,
         supports_idle: true,
+        keeps_copy: false,
         state_quota: 1 << 30,
         pod_cidr: Some("10.42.0.0/16".into()),
         pod_gateway: None,

@@ -7,6 +7,7 @@ use kagero_env::Env;
 use kagero_trust::{JoinRequest, JoinToken};
 
 use super::RunArgs;
+use super::local_snapshots::StateFolder;
 
 /// Reads a join token from a file.
 pub(super) fn read_token(path: &Path) -> Result<JoinToken, String> {
@@ -44,11 +45,17 @@ impl RunArgs {
         env: &mut Env,
         token: JoinToken,
         name: &str,
+        state_folder: Option<&StateFolder>,
     ) -> anyhow::Result<CertificateRenewer> {
         let request = JoinRequest {
             node: name.to_owned(),
             labels: self.labels(),
         };
-        Ok(CertificateRenewer::join(env, token, request, self.seeds.clone()).await?)
+        let mut members = self.seeds.clone();
+        if let Some(state_folder) = state_folder {
+            let remembered = state_folder.remembered_addresses().await?.into_iter();
+            members.extend(remembered.filter(|address| !self.seeds.contains(address)));
+        }
+        Ok(CertificateRenewer::join(env, token, request, members).await?)
     }
 }

@@ -12,6 +12,7 @@ use anyhow::{Context, bail};
 use kagero_client::output::print_stderr;
 use kagero_env::runtime::RuntimeOptions;
 
+use crate::cli::run::local_snapshots;
 use crate::cli::{Command, machine, settings};
 
 const CONFIG_FILE: &str = "/etc/kagero/config.yaml";
@@ -45,7 +46,7 @@ const RUNTIME_FOLDER_ENTRIES: [&str; 8] = [
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// The runtime options of the node that the service runs; `None` if there is no configuration.
-pub(super) fn configured_node() -> anyhow::Result<Option<RuntimeOptions>> {
+pub(in crate::cli) fn configured_node() -> anyhow::Result<Option<RuntimeOptions>> {
     if !Path::new(CONFIG_FILE).exists() {
         return Ok(None);
     }
@@ -137,6 +138,10 @@ fn is_made_by_node(path: &Path, name: &str) -> io::Result<bool> {
         RUNTIME_FOLDER | "keeper" => |name| RUNTIME_FOLDER_ENTRIES.contains(&name),
         "registry" => {
             |name| name.starts_with("upload-") || name.parse::<kagero_images::Digest>().is_ok()
+        }
+        // The copies of the cluster's state, and those that `kagero reset` has set aside.
+        _ if name.split('.').next() == Some(local_snapshots::FOLDER) => {
+            |name| ["members", "snapshots"].contains(&name)
         }
         _ if FOLDERS_WITH_GENERATED_NAMES.contains(&name) => is_generated_name,
         _ => return Ok(NODE_FILES.contains(&name)),

@@ -1,12 +1,14 @@
 //! Runs whole nodes in one process. Each node has its own set of tasks, so dropping a [`Host`] ends the node at once,
 //! as SIGKILL would.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use kagero_actors::testing::host::{contact, env, peer_address};
 use kagero_client::client::Client;
 use kagero_control::machines::MachineOptions;
 use kagero_env::Env;
+use kagero_env::objects::Objects;
 use kagero_env::testing::network::TestNet;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet};
@@ -66,11 +68,20 @@ impl Host {
 
     /// Like [`Self::start`], with this environment.
     pub(crate) async fn start_in(env: Env, options: Options) -> Self {
+        Self::start_with_disk(env, options, None).await
+    }
+
+    /// Like [`Self::start_in`], on a machine that may have a disk.
+    pub(crate) async fn start_with_disk(
+        env: Env,
+        options: Options,
+        disk: Option<Rc<dyn Objects>>,
+    ) -> Self {
         let api = options.api.clone();
         let (node_sender, node_receiver) = oneshot::channel();
         let tasks = tokio::task::spawn_local(async move {
             let node_task = async {
-                let node = crate::start(env, options).await;
+                let node = crate::start_with_disk(env, options, disk).await;
                 let _ = node_sender.send(node);
                 std::future::pending::<()>().await;
             };

@@ -1,7 +1,8 @@
 //! A *replica* is a node that holds a copy of the cluster's state. This module lets any other node find the replicas'
 //! API addresses and peer (node-to-node) addresses.
 //!
-//! The leader knows all replicas. So this node asks the leader of its last session and all seeds. Then it asks any
+//! The leader knows all replicas. So this node asks the leader of its last session, all seeds and the
+//! members that it remembers. Then it asks any
 //! leader that is named in their answers. Asking only the seeds is not enough, because the seeds may be gone, or may no
 //! longer be replicas. The result is not cached.
 
@@ -29,12 +30,14 @@ impl Handler<FindApiAddresses> for Joiner {
     type Result = ResponseFuture<Vec<String>>;
 
     fn handle(&mut self, _: FindApiAddresses, _: &mut Self::Context) -> Self::Result {
-        let lookup = self.find_node_that_knows_replicas();
-        Box::pin(async move {
-            lookup
-                .await
-                .map_or_else(Vec::new, |identity| identity.api_addresses)
-        })
+        // Skip this node's own API address. By default, all machines report the same API address, and a request to
+        // that address would reach this node again.
+        let own_api = self.config.contact.api.clone();
+        let lookup = self.find_addresses(Box::new(move |mut identity| {
+            identity.api_addresses.retain(|api| *api != own_api);
+            identity.api_addresses
+        }));
+        Box::pin(lookup)
     }
 }
 
@@ -42,23 +45,21 @@ impl Handler<FindReplicas> for Joiner {
     type Result = ResponseFuture<Vec<String>>;
 
     fn handle(&mut self, _: FindReplicas, _: &mut Self::Context) -> Self::Result {
-        let lookup = self.find_node_that_knows_replicas();
-        Box::pin(async move {
-            lookup
-                .await
-                .map_or_else(Vec::new, |identity| identity.peer_addresses)
-        })
+        Box::pin(self.find_addresses(Box::new(|identity| identity.peer_addresses)))
     }
 }
 
 impl Joiner {
-    /// Returns the identity of the first node whose answer lists replicas.
-    fn find_node_that_knows_replicas(&self) -> impl Future<Output = Option<Identity>> + use<> {
-        let (rpc_client, own_api) = (self.rpc_client.clone(), self.config.contact.api.clone());
-        let own_id = self.config.id;
+    /// Returns the addresses that `pick` finds in the first answer that has any.
+    fn find_addresses(
+        &self,
+        pick: Box<dyn Fn(Identity) -> Vec<String>>,
+    ) -> impl Future<Output = Vec<String>> + use<> {
+        let (rpc_client, own_id) = (self.rpc_client.clone(), self.config.id);
         let last_leader = self.last_leader.iter().filter(|leader| !leader.is_empty());
-        let first_addresses: BTreeSet<String> =
+        let mut first_addresses: BTreeSet<String> =
             last_leader.chain(&self.config.seeds).cloned().collect();
+        first_addresses.extend(self.round().remembered.addresses);
         async move {
             let query = |address: String| {
                 let rpc_client = rpc_client.clone();
@@ -68,20 +69,19 @@ impl Joiner {
                 first_addresses.iter().cloned().map(query).collect();
             let mut asked_addresses = first_addresses;
             while let Some(answer) = answers.next().await {
-                let Some(mut identity) = answer else { continue };
-                // Skip this node's own API address. By default, all machines report the same API address, and a
-                // request to that address would reach this node again.
-                identity.api_addresses.retain(|api| *api != own_api);
-                if identity.id != own_id && !identity.api_addresses.is_empty() {
-                    return Some(identity);
+                let Some(identity) = answer else { continue };
+                let (id, leader) = (identity.id, identity.leader.clone());
+                let addresses = pick(identity);
+                if id != own_id && !addresses.is_empty() {
+                    return addresses;
                 }
-                if let Some(leader) = identity.leader
+                if let Some(leader) = leader
                     && asked_addresses.insert(leader.clone())
                 {
                     answers.push(query(leader));
                 }
             }
-            None
+            Vec::new()
         }
     }
 }

@@ -45,7 +45,7 @@ impl Joiner {
         if let (Some(identities), Some(_)) = (seeds, &self.new_cluster) {
             return self.form_cluster(identities, None, ctx);
         }
-        if self.advance_restore(ctx) {
+        if self.advance_restore(None, ctx) {
             return;
         }
         if let Some(identities) = seeds {

@@ -90,6 +90,7 @@ impl Handler<JoinEnded> for Joiner {
     fn handle(&mut self, JoinEnded(result): JoinEnded, _: &mut Self::Context) {
         self.is_busy = false;
         self.join_attempts = self.join_attempts.wrapping_add(1);
+        self.join_problem = result.as_ref().err().map(NotAdmitted::to_string);
         match result {
             Ok(cluster) if self.may_belong_to(cluster) => {
                 self.is_admitted = true;

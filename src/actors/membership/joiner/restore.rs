@@ -1,4 +1,4 @@
-//! Bootstraps a cluster from the archive (the backups in an object store). The joiner loads the newest snapshot, and
+//! Bootstraps a cluster from the archive (the backups in an object store) or from the copy on this node's disk. The joiner loads the newest snapshot, and
 //! checks that no other node still has the cluster. Then it claims the next *epoch* (generation of the cluster), and
 //! starts that epoch with the snapshot. `restore_plan.rs` implements these steps.
 //!
@@ -19,10 +19,12 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use kagero_env::clock::Clock;
+use kagero_env::cloud::Cloud;
 use kagero_raft::ClusterId;
 use tokio::time::Instant;
 
 use super::restore_plan::{LoadedArchive, NewEpoch, RestorePlanError, RestorePlanner};
+use super::reunion::Reunion;
 use super::{Action, Joiner};
 use crate::archive::Archive;
 use crate::protocol::wire::Identity;
@@ -31,13 +33,17 @@ use crate::raft::start_epoch::StartEpoch;
 /// The delay before retrying the archive after a failure. The delay must exceed a second, because two claims of the
 /// same process differ only in their timestamps, which are whole seconds.
 const RETRY_DELAY_MS: u64 = 2_000;
+/// The delay before the cloud is asked again about voters that do not answer.
+const CLOUD_RETRY_DELAY_MS: u64 = 15_000;
 /// How long a loaded snapshot is kept if it cannot be used yet, for example because a seed stopped answering or another
 /// cluster is alive. After this time, the snapshot is dropped and loaded again when needed.
 const LOADED_TTL_MS: u64 = 60_000;
 
 /// What a joiner needs to restore a cluster from the archive.
 pub struct RestoreState {
-    archive: Archive,
+    archive: Option<Archive>,
+    /// Knows whether the machines of silent voters are gone.
+    cloud: Option<Rc<dyn Cloud>>,
     peer: Recipient<StartEpoch>,
     clock: Rc<dyn Clock>,
     /// The loaded snapshot, and when it was loaded. `None` while the other nodes are being asked, and once this node
@@ -79,7 +85,16 @@ impl RestoreState {
     /// Creates the state for restoring from this archive. `peer` is the Raft actor, which starts the new epoch.
     pub fn new(archive: Archive, peer: Recipient<StartEpoch>, clock: Rc<dyn Clock>) -> Self {
         Self {
-            archive,
+            archive: Some(archive),
+            ..Self::without_archive(peer, clock)
+        }
+    }
+
+    /// Creates the state for restoring from the members' disks alone.
+    pub fn without_archive(peer: Recipient<StartEpoch>, clock: Rc<dyn Clock>) -> Self {
+        Self {
+            archive: None,
+            cloud: None,
             peer,
             clock,
             loaded: None,
@@ -88,6 +103,23 @@ impl RestoreState {
             must_not_bootstrap: false,
             last_error: String::new(),
         }
+    }
+
+    /// Lets a restore from the archive go on without voters whose machines the cloud reports as gone.
+    #[must_use]
+    pub fn with_cloud(self, cloud: Rc<dyn Cloud>) -> Self {
+        let cloud = Some(cloud);
+        Self { cloud, ..self }
+    }
+
+    pub(super) fn has_archive(&self) -> bool {
+        self.archive.is_some()
+    }
+
+    /// Why the last attempt failed, if there was one.
+    pub(super) fn failure(&self) -> Option<&str> {
+        let failure = self.last_error.trim_start_matches("no cluster is formed: ");
+        Some(failure).filter(|failure| !failure.is_empty())
     }
 
     /// Whether this node may begin a claimed epoch at any moment.
@@ -107,7 +139,11 @@ impl RestoreState {
         // the winner's cluster is alive.
         self.must_not_bootstrap =
             has_init_flag && matches!(error, RestorePlanError::ClaimLost { .. });
-        self.retry_at = Some(Instant::now() + Duration::from_millis(RETRY_DELAY_MS));
+        let delay_ms = match error {
+            RestorePlanError::VotersSilent(_) => CLOUD_RETRY_DELAY_MS,
+            _ => RETRY_DELAY_MS,
+        };
+        self.retry_at = Some(Instant::now() + Duration::from_millis(delay_ms));
         let message = error.to_string();
         if self.last_error != message {
             tracing::error!("{message}");
@@ -117,7 +153,7 @@ impl RestoreState {
 }
 
 impl Joiner {
-    /// Adds an archive to the joiner.
+    /// Lets the joiner restore a cluster.
     #[must_use]
     pub fn with_archive(mut self, restore_state: RestoreState) -> Self {
         self.restore_state = Some(restore_state);
@@ -125,9 +161,14 @@ impl Joiner {
     }
 
     /// Takes the next step towards starting a cluster from the archive: loads the snapshot, or asks the other nodes if
-    /// the snapshot is already loaded. Returns false if there is no archive.
-    pub(super) fn advance_restore(&mut self, ctx: &mut Context<Self>) -> bool {
-        let Some(restore_state) = &mut self.restore_state else {
+    /// the snapshot is already loaded. Returns false if there is nothing to restore from.
+    pub(super) fn advance_restore(
+        &mut self,
+        reunion: Option<Reunion>,
+        ctx: &mut Context<Self>,
+    ) -> bool {
+        let has_source = |state: &&mut RestoreState| state.has_archive() || reunion.is_some();
+        let Some(restore_state) = self.restore_state.as_mut().filter(has_source) else {
             return false;
         };
         let ttl = Duration::from_millis(LOADED_TTL_MS);
@@ -136,11 +177,30 @@ impl Joiner {
             return true;
         }
         let loaded = restore_state.loaded.take();
-        match loaded.filter(|(_, loaded_at)| loaded_at.elapsed() < ttl) {
+        match loaded.filter(|(loaded, at)| at.elapsed() < ttl && loaded.is_for(reunion.as_ref())) {
             Some((loaded, loaded_at)) => self.start_survey(loaded, loaded_at, ctx),
-            None => self.start_load(ctx),
+            None => self.start_load(reunion, ctx),
         }
         true
+    }
+
+    /// Looks up the archive's newest snapshot, so that the nodes can choose a founder that sees the newest of all.
+    pub(super) fn look_into_archive(&self) {
+        let archive = self
+            .restore_state
+            .as_ref()
+            .and_then(|state| state.archive.clone());
+        let (Some(archive), Some(disk)) = (archive, self.disk.clone()) else {
+            return;
+        };
+        kagero_env::task::spawn(async move {
+            match archive.newest_snapshot_name().await {
+                Ok(Some(name)) => disk.note_archived(name),
+                Ok(None) => {}
+                // The founder reads the archive itself, and reports that it cannot.
+                Err(error) => tracing::debug!(%error, "cannot list the archive"),
+            }
+        });
     }
 
     /// Frees the loaded snapshot, because this node belongs to a cluster now.
@@ -150,14 +210,20 @@ impl Joiner {
         }
     }
 
-    fn start_load(&mut self, ctx: &mut Context<Self>) {
+    fn start_load(&mut self, reunion: Option<Reunion>, ctx: &mut Context<Self>) {
         let Some(planner) = self.planner() else {
             return;
         };
-        let archive = planner.archive.url();
-        tracing::info!(archive, "reading the archive");
+        let is_retry = self
+            .restore_state
+            .as_ref()
+            .and_then(RestoreState::failure)
+            .is_some();
+        if let Some(archive) = planner.archive.as_ref().filter(|_| !is_retry) {
+            tracing::info!(archive = archive.url(), "reading the archive");
+        }
         let me = ctx.address();
-        let load_task = async move { me.do_send(LoadEnded(planner.load().await)) };
+        let load_task = async move { me.do_send(LoadEnded(planner.load(reunion.as_ref()).await)) };
         ctx.spawn(load_task.into_actor(self));
     }
 
@@ -165,9 +231,12 @@ impl Joiner {
         let Some(planner) = self.planner() else {
             return;
         };
-        let me = ctx.address();
+        let (round, me) = (self.round(), ctx.address());
         let survey_task = async move {
-            let seeds = planner.survey(&loaded).await;
+            let seeds = match planner.survey(&loaded).await {
+                Ok(()) => Ok(round.ask().await.identities),
+                Err(error) => Err(error),
+            };
             me.do_send(SurveyEnded {
                 loaded,
                 loaded_at,
@@ -181,6 +250,7 @@ impl Joiner {
         &mut self,
         loaded: LoadedArchive,
         seeds: BTreeMap<String, Identity>,
+        reunion: Option<Reunion>,
         ctx: &mut Context<Self>,
     ) {
         let Some(planner) = self.planner() else {
@@ -191,7 +261,7 @@ impl Joiner {
         }
         let me = ctx.address();
         let claim_task = async move {
-            let new_epoch = planner.claim(loaded, &seeds).await;
+            let new_epoch = planner.claim(loaded, &seeds, reunion.as_ref()).await;
             me.do_send(ClaimEnded { new_epoch, seeds });
         };
         ctx.spawn(claim_task.into_actor(self));
@@ -201,6 +271,8 @@ impl Joiner {
         let restore_state = self.restore_state.as_ref()?;
         Some(RestorePlanner {
             archive: restore_state.archive.clone(),
+            disk: self.disk.clone(),
+            cloud: restore_state.cloud.clone(),
             clock: restore_state.clock.clone(),
             entropy: self.entropy.clone(),
             config: self.config.clone(),
@@ -269,12 +341,16 @@ impl Handler<SurveyEnded> for Joiner {
         }
         match seeds {
             Ok(seeds) => {
-                if matches!(
-                    self.next_action(&seeds),
-                    Action::Bootstrap | Action::BootstrapAlone
-                ) {
+                let (is_founder, reunion) = match self.next_action(&seeds) {
+                    Action::Bootstrap | Action::BootstrapAlone => (true, None),
+                    Action::Restore(reunion) => {
+                        (reunion.founder.0 == self.config.id, Some(reunion))
+                    }
+                    _ => (false, None),
+                };
+                if is_founder && loaded.is_for(reunion.as_ref()) {
                     self.is_busy = true;
-                    return self.start_claim(loaded, seeds, ctx);
+                    return self.start_claim(loaded, seeds, reunion, ctx);
                 }
             }
             Err(error) => {

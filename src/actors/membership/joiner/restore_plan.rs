@@ -1,5 +1,5 @@
 //! [`RestorePlanner`] does the slow steps of a restore outside of the joiner's actor. It loads the newest snapshot from
-//! the archive (an object store), asks other nodes whether they have a newer state, and claims the next epoch
+//! the archive (an object store) or from this node's disk, asks other nodes whether they have a newer state, and claims the next epoch
 //! (generation of the cluster).
 //!
 //! Loading may take minutes, so it comes first. Then the planner asks the nodes that the archive lists, and after them
@@ -7,27 +7,33 @@
 //! epoch is almost always started. If the archive cannot be read, the planner fails instead of starting with an empty
 //! state, because waiting loses no data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use actix::prelude::*;
 use futures::future::join_all;
 use kagero_env::clock::Clock;
+use kagero_env::cloud::Cloud;
 use kagero_env::entropy::Entropy;
 use kagero_raft::{BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId};
 use kagero_resource::request::time;
 use kagero_store::Store;
 use rand::RngCore;
 
-use super::super::formation::{ask_identity, first_configuration};
+use super::super::cloud::gone_members;
+use super::super::formation::{call, first_configuration};
 use super::JoinerConfig;
+use super::reunion::{Reunion, memory_of, waiting_for};
 use super::survivors::find_survivor;
 use crate::archive::{
-    Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, Purpose, SnapshotName, listed_nodes,
-    restore_record,
+    Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, ListedNode, Purpose, SnapshotName,
+    listed_nodes, restore_record,
 };
+use crate::disk::{Disk, position_of};
+use crate::epoch::migration;
 use crate::protocol::client::RpcClient;
-use crate::protocol::wire::Identity;
+use crate::protocol::standing::{AskBacking, Backing};
+use crate::protocol::wire::{Call, Identity};
 use crate::raft::start_epoch::StartEpoch;
 
 /// The epoch that this node starts after a successful claim.
@@ -60,10 +66,29 @@ pub(super) enum RestorePlanError {
          this node again"
     )]
     ClaimLost { node: String, epoch: u64 },
+    #[error("no cluster is formed: {0}")]
+    VotersSilent(String),
+    #[error("no cluster is formed yet: {node} does not agree to a restore by this node: {reason}")]
+    NotBacked { node: String, reason: String },
+    #[error(
+        "no cluster is formed: no copy of its state can be read ({}). If the secret has changed, add the former one to \
+         the secret's file; to start empty, run `kagero reset` on each node",
+        .0.join("; ")
+    )]
+    NoReadableCopy(Vec<String>),
+    #[error(
+        "no cluster is formed: the nodes' disks hold cluster {on_disk:016x}, but {url} holds cluster {archived:016x}. To \
+         keep the first, set another --snapshots; to restore the second, run `kagero reset` on each node"
+    )]
+    OtherClusterArchived {
+        on_disk: u64,
+        archived: u64,
+        url: String,
+    },
 }
 
-/// What the archive contained before this node claimed anything.
-#[derive(Debug)]
+/// What the archive and the disk contained before this node claimed anything.
+#[derive(Debug, Default)]
 pub(super) struct LoadedArchive {
     /// The latest claim, even if it is void (its epoch never started).
     latest_claim: Option<Claim>,
@@ -71,24 +96,42 @@ pub(super) struct LoadedArchive {
     newest_name: Option<SnapshotName>,
     /// The newest snapshot that could be read.
     snapshot: Option<FoundSnapshot>,
+    /// Where `snapshot` is from, or was looked for.
+    url: String,
+    /// The cluster that the disks remember, with the epoch whose voters were proven dead.
+    remembered: Option<ClusterId>,
+}
+
+fn dead_epoch(reunion: &Reunion) -> ClusterId {
+    ClusterId {
+        id: reunion.latest.id,
+        epoch: reunion.dead_epoch,
+    }
 }
 
 impl LoadedArchive {
-    /// The latest epoch in the archive.
+    /// Whether this was loaded, and checked, for the same restore.
+    pub(super) fn is_for(&self, reunion: Option<&Reunion>) -> bool {
+        self.remembered == reunion.map(dead_epoch)
+    }
+
+    /// The latest epoch in the archive and on the disks.
     fn cluster(&self) -> Option<ClusterId> {
         let claimed = self.latest_claim.as_ref().map(Claim::cluster);
         let saved = self
             .snapshot
             .as_ref()
             .map(|snapshot| snapshot.header.cluster());
-        let clusters = [claimed, saved].into_iter().flatten();
+        let clusters = [claimed, saved, self.remembered].into_iter().flatten();
         clusters.max_by_key(|cluster| cluster.epoch)
     }
 }
 
 /// Reads the archive, asks other nodes, and claims an epoch.
 pub(super) struct RestorePlanner {
-    pub(super) archive: Archive,
+    pub(super) archive: Option<Archive>,
+    pub(super) disk: Option<Disk>,
+    pub(super) cloud: Option<Rc<dyn Cloud>>,
     pub(super) clock: Rc<dyn Clock>,
     pub(super) entropy: Entropy,
     pub(super) config: JoinerConfig,
@@ -96,76 +139,235 @@ pub(super) struct RestorePlanner {
 }
 
 impl RestorePlanner {
-    /// Checks that this node may use the archive, and loads the newest snapshot.
-    pub(super) async fn load(&self) -> Result<LoadedArchive, RestorePlanError> {
+    /// Loads the newest snapshot: the archive's, or the disk's if the nodes remember a cluster.
+    pub(super) async fn load(
+        &self,
+        reunion: Option<&Reunion>,
+    ) -> Result<LoadedArchive, RestorePlanError> {
         if !self.config.contact.may_vote {
             return Err(RestorePlanError::NoVoter);
         }
-        let claims = self.archive.epoch_claims().await?;
+        let mut loaded = match &self.archive {
+            Some(archive) => self.load_archive(archive, reunion).await?,
+            None => LoadedArchive::default(),
+        };
+        let (Some(reunion), Some(disk)) = (reunion, &self.disk) else {
+            return Ok(loaded);
+        };
+        let on_disk = reunion.latest.id;
+        if let Some(archived) = loaded
+            .cluster()
+            .map(|cluster| cluster.id)
+            .filter(|id| *id != on_disk)
+        {
+            let url = loaded.url;
+            return Err(RestorePlanError::OtherClusterArchived {
+                on_disk,
+                archived,
+                url,
+            });
+        }
+        loaded.remembered = Some(dead_epoch(reunion));
+        let (copy, _) = disk.read_newest_copy().await.map_err(ArchiveError::from)?;
+        let copy = copy.filter(|copy| copy.header.cluster == on_disk);
+        let position = |snapshot: &Option<FoundSnapshot>| {
+            snapshot.as_ref().map(|found| position_of(&found.header))
+        };
+        if position(&copy) >= position(&loaded.snapshot) {
+            (loaded.snapshot, loaded.url) = (copy, disk.url().to_owned());
+        }
+        if loaded.snapshot.is_none() && !reunion.unreadable.is_empty() {
+            return Err(RestorePlanError::NoReadableCopy(reunion.unreadable.clone()));
+        }
+        Ok(loaded)
+    }
+
+    /// Checks that this node may use the archive, and loads its newest snapshot.
+    async fn load_archive(
+        &self,
+        archive: &Archive,
+        reunion: Option<&Reunion>,
+    ) -> Result<LoadedArchive, RestorePlanError> {
+        let claims = archive.epoch_claims().await?;
         let latest_claim = match claims.latest {
-            Some(epoch) => Some(self.archive.claim_of(epoch).await?),
+            Some(epoch) => Some(archive.claim_of(epoch).await?),
             None => None,
         };
-        let last_valid_epoch = claims.valid.last().filter(|_| !self.config.init);
-        if let Some(epoch) = last_valid_epoch {
-            let claim = self.archive.claim_of(*epoch).await?;
-            let own = &self.config.contact.address;
-            claim.check_may_bootstrap(&self.config.seeds, own)?;
+        if let Some(epoch) = claims.valid.last().filter(|_| !self.config.init) {
+            self.ensure_is_over(archive, &archive.claim_of(*epoch).await?, reunion)
+                .await?;
         }
-        let newest_name = self.archive.newest_snapshot_name().await?;
+        let newest_name = archive.newest_snapshot_name().await?;
         let claimed = latest_claim.as_ref().map(|claim| claim.cluster);
-        let snapshot = self.archive.newest_snapshot(claimed).await?;
+        let has_copy = self
+            .disk
+            .as_ref()
+            .is_some_and(|disk| disk.memory().copy.is_some());
+        let snapshot = match archive.newest_snapshot(claimed).await {
+            Err(error @ ArchiveError::NoReadableSnapshot { .. })
+                if reunion.is_some() && has_copy =>
+            {
+                tracing::warn!(%error, "restoring from this node's own copy");
+                None
+            }
+            snapshot => snapshot?,
+        };
         Ok(LoadedArchive {
             latest_claim,
             newest_name,
             snapshot,
+            url: archive.url().to_owned(),
+            remembered: None,
         })
     }
 
-    /// Checks that the archive has not changed since it was loaded, and that no node listed in the archive still has a
-    /// newer state. Then asks the seeds once more, and returns their identities.
-    pub(super) async fn survey(
+    /// Checks that the claimed epoch no longer runs. Its seeds may have changed since the claim, so it is also enough that
+    /// its voters are proven dead, or that today's seeds are all of its nodes.
+    async fn ensure_is_over(
         &self,
-        loaded: &LoadedArchive,
-    ) -> Result<BTreeMap<String, Identity>, RestorePlanError> {
-        let claims = self.archive.epoch_claims().await?;
-        let loaded_epoch = loaded.latest_claim.as_ref().map(|claim| claim.epoch);
-        if claims.latest != loaded_epoch
-            || self.archive.newest_snapshot_name().await? != loaded.newest_name
-        {
-            return Err(RestorePlanError::ArchiveChanged);
+        archive: &Archive,
+        claim: &Claim,
+        reunion: Option<&Reunion>,
+    ) -> Result<(), RestorePlanError> {
+        let (seeds, own) = (&self.config.seeds, &self.config.contact.address);
+        let Err(refusal) = claim.check_may_bootstrap(seeds, own) else {
+            return Ok(());
+        };
+        // For another cluster's archive, `load` has a better message.
+        if reunion.is_some_and(|reunion| {
+            reunion.latest.id != claim.cluster || reunion.latest.epoch >= claim.epoch
+        }) {
+            return Ok(());
         }
-        if let Some(cluster) = loaded.cluster() {
-            let snapshot = loaded.snapshot.as_ref();
-            let view = snapshot.map(|snapshot| snapshot.store.view());
-            let snapshot_nodes = view.map(|view| listed_nodes(&view, std::iter::empty()));
-            let mut nodes = snapshot_nodes.unwrap_or_default();
-            let node_list = self.archive.newest_node_list(cluster.id).await?;
-            nodes.extend(node_list.into_iter().flat_map(|node_list| node_list.nodes));
-            let (rpc_client, own) = (&self.rpc_client, self.config.id);
-            if let Some(node) = find_survivor(rpc_client, own, cluster.id, nodes).await {
-                return Err(RestorePlanError::SurvivorFound { node });
-            }
+        let node_list = archive.newest_node_list(claim.cluster).await?;
+        let has_only_seeds = node_list.is_some_and(|list| {
+            list.epoch >= claim.epoch
+                && list
+                    .nodes
+                    .values()
+                    .all(|node| seeds.contains(&node.address))
+        });
+        if has_only_seeds {
+            Ok(())
+        } else {
+            Err(refusal.into())
         }
-        let seeds = &self.config.seeds;
-        let answers = seeds
-            .iter()
-            .map(|seed| ask_identity(&self.rpc_client, seed));
-        let answers = seeds.iter().cloned().zip(join_all(answers).await);
-        Ok(answers
-            .filter_map(|(seed, identity)| Some((seed, identity?)))
-            .collect())
     }
 
-    /// Claims the next epoch, and returns the initial state of that epoch.
+    /// Checks that the archive has not changed since it was loaded, and that no node that the snapshot or the archive
+    /// lists still has a newer state.
+    pub(super) async fn survey(&self, loaded: &LoadedArchive) -> Result<(), RestorePlanError> {
+        let snapshot = loaded.snapshot.as_ref();
+        let view = snapshot.map(|snapshot| snapshot.store.view());
+        let mut nodes = view
+            .map(|view| listed_nodes(&view, std::iter::empty()))
+            .unwrap_or_default();
+        if let Some(archive) = &self.archive {
+            let claims = archive.epoch_claims().await?;
+            let loaded_epoch = loaded.latest_claim.as_ref().map(|claim| claim.epoch);
+            if claims.latest != loaded_epoch
+                || archive.newest_snapshot_name().await? != loaded.newest_name
+            {
+                return Err(RestorePlanError::ArchiveChanged);
+            }
+            if let Some(cluster) = loaded.cluster() {
+                let node_list = archive.newest_node_list(cluster.id).await?;
+                nodes.extend(node_list.into_iter().flat_map(|node_list| node_list.nodes));
+            }
+        }
+        let Some(cluster) = loaded.cluster() else {
+            return Ok(());
+        };
+        // A former member keeps its old log. Once the voters are proven dead, such a log matters only if it is newer.
+        let saved = snapshot
+            .filter(|_| loaded.remembered.is_some())
+            .map(|found| position_of(&found.header));
+        match find_survivor(&self.rpc_client, self.config.id, (cluster.id, saved), nodes).await {
+            Some(node) => Err(RestorePlanError::SurvivorFound { node }),
+            None => Ok(()),
+        }
+    }
+
+    /// Claims the next epoch, from the nodes that remember the cluster and in the archive. Returns its initial state.
     pub(super) async fn claim(
         mut self,
         loaded: LoadedArchive,
         seeds: &BTreeMap<String, Identity>,
+        reunion: Option<&Reunion>,
     ) -> Result<NewEpoch, RestorePlanError> {
-        let claim = self.next_claim(&loaded, seeds);
-        let stored_claim = self.archive.claim(&claim).await?;
-        if stored_claim.claimant == claim.claimant && stored_claim != claim {
+        let mut claim = self.next_claim(&loaded, seeds);
+        if let Some(reunion) = reunion {
+            claim.epoch = claim.epoch.max(reunion.latest.epoch.saturating_add(1));
+            self.ensure_gone(&reunion.unproven).await?;
+            self.collect_backing(claim.epoch, seeds).await?;
+        }
+        if let Some(archive) = &self.archive {
+            Self::claim_in(archive, &claim).await?;
+        }
+        tracing::info!(claim.epoch, "claimed an epoch");
+        Ok(if loaded.cluster().is_none() {
+            NewEpoch::First(claim.cluster())
+        } else {
+            NewEpoch::Later(Box::new(self.start_epoch_message(&claim, loaded, reunion)))
+        })
+    }
+
+    async fn ensure_gone(&self, voters: &[ListedNode]) -> Result<(), RestorePlanError> {
+        let by_name = voters
+            .iter()
+            .map(|voter| (voter.name.clone(), voter.clone()));
+        let gone = match &self.cloud {
+            Some(cloud) => gone_members(&**cloud, by_name).await,
+            None => BTreeSet::new(),
+        };
+        let silent: Vec<_> = voters
+            .iter()
+            .filter(|voter| !gone.contains(&voter.name))
+            .collect();
+        if silent.is_empty() {
+            return Ok(());
+        }
+        Err(RestorePlanError::VotersSilent(waiting_for(silent)))
+    }
+
+    /// Gets the backing of every node that has reported its memory, this one included.
+    async fn collect_backing(
+        &self,
+        epoch: u64,
+        answers: &BTreeMap<String, Identity>,
+    ) -> Result<(), RestorePlanError> {
+        let backing = Backing {
+            epoch,
+            founder: self.config.id,
+            node: self.config.contact.clone().into(),
+        };
+        // A node may have answered at several addresses.
+        let backers = answers.iter().filter_map(|(address, identity)| {
+            Some((identity.id, (address, identity, memory_of(identity)?)))
+        });
+        let backers: BTreeMap<_, _> = backers.collect();
+        let requests = backers
+            .into_values()
+            .map(async |(address, identity, memory)| {
+                let request = Call::Back(Box::new(AskBacking {
+                    to: identity.id,
+                    replaces: memory.remembered.backing.clone(),
+                    backing: backing.clone(),
+                }));
+                let answer = call(&self.rpc_client, address, request).await;
+                answer
+                    .map(drop)
+                    .map_err(|error| RestorePlanError::NotBacked {
+                        node: identity.contact.name.clone(),
+                        reason: error.to_string(),
+                    })
+            });
+        join_all(requests).await.into_iter().collect()
+    }
+
+    async fn claim_in(archive: &Archive, claim: &Claim) -> Result<(), RestorePlanError> {
+        let stored_claim = archive.claim(claim).await?;
+        if stored_claim.claimant == claim.claimant && stored_claim != *claim {
             // The stored claim is from an earlier attempt that this process abandoned. The claim must not be used:
             // other nodes may have seen that this node was not starting the epoch, and claimed the next one.
             return Err(RestorePlanError::ArchiveChanged);
@@ -176,12 +378,7 @@ impl RestorePlanner {
                 epoch: stored_claim.epoch,
             });
         }
-        tracing::info!(claim.epoch, "claimed an epoch");
-        Ok(if loaded.cluster().is_none() {
-            NewEpoch::First(claim.cluster())
-        } else {
-            NewEpoch::Later(Box::new(self.start_epoch_message(&claim, loaded.snapshot)))
-        })
+        Ok(())
     }
 
     /// Builds a claim of the next epoch of the archived cluster, or of epoch 0 of a new cluster if the archive is
@@ -197,7 +394,7 @@ impl RestorePlanner {
         };
         let config = &self.config;
         let contact = &config.contact;
-        let mut seeds: std::collections::BTreeSet<_> = config.seeds.iter().cloned().collect();
+        let mut seeds: BTreeSet<_> = config.seeds.iter().cloned().collect();
         // Before another node claims a later epoch, it must ask the seeds in this claim. So this node must be one of
         // them.
         if !identities.values().any(|identity| identity.id == config.id) {
@@ -219,24 +416,38 @@ impl RestorePlanner {
     fn start_epoch_message(
         &mut self,
         claim: &Claim,
-        snapshot: Option<FoundSnapshot>,
+        LoadedArchive { snapshot, url, .. }: LoadedArchive,
+        reunion: Option<&Reunion>,
     ) -> StartEpoch {
-        let url = self.archive.url().to_owned();
-        let record =
-            restore_record::describe(claim, snapshot.as_ref(), &url, self.clock.wall_time());
+        let now = self.clock.wall_time();
+        let mut record = restore_record::describe(claim, snapshot.as_ref(), &url, now);
+        if let Some(reunion) = reunion {
+            record
+                .skipped
+                .retain(|line| !reunion.unreadable.contains(line));
+            record.skipped.extend_from_slice(&reunion.unreadable);
+            // A copy that could be read at the start may have been damaged since.
+            let is_newest =
+                snapshot.as_ref().map(|found| position_of(&found.header)) >= reunion.newest_copy;
+            if reunion.is_lossless && is_newest {
+                "nothing: the nodes had stopped cleanly".clone_into(&mut record.may_be_lost);
+            }
+        }
         tracing::warn!(
             record.epoch,
             record.source,
             record.age_seconds,
             record.may_be_lost,
-            "beginning an epoch from the archive"
+            "beginning an epoch from a snapshot"
         );
-        let operations = restore_record::config_map_writes(&record, &mut self.entropy);
+        let mut operations = restore_record::config_map_writes(&record, &mut self.entropy);
         let own_seed = (self.config.id, self.config.contact.clone());
         let empty_state = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM, Store::new());
         let (index, term, store) = snapshot.map_or(empty_state, |snapshot| {
             (snapshot.header.index, snapshot.header.term, snapshot.store)
         });
+        operations.extend(restore_record::removals(&store.view(), claim.epoch));
+        operations.extend(migration::writes(&store.view(), now, &mut self.entropy));
         StartEpoch {
             cluster: claim.cluster(),
             configuration: first_configuration([own_seed].into(), 1),
@@ -267,7 +478,9 @@ mod tests {
             voters_wanted: 3,
         };
         RestorePlanner {
-            archive: Archive::new(bucket.as_objects()),
+            archive: Some(Archive::new(bucket.as_objects())),
+            disk: None,
+            cloud: None,
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),
             config,
@@ -276,11 +489,7 @@ mod tests {
     }
 
     fn empty_archive() -> LoadedArchive {
-        LoadedArchive {
-            latest_claim: None,
-            newest_name: None,
-            snapshot: None,
-        }
+        LoadedArchive::default()
     }
 
     /// The object store creates the claim long after the node has abandoned the attempt.
@@ -298,14 +507,14 @@ mod tests {
             .await
             .unwrap();
         let retry = planner(&bucket);
-        let claimed = retry.claim(empty_archive(), &BTreeMap::new()).await;
+        let claimed = retry.claim(empty_archive(), &BTreeMap::new(), None).await;
         assert!(
             matches!(claimed, Err(RestorePlanError::ArchiveChanged)),
             "{claimed:?}"
         );
         let planner_with_empty_archive = planner(&MemoryObjectStore::default());
         let claimed = planner_with_empty_archive
-            .claim(empty_archive(), &BTreeMap::new())
+            .claim(empty_archive(), &BTreeMap::new(), None)
             .await;
         assert!(matches!(claimed, Ok(NewEpoch::First(_))), "{claimed:?}");
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures::StreamExt;
 use futures::stream;
-use kagero_raft::PeerId;
+use kagero_raft::{PeerId, Position};
 use tokio::time::Instant;
 
 use crate::archive::ListedNode;
@@ -23,11 +23,12 @@ const REQUEST_TIMEOUT_MS: u64 = 2_000;
 /// The number of nodes asked concurrently. With this value, asking 5,000 nodes that are gone takes 40 s.
 const CONCURRENT_REQUESTS_MAX: usize = 250;
 
-/// Returns the name of a node that still has the cluster's log or is in contact with its leader, if there is one.
+/// Returns the name of a node that still has the cluster's log or is in contact with its leader, if there is one. A log
+/// that ends at or before `saved` does not count.
 pub(super) async fn find_survivor(
     rpc_client: &Addr<RpcClient>,
     own_id: PeerId,
-    cluster_id: u64,
+    (cluster_id, saved): (u64, Option<Position>),
     nodes: BTreeMap<String, ListedNode>,
 ) -> Option<String> {
     let own_id = own_id.to_string();
@@ -42,7 +43,8 @@ pub(super) async fn find_survivor(
             return None;
         };
         let summary = report.summary?;
-        let has_state = summary.hears_leader || summary.position.index > 0;
+        let has_state =
+            summary.hears_leader || (summary.position.index > 0 && Some(summary.position) > saved);
         (summary.cluster.id == cluster_id && has_state).then_some(node.name)
     });
     let mut survivors = requests

@@ -56,6 +56,7 @@ fn answers(identities: &[(u16, u64, Option<u64>, bool)]) -> BTreeMap<String, Ide
                 leader,
                 api_addresses,
                 peer_addresses: Vec::new(),
+                standing: None,
                 members: Vec::new(),
                 contacted_by_leader: false,
                 is_bootstrapping: false,

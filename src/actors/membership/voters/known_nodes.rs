@@ -99,6 +99,7 @@ mod tests {
             labels: BTreeMap::new(),
             supports_commit: true,
             supports_idle: true,
+            keeps_copy: false,
             state_quota: 0,
             pod_cidr: None,
             pod_gateway: None,

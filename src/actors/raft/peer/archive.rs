@@ -72,7 +72,7 @@ impl Handler<StartEpoch> for RaftPeer {
         tracing::warn!(
             epoch,
             revision,
-            "began an epoch with a state from the archive"
+            "began an epoch with a state from a snapshot"
         );
         // This peer is the only voter, so it elects itself at once.
         self.step(Input::Tick, ctx);

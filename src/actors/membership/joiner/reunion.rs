@@ -1,0 +1,229 @@
+//! Decides who restores a cluster from the copies on its members' disks, and when. This file does no I/O.
+//!
+//! `src/docs/safety.md` has the argument. In short: the newest configuration that any node remembers must be proven
+//! dead, by new processes on a majority of its voters' machines. The node with the newest copy is the founder of the next
+//! epoch, and needs the backing of all who answer.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use kagero_raft::{ClusterId, PeerId, Position};
+
+use super::super::formation::{BOOTSTRAP_DELAY_MS, silent_seeds};
+use crate::archive::ListedNode;
+use crate::protocol::standing::{Members, Memory};
+use crate::protocol::wire::Identity;
+
+/// How long a majority waits for the other members and seeds. After a power cut, one of them may have a newer copy.
+const STRAGGLERS_WAIT: Duration = Duration::from_secs(30);
+
+/// A restore that may go ahead.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Reunion {
+    /// The cluster, with the highest epoch that may have begun.
+    pub(super) latest: ClusterId,
+    /// The epoch whose voters are proven dead.
+    pub(super) dead_epoch: u64,
+    /// The process that has the newest snapshot, and its node's name.
+    pub(super) founder: (PeerId, String),
+    /// The last entry in the newest copy on any disk.
+    pub(super) newest_copy: Option<Position>,
+    /// How long all this must hold before the founder begins.
+    pub(super) delay: Duration,
+    /// Voters that the cloud must first report as gone.
+    pub(super) unproven: Vec<ListedNode>,
+    /// A majority of the voters stopped cleanly, so the newest copy has every acknowledged write.
+    pub(super) is_lossless: bool,
+    /// The copies that cannot be read, each with the reason.
+    pub(super) unreadable: Vec<String>,
+}
+
+impl Reunion {
+    /// Whether the delay is for members or seeds that do not answer.
+    pub(super) fn waits_for_stragglers(&self) -> bool {
+        self.delay == STRAGGLERS_WAIT
+    }
+}
+
+/// What a node's disk holds, if the node may found a cluster from it.
+pub(super) fn memory_of(identity: &Identity) -> Option<&Memory> {
+    let memory = identity.standing.as_ref()?.memory.as_ref();
+    memory.filter(|_| identity.contact.may_vote && identity.cluster.is_none())
+}
+
+/// Whether a process belongs to a cluster, but has neither a replica nor a leader. It waits for whoever restores it.
+pub(super) fn is_bystander(identity: &Identity) -> bool {
+    identity.cluster.is_some() && identity.leader.is_none() && identity.peer_addresses.is_empty()
+}
+
+/// Whether a process has taken the place of a node: it has the node's name or its address.
+fn is_in_place_of(node: &ListedNode, address: &str, identity: &Identity) -> bool {
+    identity.contact.name == node.name || address == node.address
+}
+
+/// What the answers allow. No process among them may have a replica or a leader. Returns `None` if no node remembers a
+/// configuration, and otherwise the restore, or what it waits for. `seeds` are the ones worth waiting for.
+pub(super) fn judge(
+    answers: &BTreeMap<String, Identity>,
+    seeds: &[String],
+    own: PeerId,
+    has_archive: bool,
+) -> Option<Result<Reunion, String>> {
+    let memories = || {
+        answers
+            .values()
+            .filter_map(|identity| Some((identity, memory_of(identity)?)))
+    };
+    let configurations = memories().filter_map(|(_, memory)| {
+        Some((
+            memory.remembered.cluster?,
+            memory.remembered.members.as_ref()?,
+        ))
+    });
+    let (cluster, members) = configurations.max_by_key(|(_, members)| members.position)?;
+    if let Some(conflict) = several_clusters(answers) {
+        return Some(Err(conflict));
+    }
+    let has_answered = |node: &ListedNode| {
+        let mut answers = answers
+            .iter()
+            .filter(|(_, identity)| identity.cluster.is_none());
+        answers.any(|(address, identity)| is_in_place_of(node, address, identity))
+    };
+    let copy_of = |node: &ListedNode| {
+        let (_, memory) = memories().find(|(identity, _)| identity.contact.name == node.name)?;
+        memory.copy
+    };
+    // An epoch may have begun on a backed node alone, unknown to all others.
+    let backings = memories().filter_map(|(_, memory)| memory.remembered.backing.as_ref());
+    let backings: Vec<_> = backings
+        .filter(|backing| backing.epoch > members.position.epoch)
+        .collect();
+    let mut unproven: Vec<&ListedNode> = backings.iter().map(|backing| &backing.node).collect();
+    if !members.is_quorum(|voter| copy_of(voter).is_some()) {
+        unproven.extend(members.all_voters());
+    }
+    let is_forced = memories().any(|(_, memory)| memory.is_forced);
+    unproven.retain(|node| !is_forced && !has_answered(node));
+    let silent_seeds: Vec<&str> = silent_seeds(seeds, answers).collect();
+    // An object store has a recent state, and orders restores. With it, machines that the cloud has taken need not answer.
+    let may_ask_cloud = has_archive && silent_seeds.is_empty();
+    if !unproven.is_empty() && !may_ask_cloud {
+        return Some(Err(waiting_for(unproven)));
+    }
+    let (founder, _) = memories().max_by_key(|(identity, memory)| {
+        let copy = memory.copy.map(|copy| copy.position);
+        (
+            copy.max(memory.archived),
+            copy,
+            Reverse(&identity.contact.name),
+            identity.id,
+        )
+    })?;
+    let is_heard = |node: &ListedNode| {
+        answers
+            .iter()
+            .any(|(address, identity)| is_in_place_of(node, address, identity))
+    };
+    let is_complete = silent_seeds.is_empty() && members.all().all(is_heard);
+    let delay = if is_complete && members.all().count() == 1 && seeds.len() <= 1 {
+        Duration::ZERO
+    } else if is_complete || is_forced {
+        Duration::from_millis(BOOTSTRAP_DELAY_MS)
+    } else {
+        STRAGGLERS_WAIT
+    };
+    // This process knows that it has not begun the epoch of its own earlier attempt.
+    let others = backings
+        .iter()
+        .filter(|backing| backing.founder != own)
+        .map(|backing| backing.epoch);
+    let copies = memories().filter_map(|(_, memory)| Some(memory.copy?.position.epoch));
+    let epoch = others.chain(copies).fold(members.position.epoch, u64::max);
+    let has_stopped_cleanly = |voter: &ListedNode| {
+        copy_of(voter).is_some_and(|copy| copy.is_final && copy.position >= members.position)
+    };
+    Some(Ok(Reunion {
+        latest: ClusterId { id: cluster, epoch },
+        dead_epoch: members.position.epoch,
+        founder: (founder.id, founder.contact.name.clone()),
+        newest_copy: memories()
+            .filter_map(|(_, memory)| Some(memory.copy?.position))
+            .max(),
+        delay,
+        unproven: unproven.into_iter().cloned().collect(),
+        is_lossless: !members.voters.is_empty() && members.is_quorum(has_stopped_cleanly),
+        unreadable: memories()
+            .flat_map(|(_, memory)| memory.unreadable.clone())
+            .collect(),
+    }))
+}
+
+/// Says which nodes a restore needs, and how to go on without them.
+pub(super) fn waiting_for<'a>(nodes: impl IntoIterator<Item = &'a ListedNode>) -> String {
+    let nodes: BTreeSet<String> = nodes
+        .into_iter()
+        .map(|node| format!("{} at {}", node.name, node.address))
+        .collect();
+    format!(
+        "waiting for {}, where the cluster may still run, or have a newer state. Start that; if it is gone for good, \
+         add --init to one of the other nodes and restart it",
+        Vec::from_iter(nodes).join(" and ")
+    )
+}
+
+/// An error text if the nodes have the states of different clusters.
+fn several_clusters(answers: &BTreeMap<String, Identity>) -> Option<String> {
+    let mut nodes_by_cluster: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
+    for identity in answers.values() {
+        let remembered = memory_of(identity).map(|memory| &memory.remembered);
+        let remembered = remembered.filter(|remembered| remembered.members.is_some());
+        if let Some(cluster) = remembered.and_then(|remembered| remembered.cluster) {
+            nodes_by_cluster
+                .entry(cluster)
+                .or_default()
+                .insert(&identity.contact.name);
+        }
+    }
+    let clusters = nodes_by_cluster.into_iter();
+    let clusters =
+        clusters.map(|(id, nodes)| format!("{id:016x} on {}", Vec::from_iter(nodes).join(", ")));
+    let clusters: Vec<String> = clusters.collect();
+    (clusters.len() > 1).then(|| {
+        format!(
+            "the nodes have copies of different clusters ({}): run `kagero reset` where the copy is not wanted",
+            clusters.join("; ")
+        )
+    })
+}
+
+/// An error text if the only cluster to join is a new one on a machine of this node's own cluster. That happens when a
+/// machine has lost its disk and starts with `--init`. To join it would end this node's pods.
+pub(super) fn replaced_cluster(
+    own: &Memory,
+    answers: &BTreeMap<String, Identity>,
+) -> Option<String> {
+    let (cluster, members): (u64, &Members) =
+        (own.remembered.cluster?, own.remembered.members.as_ref()?);
+    let cluster_of = |identity: &Identity| identity.cluster.map(|cluster| cluster.id);
+    if own.copy.is_none()
+        || answers
+            .values()
+            .any(|identity| cluster_of(identity) == Some(cluster))
+    {
+        return None;
+    }
+    let (_, stranger) = answers.iter().find(|(address, identity)| {
+        identity.cluster.is_some()
+            && members
+                .all()
+                .any(|node| is_in_place_of(node, address, identity))
+    })?;
+    let name = &stranger.contact.name;
+    Some(format!(
+        "this node has a copy of cluster {cluster:016x}, but {name} has begun another cluster, {:016x}. To get the first \
+         one back, run `kagero reset` on {name}; to join the new one, run it here",
+        cluster_of(stranger)?
+    ))
+}

@@ -1,0 +1,71 @@
+//! [`StatusReporter`] adds what this node knows to the leader's description of the cluster: what would be lost if all
+//! machines stopped, or why there is no cluster.
+
+use actix::prelude::*;
+use kagero_actors::disk::keeper::Keeper;
+use kagero_actors::disk::risk;
+use kagero_actors::membership::joiner::Joiner;
+use kagero_actors::membership::joiner::standing::GetStanding;
+use kagero_actors::protocol::errors::no_cluster;
+use kagero_actors::protocol::messages::{ClusterStatus, DescribeCluster};
+use kagero_actors::raft::cluster_view::ClusterView;
+use kagero_resource::Status;
+use tokio::sync::watch;
+
+#[derive(Clone)]
+pub(super) struct StatusReporter {
+    pub(super) leader: Recipient<DescribeCluster>,
+    pub(super) joiner: Addr<Joiner>,
+    pub(super) keeper: Option<Keeper>,
+    pub(super) cluster_view: watch::Receiver<Option<ClusterView>>,
+}
+
+impl StatusReporter {
+    async fn describe(self) -> Result<ClusterStatus, Status> {
+        let stopping = |_| Status::unavailable("this node is stopping");
+        let waits_for = self
+            .joiner
+            .send(GetStanding)
+            .await
+            .map_err(stopping)?
+            .waits_for;
+        if !waits_for.is_empty() {
+            return Err(no_cluster(&waits_for));
+        }
+        let mut status = self
+            .leader
+            .send(DescribeCluster)
+            .await
+            .map_err(stopping)??;
+        let keepers = self
+            .cluster_view
+            .borrow()
+            .as_ref()
+            .map_or(0, |cluster_view| {
+                let members = cluster_view.soft_state.configuration.members();
+                let contacts = members.filter_map(|id| cluster_view.contact(id));
+                contacts
+                    .filter(|contact| contact.keeps_copy && contact.may_vote)
+                    .count()
+            });
+        let own = self.keeper.map(|keeper| keeper.status.borrow().clone());
+        status.at_risk = Some(risk::describe(
+            own.as_ref(),
+            keepers,
+            status.snapshots.as_deref(),
+        ));
+        Ok(status)
+    }
+}
+
+impl Actor for StatusReporter {
+    type Context = Context<Self>;
+}
+
+impl Handler<DescribeCluster> for StatusReporter {
+    type Result = ResponseFuture<Result<ClusterStatus, Status>>;
+
+    fn handle(&mut self, _: DescribeCluster, _: &mut Self::Context) -> Self::Result {
+        Box::pin(self.clone().describe())
+    }
+}

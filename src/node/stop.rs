@@ -1,0 +1,112 @@
+//! The clean stop of a node: it passes on its leadership and its vote, leaves Raft, and saves what it has.
+
+use std::time::Duration;
+
+use kagero_actors::membership::hand_over::hand_over;
+use kagero_actors::membership::joiner::standing::BeginStop;
+use kagero_actors::raft::peer::snapshot::encode;
+use kagero_actors::raft::peer::state_copy::{Retire, StateCopy};
+use tokio::time::timeout;
+use tracing::{error, info, warn};
+
+use super::Node;
+
+/// A transfer usually takes a tenth of this time. A longer wait would not help, because an election takes as long.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for giving the vote away. It covers an election, and a few questions to a silent member.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for the last snapshot in the object store. A few MB take a few seconds, and a store that is down must not
+/// hold up each restart for long.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for the last copy on the disk. With the steps before it and a drain, it fits into the 45 s that systemd waits.
+const DISK_TIMEOUT: Duration = Duration::from_secs(20);
+
+impl Node {
+    /// Does all that must be done before the process ends. The node takes no part in its cluster afterwards.
+    pub async fn stop(&mut self) {
+        self.is_stopping.set(true);
+        // Here and below, an actor fails to answer only if the node has already ended.
+        if self.joiner.send(BeginStop).await.is_err() {
+            return;
+        }
+        let is_voter = self
+            .cluster_view
+            .borrow()
+            .as_ref()
+            .is_some_and(|cluster_view| cluster_view.soft_state.configuration.is_voter(self.id));
+        self.transfer_leadership(TRANSFER_TIMEOUT).await;
+        let handing_over = hand_over(self.id, &self.cluster_view, &self.rpc_client);
+        let goes_on = timeout(HAND_OVER_TIMEOUT, handing_over)
+            .await
+            .unwrap_or(false);
+        let Ok(Some(last)) = self.peer.send(Retire).await else {
+            return;
+        };
+        let archived = is_voter.then_some(last.committed);
+        let (is_on_disk, is_archived) = futures::join!(
+            self.save_to_disk(last.whole_log),
+            self.save_to_archive(archived)
+        );
+        match (goes_on, is_on_disk || is_archived) {
+            (true, _) => {}
+            (false, true) => info!(
+                "the cluster has no majority without this node, and comes back when its nodes do"
+            ),
+            (false, false) => warn!(
+                "the cluster has no majority without this node, which has saved nothing: what only this node holds is lost \
+                 (see --local-snapshots and --snapshots)"
+            ),
+        }
+    }
+
+    async fn save_to_disk(&self, copy: StateCopy) -> bool {
+        let Some(keeper) = &self.keeper else {
+            return false;
+        };
+        let reason = match timeout(DISK_TIMEOUT, keeper.write_final(copy)).await {
+            Ok(Ok(())) => {
+                info!(
+                    folder = keeper.disk.url(),
+                    "saved the cluster's state on this machine"
+                );
+                return true;
+            }
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("it took more than {} s", DISK_TIMEOUT.as_secs()),
+        };
+        error!(
+            reason,
+            "could not save the cluster's last state on this machine; the last good copy stays"
+        );
+        false
+    }
+
+    /// Every voter saves, because nodes that stop together cannot know which of them has led last.
+    async fn save_to_archive(&self, copy: Option<StateCopy>) -> bool {
+        let (Some(owner), Some(copy)) = (&self.archive_owner, copy) else {
+            return false;
+        };
+        let saving = async {
+            owner
+                .ensure_ownership(copy.cluster)
+                .await
+                .map_err(|error| error.to_string())?;
+            let header = copy.header(owner.clock.wall_time(), &owner.contact.name);
+            let body = encode(copy.snapshot).await;
+            owner
+                .archive
+                .save_snapshot(&header, body)
+                .await
+                .map_err(|error| error.to_string())
+        };
+        let too_slow = |_| Err(format!("it took more than {} s", ARCHIVE_TIMEOUT.as_secs()));
+        let result = timeout(ARCHIVE_TIMEOUT, saving)
+            .await
+            .unwrap_or_else(too_slow);
+        match &result {
+            Ok(()) => info!("saved the cluster's state to the object store"),
+            Err(reason) => warn!(reason, "could not save the cluster's last state"),
+        }
+        result.is_ok()
+    }
+}
