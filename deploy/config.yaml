@@ -50,13 +50,14 @@ secret: /etc/kagero/secret
 #open-snapshots: false
 
 # Peer addresses by which nodes find their cluster, usually its first three, this one included. A new cluster forms only
-# once all of them answer and none is in a cluster. Required unless `init`. Default: none.
+# once all of them answer and none is in a cluster. Nodes also remember the members. Required unless `init`. Default: none.
 seeds:
   - 127.0.0.1:7443
 
 # Form a new cluster at once if no seed that answers is in one. Use it for a cluster of one node, or for the very first start
-# if the other seeds come later. Then remove it: with it, a restart that reaches no seed and no node of its cluster for 5 s
-# would create a second cluster. Default: false.
+# if the other seeds come later. Then remove it: with it, a node without a copy of the state that reaches no node of its
+# cluster for 5 s would create a second cluster. When newly added, it also gives up on the voters that the nodes remember.
+# Default: false.
 #init: false
 
 # Number of voting nodes: 1, 3 or 5. The cluster chooses its healthiest nodes as voters; the others are standbys.
@@ -114,8 +115,8 @@ seeds:
 # /run/kagero/<name>.
 #run-dir: /run/kagero/n1
 
-# Directory for volumes on disk: pods' emptyDirs and the folders of PersistentVolumes. The control plane writes nothing
-# there. Default: /var/lib/kagero/<name>.
+# Directory for what is on disk: pods' emptyDirs, the folders of PersistentVolumes, and copies of the cluster's state.
+# Default: /var/lib/kagero/<name>.
 #data-dir: /var/lib/kagero/n1
 
 # Directory for the images of `runtime: kagero`. All nodes of a machine share it.
@@ -146,7 +147,11 @@ seeds:
 # Directory URL of the ACME server that issues the certificates.
 #acme-server: https://acme-v02.api.letsencrypt.org/directory
 
-# Where backups of the cluster's state are stored, for the loss of all machines at once: file:///FOLDER (one that all nodes see),
+# Keep an encrypted copy of the cluster's state in `data-dir`, so that the cluster comes back after all machines were off.
+# It is written at a stop, when a volume changes, and otherwise at most once a minute; never while the cluster is idle.
+#local-snapshots: true
+
+# Where backups of the cluster's state are stored, for the loss of all machines with their disks: file:///FOLDER (one that all nodes see),
 # s3://BUCKET/PATH, az://CONTAINER/PATH or gs://BUCKET/PATH. Credentials come from the usual variables (AWS_*, AZURE_*,
 # GOOGLE_*) or from the machine's identity. The same on every node, and different for every cluster. Default: none.
 #snapshots: s3://my-bucket/my-cluster

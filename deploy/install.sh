@@ -4,8 +4,8 @@
 #   scp kagero deploy/kagero.service deploy/install.sh secret root@10.0.0.1:
 #   ssh root@10.0.0.1 sh install.sh --seeds 10.0.0.1,10.0.0.2,10.0.0.3
 #
-# Run it again to install another program or setting; other settings stay. A node that runs uses them after its next start: the cluster lives in the
-# memory of its nodes, so restart one after the other (`kagero roll`).
+# Run it again to install another program or setting; other settings stay. A node that runs uses them after its next start.
+# Restart one node after the other (`kagero roll`), so that the API stays up.
 # `kagero uninstall` removes everything again.
 set -eu
 
@@ -22,7 +22,7 @@ Usage: sh install.sh --seeds ADDRESS,… [options]
                        that is installed, if there is no secret
   --set 'KEY: VALUE'   one more line of config.yaml; may be repeated. Settings of earlier runs stay
   --no-start           only install
-  --restart            also restart a node that runs; never on all machines at once, or the cluster's state is lost
+  --restart            also restart a node that runs; on one machine at a time, so that the API stays up
 END
 }
 
