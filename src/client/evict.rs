@@ -1,7 +1,8 @@
 //! `kagero evict`: announces that a node's machine will be taken away soon.
 //!
-//! After the announcement, the node hands over its leadership and its Raft vote, and its pods are replaced on other
-//! nodes. The command does not wait for these steps. `kubectl get nodes,pods -w` shows their progress.
+//! Ten minutes before the deadline, or at once if it is nearer, the node hands over its leadership and its Raft
+//! vote, and its pods are replaced on other nodes. The command does not wait for these steps.
+//! `kubectl get nodes,pods -w` shows their progress.
 
 use std::time::Duration;
 
@@ -21,9 +22,9 @@ pub const EXAMPLES: &str = "Examples:
   kagero evict n2 --in 2m --api 10.0.0.1:6443          through any node's API
   kagero evict n2 --in 0s -o json | jq -r .deadline
 
-The node hands over leadership and its vote if others can take them, and takes no new pods (cordon, taint
-kagero.dev/evicting). Its pods are replaced on other nodes before they are stopped, 2 seconds before the deadline at the
-latest. A process that starts on the node later is not affected. To cancel: kubectl annotate node n2 kagero.dev/eviction-
+Until 10 minutes before the deadline, the node works as usual. Then it hands over leadership and its vote if others can take
+them, and takes no new pods (cordon, taint kagero.dev/evicting). Its pods are replaced on other nodes before they are stopped,
+2 seconds before the deadline at the latest. A reboot of the machine ends the notice. To cancel: kubectl annotate node n2 kagero.dev/eviction-
 
 Exit codes: 0 announced, 1 failed (no such node, no answer), 2 bad usage.";
 

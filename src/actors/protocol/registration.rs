@@ -7,7 +7,8 @@
 use k8s_openapi::api::core::v1::Node;
 use kagero_raft::PeerId;
 use kagero_resource::cache::nodes::{
-    CONTACT, INCARNATION, REGISTRAR, TERMINATION_NOTICE, TerminationNotice, termination_notice_of,
+    CONTACT, INCARNATION, REGISTRAR, TERMINATION_NOTICE, TerminationNotice,
+    announced_termination_of,
 };
 use kagero_resource::{Deletion, ObjectKey, Options, PatchType, Request, ResourceName, Verb};
 use kagero_store::{Revision, View};
@@ -101,7 +102,7 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
 fn inherited_notice(old_node: &Node, contact: &Contact) -> Option<TerminationNotice> {
     let (_, old_contact) = read_registration(old_node)?;
     let boot_of = |contact: &Contact| (contact.machine_id.clone(), contact.boot_id.clone());
-    (boot_of(&old_contact) == boot_of(contact)).then(|| termination_notice_of(old_node))?
+    (boot_of(&old_contact) == boot_of(contact)).then(|| announced_termination_of(old_node))?
 }
 
 /// The write that announces the termination of a node's machine, or withdraws the announcement if `termination_notice`

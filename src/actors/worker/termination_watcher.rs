@@ -2,12 +2,15 @@
 //! the session actor forwards the notice to the leader, and the membership actor gives up this node's leadership. The
 //! leader records the notice in the Node object, where controllers read it and decide what to do. An operator can also
 //! announce a termination (`kagero evict`), but this actor is not involved in that.
+//!
+//! The watcher keeps a termination to itself until it is at most [`DRAIN_PERIOD_MAX`] away.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
 use kagero_env::cloud::{Cloud, CloudError, Notice};
+use kagero_resource::cache::nodes::DRAIN_PERIOD_MAX;
 use tokio::time::Instant;
 
 use super::session::TerminationNotice;
@@ -64,6 +67,8 @@ pub struct TerminationWatcher {
     is_failing: bool,
     /// The cloud has been informed that this node is drained (has no pods left), or that request is in flight.
     is_acknowledged: bool,
+    /// The time of the termination in the cloud's last answer, if it is too far away to act on.
+    distant_deadline: Option<Instant>,
 }
 
 impl TerminationWatcher {
@@ -76,6 +81,7 @@ impl TerminationWatcher {
             request_in_flight: false,
             is_failing: false,
             is_acknowledged: false,
+            distant_deadline: None,
         }
     }
 
@@ -87,6 +93,26 @@ impl TerminationWatcher {
         let (cloud, me) = (self.cloud.clone(), ctx.address());
         let task = async move { me.do_send(NoticePolled(cloud.notice().await)) };
         ctx.spawn(task.into_actor(self));
+    }
+
+    /// Returns the notice, unless it is about a termination that is still far away. Logs each such deadline once.
+    fn unless_distant(&mut self, notice: Option<Notice>) -> Option<Notice> {
+        let previous = self.distant_deadline.take();
+        match notice {
+            Some(Notice::Termination { within }) if within > DRAIN_PERIOD_MAX => {
+                let deadline = Instant::now() + within;
+                self.distant_deadline = Some(deadline);
+                if previous.is_none_or(|old| distance_ms(old, deadline) >= DEADLINE_TOLERANCE_MS) {
+                    tracing::info!(
+                        "this machine will stop in {} minutes; its pods leave {} minutes before that",
+                        within.as_secs() / 60,
+                        DRAIN_PERIOD_MAX.as_secs() / 60
+                    );
+                }
+                None
+            }
+            _ => notice,
+        }
     }
 
     fn announce(&mut self, status: Termination) {
@@ -164,7 +190,7 @@ impl Handler<NoticePolled> for TerminationWatcher {
     fn handle(&mut self, NoticePolled(answer): NoticePolled, ctx: &mut Self::Context) {
         self.request_in_flight = false;
         let notice = match answer {
-            Ok(notice) => notice,
+            Ok(notice) => self.unless_distant(notice),
             Err(error) => {
                 // Keep the last announcement. Log the error only once, and not every second.
                 if !std::mem::replace(&mut self.is_failing, true) {
@@ -355,5 +381,15 @@ mod tests {
             announcements.try_recv().is_err(),
             "the withdrawal should be sent only once"
         );
+        while leave_messages.try_recv().is_ok() {}
+        let deadline = Instant::now() + DRAIN_PERIOD_MAX + Duration::from_secs(8);
+        cloud_state.borrow_mut().response = Ok(Some(Termination::PlannedAt(deadline)));
+        sleep().await;
+        assert!(
+            announcements.try_recv().is_err() && leave_messages.try_recv().is_err(),
+            "a distant termination should have no effect yet"
+        );
+        sleep().await;
+        assert_eq!(announcements.try_recv(), Ok(Some(deadline)));
     }
 }

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kagero_resource::cache::nodes::{TERMINATION_NOTICE, termination_notice_of};
+use kagero_resource::cache::nodes::{
+    TERMINATION_NOTICE, TerminationNotice, announced_termination_of, termination_notice_of,
+};
 use kagero_resource::cache::pods::is_active;
 use kagero_resource::{Cache, Deletion, ObjectKey};
 use rand::RngCore;
@@ -23,7 +25,7 @@ const COMPONENT: &str = "node-eviction-controller";
 /// node was already cordoned by an operator. When the notice is withdrawn, the controller removes only its own cordon.
 pub(crate) const CORDONED_FOR_NOTICE: &str = "kagero.dev/cordoned-for-eviction";
 
-/// Cordons a node when the node gets a termination notice, and removes the cordon when the notice is withdrawn. If an
+/// Cordons a node when its termination notice is in force, and removes the cordon when the notice is withdrawn. If an
 /// operator removes the cordon earlier, the node is not cordoned again. Returns whether a write was added. Other writes
 /// to the node must then wait until the cache shows that write.
 pub(super) fn sync_cordon(
@@ -33,6 +35,9 @@ pub(super) fn sync_cordon(
     entropy: &mut dyn RngCore,
     outcome: &mut Outcome,
 ) -> bool {
+    if bring_into_force(key, node, now, outcome) {
+        return true;
+    }
     let notice = termination_notice_of(node);
     let annotations = node.metadata.annotations.as_ref();
     let has_handled_notice = annotations.is_some_and(|all| all.contains_key(CORDONED_FOR_NOTICE));
@@ -75,7 +80,7 @@ pub(super) fn sync_cordon(
         }
     };
     let mut annotations = json!({ CORDONED_FOR_NOTICE: annotation_value });
-    if notice.is_none() {
+    if announced_termination_of(node).is_none() {
         // The annotation may still hold an outdated notice, which was meant for an earlier process of this node.
         annotations[TERMINATION_NOTICE] = Value::Null;
     }
@@ -90,6 +95,27 @@ pub(super) fn sync_cordon(
     };
     let event = event(source, Level::Normal, event_reason, &message, now, entropy);
     outcome.write_with_event(patch, event);
+    true
+}
+
+/// Brings a notice that was given long ahead into force when its time has come. Returns whether a write was added.
+fn bring_into_force(key: &ObjectKey, node: &Node, now: Timestamp, outcome: &mut Outcome) -> bool {
+    let Some(notice) = announced_termination_of(node).filter(|notice| !notice.is_in_force()) else {
+        return false;
+    };
+    let wait = notice.time_until_drain(now);
+    if !wait.is_zero() {
+        outcome.requeue_within(wait);
+        return false;
+    }
+    let notice = TerminationNotice {
+        since: now,
+        ..notice
+    };
+    let mut metadata = version_precondition(&node.metadata);
+    let annotations = json!({ TERMINATION_NOTICE: notice.encode() });
+    metadata.insert("annotations".into(), annotations);
+    outcome.write(WRITER.patch::<Node>(key, json!({ "metadata": metadata })));
     true
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use jiff::Timestamp;
+use kagero_resource::cache::nodes::DRAIN_PERIOD_MAX;
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -76,8 +77,12 @@ impl Cloud for WithShutdownNotices {
                 let within = within.min(until_shutdown);
                 Ok(Some(Notice::Termination { within }))
             }
-            (_, Some(within)) => Ok(Some(Notice::Termination { within })),
-            (answer, None) => answer,
+            (Ok(None), Some(within)) => Ok(Some(Notice::Termination { within })),
+            (_, Some(within)) if within <= DRAIN_PERIOD_MAX => {
+                Ok(Some(Notice::Termination { within }))
+            }
+            // A distant shutdown must not hide that the machine is at risk now, or that the cloud does not answer.
+            (answer, _) => answer,
         }
     }
 
@@ -133,6 +138,33 @@ mod tests {
         assert!((290..=300).contains(&within.as_secs()), "{within:?}");
         std::fs::remove_file(&file).unwrap();
         assert_eq!(cloud.notice().await, Ok(None));
+    }
+
+    struct AtRisk;
+
+    #[async_trait(?Send)]
+    impl Cloud for AtRisk {
+        async fn notice(&self) -> Result<Option<Notice>, CloudError> {
+            Ok(Some(Notice::AtRisk))
+        }
+
+        async fn instance_status(&self, _: &str, _: &str) -> Result<InstanceStatus, CloudError> {
+            Ok(InstanceStatus::Unknown)
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_near_shutdown_hides_the_clouds_warning() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("scheduled");
+        let clock = Rc::new(SystemClock::new());
+        let cloud = WithShutdownNotices::new(Rc::new(AtRisk), clock.clone(), &file);
+        for (seconds, is_hidden) in [(72_000, false), (60, true)] {
+            let time = clock.wall_time() + Duration::from_secs(seconds);
+            std::fs::write(&file, format!("USEC={}\n", time.as_microsecond())).unwrap();
+            let notice = cloud.notice().await.unwrap().unwrap();
+            assert_eq!(notice != Notice::AtRisk, is_hidden, "{seconds} s");
+        }
     }
 
     #[tokio::test]

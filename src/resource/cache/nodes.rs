@@ -5,6 +5,7 @@
 //! `taints.rs`.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
@@ -22,6 +23,10 @@ pub const REGISTRAR: &str = "system:kagero:node-link";
 /// Annotation: the termination notice of the node's machine, a [`TerminationNotice`] as JSON. Absent if there is none.
 pub const TERMINATION_NOTICE: &str = "kagero.dev/eviction";
 
+/// A node is drained at most this long before its machine stops; until then it works as usual. The time is enough to
+/// pull an image elsewhere, and to move a volume of some GB.
+pub const DRAIN_PERIOD_MAX: Duration = Duration::from_secs(600);
+
 /// The maximum length of a [`TERMINATION_NOTICE`] value, in bytes; longer values are ignored. A real notice has about
 /// 130 bytes. The limit is small because the value is parsed again for each pod of the node.
 const TERMINATION_NOTICE_BYTES_MAX: usize = 512;
@@ -34,7 +39,7 @@ const PLAUSIBLE_SECONDS: std::ops::Range<i64> = 0..32_503_680_000;
 pub struct TerminationNotice {
     /// The incarnation that received the notice. The notice does not apply to later incarnations.
     pub incarnation: String,
-    /// When the notice was given.
+    /// When the notice was given, or when it came into force, if that was later.
     pub since: Timestamp,
     /// When the cloud may shut down the machine.
     pub deadline: Timestamp,
@@ -45,12 +50,29 @@ impl TerminationNotice {
     pub fn encode(&self) -> String {
         serde_json::to_string(self).expect("strings and timestamps always serialize")
     }
+
+    /// Whether the node is to be drained. A notice that was given more than [`DRAIN_PERIOD_MAX`] ahead is not in force
+    /// until the node controller has moved its `since` forward. So readers need no clock, and all of them agree.
+    pub fn is_in_force(&self) -> bool {
+        self.time_until_drain(self.since).is_zero()
+    }
+
+    /// The time from `now` until the node must begin to drain; zero if that moment has come.
+    pub fn time_until_drain(&self, now: Timestamp) -> Duration {
+        let time_left = Duration::try_from(self.deadline.duration_since(now)).unwrap_or_default();
+        time_left.saturating_sub(DRAIN_PERIOD_MAX)
+    }
 }
 
-/// The termination notice of the node's current incarnation. A notice is ignored if it is unreadable or has implausible
-/// times. Any client that may write Nodes can forge a notice, and extreme times could overflow the leader's
-/// calculations.
+/// The node's termination notice, if it [is in force](TerminationNotice::is_in_force).
 pub fn termination_notice_of(node: &Node) -> Option<TerminationNotice> {
+    announced_termination_of(node).filter(TerminationNotice::is_in_force)
+}
+
+/// The termination notice of the node's current incarnation, even if its deadline is far away. A notice is ignored if
+/// it is unreadable or has implausible times. Any client that may write Nodes can forge a notice, and extreme times
+/// could overflow the leader's calculations.
+pub fn announced_termination_of(node: &Node) -> Option<TerminationNotice> {
     let annotations = node.metadata.annotations.as_ref()?;
     let text = annotations.get(TERMINATION_NOTICE)?;
     let text = Some(text).filter(|text| text.len() <= TERMINATION_NOTICE_BYTES_MAX)?;

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use kagero_resource::ObjectKey;
-use kagero_resource::cache::nodes::{INCARNATION, TERMINATION_NOTICE, TerminationNotice};
+use kagero_resource::cache::nodes::{
+    DRAIN_PERIOD_MAX, INCARNATION, TERMINATION_NOTICE, TerminationNotice,
+};
 use serde_json::{Value, json};
 
 use crate::world::{Reconcile, World, template};
@@ -103,6 +105,37 @@ fn a_node_is_cordoned_and_tainted_until_its_notice_is_withdrawn() {
     assert_eq!(taints_and_cordon(&world), (vec![], false));
     let annotations = &world.get("nodes//n1").unwrap()["metadata"]["annotations"];
     assert_eq!(*annotations, json!({INCARNATION: "n1-first"}));
+}
+
+#[test]
+fn a_notice_for_tomorrow_drains_tomorrow() {
+    const DAY: Duration = Duration::from_secs(86_400);
+    let mut world = world(1);
+    let old_pods = world.names::<Pod>();
+    add_notice(&mut world, DAY.as_secs());
+    let node = ObjectKey::new("", "n1");
+    let outcome = NodeLifecycle.reconcile(&world.cache, &node, world.now, &mut world.entropy);
+    let wait = outcome.unwrap().requeue_after.unwrap();
+    assert_eq!(wait + DRAIN_PERIOD_MAX, DAY);
+    world.advance_clock(wait.saturating_sub(Duration::from_secs(1)));
+    world.settle(&CONTROLLERS);
+    assert_eq!(taints_and_cordon(&world), (vec![], false));
+    assert_eq!(world.names::<Pod>(), old_pods);
+    world.advance_clock(Duration::from_secs(1));
+    world.settle(&CONTROLLERS);
+    assert!(taints_and_cordon(&world).1, "the node should be cordoned");
+    assert_eq!(world.names::<Pod>().len(), 2, "expected a replacement");
+}
+
+#[test]
+fn a_postponed_termination_ends_the_drain_until_its_new_time() {
+    let mut world = world(0);
+    add_notice(&mut world, 30);
+    add_notice(&mut world, 3_600);
+    assert_eq!(taints_and_cordon(&world), (vec![], false));
+    world.advance_clock(Duration::from_secs(3_590));
+    world.settle(&CONTROLLERS);
+    assert!(taints_and_cordon(&world).1, "the node should be cordoned");
 }
 
 #[test]
