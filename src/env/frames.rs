@@ -16,6 +16,7 @@ mod outbox;
 mod shape;
 #[cfg(test)]
 mod tests;
+mod versions;
 
 use std::io;
 use std::time::Duration;
@@ -25,11 +26,13 @@ use serde::de::DeserializeOwned;
 pub use backoff::{BACKOFF_MS_MAX, Backoff, FIRST_BACKOFF_MS_MAX};
 pub use budget::{Budget, UNFINISHED_BYTES_MAX};
 pub use hello::{HELLO_BYTES_MAX, HELLO_MS_MAX, read_hello, write_hello};
+pub(crate) use hello::{MAGIC, check_preamble};
 pub use inbox::Inbox;
 pub use outbox::{
     OUTBOX_BYTES_MAX, OUTBOX_MESSAGES_MAX, OUTBOX_READY_BYTES_MAX, Outbox, SendError,
 };
 pub use shape::{MESSAGE_DEPTH_MAX, MESSAGE_VALUES_MAX};
+pub use versions::{Incompatibility, probe_first_version};
 
 use super::network::BoxStream;
 
@@ -55,6 +58,9 @@ const HEARTBEAT_HEADER: u32 = 0;
 
 /// The header of a farewell, the last frame of a connection that is closed in an orderly way.
 const FAREWELL_HEADER: u32 = u32::MAX;
+
+/// The first bytes of a refusal (see `versions.rs`), read as a header.
+const REFUSAL_HEADER: u32 = u32::from_be_bytes([MAGIC[0], MAGIC[1], MAGIC[2], MAGIC[3]]);
 
 /// The timeouts of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,9 +99,12 @@ pub enum ConnectionError {
         /// The limit.
         max: usize,
     },
-    /// The peer uses another protocol, or another version of this protocol.
+    /// The peer uses another protocol.
     #[error("the peer does not speak this protocol")]
     WrongProtocol,
+    /// The peer uses another version of this protocol.
+    #[error(transparent)]
+    Incompatible(Incompatibility),
     /// The node's memory [`Budget`] for partly received messages is used up, and this peer uses more than its share.
     #[error("the peer has too many bytes of unfinished messages")]
     OverBudget,
@@ -120,8 +129,17 @@ impl ConnectionError {
     pub fn is_protocol_error(&self) -> bool {
         matches!(
             self,
-            Self::TooLarge { .. } | Self::WrongProtocol | Self::OverBudget | Self::Decode(_)
+            Self::TooLarge { .. }
+                | Self::WrongProtocol
+                | Self::Incompatible(_)
+                | Self::OverBudget
+                | Self::Decode(_)
         )
+    }
+
+    /// Whether the peer is a Kagero node of an incompatible version.
+    pub fn is_incompatible(&self) -> bool {
+        matches!(self, Self::Incompatible(_))
     }
 }
 

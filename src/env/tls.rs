@@ -31,6 +31,7 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use kagero_trust::ClusterSecret;
 use rustls::pki_types::ServerName;
+use tokio::io::AsyncReadExt;
 use tokio_rustls::{TlsConnector, TlsStream};
 
 pub use client::TlsClient;
@@ -39,6 +40,7 @@ pub use keys::WorkerCredentials;
 
 use super::clock::Clock;
 use super::entropy::Entropy;
+use super::frames::{MAGIC, check_preamble};
 use super::network::{BoxStream, Listener, Network, PeerRole};
 use handshake_listener::{HandshakeFn, HandshakeListener};
 use handshake_stream::accept_tls;
@@ -187,12 +189,18 @@ impl Network for TlsNetwork {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         let listener = self.network.listen(address).await?;
         let (keys, clock) = (self.keys.clone(), self.clock.clone());
-        let handshake_fn: HandshakeFn = Rc::new(move |stream| {
+        let handshake_fn: HandshakeFn = Rc::new(move |mut stream| {
             let config = keys.borrow().node_server.clone();
             let now = SystemTime::from(clock.wall_time());
             let recheck = Recheck::new(&keys, clock.clone(), PeerKind::Node);
             Box::pin(async move {
-                let stream = accept_tls(config, None, stream).await?;
+                let first_byte = stream.read_u8().await?;
+                if first_byte == MAGIC[0] {
+                    let checked = check_preamble(first_byte, &mut stream).await;
+                    checked.map_err(io::Error::other)?;
+                    return Err(io::Error::other("the node there has no cluster secret"));
+                }
+                let stream = accept_tls(config, Some(first_byte), stream).await?;
                 let peer_role = identify_peer(stream.get_ref().1.peer_certificates(), now);
                 Ok((recheck.guard(TlsStream::Server(stream)), None, peer_role))
             })

@@ -14,14 +14,16 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::LocalBoxFuture;
-use kagero_env::frames::{Inbox, Outbox, SendError};
+use kagero_env::frames::{
+    ConnectionError, Inbox, Incompatibility, Outbox, SendError, probe_first_version,
+};
 use kagero_env::network::{Network, PeerRole};
 use kagero_resource::Status;
 use kagero_trust::ClusterSecret;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::dial::{Connection, dial_any_role};
+use super::dial::{Connection, DialError, dial_any_role};
 use super::wire::{Answer, Call, FromDialler, FromListener};
 
 /// The maximum number of calls waiting for one node. Further calls fail at once, because the node is overloaded.
@@ -31,6 +33,9 @@ const CALLS_WAITING_MAX: usize = 4_096;
 const CLEANUP_CALLS_MIN: usize = 64;
 /// While the cluster's secret is being rotated, no call is sent on a connection that is older than this.
 pub const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The `reason` of the refusal by a node of an incompatible version.
+const INCOMPATIBLE_REASON: &str = "IncompatibleVersion";
 
 /// Send a request to the node at an address.
 #[derive(Message)]
@@ -62,6 +67,21 @@ pub enum RpcError {
     /// The request may have been received and executed.
     #[error("no answer: {0}")]
     Lost(String),
+}
+
+impl RpcError {
+    /// Whether a Kagero of an incompatible version answers at the address. That node is alive, and may have a cluster.
+    /// It has not executed the request.
+    pub fn is_incompatible(&self) -> bool {
+        matches!(self, Self::Refused(status) if status.reason == INCOMPATIBLE_REASON)
+    }
+
+    /// The error for calls to an incompatible node. The first one is logged, because most callers just try again.
+    fn incompatible(address: &str, incompatibility: &Incompatibility) -> Self {
+        incompatibility.log_once(address);
+        let message = format!("{address}: {incompatibility}");
+        Self::Refused(Status::new(505, INCOMPATIBLE_REASON, message))
+    }
 }
 
 impl From<SendError> for RpcError {
@@ -183,7 +203,8 @@ struct Answered {
 struct Disconnected {
     address: String,
     attempt: u64,
-    reason: String,
+    /// The error for the calls that have no answer.
+    error: RpcError,
 }
 
 impl RpcClient {
@@ -202,7 +223,12 @@ impl RpcClient {
         let (network, address) = (self.network.clone(), address.to_owned());
         let connecting = async move {
             let result = dial_any_role(network.as_ref(), &address, None).await;
-            let result = result.map_err(|error| format!("cannot reach {address}: {error}"));
+            let result = result.map_err(|error| match error {
+                DialError::Connection(ConnectionError::Incompatible(incompatibility)) => {
+                    RpcError::incompatible(&address, &incompatibility)
+                }
+                error => RpcError::NotSent(format!("cannot reach {address}: {error}")),
+            });
             (address, attempt, result)
         };
         // A connection belongs to this thread and cannot be sent in a message, so the future calls a method instead.
@@ -246,7 +272,7 @@ impl RpcClient {
         &mut self,
         address: String,
         attempt: u64,
-        result: Result<(Connection, PeerRole), String>,
+        result: Result<(Connection, PeerRole), RpcError>,
         ctx: &mut Context<Self>,
     ) {
         let first_id = self.last_call_id + 1;
@@ -255,11 +281,11 @@ impl RpcClient {
         };
         let queued = std::mem::take(&mut channel.queued);
         match result {
-            Err(reason) => {
+            Err(error) => {
                 self.channels.remove(&address);
                 for queued in queued {
                     // The caller may have given up.
-                    let _ = queued.reply.send(Err(RpcError::NotSent(reason.clone())));
+                    let _ = queued.reply.send(Err(error.clone()));
                 }
             }
             Ok(((outbox, inbox), peer_role)) => {
@@ -330,6 +356,10 @@ impl Handler<RpcRequest> for RpcClient {
             let reason = format!("{CALLS_WAITING_MAX} calls wait for {address} already");
             return Box::pin(async { Err(RpcError::NotSent(reason)) });
         }
+        // Without TLS, a node of the first version closes the connection only after dialling has succeeded. Joining
+        // nodes must tell it from a dead node.
+        let may_probe = matches!(call, Call::GetIdentity) && self.network.fingerprint().is_none();
+        let probe_network = may_probe.then(|| self.network.clone());
         self.last_call_id += 1;
         Self::send_or_queue(
             channel,
@@ -341,7 +371,13 @@ impl Handler<RpcRequest> for RpcClient {
             },
         );
         Box::pin(async move {
-            match timeout_at(deadline, answer).await {
+            let answer = timeout_at(deadline, answer).await;
+            if let (Ok(Ok(Err(RpcError::Lost(_)))), Some(network)) = (&answer, probe_network)
+                && let Some(incompatibility) = probe_first_version(&*network, &address).await
+            {
+                return Err(RpcError::incompatible(&address, &incompatibility));
+            }
+            match answer {
                 Ok(Ok(answer)) => answer,
                 Ok(Err(_)) => Err(RpcError::NotSent("the node is stopping".to_owned())),
                 Err(_) => Err(RpcError::Lost(format!("{address} did not answer in time"))),
@@ -357,7 +393,7 @@ async fn forward_answers(
     attempt: u64,
     rpc_client: Addr<RpcClient>,
 ) {
-    let reason = loop {
+    let error = loop {
         match inbox.next().await {
             Some(Ok(FromListener::Answer { id, answer })) => {
                 rpc_client.do_send(Answered {
@@ -367,15 +403,18 @@ async fn forward_answers(
                     answer,
                 });
             }
-            Some(Ok(other)) => break format!("unexpected frame {other:?}"),
-            Some(Err(error)) => break error.to_string(),
-            None => break "connection closed".to_owned(),
+            Some(Ok(other)) => break RpcError::Lost(format!("unexpected frame {other:?}")),
+            Some(Err(ConnectionError::Incompatible(incompatibility))) => {
+                break RpcError::incompatible(&address, &incompatibility);
+            }
+            Some(Err(error)) => break RpcError::Lost(error.to_string()),
+            None => break RpcError::Lost("connection closed".to_owned()),
         }
     };
     rpc_client.do_send(Disconnected {
         address,
         attempt,
-        reason,
+        error,
     });
 }
 
@@ -405,11 +444,11 @@ impl Handler<Answered> for RpcClient {
             let _ = reply.send(trusted);
         } else if channel.peer_role != PeerRole::Member {
             // Disconnect. Otherwise a worker could send unrequested answers, and keep this thread busy decoding them.
-            let reason = "the node sent an answer that matches no call".to_owned();
+            let error = RpcError::Lost("the node sent an answer that matches no call".to_owned());
             ctx.notify(Disconnected {
                 address,
                 attempt,
-                reason,
+                error,
             });
         }
     }
@@ -423,7 +462,7 @@ impl Handler<Disconnected> for RpcClient {
         Disconnected {
             address,
             attempt,
-            reason,
+            error,
         }: Disconnected,
         _: &mut Self::Context,
     ) {
@@ -432,7 +471,7 @@ impl Handler<Disconnected> for RpcClient {
         };
         for (_, reply) in std::mem::take(&mut channel.in_flight) {
             // The caller's deadline may have passed.
-            let _ = reply.send(Err(RpcError::Lost(reason.clone())));
+            let _ = reply.send(Err(error.clone()));
         }
         // Channels to machines that no longer exist must not accumulate.
         if self.draining_channels.remove(&attempt).is_none() {
@@ -443,7 +482,93 @@ impl Handler<Disconnected> for RpcClient {
 
 #[cfg(test)]
 mod tests {
+    use kagero_env::clock::SystemClock;
+    use kagero_env::entropy::Entropy;
+    use kagero_env::frames::{self, read_hello};
+    use kagero_env::network::BoxStream;
+    use kagero_env::testing::network::TestNet;
+    use kagero_env::tls::{ServerNames, TlsNetwork};
+    use serde_json::{Value, json};
+    use tokio::io::AsyncReadExt;
+
     use super::*;
+
+    const ADDRESS: &str = "10.0.0.1:7443";
+
+    /// Serves a connection as release f685bcdf does: it closes the connection at any preamble but its own.
+    async fn first_version(mut stream: BoxStream) {
+        let mut preamble = [0; 8];
+        stream.read_exact(&mut preamble).await.unwrap();
+        if preamble != *b"\xffkagero\x01" {
+            return;
+        }
+        let mut hello = vec![0; stream.read_u32().await.unwrap() as usize];
+        stream.read_exact(&mut hello).await.unwrap();
+        let (outbox, mut inbox) = frames::open::<Value, Value>(stream);
+        let question = inbox.next().await.unwrap().unwrap();
+        assert_eq!(question, json!({"Call": {"id": 1, "call": "Who"}}));
+        outbox.send(&json!({"Answer": {"id": 1}})).unwrap();
+        while let Some(Ok(_)) = inbox.next().await {}
+    }
+
+    async fn later_version(mut stream: BoxStream) {
+        read_hello::<Value>(&mut stream).await.unwrap();
+        Incompatibility::of_messages(1, 7).refuse(&mut stream).await;
+    }
+
+    /// Closes each connection, like a process that is ending. It must not take a probe for a node of another version.
+    async fn same_version(mut stream: BoxStream) {
+        let hello = read_hello::<Value>(&mut stream).await;
+        assert!(!hello.is_err_and(|error| error.is_incompatible()));
+    }
+
+    /// Asks a node for its identity, which must fail. `serve` handles the node's connections.
+    async fn error_from<F: Future<Output = ()>>(
+        serve: impl Fn(BoxStream) -> F,
+        has_secret: bool,
+    ) -> RpcError {
+        let mut network = TestNet::default().network();
+        let mut listener = network.listen(ADDRESS).await.unwrap();
+        if has_secret {
+            let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
+            let (names, clock) = (ServerNames::default(), Rc::new(SystemClock::new()));
+            let tls = TlsNetwork::new(network, &secret, names, clock, Entropy::from_seed(1));
+            network = Rc::new(tls.unwrap());
+        }
+        let answer = RpcClient::new(network).start().send(RpcRequest {
+            address: ADDRESS.to_owned(),
+            call: Call::GetIdentity,
+            deadline: Instant::now() + Duration::from_secs(5),
+        });
+        let node = async {
+            while let Ok((stream, _)) = listener.accept().await {
+                serve(stream).await;
+            }
+        };
+        tokio::select! {
+            answer = answer => answer.unwrap().unwrap_err(),
+            () = node => panic!("the listener has failed"),
+        }
+    }
+
+    #[actix::test]
+    async fn an_incompatible_node_is_told_from_one_that_is_ending() {
+        tokio::time::pause();
+        for (error, version) in [
+            (error_from(first_version, false).await, "version 1 "),
+            (error_from(first_version, true).await, "version 1 "),
+            (error_from(later_version, false).await, "version 2.7 "),
+        ] {
+            assert!(error.is_incompatible(), "{error}");
+            for part in [ADDRESS, version, "this node version 2", "upgrade.md"] {
+                assert!(error.to_string().contains(part), "{error}");
+            }
+        }
+        for has_secret in [false, true] {
+            let error = error_from(same_version, has_secret).await;
+            assert!(!error.is_incompatible(), "{error}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_is_renewed_during_and_after_a_secret_rotation() {

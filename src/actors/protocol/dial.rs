@@ -3,10 +3,14 @@
 //!
 //! A *member* is a node that has the cluster's secret. A *worker* is a less trusted node that joined with a token.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kagero_env::frames::{self, Budget, ConnectionError, Inbox, Outbox, read_hello, write_hello};
+use kagero_env::frames::{
+    self, Budget, Inbox, Outbox, probe_first_version, read_hello, write_hello,
+};
+pub use kagero_env::frames::{ConnectionError, Incompatibility};
 use kagero_env::network::{BoxStream, Network, PeerRole};
 use kagero_raft::PeerId;
 use serde::{Deserialize, Serialize};
@@ -121,7 +125,14 @@ pub async fn dial_any_role(
         Ok::<_, ConnectionError>(((outbox, inbox), peer_role))
     };
     let connected = timeout(Duration::from_millis(DIAL_TIMEOUT_MS), connecting).await;
-    Ok(connected.map_err(|_| DialError::TimedOut)??)
+    let connected = connected.map_err(|_| DialError::TimedOut)?;
+    if matches!(connected, Err(ConnectionError::Gone(kind)) if kind != ErrorKind::ConnectionRefused)
+        && let Some(incompatibility) = probe_first_version(network, address).await
+    {
+        incompatibility.log_once(address);
+        return Err(ConnectionError::Incompatible(incompatibility).into());
+    }
+    Ok(connected?)
 }
 
 /// An incoming connection from another node, after the hello was read.
@@ -146,7 +157,8 @@ pub async fn receive_hello_with_budget(
 ) -> Result<AcceptedConnection, ConnectionError> {
     let hello: Hello = read_hello(&mut stream).await?;
     if hello.protocol != PROTOCOL_VERSION {
-        return Err(ConnectionError::WrongProtocol);
+        let incompatibility = Incompatibility::of_messages(hello.protocol, PROTOCOL_VERSION);
+        return Err(incompatibility.refuse(&mut stream).await);
     }
     let (outbox, inbox) = frames::open_with_budget(stream, budget);
     Ok(AcceptedConnection {
@@ -157,6 +169,12 @@ pub async fn receive_hello_with_budget(
 }
 
 impl DialError {
+    /// Whether a Kagero of an incompatible version answers at the address. Dialling does not wait for the listener, so
+    /// a refusal may also arrive as the first item of the connection's [`Inbox`].
+    pub fn is_incompatible(&self) -> bool {
+        matches!(self, Self::Connection(error) if error.is_incompatible())
+    }
+
     /// Whether the remote machine reported that no process listens at the address.
     pub(crate) fn is_gone(&self) -> bool {
         matches!(self, Self::Connection(error) if error.is_gone())

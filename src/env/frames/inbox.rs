@@ -21,9 +21,10 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use super::budget::ConnectionUsage;
 use super::outbox::{Phase, SharedState};
 use super::shape::count_values;
+use super::versions::read_refusal;
 use super::{
     BoxStream, ConnectionError, FAREWELL_HEADER, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT_HEADER,
-    Timeouts, decode,
+    REFUSAL_HEADER, Timeouts, decode,
 };
 
 /// The maximum number of bytes that are read at once.
@@ -122,6 +123,7 @@ impl<R: DeserializeOwned> Inbox<R> {
             match header {
                 HEARTBEAT_HEADER => self.buffer.advance(HEADER_BYTES),
                 FAREWELL_HEADER => return Ok(Some(Frame::Farewell)),
+                REFUSAL_HEADER => return read_refusal(&self.buffer).map_or(Ok(None), Err),
                 _ if bytes > self.frame_bytes_max => {
                     let max = self.frame_bytes_max;
                     return Err(ConnectionError::TooLarge { bytes, max });

@@ -21,6 +21,7 @@ use tokio_rustls::TlsStream;
 use super::handshake_stream::{HANDSHAKE_RECORD_TYPE, accept_tls};
 use super::recheck::Recheck;
 use crate::connection_limiter::ConnectionLimiter;
+use crate::frames::ConnectionError;
 use crate::network::{BoxStream, Certificate, Listener, PeerRole, Remote};
 
 /// How long a handshake may take.
@@ -216,7 +217,7 @@ impl Listener for HandshakeListener {
                     }
                     match result {
                         Ok((stream, certificate, peer_role)) => return Ok((stream, Remote { address, certificate, peer_role })),
-                        Err(error) => tracing::debug!(%address, %error, "a client did not finish its handshake"),
+                        Err(error) => log_failure(address, &error),
                     }
                 }
                 () = grace_period, if next_address.is_some() => {
@@ -230,6 +231,18 @@ impl Listener for HandshakeListener {
                 }
             }
         }
+    }
+}
+
+/// Logs why a handshake failed.
+fn log_failure(address: SocketAddr, error: &io::Error) {
+    let cause = error
+        .get_ref()
+        .and_then(|cause| cause.downcast_ref::<ConnectionError>());
+    if let Some(ConnectionError::Incompatible(incompatibility)) = cause {
+        incompatibility.log_once(address.ip());
+    } else {
+        tracing::debug!(%address, %error, "a client did not finish its handshake");
     }
 }
 

@@ -41,6 +41,33 @@ async fn http_and_tls_are_refused_as_the_wrong_protocol() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn both_sides_learn_that_their_versions_differ() {
+    in_local_set(async {
+        let (mut listener, dialler) = connected_streams();
+        let mut dialler: BoxStream = Box::new(dialler);
+        let written = crate::frames::hello::write_hello_as(3, &mut dialler, &"it is me").await;
+        written.unwrap();
+        let (outbox, mut inbox): TextConnection = open(dialler);
+        outbox.send(&"a question".to_owned()).unwrap();
+        let at_listener = read_text_hello(&mut listener).await.unwrap_err();
+        let at_dialler = inbox.next().await.unwrap().unwrap_err();
+        for (error, theirs, ours) in [(at_listener, 3, 2), (at_dialler, 2, 3)] {
+            assert!(error.is_incompatible(), "{error}");
+            let text = error.to_string();
+            assert!(
+                text.contains(&format!("it speaks version {theirs} ")),
+                "{text}"
+            );
+            assert!(
+                text.contains(&format!("this node version {ours};")),
+                "{text}"
+            );
+        }
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn handshakes_are_bounded_in_size_and_time() {
     let (mut local, mut peer) = connected_streams();
     let refused = write_hello(&mut local, &"x".repeat(HELLO_BYTES_MAX)).await;
