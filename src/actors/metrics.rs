@@ -33,6 +33,8 @@ pub struct RaftMetrics {
     is_leader: IntGauge,
     leader_changes: IntCounter,
     epoch: IntGauge,
+    /// `epoch` under its former name, for existing dashboards and alerts.
+    generation: IntGauge,
     voters: IntGauge,
     keys: IntGauge,
     revision: IntGauge,
@@ -92,6 +94,10 @@ impl RaftMetrics {
                 "kagero_cluster_epoch",
                 "Epoch of this node's cluster; every recovery and every restore counts it up",
             )?,
+            generation: gauge(
+                "kagero_cluster_generation",
+                "Another name of kagero_cluster_epoch",
+            )?,
             voters: gauge(
                 "kagero_raft_voters",
                 "Voters in this node's newest configuration",
@@ -119,6 +125,7 @@ impl RaftMetrics {
     /// Updates the metrics after a step of the Raft core. `epoch` counts the cluster's recoveries and restores.
     pub(super) fn observe(&self, epoch: u64, status: &Status, view: &View) {
         self.epoch.set(epoch as i64);
+        self.generation.set(epoch as i64);
         self.term.set(status.term as i64);
         self.commit.set(status.commit as i64);
         self.applied.set(status.applied as i64);

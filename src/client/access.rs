@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::rc::Rc;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use kagero_trust::ClusterSecret;
 
 use super::addresses::is_loopback;
@@ -27,14 +27,15 @@ const API_ADDRESS_DEFAULT: &str = "127.0.0.1:6443";
 pub struct Access {
     /// The API's `host:port`.
     pub address: String,
-    /// `None` means plain HTTP. Only nodes without a secret serve plain HTTP, and only on loopback.
+    /// `None` means plain HTTP. Only nodes without a secret serve plain HTTP.
     pub credentials: Option<Credentials>,
 }
 
 impl Access {
     /// Finds the credentials for the API at `host:port`. If a secret is given, the credentials are derived from the
-    /// secret. Otherwise they come from the kubeconfig's current context. There is one exception: for a loopback
-    /// address that is not the context's server, no credentials are used (plain HTTP).
+    /// secret. Otherwise they come from the kubeconfig's current context. No credentials are used (plain HTTP) if there
+    /// is no kubeconfig, or for a loopback address that is not the context's server. A node that needs credentials
+    /// says so in its answer.
     pub async fn for_address(address: &str, secret: Option<&SecretSource>) -> anyhow::Result<Self> {
         let address = address.to_owned();
         if let Some(source) = secret {
@@ -55,7 +56,6 @@ impl Access {
                 })
             }
             Some(Err(error)) if !is_local => Err(error),
-            None if !is_local => bail!("no credentials for {address}: {CREDENTIALS_HINT}"),
             // A missing or unusable kubeconfig must not prevent access to a node on this machine.
             _ => Ok(Self {
                 address,

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::Args;
 use comfy_table::{Table, presets};
+use kagero_actors::protocol::former_names;
 use kagero_actors::protocol::messages::{ClusterStatus, Recover, Recovery, RecoveryMember};
 use tokio::time::{Instant, sleep};
 
@@ -110,7 +111,10 @@ impl RecoverArgs {
 
     fn print(&self, recovery: &Recovery) -> anyhow::Result<()> {
         match self.output {
-            OutputFormat::Json => println!("{}", serde_json::to_string_pretty(recovery)?),
+            OutputFormat::Json => {
+                let json = former_names::with_both_names(recovery);
+                println!("{}", serde_json::to_string_pretty(&json)?);
+            }
             OutputFormat::Table => print!("{}", render(recovery)),
         }
         Ok(())

@@ -13,10 +13,12 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
+use kagero_actors::protocol::errors::NO_CLUSTER;
+use kagero_actors::protocol::former_names;
 use kagero_actors::protocol::messages::{
     ClusterStatus, RecoveryRecord, RestoreRecord, SnapshotStatus, StateQuotaStatus,
 };
-use kagero_resource::cache::nodes::termination_notice_of;
+use kagero_resource::cache::nodes::announced_termination_of;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -81,6 +83,9 @@ struct NodeSummary {
     /// When the node's machine will be taken away; `None` if no eviction was announced.
     #[serde(skip_serializing_if = "Option::is_none")]
     eviction: Option<Timestamp>,
+    /// Whether that time is so near that the node's pods are leaving.
+    #[serde(skip)]
+    is_draining: bool,
     pods: u64,
 }
 
@@ -88,9 +93,12 @@ impl NodeSummary {
     /// The text of the column PLACING: `yes` if the node takes new pods, otherwise `no` with the reason.
     fn placing_text(&self) -> String {
         match (self.eviction, self.schedulable, self.ready) {
-            (Some(deadline), ..) => format!("no: its machine ends at {deadline:.0}"),
-            (None, false, _) => "no: cordoned".to_owned(),
-            (None, true, false) => "no: not ready".to_owned(),
+            (Some(deadline), ..) if self.is_draining => {
+                format!("no: its machine ends at {deadline:.0}")
+            }
+            (_, false, _) => "no: cordoned".to_owned(),
+            (_, true, false) => "no: not ready".to_owned(),
+            (Some(deadline), true, true) => format!("yes; its machine ends at {deadline:.0}"),
             (None, true, true) => "yes".to_owned(),
         }
     }
@@ -107,7 +115,7 @@ impl StatusArgs {
         let overview = result.map_err(|error| {
             // A node answers with 503 (Service Unavailable) while it knows no leader.
             let client_error = error.downcast_ref::<ClientError>();
-            if client_error.and_then(ClientError::code) != Some(503) {
+            if client_error.and_then(ClientError::code) != Some(503) || error.to_string().contains(NO_CLUSTER) {
                 return error;
             }
             anyhow::anyhow!(
@@ -117,7 +125,8 @@ impl StatusArgs {
         let overview = overview.with_context(|| format!("asking {}", client.address()))?;
         match self.output {
             OutputFormat::Json => {
-                crate::output::print(serde_json::to_string_pretty(&overview)? + "\n");
+                let json = former_names::with_both_names(&overview);
+                crate::output::print(serde_json::to_string_pretty(&json)? + "\n");
             }
             OutputFormat::Table => crate::output::print(render(&overview)),
         }
@@ -205,10 +214,12 @@ fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overvie
             .unwrap_or_default()
             .to_owned();
         let parsed_node: Option<Node> = serde_json::from_value(node.clone()).ok();
+        let notice = parsed_node.as_ref().and_then(announced_termination_of);
         NodeSummary {
             ready: is_condition_true(node, "Ready"),
             schedulable: node["spec"]["unschedulable"] != true,
-            eviction: parsed_node.and_then(|node| Some(termination_notice_of(&node)?.deadline)),
+            eviction: notice.as_ref().map(|notice| notice.deadline),
+            is_draining: notice.is_some_and(|notice| notice.is_in_force()),
             pods: count_pods_on(&name),
             name,
         }
@@ -248,6 +259,10 @@ fn render(overview: &Overview) -> String {
         cluster.recovery.as_ref().map(recovery_line),
         cluster.restore.as_deref().map(restore_lines),
         cluster.snapshots.as_deref().map(snapshot_line),
+        cluster
+            .at_risk
+            .as_ref()
+            .map(|loss| format!("lost if all machines stopped now: {loss}\n\n")),
         cluster.quota.as_deref().map(quota_line),
     ];
     for line in lines.iter().flatten() {
@@ -399,6 +414,7 @@ mod tests {
             recovery: None,
             restore: None,
             snapshots: None,
+            at_risk: None,
             quota: None,
             members: vec![member],
         };

@@ -26,6 +26,8 @@ use crate::protocol::node_messages::HeldPod;
 
 /// Annotation of an adopted pod: the epoch in which it was adopted. (Each recovery begins a new epoch.)
 const ADOPTED_ANNOTATION: &str = "kagero.dev/adopted-in-epoch";
+/// The former name of [`ADOPTED_ANNOTATION`], which existing scripts look for.
+const FORMER_ADOPTED_ANNOTATION: &str = "kagero.dev/adopted-in-generation";
 
 /// A lost pod that the leader writes to the store again.
 #[derive(Clone, Debug)]
@@ -106,7 +108,9 @@ fn plan_adoption(
         return Ok(None);
     }
     let annotations = pod.metadata.annotations.get_or_insert_default();
-    annotations.insert(ADOPTED_ANNOTATION.to_owned(), epoch.to_string());
+    for name in [ADOPTED_ANNOTATION, FORMER_ADOPTED_ANNOTATION] {
+        annotations.insert(name.to_owned(), epoch.to_string());
+    }
     pod.spec.get_or_insert_default().node_name = Some(node.to_owned());
     remove_dead_owners(cache, &key.namespace, &mut pod);
     let expected_revision = stored.map_or(0, |stored| revision(stored));
@@ -301,10 +305,9 @@ mod tests {
         let pod = cache.get::<Pod>(&adopted[0].key).unwrap();
         assert_eq!(pod.metadata.uid.as_deref(), Some("uid-lost"));
         assert_eq!(pods::phase(pod), "Running");
-        assert_eq!(
-            pod.metadata.annotations.as_ref().unwrap()[ADOPTED_ANNOTATION],
-            "1"
-        );
+        let annotations = pod.metadata.annotations.as_ref().unwrap();
+        assert_eq!(annotations["kagero.dev/adopted-in-epoch"], "1");
+        assert_eq!(annotations["kagero.dev/adopted-in-generation"], "1");
     }
 
     #[test]

@@ -131,6 +131,7 @@ pub struct ClusterStatus {
     /// Cluster id, 16 hex digits.
     pub cluster_id: String,
     /// The cluster's epoch. The first epoch is 0.
+    #[serde(flatten, with = "super::former_names::epoch")]
     pub epoch: u64,
     /// Current term.
     pub term: u64,
@@ -154,6 +155,9 @@ pub struct ClusterStatus {
     /// How much of its memory quota the cluster's state uses; `None` if the members have no quota.
     #[serde(rename = "room", default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<Box<StateQuotaStatus>>,
+    /// What would be lost if all machines stopped now, in words. `None` from earlier versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_risk: Option<String>,
     /// All members, sorted by name.
     pub members: Vec<MemberStatus>,
 }

@@ -4,7 +4,8 @@
 pub mod client;
 pub mod commit;
 pub mod dial;
-pub(crate) mod errors;
+pub mod errors;
+pub mod former_names;
 pub mod images;
 pub(crate) mod lease;
 pub mod messages;
@@ -12,6 +13,7 @@ pub mod node_messages;
 pub mod recovery;
 pub mod registration;
 pub mod roles;
+pub mod standing;
 pub mod streams;
 pub mod wire;
 pub mod workers;

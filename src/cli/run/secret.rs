@@ -87,8 +87,9 @@ pub struct SecretArgs {
     /// with write access to the object store can forge such a snapshot
     #[arg(long, env = "KAGERO_OPEN_SNAPSHOTS")]
     pub open_snapshots: bool,
-    /// Removed. Still known, so that older configurations get an explanation
-    #[arg(long, env = "KAGERO_INSECURE_LISTEN", hide = true)]
+    /// Allow non-loopback addresses without a secret. DANGEROUS: nothing is encrypted, and anyone who reaches the node,
+    /// including every pod, controls the cluster and its machines. Has no effect with a secret or a token
+    #[arg(long, env = "KAGERO_INSECURE_LISTEN")]
     pub insecure_listen: bool,
     /// The options for OpenID Connect.
     #[command(flatten)]
@@ -96,15 +97,11 @@ pub struct SecretArgs {
 }
 
 impl SecretArgs {
-    /// Checks that a node without a secret or a token listens only on loopback. Each item of `addresses` is a flag's
-    /// name and the address that the flag sets.
+    /// Checks that a node without a secret or a token listens only on loopback, unless `--insecure-listen` is set. Each
+    /// item of `addresses` is a flag's name and the address that the flag sets.
     pub(super) fn check(&self, addresses: [(&str, &str); 2]) -> Result<(), String> {
         if self.insecure_listen {
-            return Err(
-                "--insecure-listen was removed, because all connections are encrypted now: make a secret with \
-                 `kagero secret`, copy it to all nodes, and use --secret FILE instead"
-                    .into(),
-            );
+            return Ok(());
         }
         let is_exposed = |(_, address): &&(&str, &str)| !is_loopback(address);
         match addresses.iter().find(is_exposed) {
@@ -155,6 +152,14 @@ impl RunArgs {
                 secret_from_file.is_none(),
                 "the credential {SECRET_CREDENTIAL} has disappeared"
             );
+            if self.secret.insecure_listen && self.secret.token_file().is_none() {
+                warn!(
+                    "INSECURE: with --insecure-listen and no secret, nothing is encrypted, and ANYONE who reaches {} or {} \
+                     controls the cluster and is root on its machines. Make a secret with `kagero secret`, and use \
+                     --secret FILE on all nodes: see deploy/docs/guides/upgrade.md",
+                    self.api, self.listen
+                );
+            }
             return Ok(());
         };
         let store = source.open()?;

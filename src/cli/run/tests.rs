@@ -79,7 +79,7 @@ fn the_oci_runtime_flag_needs_the_kagero_runtime_and_an_existing_program() {
 }
 
 #[test]
-fn a_node_without_a_secret_may_listen_only_on_loopback() {
+fn a_node_without_a_secret_listens_only_on_loopback_unless_told_otherwise() {
     for non_loopback_flag in ["--api 0.0.0.0:6443", "--listen [::]:7443", "--api n1:1"] {
         let flags = format!("--init {non_loopback_flag}");
         let problem = parse(&flags).unwrap().check().unwrap_err();
@@ -87,9 +87,8 @@ fn a_node_without_a_secret_may_listen_only_on_loopback() {
         assert!(problem.contains("kagero secret"), "{problem}");
         let flags_with_secret = format!("{flags} --secret /etc/kagero/secret");
         assert_eq!(parse(&flags_with_secret).unwrap().check(), Ok(()));
-        let arguments_with_obsolete_flag = parse(&format!("{flags} --insecure-listen")).unwrap();
-        let problem = arguments_with_obsolete_flag.check().unwrap_err();
-        assert!(problem.contains("--secret FILE instead"), "{problem}");
+        let insecure_arguments = parse(&format!("{flags} --insecure-listen")).unwrap();
+        assert_eq!(insecure_arguments.check(), Ok(()));
     }
     let loopback_flags = "--init --api localhost:1 --listen [::1]:0";
     assert_eq!(parse(loopback_flags).unwrap().check(), Ok(()));
