@@ -10,3 +10,5 @@
 pub(crate) mod limit_range;
 pub(crate) mod pod_security;
 pub mod quota;
+
+pub use pod_security::{ENFORCE as POD_SECURITY_LABEL, required_level};

@@ -2,5 +2,6 @@
 //! bootstrap, restore or recovery until the next one.
 
 pub(crate) mod initial_state;
+pub mod migration;
 pub(crate) mod record;
 pub(crate) mod recovery_record;

@@ -89,7 +89,7 @@ impl fmt::Display for VersionedLevel {
 
 /// The namespace label that sets the enforced level. A pod that violates this level is refused. This level applies only
 /// to pods, not to workloads such as Deployments.
-pub(crate) const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
+pub const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
 /// The namespace label that sets the level for warnings. A pod that violates this level causes a warning.
 const WARN: &str = "pod-security.kubernetes.io/warn";
 /// The namespace label that sets the level for audits. In Kubernetes, a violation is recorded in the audit log.
@@ -214,7 +214,7 @@ impl fmt::Display for Violations {
 }
 
 /// The level that a pod needs: `Baseline` if that level allows the pod, else `Privileged`.
-pub(crate) fn required_level(spec: &Value, annotations: &Value) -> Level {
+pub fn required_level(spec: &Value, annotations: &Value) -> Level {
     let versioned_level = VersionedLevel {
         level: Level::Baseline,
         version: Version::default(),
