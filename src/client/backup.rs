@@ -160,7 +160,7 @@ fn decode<T: DeserializeOwned>(
 ) -> anyhow::Result<T> {
     let answer = answer.map_err(|error| match &error {
         ClientError::Refused { code: 403, .. } => {
-            anyhow!("only an administrator of the cluster may use backups: {error}")
+            anyhow!("only an administrator of the cluster may use backups: use --secret FILE, or an administrator's kubeconfig")
         }
         ClientError::Refused { reason, .. } if reason == "NotFound" => {
             anyhow!("this node's version has no `kagero backup`; upgrade it, or ask another node")

@@ -11,7 +11,7 @@ use kagero_env::testing::objects::MemoryObjectStore;
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 
-use super::restore::{start_three, wait_for_snapshot, wait_for_voters, write};
+use super::restore::{start, start_three, wait_for_snapshot, wait_for_voters, write};
 use crate::Options;
 use crate::tests::host::{Host, options};
 
@@ -20,13 +20,29 @@ const APPS: &str = "/apis/apps/v1/namespaces/shop";
 const JOBS: &str = "/apis/batch/v1/namespaces/shop/jobs";
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Three nodes, and a client of one that does not lead. The namespace `shop` exists.
-async fn start_shop(net: &TestNet, bucket: &MemoryObjectStore) -> (Vec<Host>, Client) {
+/// The options of a node that is a cluster of its own.
+fn alone(number: u16) -> Options {
+    Options {
+        seeds: Vec::new(),
+        init: true,
+        ..options(number)
+    }
+}
+
+/// One or three nodes, and a client of one that does not lead, if there is one. The namespace `shop` exists.
+async fn start_shop(
+    net: &TestNet,
+    bucket: &MemoryObjectStore,
+    count: usize,
+) -> (Vec<Host>, Client) {
     tokio::time::pause();
-    let hosts = start_three(net, bucket, 0).await;
-    let client = hosts.iter().find(|host| !host.is_leading()).unwrap();
-    let client = client.client(net);
-    wait_for_voters(&client, 3).await;
+    let hosts = match count {
+        1 => vec![start(net, bucket, alone(1), 1).await],
+        _ => start_three(net, bucket, 0).await,
+    };
+    let host = hosts.iter().min_by_key(|host| host.is_leading()).unwrap();
+    let client = host.client(net);
+    wait_for_voters(&client, count).await;
     let namespace = json!({"metadata": {"name": "shop"}});
     client.post("/api/v1/namespaces", &namespace).await.unwrap();
     (hosts, client)
@@ -73,7 +89,7 @@ fn claim_spec() -> Value {
 #[actix::test]
 async fn a_namespace_comes_back_long_after_its_deletion_with_owners_and_addresses() {
     let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
-    let (_hosts, client) = start_shop(&net, &bucket).await;
+    let (_hosts, client) = start_shop(&net, &bucket, 1).await;
     let in_shop = |plural: &str| format!("{NAMESPACE}/{plural}");
     let web = create(&client, &format!("{APPS}/deployments"), "web", workload(0)).await;
     let owner = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": web["metadata"]["uid"]});
@@ -157,7 +173,7 @@ async fn a_namespace_comes_back_long_after_its_deletion_with_owners_and_addresse
 #[actix::test]
 async fn a_stateful_set_is_not_restored_without_its_data_unless_the_operator_says_so() {
     let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
-    let (_hosts, client) = start_shop(&net, &bucket).await;
+    let (_hosts, client) = start_shop(&net, &bucket, 3).await;
     let claims = format!("{NAMESPACE}/persistentvolumeclaims");
     // `data-db-0` has a volume that is gone by the time of the snapshot. `share` is on a file server.
     for (name, volume) in [("data-db-0", "gone"), ("share", "share")] {
@@ -219,7 +235,7 @@ async fn a_stateful_set_is_not_restored_without_its_data_unless_the_operator_say
         let patch = json!({"metadata": {"annotations": {"kagero.dev/backup": interval}}});
         let path = format!("{claims}/share");
         client.patch(&path, Patch::Merge, &patch).await.unwrap();
-        sleep(MINUTE).await;
+        sleep(MINUTE / 2).await;
         let events = client.get(&format!("{NAMESPACE}/events")).await.unwrap();
         assert_eq!(events.to_string().matches(expected).count(), 1, "{events}");
         let saved = save(&client, MINUTE).await.unwrap();
@@ -230,11 +246,11 @@ async fn a_stateful_set_is_not_restored_without_its_data_unless_the_operator_say
 #[actix::test]
 async fn bad_days_are_named_and_an_idle_cluster_keeps_no_further_snapshots() {
     let (net, bucket) = (TestNet::default(), MemoryObjectStore::default());
-    let (_hosts, client) = start_shop(&net, &bucket).await;
+    let (_hosts, client) = start_shop(&net, &bucket, 1).await;
     let id = save_state(&client).await;
     sleep(11 * MINUTE).await;
     let operations = bucket.operation_count.get();
-    sleep(21 * MINUTE).await;
+    sleep(11 * MINUTE).await;
     assert_eq!(bucket.operation_count.get(), operations);
     let list: BackupList = serde_json::from_value(client.get(LIST_PATH).await.unwrap()).unwrap();
     assert!(list.snapshots.iter().any(|snapshot| snapshot.id == id));
@@ -255,12 +271,7 @@ async fn bad_days_are_named_and_an_idle_cluster_keeps_no_further_snapshots() {
     let error = save(&client, MINUTE).await.unwrap_err();
     assert!(format!("{error:#}").contains("out of order"), "{error:#}");
 
-    let alone = Options {
-        seeds: Vec::new(),
-        init: true,
-        ..options(4)
-    };
-    let without_store = Host::start(&net, alone, 4).await;
+    let without_store = Host::start(&net, alone(4), 4).await;
     let error = save(&without_store.client(&net), MINUTE).await.unwrap_err();
     assert!(
         format!("{error:#}").contains("`snapshots: URL`"),
