@@ -252,6 +252,9 @@ async fn a_majority_that_stopped_together_goes_on_without_the_rest() {
     machines.write("last").await;
     machines.stop(&[1, 2, 3]).await;
     machines.boot(&[2, 3]).await;
+    sleep(Duration::from_secs(10)).await;
+    let answer = machines.client().get(STATUS).await.unwrap_err().to_string();
+    assert!(answer.contains(&peer_address(1)), "{answer}");
     assert!(machines.has("last").await);
     machines.boot(&[1]).await;
     machines.await_ready().await;

@@ -31,19 +31,14 @@ pub(super) struct Reunion {
     pub(super) newest_copy: Option<Position>,
     /// How long all this must hold before the founder begins.
     pub(super) delay: Duration,
+    /// The members and seeds that do not answer, for the operator.
+    pub(super) stragglers: BTreeSet<String>,
     /// Voters that the cloud must first report as gone.
     pub(super) unproven: Vec<ListedNode>,
     /// A majority of the voters stopped cleanly, so the newest copy has every acknowledged write.
     pub(super) is_lossless: bool,
     /// The copies that cannot be read, each with the reason.
     pub(super) unreadable: Vec<String>,
-}
-
-impl Reunion {
-    /// Whether the delay is for members or seeds that do not answer.
-    pub(super) fn waits_for_stragglers(&self) -> bool {
-        self.delay == STRAGGLERS_WAIT
-    }
 }
 
 /// What a node's disk holds, if the node may found a cluster from it.
@@ -126,7 +121,13 @@ pub(super) fn judge(
             .iter()
             .any(|(address, identity)| is_in_place_of(node, address, identity))
     };
-    let is_complete = silent_seeds.is_empty() && members.all().all(is_heard);
+    let silent_members = members.all().filter(|node| !is_heard(node));
+    let silent_members = silent_members.map(|node| node.address.as_str());
+    let stragglers: BTreeSet<String> = silent_members
+        .chain(silent_seeds)
+        .map(str::to_owned)
+        .collect();
+    let is_complete = stragglers.is_empty();
     let delay = if is_complete && members.all().count() == 1 && seeds.len() <= 1 {
         Duration::ZERO
     } else if is_complete || is_forced {
@@ -152,6 +153,7 @@ pub(super) fn judge(
             .filter_map(|(_, memory)| Some(memory.copy?.position))
             .max(),
         delay,
+        stragglers,
         unproven: unproven.into_iter().cloned().collect(),
         is_lossless: !members.voters.is_empty() && members.is_quorum(has_stopped_cleanly),
         unreadable: memories()

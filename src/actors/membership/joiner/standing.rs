@@ -67,10 +67,13 @@ impl Joiner {
                 }
             }
             _ if failure.is_some() => failure.unwrap_or_default().to_owned(),
-            Action::Restore(reunion) if reunion.waits_for_stragglers() => {
-                let seconds = reunion.delay.as_secs();
+            Action::Restore(Reunion {
+                stragglers, delay, ..
+            }) if !stragglers.is_empty() => {
+                let stragglers: Vec<&str> = stragglers.iter().map(String::as_str).collect();
+                let (stragglers, seconds) = (stragglers.join(", "), delay.as_secs());
                 format!(
-                    "it restores the cluster after waiting {seconds} s for the members and seeds that do not answer"
+                    "it waits up to {seconds} s for {stragglers}, and then restores the cluster"
                 )
             }
             _ => "it is forming the cluster".to_owned(),
