@@ -11,12 +11,13 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use kagero_env::objects::{OPERATION_DECRYPT, Objects, ObjectsError};
-use kagero_raft::Position;
-use kagero_store::Store;
+use kagero_raft::{ClusterId, Position};
+use kagero_store::{Store, View};
 
-use crate::archive::{self, FoundSnapshot, Header, ListedNode, SnapshotName};
+use crate::archive::{self, FoundSnapshot, Header, ListedNode, SnapshotName, restore_record};
 use crate::protocol::registration::registered_nodes;
-use crate::protocol::standing::{CopyInfo, Members, Memory, Remembered};
+use crate::protocol::standing::{Backing, CopyInfo, Members, Memory, Remembered};
+use crate::raft::peer::snapshot::encode;
 
 mod changes;
 pub mod keeper;
@@ -105,7 +106,7 @@ impl Disk {
         let disk = Self {
             sequence: Rc::new(Cell::new(sequences.max().unwrap_or(0))),
             memory: Rc::new(RefCell::new(Memory {
-                is_forced: has_init && !had_init,
+                is_forced: has_init && !had_init && remembered.cluster.is_some(),
                 remembered,
                 ..Memory::default()
             })),
@@ -225,7 +226,7 @@ impl Disk {
     }
 
     /// Changes what the node remembers, without writing it. Returns whether it differs.
-    pub(crate) fn change_remembered(&self, change: impl FnOnce(&mut Remembered)) -> bool {
+    fn change_remembered(&self, change: impl FnOnce(&mut Remembered)) -> bool {
         let mut memory = self.memory.borrow_mut();
         let before = memory.remembered.clone();
         change(&mut memory.remembered);
@@ -233,7 +234,7 @@ impl Disk {
     }
 
     /// Writes what the node remembers.
-    pub(crate) async fn write_remembered(&self) -> Result<(), ObjectsError> {
+    async fn write_remembered(&self) -> Result<(), ObjectsError> {
         let content = serde_json::to_vec_pretty(&self.memory.borrow().remembered);
         let content = content.expect("the record has only string keys");
         let name = format!("{MEMBERS_FOLDER}{:020}.json", self.next_sequence());
@@ -241,6 +242,58 @@ impl Disk {
         self.remove_old(list(&*self.objects, MEMBERS_FOLDER).await, FILES_KEPT)
             .await;
         Ok(())
+    }
+
+    /// Backs a founder at once, unless this node's backing is no longer `replaces`. The future ends when that is written.
+    pub(crate) fn back(
+        &self,
+        replaces: Option<&Backing>,
+        backing: Backing,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        if self.memory.borrow().remembered.backing.as_ref() != replaces {
+            return None;
+        }
+        let has_changed = self.change_remembered(|remembered| remembered.backing = Some(backing));
+        let disk = self.clone();
+        Some(async move {
+            // A full disk must not keep the cluster down. The backing then holds only as long as this process.
+            if has_changed && let Err(error) = disk.write_remembered().await {
+                tracing::warn!(%error, "cannot record who restores the cluster");
+            }
+        })
+    }
+
+    /// If `view`'s epoch was restored from an older state than the copy with which this process started, stores that copy
+    /// under its name in an archive, which is never removed. Returns its path then.
+    async fn preserve_if_ahead(
+        &self,
+        cluster: ClusterId,
+        view: &View,
+    ) -> Result<Option<String>, ObjectsError> {
+        let own = self.memory.borrow().copy.map(|copy| copy.position);
+        let source = restore_record::find(view, cluster.epoch).map(|record| Position {
+            epoch: record.from_epoch,
+            term: record.last_term,
+            index: record.last_index,
+        });
+        let is_ahead =
+            |own: Position| own.epoch < cluster.epoch && source.is_some_and(|source| own > source);
+        let mut preserved = None;
+        if own.is_some_and(is_ahead)
+            && let (Some(copy), _) = self.read_newest_copy().await?
+            && copy.header.cluster == cluster.id
+        {
+            let (path, body) = (
+                copy.header.name().path(),
+                encode(copy.store.snapshot()).await,
+            );
+            self.objects
+                .create(&path, archive::encode(&copy.header, body))
+                .await?;
+            preserved = Some(format!("{}/{path}", self.url()));
+        }
+        self.memory.borrow_mut().copy = None;
+        Ok(preserved)
     }
 
     /// Writes a copy. Copies of another cluster, to which this machine once belonged, stay.

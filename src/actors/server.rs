@@ -190,7 +190,9 @@ fn has_slot(peer_role: &PeerRole, free_slots: usize) -> bool {
 /// Logs why a connection ended. Disconnects are normal, but invalid data indicates another version, or a client that is
 /// not a Kagero node.
 fn log_disconnect(error: &ConnectionError, address: SocketAddr) {
-    if error.is_protocol_error() {
+    if let ConnectionError::Incompatible(incompatibility) = error {
+        incompatibility.log_once(address.ip());
+    } else if error.is_protocol_error() {
         tracing::warn!(%address, %error, "closed a connection to the peer port: it sent data that no node of this version sends");
     } else {
         tracing::debug!(%address, %error, "a connection to the peer port ended");
@@ -514,12 +516,14 @@ impl PeerRouter {
         let members = view_if_leading.map(|view| &view.soft_state.configuration.contacts);
         let mut standing = self.joiner.send(GetStanding).await.map_err(stopping)?;
         standing.memory = standing.memory.filter(|_| cluster.is_none());
+        let memory = standing.memory.as_ref().filter(|_| self.contact.may_vote);
+        let has_cluster_on_disk = memory.is_some_and(|memory| memory.remembered.members.is_some());
         Ok(Identity {
             standing: Some(Box::new(standing)),
             id: self.id,
             contact: self.contact.clone(),
             cluster,
-            contacted_by_leader,
+            contacted_by_leader: contacted_by_leader || has_cluster_on_disk,
             is_bootstrapping,
             leader: leader.or(session.map(|session| session.address)),
             members: members.into_iter().flatten().map(|(id, _)| *id).collect(),

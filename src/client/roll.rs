@@ -39,7 +39,15 @@ still runs after two minutes. No node is processed while its restart could cost 
 Exit codes: 0 all nodes are done, 1 refused, failed or interrupted (the other nodes are untouched), 2 bad usage.";
 
 /// The words of a command that stop the whole machine.
-const REBOOT_WORDS: [&str; 5] = ["reboot", "shutdown", "poweroff", "halt", "kexec"];
+const REBOOT_WORDS: [&str; 7] = [
+    "reboot",
+    "reboot-instances",
+    "soft-reboot",
+    "shutdown",
+    "poweroff",
+    "halt",
+    "kexec",
+];
 /// How long a node's pods may take to move to other nodes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node may take to come back: a reboot of a physical machine takes some minutes.

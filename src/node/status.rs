@@ -49,6 +49,8 @@ impl StatusReporter {
                     .count()
             });
         let own = self.keeper.map(|keeper| keeper.status.borrow().clone());
+        // A leader of release 51897ac5 drops `keeps_copy` from the contacts that it admits.
+        let keepers = keepers.max(usize::from(own.is_some()));
         status.at_risk = Some(risk::describe(
             own.as_ref(),
             keepers,

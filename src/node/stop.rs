@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kagero_actors::archive::Header;
 use kagero_actors::membership::hand_over::hand_over;
 use kagero_actors::membership::joiner::standing::BeginStop;
 use kagero_actors::raft::peer::snapshot::encode;
@@ -91,7 +92,7 @@ impl Node {
                 .ensure_ownership(copy.cluster)
                 .await
                 .map_err(|error| error.to_string())?;
-            let header = copy.header(owner.clock.wall_time(), &owner.contact.name);
+            let header = Header::of(&copy, owner.clock.wall_time(), &owner.contact.name);
             let body = encode(copy.snapshot).await;
             owner
                 .archive

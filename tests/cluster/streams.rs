@@ -325,7 +325,7 @@ fn an_operator_survives_the_loss_of_the_leader() {
     let program = Path::new(KAGERO)
         .with_file_name("examples")
         .join("operator");
-    let hint = "run `cargo build -p examples --example operator`, or all tests with --workspace";
+    let hint = "run `tests/run examples`, or `cargo build -p examples --example operator`";
     assert!(program.exists(), "{} is missing: {hint}", program.display());
     let dev = Dev::start(3, "process");
     let operator = Command::new(program)

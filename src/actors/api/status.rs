@@ -40,6 +40,7 @@ pub(super) fn describe_cluster(
         recovery: recovery_record::find(view, cluster.epoch),
         restore: archive::restore_record::find(view, cluster.epoch).map(Box::new),
         snapshots: None,
+        at_risk: None,
         // Each member has a quota for the memory of the cluster's state. The smallest quota applies to all.
         quota: SmallestQuota::of(&raft_status.configuration.contacts).map(|smallest| {
             Box::new(StateQuotaStatus {

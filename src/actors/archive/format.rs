@@ -8,9 +8,12 @@
 //! format neither compresses nor encrypts, because those are tasks of the object store.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use jiff::Timestamp;
 use kagero_raft::{ClusterId, Index, Term};
 use kagero_store::{RestoreError, Revision, checksum};
 use serde::{Deserialize, Serialize};
+
+use crate::raft::peer::state_copy::StateCopy;
 
 /// Folder of the snapshots.
 pub(super) const FOLDER: &str = "snapshots/";
@@ -74,6 +77,19 @@ pub enum SnapshotError {
 }
 
 impl Header {
+    /// The header with which `node` saves `copy` at `time`.
+    pub fn of(copy: &StateCopy, time: Timestamp, node: &str) -> Self {
+        Self {
+            cluster: copy.cluster.id,
+            epoch: copy.cluster.epoch,
+            term: copy.term,
+            index: copy.index,
+            revision: copy.snapshot.view().revision(),
+            time_ms: time.as_millisecond(),
+            node: node.to_owned(),
+        }
+    }
+
     /// The snapshot's name.
     pub fn name(&self) -> SnapshotName {
         SnapshotName {

@@ -13,6 +13,7 @@ use kagero_store::View;
 use serde::{Deserialize, Serialize};
 
 use super::super::protocol::registration::registered_nodes;
+pub use super::super::protocol::standing::ListedNode;
 use super::super::protocol::wire::Contact;
 use super::format::SnapshotName;
 
@@ -42,40 +43,6 @@ pub struct NodeList {
     pub node: String,
     /// The nodes, by incarnation id (the id of one run of a node's process).
     pub nodes: BTreeMap<String, ListedNode>,
-}
-
-/// One node in a [`NodeList`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ListedNode {
-    /// Its name.
-    pub name: String,
-    /// Its peer address.
-    pub address: String,
-    /// The id of the node's machine. Empty in lists that earlier versions of Kagero wrote.
-    #[serde(default)]
-    pub machine_id: String,
-    /// The machine's boot id, which changes at each reboot.
-    #[serde(default)]
-    pub boot_id: String,
-}
-
-impl From<Contact> for ListedNode {
-    fn from(contact: Contact) -> Self {
-        let Contact {
-            name,
-            address,
-            machine_id,
-            boot_id,
-            ..
-        } = contact;
-        Self {
-            name,
-            address,
-            machine_id,
-            boot_id,
-        }
-    }
 }
 
 /// A node list's name, which has the same parts as a snapshot's name. Names are ordered from the oldest list to the

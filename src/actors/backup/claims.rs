@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kagero_control::volumes::found::FoundFolder;
 use kagero_resource::cache::storage::{FOLLOW_PODS, annotation, folder_node, volume_name};
 use kagero_store::View;
 use serde_json::Value;
@@ -78,6 +79,18 @@ pub(super) fn source<'a>(
         }
     } else if read_volume(saved, name).is_some_and(|volume| folder_node(&volume).is_none()) {
         return Source::Outside(name.to_owned());
+    }
+    let announcements = live.range("persistentvolumes//found-");
+    let mut found = announcements
+        .filter_map(|(_, record)| FoundFolder::of(&serde_json::from_slice(&record.value).ok()?));
+    if let Some(found) = found.find(|found| Some(&found.claim_uid) == meta.uid.as_ref()) {
+        return Source::Lost(format!(
+            "folder {} on node {} has newer data than any backup, and the restored claim will ask whether to use it; to use \
+             a backup instead, first delete the PersistentVolume {}",
+            found.folder,
+            found.node,
+            found.volume_name()
+        ));
     }
     if let Some(backup) = fitting_backup(meta, backups) {
         return Source::Backup(backup);

@@ -28,9 +28,14 @@ use super::schedule::Schedule;
 use super::{INTERVAL, NO_STORE, Reporter, open_request};
 use crate::archive::Archive;
 use crate::replica::{Objects, Replica};
+use crate::worker::folders::ensure_current;
 
 /// The longest time for which pods are frozen. Enough to pack some ten GB.
 const FREEZE_TIME_MAX: Duration = Duration::from_secs(300);
+/// How the error begins if that time is not enough.
+const TOO_SLOW: &str = "packing it would freeze its pods for more than";
+/// How often the state is checked for frozen pods that must stop.
+const ENDING_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a volume is packed, if each time a container starts meanwhile.
 const PACK_ATTEMPTS_MAX: usize = 3;
 /// The pause after a failed backup, unless the interval is shorter. Each failure gives an Event.
@@ -115,6 +120,27 @@ struct Newest {
 }
 
 impl Newest {
+    /// Waits until the pod of one of these containers is being deleted. A frozen pod could not stop in good order.
+    async fn ending_of(&self, containers: &[ContainerRecord]) {
+        let is_ending = |view: &View, container: &ContainerRecord| {
+            let record = view.get(&format!(
+                "pods/{}/{}",
+                container.pod.namespace, container.pod.name
+            ));
+            record.is_some_and(|record| {
+                memchr::memmem::find(&record.value, b"\"deletionTimestamp\":").is_some()
+            })
+        };
+        let has_ending = |view: &View| {
+            containers
+                .iter()
+                .any(|container| is_ending(view, container))
+        };
+        while !self.view.borrow().as_ref().is_some_and(has_ending) {
+            tokio::time::sleep(ENDING_POLL_INTERVAL).await;
+        }
+    }
+
     /// Waits until the volume is being deleted or moved. Its pods must be able to stop then, and its folder may
     /// already be partly removed.
     async fn loss_of(&self, target: &Target) {
@@ -208,7 +234,13 @@ impl VolumeBackups {
             let kind = "PersistentVolumeClaim";
             reporter.event(kind, claim, Level::Warning, "BackupFailed", &message);
             let interval = schedule.as_ref().map_or(RETRY_DELAY, |one| one.interval);
-            let retry = reporter.clock.wall_time() + interval.min(RETRY_DELAY);
+            // The next attempt would freeze the pods as long again.
+            let delay = if error.starts_with(TOO_SLOW) {
+                interval
+            } else {
+                interval.min(RETRY_DELAY)
+            };
+            let retry = reporter.clock.wall_time() + delay;
             (schedule.clone(), retry)
         });
         if let Some(request) = request {
@@ -243,6 +275,9 @@ impl VolumeBackups {
         if !is_requested && now < schedule.next(target.created, progress.last) {
             return Ok(None);
         }
+        // No pod is frozen for a store that does not answer.
+        let listed = archive.backups_of_claim(target.id()).await;
+        listed.map_err(|error| error.to_string())?;
         let (packed, frozen_for) = tokio::select! {
             biased;
             () = newest.loss_of(target) => return Err("it was deleted or moved meanwhile".to_owned()),
@@ -276,6 +311,8 @@ impl VolumeBackups {
         else {
             return Err(format!("its folder {} is missing", path.display()));
         };
+        // Backups of an older copy would push the good ones out.
+        ensure_current(&*self.runtime, folder).await?;
         for _ in 0..PACK_ATTEMPTS_MAX {
             let writers = self.writers(target, newest).await?;
             let running: Vec<_> = writers
@@ -287,7 +324,11 @@ impl VolumeBackups {
             let pack_frozen = async {
                 let frozen = self.runtime.freeze(&running).await;
                 let _frozen = frozen.map_err(|error| error.to_string())?;
-                let packed = spool(dir, store.pack_folder(folder)).await;
+                let packed = tokio::select! {
+                    biased;
+                    () = newest.ending_of(&running) => return Err("a pod that uses it is stopping".to_owned()),
+                    packed = spool(dir, store.pack_folder(folder)) => packed,
+                };
                 // A new container was not frozen. It may also be the reason why packing has failed.
                 let is_known = |now: &ContainerRecord| {
                     let before = writers.iter().find(|before| before.id == now.id);
@@ -299,7 +340,7 @@ impl VolumeBackups {
             };
             let packed = timeout(FREEZE_TIME_MAX, pack_frozen).await.map_err(|_| {
                 let seconds = FREEZE_TIME_MAX.as_secs();
-                format!("packing it would freeze its pods for more than {seconds} s; use the application's own backup")
+                format!("{TOO_SLOW} {seconds} s; use the application's own backup")
             })?;
             if let Some(packed) = packed? {
                 return Ok((packed, start.elapsed()));

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Disk;
 use super::changes::{Urgency, urgency};
+use crate::archive::Header;
 use crate::membership::joiner::apis::FindReplicas;
 use crate::protocol::messages::Submit;
 use crate::protocol::standing::{Members, Remembered};
@@ -186,7 +187,7 @@ impl Keeper {
         self.disk.remember(change).await
     }
 
-    async fn keep_copies(mut self) {
+    async fn keep_copies(self) {
         let mut written: Option<Written> = None;
         let mut compared: Option<View> = None;
         let mut need = Urgency::None;
@@ -250,7 +251,17 @@ impl Keeper {
 
     async fn write_copy(&self, copy: StateCopy, is_final: bool) -> Result<(), ObjectsError> {
         let sequence = self.disk.next_sequence();
-        let header = copy.header(self.clock.wall_time(), &self.node);
+        if let Some(path) = self
+            .disk
+            .preserve_if_ahead(copy.cluster, copy.snapshot.view())
+            .await?
+        {
+            let message = format!(
+                "this node had a newer state than the one from which the cluster was restored without it. It is kept as {path}"
+            );
+            self.warn("NewerSnapshotFound", &message);
+        }
+        let header = Header::of(&copy, self.clock.wall_time(), &self.node);
         let body = encode(copy.snapshot).await;
         self.disk
             .write_copy(sequence, &header, body, is_final)
@@ -258,7 +269,7 @@ impl Keeper {
     }
 
     /// Shows a failure in the status, and the first one of a series also in the log and as an Event.
-    fn report(&mut self, error: &ObjectsError) {
+    fn report(&self, error: &ObjectsError) {
         let message = format!(
             "{error}. The last good copy stays, and is getting old: make room on that disk, or repair it"
         );
@@ -271,6 +282,11 @@ impl Keeper {
         {
             return;
         }
+        self.warn("LocalSnapshotFailed", &message);
+    }
+
+    /// Writes to the log, and an Event about this node.
+    fn warn(&self, reason: &str, message: &str) {
         tracing::error!("{message}");
         let meta = ObjectMeta {
             name: Some(self.node.clone()),
@@ -282,15 +298,8 @@ impl Keeper {
             kind: "Node",
             meta: &meta,
         };
-        let (now, reason) = (self.clock.wall_time(), "LocalSnapshotFailed");
-        let event = event(
-            source,
-            Level::Warning,
-            reason,
-            &message,
-            now,
-            &mut self.entropy,
-        );
+        let (now, mut entropy) = (self.clock.wall_time(), self.entropy.clone());
+        let event = event(source, Level::Warning, reason, message, now, &mut entropy);
         self.submit.do_send(Submit(vec![event]));
     }
 }

@@ -16,7 +16,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_control::volumes::found::FoundFolder;
+use kagero_control::volumes::found::{self, FoundFolder};
 use kagero_control::volumes::local_path::{should_provision, volume_name};
 use kagero_control::{EventSource, Level, event};
 use kagero_resource::cache::ingresses::SERVES_INGRESS;
@@ -37,6 +37,10 @@ use super::selection::{CLAIMS_PREFIX, VOLUMES_PREFIX};
 use crate::backup;
 use crate::membership::workers::owns_node_name;
 
+/// The longest path that Linux accepts.
+const PATH_BYTES_MAX: usize = 4_096;
+/// The most found folders of one worker: more than it has pods, and too few to fill the state.
+const FOUND_FOLDERS_MAX: usize = 256;
 const WRITER: Writer = Writer {
     user: "system:kagero:worker",
 };
@@ -251,9 +255,11 @@ fn new_volume(view: &View, node: &str, object: &Value, now: Timestamp) -> Result
     // A trusted machine may later get the worker's name, and must not mount its own system's folders then.
     let path = text(&spec["local"]["path"]);
     require(
-        path.rsplit('/')
-            .next()
-            .is_some_and(|folder| folder.starts_with("pvc-")),
+        path.len() <= PATH_BYTES_MAX
+            && path
+                .rsplit('/')
+                .next()
+                .is_some_and(|folder| folder.starts_with("pvc-")),
         "create a volume whose path is not a volume's folder",
     )?;
     require(
@@ -266,6 +272,17 @@ fn new_volume(view: &View, node: &str, object: &Value, now: Timestamp) -> Result
         check_new_volume(&claim, node, object)?;
         return Ok(WRITER.create(ResourceName::of::<PersistentVolume>(), "", object.clone()));
     }
+    let (prefix, suffix) = (
+        format!("{VOLUMES_PREFIX}/{}", found::NAME_PREFIX),
+        format!("-{node}"),
+    );
+    let announced = view
+        .range(&prefix)
+        .filter(|(key, _)| key.ends_with(&suffix));
+    require(
+        announced.count() < FOUND_FOLDERS_MAX,
+        "announce any more found folders",
+    )?;
     let volume = PersistentVolume::deserialize(object).ok();
     let found = volume
         .as_ref()

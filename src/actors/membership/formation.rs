@@ -49,7 +49,12 @@ pub(super) async fn try_ask_identity(
     address: &str,
 ) -> Result<Identity, RpcError> {
     match call(rpc_client, address, Call::GetIdentity).await {
-        Ok(Answer::Identity(identity)) => Ok(identity),
+        Ok(Answer::Identity(mut identity)) => {
+            if let Some(standing) = &identity.standing {
+                identity.contacted_by_leader = standing.is_called;
+            }
+            Ok(identity)
+        }
         Ok(other) => {
             tracing::warn!(address, ?other, "a seed sent the wrong kind of answer");
             Err(RpcError::Lost(

@@ -306,14 +306,28 @@ impl Joiner {
                 .as_ref()
                 .map(|disk| disk.memory().remembered)
                 .unwrap_or_default(),
-            address: self.config.contact.address.clone(),
+            own: Identity {
+                id: self.config.id,
+                contact: self.config.contact.clone(),
+                cluster: self.cluster(),
+                leader: None,
+                members: Vec::new(),
+                contacted_by_leader: self.contacting_leader().is_some(),
+                is_bootstrapping: false,
+                api_addresses: Vec::new(),
+                peer_addresses: Vec::new(),
+                standing: Some(Box::new(self.standing())),
+            },
         }
     }
 
     /// What to do about a cluster that the disks remember. `None` if none does, or if a cluster is running.
     fn action_for_memories(&self, identities: &BTreeMap<String, Identity>) -> Option<Action> {
         let own = self.disk.as_ref().map(Disk::memory);
-        if let Some(reason) = own.and_then(|own| reunion::replaced_cluster(&own, identities)) {
+        if let Some(reason) = own
+            .as_ref()
+            .and_then(|own| reunion::other_cluster(own, identities))
+        {
             return Some(Action::Refuse(reason));
         }
         let is_running =
@@ -330,7 +344,13 @@ impl Joiner {
             .restore_state
             .as_ref()
             .is_some_and(RestoreState::has_archive);
-        let verdict = reunion::judge(identities, seeds, self.config.id, has_archive)?;
+        let Some(verdict) = reunion::judge(identities, seeds, self.config.id, has_archive) else {
+            // Without an archive, the new cluster would be empty.
+            let own = own.as_ref().filter(|_| self.config.contact.may_vote);
+            let own = own.map(|own| (&*self.config.contact.name, own));
+            let reason = reunion::members_are_silent(own, identities).filter(|_| !has_archive);
+            return reason.map(Action::Refuse);
+        };
         if self.is_leader_calling(identities)
             || self.other_bootstrappers(identities).next().is_some()
         {

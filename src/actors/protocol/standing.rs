@@ -7,7 +7,6 @@ use kagero_raft::{Configuration, PeerId, Position};
 use serde::{Deserialize, Serialize};
 
 use super::wire::Contact;
-use crate::archive::ListedNode;
 
 /// Where a process stands between its start and its end.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +16,9 @@ pub struct Standing {
     pub is_stopping: bool,
     /// Why it is in no cluster; empty if it is in one.
     pub waits_for: String,
+    /// The true value of `Identity::contacted_by_leader`. A node that has a cluster on its disk always sets that field,
+    /// so that a node of an earlier version forms no empty cluster beside it.
+    pub is_called: bool,
     /// `None` if it is in a cluster, or keeps nothing on its disk.
     pub memory: Option<Memory>,
 }
@@ -66,6 +68,40 @@ pub struct Members {
     pub outgoing: Vec<ListedNode>,
     /// The standbys.
     pub learners: Vec<ListedNode>,
+}
+
+/// A node, as the disks and the archive list it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ListedNode {
+    /// Its name.
+    pub name: String,
+    /// Its peer address.
+    pub address: String,
+    /// The id of the node's machine. Empty in lists that earlier versions of Kagero wrote.
+    #[serde(default)]
+    pub machine_id: String,
+    /// The machine's boot id, which changes at each reboot.
+    #[serde(default)]
+    pub boot_id: String,
+}
+
+impl From<Contact> for ListedNode {
+    fn from(contact: Contact) -> Self {
+        let Contact {
+            name,
+            address,
+            machine_id,
+            boot_id,
+            ..
+        } = contact;
+        Self {
+            name,
+            address,
+            machine_id,
+            boot_id,
+        }
+    }
 }
 
 /// One copy of the state.

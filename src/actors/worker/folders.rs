@@ -69,6 +69,19 @@ pub fn start(deps: Dependencies, mut replica: Replica) -> Rc<dyn Fn() -> bool> {
     })
 }
 
+/// Fails, with the reason, if the record of this folder says that it may be an older copy.
+pub(crate) async fn ensure_current(
+    runtime: &dyn kagero_env::runtime::ContainerRuntime,
+    folder: &str,
+) -> Result<(), String> {
+    let catalog = catalog::Catalog::new(runtime);
+    catalog.load().await?;
+    let objection = catalog
+        .get(folder)
+        .and_then(|record| record.objection(folder));
+    objection.map_or(Ok(()), Err)
+}
+
 /// Like [`start`], as an actor that needs no [`Replica`]. It works only while the node is a member of the Raft group.
 pub struct FolderProvisioner(pub Dependencies);
 

@@ -189,8 +189,15 @@ impl Handler<NoticePolled> for TerminationWatcher {
 
     fn handle(&mut self, NoticePolled(answer): NoticePolled, ctx: &mut Self::Context) {
         self.request_in_flight = false;
+        let remaining = self
+            .distant_deadline
+            .map(|deadline| deadline.saturating_duration_since(Instant::now()));
         let notice = match answer {
             Ok(notice) => self.unless_distant(notice),
+            // A known deadline holds although the cloud no longer answers.
+            Err(_) if remaining.is_some_and(|within| within <= DRAIN_PERIOD_MAX) => {
+                self.unless_distant(remaining.map(|within| Notice::Termination { within }))
+            }
             Err(error) => {
                 // Keep the last announcement. Log the error only once, and not every second.
                 if !std::mem::replace(&mut self.is_failing, true) {

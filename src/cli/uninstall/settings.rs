@@ -27,8 +27,7 @@ const DIRECTORY_SETTINGS: [(&str, &str); 4] = [
     ("KAGERO_IMAGE_DIR=", "--image-dir"),
 ];
 /// The node's folders whose entries all have generated names (see [`is_generated_name`]).
-const FOLDERS_WITH_GENERATED_NAMES: [&str; 5] =
-    ["configurations", "layers", "pods", "storage", "users"];
+const FOLDERS_WITH_GENERATED_NAMES: [&str; 4] = ["configurations", "layers", "pods", "users"];
 /// The entries that a node creates directly in its directories. Only their names are checked, not their content.
 const NODE_FILES: [&str; 5] = ["images.json", "leases", "leases.tmp", "locks", "pod-range"];
 /// The folder with the state of Kagero's own container runtime. `RUNTIME_FOLDER_ENTRIES` lists the names in that folder.
@@ -143,6 +142,7 @@ fn is_made_by_node(path: &Path, name: &str) -> io::Result<bool> {
         _ if name.split('.').next() == Some(local_snapshots::FOLDER) => {
             |name| ["members", "snapshots"].contains(&name)
         }
+        "storage" => |name| name == ".records" || is_generated_name(name),
         _ if FOLDERS_WITH_GENERATED_NAMES.contains(&name) => is_generated_name,
         _ => return Ok(NODE_FILES.contains(&name)),
     };

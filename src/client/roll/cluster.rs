@@ -123,7 +123,11 @@ impl Cluster {
         };
         let client = self.client_of(&node.api).ok()?;
         match client.with_timeout(NODE_TIMEOUT).text("/readyz").await {
-            Err(error @ ClientError::Refused { code: 500, .. }) => Some(error.to_string()),
+            Err(
+                error @ ClientError::Refused {
+                    code: 500 | 503, ..
+                },
+            ) => Some(error.to_string()),
             _ => None,
         }
     }

@@ -44,7 +44,14 @@ pub(super) fn problem(
         return None;
     }
     let name = &node.name;
-    let is_other = |member: &MemberStatus| member.name != *name && member.silent_ms < SILENT_MS_MAX;
+    // A standby that still receives the state has matched no entry.
+    let is_other = |member: &MemberStatus| {
+        let has_state = member.lag == 0 || member.matched > 0;
+        member.name != *name
+            && member.silent_ms < SILENT_MS_MAX
+            && has_state
+            && !has_restarted(member)
+    };
     if status.members.iter().any(is_other) {
         let hands_over = |voter: &MemberStatus| node_of(voter).is_some_and(|node| node.hands_over);
         let earlier = &alive_voters.iter().find(|voter| !hands_over(voter))?.name;

@@ -59,7 +59,13 @@ impl<'a> ClaimReconciler<'a> {
                 candidates.push((announcement, found));
             }
         }
-        candidates.sort_by_key(|(_, found)| std::cmp::Reverse(found.generation));
+        // A worker may announce a folder with the name of a trusted node's, which the operator then chooses.
+        candidates.sort_by_key(|(_, found)| {
+            (
+                !self.is_on_trusted_node(found),
+                std::cmp::Reverse(found.generation),
+            )
+        });
 
         let generation = claim_generation(claim, volume);
         let choice = annotation(meta, USE_FOLDER);
@@ -115,14 +121,18 @@ impl<'a> ClaimReconciler<'a> {
         volume: Option<&PersistentVolume>,
     ) -> bool {
         // A worker must not be able to draw a claim, and with it the claim's pods and their Secrets, to itself.
-        let node = self.cache.get::<Node>(&ObjectKey::new("", &found.node));
-        let is_trusted = node.is_some_and(|node| join_token(node).is_none());
+        let is_trusted = self.is_on_trusted_node(found);
         // Only one copy of a move is ever used. But a claim whose first volume was forgotten may have got a second one.
         let is_twin = found.generation == 0 && volume.is_some();
         self.claim.metadata.uid.as_ref() == Some(&found.claim_uid)
             && found.generation >= generation
             && !is_twin
             && is_trusted
+    }
+
+    fn is_on_trusted_node(&self, found: &FoundFolder) -> bool {
+        let node = self.cache.get::<Node>(&ObjectKey::new("", &found.node));
+        node.is_some_and(|node| join_token(node).is_none())
     }
 
     /// Deletes the announcement of a found folder. The folder stays.

@@ -15,8 +15,8 @@ use crate::objects::Pieces;
 const FILE_NAME: &str = ".backup";
 /// The size of the pieces in which the file is read.
 const PIECE_BYTES: usize = 1 << 20;
-/// This much of the disk stays free, or a tenth of a small disk. With less, the node would evict its pods.
-const FREE_BYTES_MIN: u64 = 2 << 30;
+/// This much of the disk stays free, or 15 % of a small disk. With two thirds of that, the node would evict its pods.
+const FREE_BYTES_MIN: u64 = 3 << 30;
 
 /// Writes all of `pieces` to a temporary file in `dir`, and returns the file's content.
 pub async fn spool(dir: &Path, mut pieces: Pieces) -> io::Result<Pieces> {
@@ -27,7 +27,7 @@ pub async fn spool(dir: &Path, mut pieces: Pieces) -> io::Result<Pieces> {
     fs::remove_file(&path).await?;
     while let Some(piece) = pieces.next().await.transpose()? {
         let disk = statvfs(dir)?;
-        let reserve = (disk.f_blocks * disk.f_frsize / 10).min(FREE_BYTES_MIN);
+        let reserve = (disk.f_blocks * disk.f_frsize / 100 * 15).min(FREE_BYTES_MIN);
         if disk.f_bavail * disk.f_frsize < reserve + 2 * piece.len() as u64 {
             let message = format!(
                 "the disk of {} has no room for a packed copy of the volume; free some space there",

@@ -9,7 +9,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use k8s_openapi::api::core::v1::Node;
 use kagero_actors::protocol::messages::{Consistency, EVICT_MS_MAX, Evict, Evicted};
 use kagero_actors::protocol::registration::{announce_termination, read_registration};
-use kagero_resource::cache::nodes::TerminationNotice;
+use kagero_resource::cache::nodes::{TerminationNotice, termination_notice_of};
 use kagero_resource::{Request, Status};
 
 use crate::auth::audit::DisconnectGuard;
@@ -47,13 +47,22 @@ async fn try_evict(
         return Err(Status::bad_request(why));
     }
     // The notice applies only to the node's current process (its incarnation).
-    let incarnation = current_incarnation(context, &node).await?;
+    let (incarnation, in_force) = current_incarnation(context, &node).await?;
     let since = context.wall_time();
     let notice = TerminationNotice {
         incarnation,
         since,
         deadline: since + Duration::from_millis(in_ms),
     };
+    if let Some(earlier) =
+        in_force.filter(|earlier| earlier.deadline > since && !notice.is_in_force())
+    {
+        let why = format!(
+            "node {node:?} is already being drained, for {:.0}; a later notice would end that",
+            earlier.deadline
+        );
+        return Err(Status::new(409, "Conflict", why));
+    }
     let user = Identity::of(request)?.user;
     let write_request = Request {
         user: user.name,
@@ -82,7 +91,10 @@ async fn try_evict(
 
 /// The incarnation of a node: the ID of its current process. If the node restarts before the announcement is written,
 /// the announcement does not apply to the new process.
-async fn current_incarnation(context: &Context, name: &str) -> Result<String, Status> {
+async fn current_incarnation(
+    context: &Context,
+    name: &str,
+) -> Result<(String, Option<TerminationNotice>), Status> {
     let view = context.view(Consistency::Linearizable).await?;
     let not_found = || Status::new(404, "NotFound", format!("nodes {name:?} not found"));
     let record = view.get(&format!("nodes//{name}")).ok_or_else(not_found)?;
@@ -92,5 +104,5 @@ async fn current_incarnation(context: &Context, name: &str) -> Result<String, St
         let why = format!("node {name:?} has no kagero process: delete it instead");
         Status::new(409, "Conflict", why)
     })?;
-    Ok(incarnation.to_string())
+    Ok((incarnation.to_string(), termination_notice_of(&node)))
 }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use actix_web::http::header::USER_AGENT;
 use actix_web::{HttpResponse, web};
+use kagero_actors::protocol::former_names::for_client;
 use kagero_actors::protocol::messages::DescribeCluster;
 use kagero_env::pace::Pace;
 use kagero_resource::Status;
@@ -67,10 +69,14 @@ pub(crate) async fn metrics(context: web::Data<Context>) -> HttpResponse {
 }
 
 /// `/kagero/v1/status`: the cluster's status according to its leader.
-pub(crate) async fn cluster_status(context: web::Data<Context>) -> HttpResponse {
+pub(crate) async fn cluster_status(
+    request: actix_web::HttpRequest,
+    context: web::Data<Context>,
+) -> HttpResponse {
+    let has_user_agent = request.headers().contains_key(USER_AGENT);
     let result = ask(&context.state.cluster, DescribeCluster).await;
     match result.and_then(|result| result) {
-        Ok(description) => HttpResponse::Ok().json(description),
+        Ok(description) => HttpResponse::Ok().json(for_client(&description, has_user_agent)),
         Err(status) => answer::failure(&status),
     }
 }

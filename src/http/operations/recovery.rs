@@ -3,8 +3,10 @@
 //! Recovery takes two requests. The first returns a recovery plan with a token, and changes nothing. The second sends
 //! that token in `confirm`, and executes the plan.
 
+use actix_web::http::header::USER_AGENT;
 use actix_web::{HttpRequest, HttpResponse, web};
-use kagero_actors::protocol::messages::Recover;
+use kagero_actors::protocol::former_names::for_client;
+use kagero_actors::protocol::messages::{Recover, Recovery};
 use kagero_resource::Status;
 
 use crate::auth::audit::DisconnectGuard;
@@ -23,16 +25,16 @@ pub(crate) async fn recover(
     let audit_guard = DisconnectGuard::new(&context, &request);
     let result = try_recover(&context, payload).await;
     audit_guard.disarm();
+    let has_user_agent = request.headers().contains_key(USER_AGENT);
     match result {
-        Ok(response) => response,
+        Ok(recovery) => HttpResponse::Ok().json(for_client(&recovery, has_user_agent)),
         Err(status) => answer::failure(&status),
     }
 }
 
-async fn try_recover(context: &Context, payload: web::Payload) -> Result<HttpResponse, Status> {
+async fn try_recover(context: &Context, payload: web::Payload) -> Result<Recovery, Status> {
     let body = body::read(payload, &context.bodies).await?;
     let message: Recover = serde_json::from_slice(&body)
         .map_err(|error| Status::bad_request(format!("not a valid recovery request: {error}")))?;
-    let recovery = ask(&context.state.recovery, message).await??;
-    Ok(HttpResponse::Ok().json(recovery))
+    ask(&context.state.recovery, message).await?
 }

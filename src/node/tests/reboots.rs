@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
+use kagero_actors::archive::Archive;
 use kagero_actors::testing::host::{env, eventually, peer_address, retry_until_ok};
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
@@ -101,7 +102,7 @@ impl Machines {
 
     /// Waits for long, and returns why the first running node is still in no cluster.
     async fn complaint(&self) -> String {
-        sleep(Duration::from_secs(90)).await;
+        sleep(Duration::from_secs(45)).await;
         self.client().get(STATUS).await.unwrap_err().to_string()
     }
 
@@ -278,6 +279,78 @@ async fn only_a_newly_added_init_gives_up_on_silent_voters() {
     machines.cut_power(&[1]).await;
     machines.with_init = Some(2);
     machines.boot(&[2]).await;
+    assert!(machines.has("kept").await);
+}
+
+#[actix::test]
+async fn init_on_an_empty_disk_gives_up_on_nobody_and_a_late_newer_copy_is_kept() {
+    let mut machines = cluster(3).await;
+    machines.stop(&[1]).await;
+    machines.stop(&[2]).await;
+    machines.write("last").await;
+    machines.stop(&[3]).await;
+    machines.disks.remove(&1);
+    machines.boot(&[2]).await;
+    machines.with_init = Some(1);
+    machines.boot(&[1]).await;
+    assert!(machines.complaint().await.contains("n3 at"));
+    machines.stop(&[2]).await;
+    machines.with_init = Some(2);
+    machines.boot(&[2]).await;
+    assert!(!machines.has("last").await, "the operator has given n3 up");
+    machines.boot(&[3]).await;
+    sleep(Duration::from_secs(10)).await;
+    let events = machines.client().get("/api/v1/events").await.unwrap();
+    assert!(events.to_string().contains("NewerSnapshotFound"));
+    let kept = Archive::new(machines.disks[&3].as_objects())
+        .newest_snapshot(None)
+        .await;
+    assert!(
+        kept.unwrap()
+            .unwrap()
+            .store
+            .view()
+            .get("configmaps/default/last")
+            .is_some()
+    );
+}
+
+#[actix::test]
+async fn a_node_that_cannot_reach_its_own_address_still_uses_its_copy() {
+    let with_init = Some(1);
+    let mut machines = Machines {
+        with_init,
+        ..Machines::default()
+    }
+    .cluster(1)
+    .await;
+    machines.write("kept").await;
+    machines.stop(&[1]).await;
+    machines.seeds.clear();
+    machines.net.cut_off.borrow_mut().insert(peer_address(1));
+    machines.boot(&[1]).await;
+    let cluster_view = machines.hosts[&1].node.cluster_view.clone();
+    eventually("a cluster", || cluster_view.borrow().is_some()).await;
+    let view = cluster_view.borrow().as_ref().unwrap().view.clone();
+    assert!(view.get("configmaps/default/kept").is_some());
+}
+
+#[actix::test]
+async fn a_seed_without_a_replica_forms_no_empty_cluster() {
+    let mut machines = cluster(5).await;
+    machines.write("kept").await;
+    machines.boot(&[6]).await;
+    sleep(Duration::from_secs(5)).await;
+    machines.stop(&[1, 2, 3, 4, 5, 6]).await;
+    machines.seeds = vec![6];
+    machines.boot(&[6]).await;
+    assert!(
+        machines
+            .complaint()
+            .await
+            .contains("the cluster that n6 remembers")
+    );
+    machines.boot(&[1, 2, 3, 4, 5]).await;
     assert!(machines.has("kept").await);
 }
 
@@ -502,7 +575,7 @@ async fn a_wiped_machine_with_init_does_not_swallow_its_cluster() {
         machines
             .complaint()
             .await
-            .contains("run `kagero reset` on n3")
+            .contains("n3 is in another cluster")
     );
     machines.stop(&[3]).await;
     assert!(machines.has("kept").await);

@@ -265,6 +265,37 @@ async fn a_folder_is_taken_back_if_its_forgotten_move_never_arrived() {
 }
 
 #[actix::test]
+async fn a_handed_over_folder_holds_up_a_new_claim_after_the_state_was_lost() {
+    tokio::time::pause();
+    let mut machines = Machines::default();
+    let (folder, _) = machines.save_volume().await;
+    machines.hosts.clear();
+    machines.bucket = MemoryObjectStore::default();
+    machines.boot().await;
+    machines.create_claim(json!({})).await;
+    machines.expect_event("FolderFound", &folder).await;
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(machines.get(CLAIM).await["status"]["phase"], "Pending");
+    machines.annotate(USE_FOLDER, &folder).await;
+    assert_eq!(machines.data_on(0).await, "old");
+}
+
+#[actix::test]
+async fn an_unused_download_of_a_release_without_records_replaces_no_volume() {
+    tokio::time::pause();
+    let mut machines = Machines::default();
+    machines.save_volume().await;
+    machines.finish_move().await;
+    let (_, folder) = machines.bound_on(1).await;
+    machines.disks[2]
+        .folders()
+        .insert(folder.clone(), "old".into());
+    machines.boot().await;
+    machines.expect_event("FolderLeft", &folder).await;
+    assert_eq!(machines.data_on(1).await, "new");
+}
+
+#[actix::test]
 async fn a_folder_without_a_record_or_a_volume_holds_up_its_claim_but_a_released_one_does_not() {
     tokio::time::pause();
     let mut machines = Machines::default();

@@ -451,6 +451,7 @@ fn identity(number: u16, leader: u16, members: &[u16]) -> Identity {
         is_bootstrapping: false,
         api_addresses: vec![contact(1).api; members.len()],
         peer_addresses: Vec::new(),
+        standing: None,
         members: members.iter().map(|n| PeerId((*n).into())).collect(),
     }
 }

@@ -66,6 +66,8 @@ pub(super) enum RestorePlanError {
          this node again"
     )]
     ClaimLost { node: String, epoch: u64 },
+    #[error("no cluster is formed yet: this node has just agreed to a restore by another node")]
+    OtherAttempt,
     #[error("no cluster is formed: {0}")]
     VotersSilent(String),
     #[error("no cluster is formed yet: {node} does not agree to a restore by this node: {reason}")]
@@ -349,6 +351,11 @@ impl RestorePlanner {
         let requests = backers
             .into_values()
             .map(async |(address, identity, memory)| {
+                if let Some(disk) = self.disk.as_ref().filter(|_| identity.id == self.config.id) {
+                    let recorded = disk.back(memory.remembered.backing.as_ref(), backing.clone());
+                    recorded.ok_or(RestorePlanError::OtherAttempt)?.await;
+                    return Ok(());
+                }
                 let request = Call::Back(Box::new(AskBacking {
                     to: identity.id,
                     replaces: memory.remembered.backing.clone(),

@@ -12,7 +12,7 @@ use kagero_raft::{ClusterId, PeerId, Position};
 
 use super::super::formation::{BOOTSTRAP_DELAY_MS, silent_seeds};
 use crate::archive::ListedNode;
-use crate::protocol::standing::{Members, Memory};
+use crate::protocol::standing::Memory;
 use crate::protocol::wire::Identity;
 
 /// How long a majority waits for the other members and seeds. After a power cut, one of them may have a newer copy.
@@ -128,9 +128,15 @@ pub(super) fn judge(
         .map(str::to_owned)
         .collect();
     let is_complete = stragglers.is_empty();
+    let has_stopped_cleanly = |voter: &ListedNode| {
+        copy_of(voter).is_some_and(|copy| copy.is_final && copy.position >= members.position)
+    };
+    let is_lossless = !members.voters.is_empty() && members.is_quorum(has_stopped_cleanly);
+    // After a clean stop, no standby has more than the voters.
+    let has_everything = is_lossless && members.all_voters().all(is_heard);
     let delay = if is_complete && members.all().count() == 1 && seeds.len() <= 1 {
         Duration::ZERO
-    } else if is_complete || is_forced {
+    } else if is_complete || has_everything || is_forced {
         Duration::from_millis(BOOTSTRAP_DELAY_MS)
     } else {
         STRAGGLERS_WAIT
@@ -142,9 +148,6 @@ pub(super) fn judge(
         .map(|backing| backing.epoch);
     let copies = memories().filter_map(|(_, memory)| Some(memory.copy?.position.epoch));
     let epoch = others.chain(copies).fold(members.position.epoch, u64::max);
-    let has_stopped_cleanly = |voter: &ListedNode| {
-        copy_of(voter).is_some_and(|copy| copy.is_final && copy.position >= members.position)
-    };
     Some(Ok(Reunion {
         latest: ClusterId { id: cluster, epoch },
         dead_epoch: members.position.epoch,
@@ -155,7 +158,7 @@ pub(super) fn judge(
         delay,
         stragglers,
         unproven: unproven.into_iter().cloned().collect(),
-        is_lossless: !members.voters.is_empty() && members.is_quorum(has_stopped_cleanly),
+        is_lossless,
         unreadable: memories()
             .flat_map(|(_, memory)| memory.unreadable.clone())
             .collect(),
@@ -170,7 +173,7 @@ pub(super) fn waiting_for<'a>(nodes: impl IntoIterator<Item = &'a ListedNode>) -
         .collect();
     format!(
         "waiting for {}, where the cluster may still run, or have a newer state. Start that; if it is gone for good, \
-         add --init to one of the other nodes and restart it",
+         add --init to another node of the cluster, and restart that",
         Vec::from_iter(nodes).join(" and ")
     )
 }
@@ -200,32 +203,51 @@ fn several_clusters(answers: &BTreeMap<String, Identity>) -> Option<String> {
     })
 }
 
-/// An error text if the only cluster to join is a new one on a machine of this node's own cluster. That happens when a
-/// machine has lost its disk and starts with `--init`. To join it would end this node's pods.
-pub(super) fn replaced_cluster(
-    own: &Memory,
-    answers: &BTreeMap<String, Identity>,
-) -> Option<String> {
-    let (cluster, members): (u64, &Members) =
-        (own.remembered.cluster?, own.remembered.members.as_ref()?);
-    let cluster_of = |identity: &Identity| identity.cluster.map(|cluster| cluster.id);
-    if own.copy.is_none()
-        || answers
+/// An error text if the only cluster to join is not the one of which this node has a copy. That happens when a seed has
+/// lost its disk, and has formed a new cluster. To join it would end this node's pods.
+pub(super) fn other_cluster(own: &Memory, answers: &BTreeMap<String, Identity>) -> Option<String> {
+    let cluster = own.copy.and(own.remembered.cluster)?;
+    let clusters = || {
+        answers
             .values()
-            .any(|identity| cluster_of(identity) == Some(cluster))
-    {
+            .filter_map(|identity| Some((&identity.contact.name, identity.cluster?.id)))
+    };
+    if clusters().any(|(_, id)| id == cluster) {
         return None;
     }
-    let (_, stranger) = answers.iter().find(|(address, identity)| {
-        identity.cluster.is_some()
-            && members
-                .all()
-                .any(|node| is_in_place_of(node, address, identity))
-    })?;
-    let name = &stranger.contact.name;
+    let (name, other) = clusters().next()?;
     Some(format!(
-        "this node has a copy of cluster {cluster:016x}, but {name} has begun another cluster, {:016x}. To get the first \
-         one back, run `kagero reset` on {name}; to join the new one, run it here",
-        cluster_of(stranger)?
+        "this node has a copy of cluster {cluster:016x}, but {name} is in another cluster, {other:016x}. To get the first \
+         one back, stop {name} until it runs; then run `kagero reset` on {name}, and start it without --init and with a \
+         member as a seed. To join the other one, run `kagero reset` here"
+    ))
+}
+
+/// An error text if a node remembers a cluster of which it had no replica. No node that answers has one either, so the
+/// members may still come. `own` is this node's name and memory.
+pub(super) fn members_are_silent(
+    own: Option<(&str, &Memory)>,
+    answers: &BTreeMap<String, Identity>,
+) -> Option<String> {
+    let others = answers
+        .values()
+        .filter_map(|identity| Some((&*identity.contact.name, memory_of(identity)?)));
+    let memories: Vec<(&str, &Memory)> = own.into_iter().chain(others).collect();
+    if memories.iter().any(|(_, memory)| memory.is_forced) {
+        return None;
+    }
+    let (name, memory) = memories
+        .iter()
+        .find(|(_, memory)| !memory.remembered.addresses.is_empty())?;
+    let addresses: Vec<&str> = memory
+        .remembered
+        .addresses
+        .iter()
+        .map(String::as_str)
+        .collect();
+    Some(format!(
+        "waiting for {}, the members of the cluster that {name} remembers. Start them; to form an empty cluster, run \
+         `kagero reset` on {name}",
+        addresses.join(", ")
     ))
 }

@@ -29,8 +29,8 @@ pub(super) struct Round {
     pub(super) seeds: BTreeSet<String>,
     /// What its own disk says.
     pub(super) remembered: Remembered,
-    /// Its own address.
-    pub(super) address: String,
+    /// What it would answer itself. Its own disk counts even if it cannot reach its own address.
+    pub(super) own: Identity,
 }
 
 impl Round {
@@ -38,12 +38,15 @@ impl Round {
         let mut answers = Answers::default();
         let mut clusters: BTreeSet<u64> = self.remembered.cluster.into_iter().collect();
         let mut to_ask = &self.seeds | &self.remembered.addresses;
+        to_ask.extend(
+            self.remembered
+                .backing
+                .iter()
+                .map(|backing| backing.node.address.clone()),
+        );
         let mut has_members = self.remembered.members.is_some();
         let mut asked = BTreeSet::new();
         for _ in 0..STEPS_MAX {
-            if has_members {
-                to_ask.insert(self.address.clone());
-            }
             to_ask.retain(|address| asked.insert(address.clone()));
             let results = join_all(
                 to_ask
@@ -74,6 +77,16 @@ impl Round {
                     }
                 }
             }
+        }
+        if has_members
+            && answers
+                .identities
+                .values()
+                .all(|other| other.id != self.own.id)
+        {
+            answers
+                .identities
+                .insert(self.own.contact.address.clone(), self.own);
         }
         // A remembered address may serve another cluster today. And only seeds take part in a new cluster.
         answers.identities.retain(|address, identity| {

@@ -22,6 +22,20 @@ pub struct GetStanding;
 pub struct BeginStop;
 
 impl Joiner {
+    pub(super) fn standing(&self) -> Standing {
+        let has_no_cluster = self.cluster().is_none();
+        Standing {
+            is_stopping: self.is_stopping,
+            waits_for: if has_no_cluster {
+                self.waits_for.clone()
+            } else {
+                String::new()
+            },
+            is_called: has_no_cluster && self.contacting_leader().is_some(),
+            memory: self.disk.as_ref().map(Disk::memory),
+        }
+    }
+
     /// Why this node is still in no cluster while it takes the action `next`.
     pub(super) fn describe_wait(&self, next: &Action, answers: &Answers) -> String {
         let identities = &answers.identities;
@@ -85,12 +99,7 @@ impl Handler<GetStanding> for Joiner {
     type Result = MessageResult<GetStanding>;
 
     fn handle(&mut self, _: GetStanding, _: &mut Self::Context) -> Self::Result {
-        let waits_for = self.cluster().is_none().then(|| self.waits_for.clone());
-        MessageResult(Standing {
-            is_stopping: self.is_stopping,
-            waits_for: waits_for.unwrap_or_default(),
-            memory: self.disk.as_ref().map(Disk::memory),
-        })
+        MessageResult(self.standing())
     }
 }
 
@@ -106,28 +115,23 @@ impl Handler<AskBacking> for Joiner {
     type Result = ResponseFuture<Result<(), Status>>;
 
     fn handle(&mut self, request: AskBacking, _: &mut Self::Context) -> Self::Result {
-        let is_rival = self.is_bootstrapping() && request.backing.founder != self.config.id;
-        let is_taken = self.cluster().is_some() || self.contacting_leader().is_some() || is_rival;
-        let disk = self.disk.clone().filter(|disk| {
-            !is_taken
-                && request.to == self.config.id
-                && disk.memory().remembered.backing == request.replaces
-        });
-        let Some(disk) = disk else {
-            let refusal = Status::new(
-                409,
-                "Conflict",
-                "it knows of another attempt, or of a cluster",
-            );
-            return Box::pin(async { Err(refusal) });
-        };
-        let has_changed =
-            disk.change_remembered(|remembered| remembered.backing = Some(request.backing));
+        let is_taken = self.cluster().is_some()
+            || self.contacting_leader().is_some()
+            || self.is_bootstrapping();
+        let disk = self
+            .disk
+            .as_ref()
+            .filter(|_| !is_taken && request.to == self.config.id);
+        let recorded = disk.and_then(|disk| disk.back(request.replaces.as_ref(), request.backing));
         Box::pin(async move {
-            // A full disk must not keep the cluster down. The backing then holds only as long as this process.
-            if has_changed && let Err(error) = disk.write_remembered().await {
-                tracing::warn!(%error, "cannot record who restores the cluster");
-            }
+            let refusal = || {
+                Status::new(
+                    409,
+                    "Conflict",
+                    "it knows of another attempt, or of a cluster",
+                )
+            };
+            recorded.ok_or_else(refusal)?.await;
             Ok(())
         })
     }

@@ -469,15 +469,16 @@ async fn node_that_promised_a_later_epoch_exits() {
 async fn a_node_delays_its_bootstrap_so_that_a_leader_can_connect() {
     tokio::time::pause();
     let mut delay = BootstrapDelay::default();
-    assert!(!delay.must_wait(false));
-    assert!(delay.must_wait(true));
+    let ready = Some(Duration::from_millis(BOOTSTRAP_DELAY_MS));
+    assert!(!delay.must_wait(None));
+    assert!(delay.must_wait(ready));
     tokio::time::advance(Duration::from_secs(2)).await;
-    assert!(delay.must_wait(true));
+    assert!(delay.must_wait(ready));
     assert!(
-        !delay.must_wait(false),
+        !delay.must_wait(None),
         "a node that is not ready should not wait"
     );
-    assert!(delay.must_wait(true), "the delay should start again");
+    assert!(delay.must_wait(ready), "the delay should start again");
     tokio::time::advance(Duration::from_secs(3)).await;
-    assert!(!delay.must_wait(true));
+    assert!(!delay.must_wait(ready));
 }

@@ -1,13 +1,11 @@
 //! Gives out a peer's state for copies on its own disk, and ends its part in Raft before its process ends.
 
 use actix::prelude::*;
-use jiff::Timestamp;
 use kagero_raft::{ClusterId, Index, Payload, Term};
 use kagero_store::{Command, Snapshot, Store};
 
 use super::super::member::Member;
 use super::RaftPeer;
-use crate::archive::Header;
 
 /// Get the applied state. Returns `None` if this peer has none, or takes no part in an epoch.
 #[derive(Message, Clone, Copy, Debug)]
@@ -48,19 +46,6 @@ impl StateCopy {
             index: member.applied,
             term: member.applied_term,
             snapshot: member.store.snapshot(),
-        }
-    }
-
-    /// The header with which `node` saves this state at `time`.
-    pub fn header(&self, time: Timestamp, node: &str) -> Header {
-        Header {
-            cluster: self.cluster.id,
-            epoch: self.cluster.epoch,
-            term: self.term,
-            index: self.index,
-            revision: self.snapshot.view().revision(),
-            time_ms: time.as_millisecond(),
-            node: node.to_owned(),
         }
     }
 }

@@ -82,6 +82,18 @@ impl FolderRecord {
         })
     }
 
+    /// Whether the folder may have the newest data for a claim of its name, which has this UID or does not exist. The
+    /// copy of a move may, if the claim that was moving is gone: then nothing shows that the move was completed.
+    pub(crate) fn may_be_newest(&self, claim_uid: Option<&str>) -> bool {
+        match self.standing {
+            Standing::Current => true,
+            Standing::Arrived { .. } | Standing::HandedOver { .. } | Standing::Unknown => {
+                claim_uid != Some(&self.claim_uid)
+            }
+            Standing::Replaced | Standing::Released => false,
+        }
+    }
+
     /// Tells the operator how to run pods on this folder although it is not current.
     pub(crate) fn override_advice(&self, folder: &str) -> String {
         let ObjectKey { namespace, name } = &self.claim;

@@ -232,9 +232,12 @@ impl NodeVolumes {
     /// Records that a folder was kept on purpose, without a volume.
     pub(super) async fn release(&self, folder: &str) -> Result<(), String> {
         let release = |record: &mut FolderRecord| record.standing = Standing::Released;
-        self.catalog
-            .update(folder, Standing::Current, release)
-            .await
+        let record = self
+            .catalog
+            .get(folder)
+            .filter(|record| record.may_be_newest(None));
+        let standing = record.map_or(Standing::Current, |record| record.standing);
+        self.catalog.update(folder, standing, release).await
     }
 }
 

@@ -131,7 +131,8 @@ impl NodeVolumes {
         let mut local = Vec::new();
         for folder in self.catalog.names() {
             if let Some(record) = self.catalog.get(&folder)
-                && (record.standing, &record.claim) == (Standing::Current, &key)
+                && record.claim == key
+                && record.may_be_newest(meta.uid.as_deref())
                 && folder != own_folder
                 && !named.contains(folder.as_str())
                 && self.deps.runtime.has_folder(&folder)
@@ -184,25 +185,25 @@ impl NodeVolumes {
             self.deps.node.as_str(),
         );
         // Users can write any annotation, so the record decides whose folder this is.
-        let is_found = |record: FolderRecord| {
-            (record.standing, &record.claim) == (Standing::Current, &attached.claim)
+        let is_found = |record: &FolderRecord| {
+            record.claim == attached.claim
+                && record.may_be_newest(Some(&attached.claim_uid))
+                && self.deps.runtime.has_folder(folder)
+                && !state.named_folders(node).contains(folder)
         };
-        if !self.catalog.get(folder).is_some_and(is_found)
-            || !self.deps.runtime.has_folder(folder)
-            || state.named_folders(node).contains(folder)
-        {
+        let Some(found) = self.catalog.get(folder).filter(is_found) else {
             return Err(format!(
                 "this node has no current folder {folder} of this claim. A node with a newer copy attaches it when it \
                  joins. To start empty instead, annotate the claim with {USE_FOLDER}={START_EMPTY}"
             ));
-        }
+        };
         let class = state.class_of(claim).await?;
         let attached = FolderRecord {
             generation,
             ..attached
         };
         self.catalog
-            .update(folder, Standing::Current, |record| *record = attached)
+            .update(folder, found.standing, |record| *record = attached)
             .await?;
         // No size: the folder keeps the file system that it has.
         let path = self.make_folder(folder, None).await?;

@@ -40,9 +40,7 @@ impl NodeVolumes {
         }
         match claim {
             Some(claim) => self.compare_with_claim(state, claim, folder, &record).await,
-            None if record.standing == Standing::Current
-                && !self.catalog.is_empty(folder).await? =>
-            {
+            None if record.may_be_newest(None) && !self.catalog.is_empty(folder).await? => {
                 self.announce(state, folder, &record).await
             }
             None => Ok(()),
@@ -89,7 +87,15 @@ impl NodeVolumes {
             self.start_taking(folder, record);
             return Ok(());
         }
-        if record.standing == Standing::Current && generation <= own_generation {
+        // A release without records left the download of a move behind if another node then used the same move.
+        let is_unused_download = self.catalog.is_unrecorded(folder)
+            && volume.is_some()
+            && own_generation > 0
+            && generation == own_generation;
+        if record.standing == Standing::Current
+            && generation <= own_generation
+            && !is_unused_download
+        {
             // An empty first folder is left when two nodes have tried to create the same volume.
             if own_generation > 0 || !self.catalog.is_empty(folder).await? {
                 self.announce(state, folder, record).await?;
@@ -155,7 +161,16 @@ impl NodeVolumes {
         if state.view.get(&volume_key(&found.volume_name())).is_some() {
             return Ok(());
         }
-        self.report_on_record(record, Level::Warning, "FolderFound", &found.question());
+        match state.claim(&record.claim).await {
+            // `kubectl describe` shows only the Events with the claim's own UID.
+            Some(claim) => self.report_on_claim(
+                &claim.metadata,
+                Level::Warning,
+                "FolderFound",
+                &found.question(),
+            ),
+            None => self.report_on_record(record, Level::Warning, "FolderFound", &found.question()),
+        }
         let path = self.make_folder(folder, None).await?;
         self.deps
             .submit(found.announce_request(&path))
@@ -172,13 +187,15 @@ impl NodeVolumes {
     ) -> Result<(), String> {
         let folder = found.folder.as_str();
         let record = self.catalog.get(folder);
+        let claim = state.claim(&found.claim).await;
+        let claim_uid = claim.as_ref().and_then(|claim| claim.metadata.uid.clone());
         let is_true = self.deps.runtime.has_folder(folder)
             && !state.named_folders(&self.deps.node).contains(folder)
             && record.is_some_and(|record| {
-                record.standing == Standing::Current && self.as_found(folder, &record) == *found
+                record.may_be_newest(claim_uid.as_deref())
+                    && self.as_found(folder, &record) == *found
             });
         if volume.metadata.deletion_timestamp.is_some() {
-            let claim = state.claim(&found.claim).await;
             let is_wanted = claim.is_some_and(|claim| self.is_meant_for(&claim, folder));
             self.reclaim(volume, folder, is_true && !is_wanted).await?;
         } else if !is_true {
