@@ -2,7 +2,8 @@
 //! restore from a snapshot, and with each recovery from the logs of surviving nodes. The cluster then writes a record
 //! that describes the epoch's initial state. This checker compares the whole store with that description, key by key.
 //!
-//! After **a restore**, the store must have the state at the record's revision.
+//! After **a restore**, the store must have the state at the record's revision. A copy from a clean stop has its node's
+//! whole log, so it may end with changes that no replica applied. Those are checked like part 3 below.
 //!
 //! After **a recovery**, the store must have the state that results from the winner's log. The winner is the survivor
 //! whose log was chosen. That log has up to three parts:
@@ -16,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use kagero_actors::protocol::messages::RecoveryRecord;
+use kagero_actors::protocol::messages::{RecoveryRecord, RestoreRecord};
 use kagero_store::Revision;
 
 use crate::clients::contenders::MARK_KEY;
@@ -26,6 +27,9 @@ use crate::history::epochs::{
     is_written_at_epoch_start,
 };
 use crate::history::{Answer, Operation, Request};
+
+/// The end of the name of a copy that a node has written at a clean stop.
+const FINAL_COPY_SUFFIX: &str = "-final.kagero";
 
 /// An epoch began with a wrong state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -115,16 +119,7 @@ fn find_base(
         base: None,
     };
     let (base, from_epoch) = match beginning.origins.as_slice() {
-        [Origin::Restore(record)] => {
-            let (revision, tail_entries) = (record.revision, 0);
-            (
-                Base {
-                    revision,
-                    tail_entries,
-                },
-                record.from_epoch,
-            )
-        }
+        [Origin::Restore(record)] => (restore_base(applied_history, record), record.from_epoch),
         [Origin::Recovery(record)] => {
             let committed_revision = beginning.committed;
             let committed_revision = committed_revision
@@ -150,6 +145,19 @@ fn find_base(
         ));
     }
     Ok(base)
+}
+
+/// The state from which an epoch must continue after this restore.
+fn restore_base(applied_history: &AppliedHistory, record: &RestoreRecord) -> Base {
+    let revision = if record.source.ends_with(FINAL_COPY_SUFFIX) {
+        applied_history.newest_up_to(record.revision)
+    } else {
+        record.revision
+    };
+    Base {
+        revision,
+        tail_entries: record.revision - revision,
+    }
 }
 
 /// The incarnation (the Raft id of the process) of the winner; empty if the record lists no surviving winner. A member

@@ -171,6 +171,46 @@ fn a_restored_state_must_match_its_record_exactly() {
 }
 
 #[test]
+fn a_copy_from_a_clean_stop_may_end_with_a_requested_change_that_no_replica_applied() {
+    let check_final_copy = |operations: &[Operation], objects: Objects<'_>| {
+        let mut start = beginning(restore(6), objects);
+        if let Origin::Restore(record) = &mut start.origins[0] {
+            record.source = format!("copy{FINAL_COPY_SUFFIX}");
+        }
+        check_epoch_start(applied_history(), operations, start)
+    };
+    let (a, c) = (("a", 4, "3"), ("c", 6, "9"));
+    let request = Request::Create {
+        content: super::super::fixtures::content("9"),
+    };
+    let create = Operation {
+        client: 0,
+        node: "n1".to_owned(),
+        name: "c".to_owned(),
+        called: 1,
+        returned: 2,
+        request,
+        answer: Answer::Unknown,
+    };
+    assert_eq!(
+        check_final_copy(&[create], &[a, c]),
+        Ok(StartKind::Restored)
+    );
+    assert_eq!(
+        check_final_copy(&[], &[a, c]),
+        error_with("no client asked for this write")
+    );
+    assert_eq!(
+        check_final_copy(&[], &[("a", 2, "1")]),
+        error_with("this key has a wrong value")
+    );
+    assert_eq!(
+        check_restore(6, &[a, c]),
+        error_with("this key did not exist")
+    );
+}
+
+#[test]
 fn an_epoch_must_have_exactly_one_correct_record() {
     let mut without_record = beginning(restore(4), &[("a", 4, "3"), ("b", 3, "2")]);
     without_record.origins.clear();

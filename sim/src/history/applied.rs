@@ -413,6 +413,13 @@ impl AppliedHistory {
         self.newest_in_responses = self.newest_in_responses.max(revision);
     }
 
+    /// The newest revision up to `limit`, and of the same epoch, that a replica was seen at.
+    pub fn newest_up_to(&self, limit: Revision) -> Revision {
+        let start = first_revision(epoch_of(limit));
+        let newest = self.revisions.range(start..=limit).next_back();
+        newest.map_or(start, |(revision, _)| *revision)
+    }
+
     /// The newest revision seen.
     pub fn newest(&self) -> Revision {
         let last = self.revisions.keys().next_back();

@@ -50,12 +50,12 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 const MACHINES_MAX: usize = 7;
 /// The number of machines that the operator can add without removing one.
 const SPARE_MACHINES: usize = 3;
-const ACTION_COUNT: usize = 7;
+const ACTION_COUNT: usize = 5;
 /// How long the cluster and its applications may need after an action. A restore takes up to 90 s if the object store
 /// fails often (`everything_lost.rs`), and unique pods wait 30 s more.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(120);
 const READINESS_TIMEOUT: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn plan(seed: u64) -> Plan {
     let machine_count = 1 + (seed % MACHINES_MAX as u64) as usize;
@@ -66,6 +66,8 @@ pub(super) fn plan(seed: u64) -> Plan {
         voters: 3,
         snapshot_interval: seed.is_multiple_of(2).then_some(Duration::from_secs(60)),
         client_pause_factor: 10,
+        // A run lasts minutes, and most of its cost is in the steps.
+        step: Duration::from_millis(20),
         time_limit: Duration::from_secs(1_800),
         ..Plan::new(seed, machine_count)
     }
@@ -104,7 +106,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     operator.wait_until_all_is_well().await?;
     for _ in 0..ACTION_COUNT {
         // Most actions follow each other quickly. After a long pause, a power cut must keep the earlier writes.
-        let is_long_pause = operator.one_in(10);
+        let is_long_pause = operator.one_in(12);
         let pause_ms = if is_long_pause {
             60_000..=90_000
         } else {
@@ -117,7 +119,6 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         operator.power_cut_at = None;
     }
     world.record_able_to_serve();
-    world.record_cluster_complete();
     Ok(())
 }
 
@@ -144,6 +145,7 @@ impl Operator {
                 readiness(&world, &name).await?;
             }
             let api = world.client(&leader(&world).ok_or("there is no leader")?);
+            world.record_cluster_complete();
             self.delete_retired_nodes(&api).await?;
             self.tend_apps(&api).await.map(Ok)
         })

@@ -1,7 +1,5 @@
 //! What the operator does to a single machine.
 
-use std::time::Duration;
-
 use kagero_client::client::Client;
 use tokio::time::sleep;
 
@@ -12,8 +10,6 @@ use crate::world::machine::Stop;
 
 /// Coverage counter: a machine was switched on with a copy of the state from before it was removed.
 pub(super) const OLD_DISK_RETURNS: &str = "operator: a removed machine returns with its disk";
-/// The driver carries out a requested action within this time.
-const INJECTION_DELAY: Duration = Duration::from_millis(20);
 /// The manual suggests three seeds.
 const SEEDS_MAX: usize = 3;
 const NODES: &str = "/api/v1/nodes";
@@ -24,7 +20,7 @@ impl Operator {
         for name in names {
             self.world.ask_driver(action(name.clone()));
         }
-        sleep(INJECTION_DELAY).await;
+        sleep(2 * self.world.plan().step).await;
     }
 
     /// Sends SIGTERM to the machine's process, and waits until the process has ended.
