@@ -1,3 +1,5 @@
+//! Tests of which changes need a copy. `node/tests/reboots.rs` tests the files, with whole nodes.
+
 use kagero_store::{Command, Operation, ProposalId, Store, Transaction};
 use serde_json::{Value, json};
 

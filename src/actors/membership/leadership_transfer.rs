@@ -43,6 +43,8 @@ pub struct SetLeaving(pub Leaving);
 pub(super) struct ShutdownTransfer {
     leaving: Leaving,
     last_attempt: Option<Instant>,
+    /// Whether this node's last leadership began just after it had given one away.
+    came_back: bool,
 }
 
 impl ShutdownTransfer {
@@ -62,8 +64,12 @@ impl ShutdownTransfer {
     }
 
     /// Called when this node becomes leader again. The last transfer succeeded, so the next one need not wait.
+    /// But if the leadership comes straight back twice, the other voters are leaving too, and would pass it around for ever.
     pub(super) fn on_became_leader(&mut self) {
-        self.last_attempt = None;
+        let came_back = self.must_wait();
+        if !(std::mem::replace(&mut self.came_back, came_back) && came_back) {
+            self.last_attempt = None;
+        }
     }
 
     /// Whether the last attempt was so recent that the next must wait.
@@ -220,6 +226,18 @@ mod tests {
                 expected,
                 "{voters:?} {leaving:?}"
             );
+        }
+    }
+
+    #[actix::test]
+    async fn voters_that_leave_together_do_not_pass_the_leadership_around() {
+        tokio::time::pause();
+        let mut transfer = ShutdownTransfer::default();
+        transfer.set_leaving(Leaving::TerminationAnnounced);
+        for must_wait in [false, true] {
+            transfer.on_attempt();
+            transfer.on_became_leader();
+            assert_eq!(transfer.must_wait(), must_wait);
         }
     }
 }
