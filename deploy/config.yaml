@@ -49,6 +49,10 @@ secret: /etc/kagero/secret
 # Also accept unencrypted snapshots written by earlier versions. Anyone with write access to the bucket can forge them.
 #open-snapshots: false
 
+# Allow other addresses than loopback without a secret. DANGEROUS: nothing is encrypted, and anyone who reaches the node,
+# including every pod, controls the cluster and its machines.
+#insecure-listen: false
+
 # Peer addresses by which nodes find their cluster, usually its first three, this one included. A new cluster forms only
 # once all of them answer and none is in a cluster. Nodes also remember the members. Required unless `init`. Default: none.
 seeds:

@@ -25,7 +25,7 @@ mod format;
 mod node_list;
 pub mod node_lists;
 pub mod ownership;
-mod remedy;
+pub(crate) mod remedy;
 pub(super) mod restore_record;
 pub mod snapshots;
 #[cfg(test)]

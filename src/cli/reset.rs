@@ -63,8 +63,8 @@ impl ResetArgs {
         let renamed = fs::rename(&folder, &aside).and_then(|()| directory.sync_all());
         renamed.with_context(|| format!("renaming {path}"))?;
         print_stderr(format_args!(
-            "moved {path} to {}; move it back to undo this.\nThe node starts empty, unless another node or --snapshots still \
-             has the cluster.",
+            "moved {path} to {}; to undo this, reset the node again, and give that folder its name back.\nThe node starts \
+             empty, unless another node or --snapshots still has the cluster.",
             aside.display()
         ));
         Ok(())

@@ -103,8 +103,8 @@ pub const MUTANTS: &[Mutant] = &[
         budget: 2_000,
         patches: &[(
             APPLY,
-            "            view,\n            outcomes,\n        })",
-            "            view,\n            outcomes: if outcomes.len() > 0 { Outcomes::default() } else { outcomes },\n        })",
+            "            view,\n            outcomes,\n        }\n    }\n}\n\nimpl Store {",
+            "            view,\n            outcomes: if outcomes.len() > 0 { Outcomes::default() } else { outcomes },\n        }\n    }\n}\n\nimpl Store {",
         )],
     },
     Mutant {

@@ -8,7 +8,7 @@ use super::SnapshotError;
 const SEALED_START: &[u8] = b"kagero sealed ";
 const NO_SECRET: &str = "it is encrypted, and this node has no secret";
 /// A part of the text of [`OpenError::Secret`].
-const OTHER_SECRET: &str = "another cluster secret";
+pub(crate) const OTHER_SECRET: &str = "another cluster secret";
 
 /// Why `bytes` cannot be used, given the error of decoding them.
 pub(super) fn problem(bytes: &[u8], error: &SnapshotError) -> String {

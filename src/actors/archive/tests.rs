@@ -316,7 +316,7 @@ async fn each_reason_why_no_snapshot_can_be_read_has_its_own_remedy() {
         let Some(secret) = secret else {
             return Archive::new(bucket.as_objects());
         };
-        let secret = ClusterSecret::parse(&secret.repeat(32)).unwrap();
+        let secret = ClusterSecret::parse(&format!("{secret}123456789abcdef").repeat(2)).unwrap();
         let network = TestNet::default().network_as(PeerRole::Member, &secret);
         let sealed = SealedObjects::new(bucket.as_objects(), network, Entropy::from_seed(1), false);
         Archive::new(Rc::new(sealed))

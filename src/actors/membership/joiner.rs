@@ -570,6 +570,17 @@ impl Handler<RoundEnded> for Joiner {
             next = Action::Refuse(error.to_string());
         }
         self.waits_for = self.describe_wait(&next, &answers);
+        let memory = self.disk.as_ref().map(Disk::memory).unwrap_or_default();
+        if let Some(problem) = memory
+            .unreadable
+            .first()
+            .filter(|problem| !self.waits_for.contains(*problem))
+        {
+            self.waits_for = format!(
+                "{}. Also, this node cannot read its copy {problem}",
+                self.waits_for
+            );
+        }
         let identities = answers.identities;
         let delay = match &next {
             Action::Bootstrap if self.new_cluster.is_none() => {

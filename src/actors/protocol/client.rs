@@ -535,7 +535,8 @@ mod tests {
             let tls = TlsNetwork::new(network, &secret, names, clock, Entropy::from_seed(1));
             network = Rc::new(tls.unwrap());
         }
-        let answer = RpcClient::new(network).start().send(RpcRequest {
+        let rpc_client = RpcClient::new(network).start();
+        let answer = rpc_client.send(RpcRequest {
             address: ADDRESS.to_owned(),
             call: Call::GetIdentity,
             deadline: Instant::now() + Duration::from_secs(5),

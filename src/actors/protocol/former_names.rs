@@ -19,23 +19,19 @@ pub fn with_both_names(answer: &impl Serialize) -> Value {
 }
 
 /// A status or a recovery as the API serves it. Kagero's own commands send no `User-Agent`. For them the records have
-/// only the former names, which all releases read.
+/// only the current names.
 pub fn for_client(answer: &impl Serialize, has_user_agent: bool) -> Value {
     to_json(answer, has_user_agent)
 }
 
-fn to_json(answer: &impl Serialize, keeps_names: bool) -> Value {
+fn to_json(answer: &impl Serialize, adds_former_names: bool) -> Value {
     let mut json = serde_json::to_value(answer).expect("an answer has only string keys");
     for field in RECORD_FIELDS {
         let Some(record) = json.get_mut(field).and_then(Value::as_object_mut) else {
             continue;
         };
         for (name, former_name) in RENAMED_FIELDS {
-            let value = if keeps_names {
-                record.get(name).cloned()
-            } else {
-                record.remove(name)
-            };
+            let value = record.get(name).filter(|_| adds_former_names).cloned();
             record.extend(value.map(|value| (former_name.to_owned(), value)));
         }
     }
@@ -94,12 +90,11 @@ mod tests {
     }
 
     #[test]
-    fn the_programs_of_all_releases_read_each_others_status() {
+    fn this_program_reads_each_releases_status_and_the_last_release_reads_ours() {
         let status: ClusterStatus = serde_json::from_value(former_status()).unwrap();
         let served = for_client(&status, false);
-        for (name, value) in former_status().as_object().unwrap() {
-            assert_eq!(served[name], *value, "{name}");
-        }
+        assert_eq!(served["generation"], 2);
+        assert_eq!(served["restore"]["fromEpoch"], 1);
         let frame = rmp_serde::to_vec_named(&status).unwrap();
         let from_api: ReleasedStatus = serde_json::from_value(served.clone()).unwrap();
         let from_peer: ReleasedStatus = rmp_serde::from_slice(&frame).unwrap();

@@ -1,12 +1,16 @@
 //! Tests of machines with disks: restarts, reboots and power cuts, with one machine and with several.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use futures::future::join_all;
 use kagero_actors::archive::Archive;
 use kagero_actors::testing::host::{env, eventually, peer_address, retry_until_ok};
+use kagero_env::network::PeerRole;
+use kagero_env::sealed::SealedObjects;
 use kagero_env::testing::network::TestNet;
 use kagero_env::testing::objects::MemoryObjectStore;
+use kagero_trust::ClusterSecret;
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 
@@ -24,6 +28,8 @@ struct Machines {
     /// Stores that a single machine sees instead of `bucket`.
     own_buckets: BTreeMap<u16, MemoryObjectStore>,
     has_no_disks: bool,
+    /// The lines of the secret that encrypts the disks.
+    secrets: Vec<&'static str>,
     disks: BTreeMap<u16, MemoryObjectStore>,
     hosts: BTreeMap<u16, Host>,
     starts: u64,
@@ -53,6 +59,17 @@ impl Machines {
             options.seeds = self.seeds.iter().copied().map(peer_address).collect();
             options.init = self.with_init == Some(number);
             let disk = self.disks.entry(number).or_default().as_objects();
+            let disk = if self.secrets.is_empty() {
+                disk
+            } else {
+                let lines = self
+                    .secrets
+                    .iter()
+                    .map(|start| format!("{start}123456789abcdef").repeat(2));
+                let secret = ClusterSecret::parse(&lines.collect::<Vec<_>>().join("\n")).unwrap();
+                let network = self.net.network_as(PeerRole::Member, &secret);
+                Rc::new(SealedObjects::new(disk, network, env.entropy.clone(), true))
+            };
             let disk = Some(disk).filter(|_| !self.has_no_disks);
             let host = Host::start_with_disk(env, options, disk).await;
             self.hosts.insert(number, host);
@@ -493,9 +510,39 @@ async fn a_torn_copy_is_skipped_and_nothing_starts_empty_beside_unreadable_ones(
         machines
             .complaint()
             .await
-            .contains("no copy of its state can be read")
+            .contains("the newest copy of its state cannot be read")
     );
     assert_eq!(machines.disks[&1].names("snapshots/"), copies);
+}
+
+#[actix::test]
+async fn a_missing_secret_rolls_nothing_back() {
+    let secrets = vec!["a"];
+    let mut machines = Machines {
+        secrets,
+        ..Machines::default()
+    }
+    .cluster(1)
+    .await;
+    machines.stop(&[1]).await;
+    let readable = machines.disks[&1].objects.borrow().clone();
+    machines.secrets = vec!["b", "a"];
+    machines.boot(&[1]).await;
+    machines.write("last").await;
+    machines.stop(&[1]).await;
+    machines.disks[&1].objects.borrow_mut().extend(readable);
+    machines.secrets = vec!["a"];
+    machines.boot(&[1]).await;
+    assert!(
+        machines
+            .complaint()
+            .await
+            .contains("another cluster secret")
+    );
+    machines.stop(&[1]).await;
+    machines.secrets = vec!["a", "b"];
+    machines.boot(&[1]).await;
+    assert!(machines.has("last").await);
 }
 
 #[actix::test]

@@ -146,7 +146,7 @@ async fn the_last_survivor_recovers_the_cluster_and_new_nodes_join() {
     let result = recover_declaring_dead(&client, &names).await;
     assert_eq!(result["revision"], EPOCH_1_REVISION);
     assert_eq!(result["record"]["winner"], name(leader + 1));
-    assert_eq!(result["record"]["generation"], 1);
+    assert_eq!(result["record"]["epoch"], 1);
 
     // Open watches end, and clients with old revisions must list again.
     while let Some(event) = watch.next(Duration::from_secs(30)).await.unwrap() {
@@ -568,7 +568,7 @@ async fn a_second_recovery_succeeds_after_the_first_winner_dies() {
     wait_until_leaderless(&n3).await;
     let client = n3.client(&net);
     let result = recover_declaring_dead(&client, &["n1", "n2"]).await;
-    assert_eq!(result["record"]["generation"], 2);
+    assert_eq!(result["record"]["epoch"], 2);
     assert_eq!(result["revision"], 2_u64 << 40);
     let status = retry_until_ok("the status", || client.get(STATUS)).await;
     assert_eq!(status["epoch"], 2);

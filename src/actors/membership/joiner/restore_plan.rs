@@ -25,6 +25,7 @@ use super::super::formation::{call, first_configuration};
 use super::JoinerConfig;
 use super::reunion::{Reunion, memory_of, waiting_for};
 use super::survivors::find_survivor;
+use crate::archive::remedy::OTHER_SECRET;
 use crate::archive::{
     Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, ListedNode, Purpose, SnapshotName,
     listed_nodes, restore_record,
@@ -73,8 +74,8 @@ pub(super) enum RestorePlanError {
     #[error("no cluster is formed yet: {node} does not agree to a restore by this node: {reason}")]
     NotBacked { node: String, reason: String },
     #[error(
-        "no cluster is formed: no copy of its state can be read ({}). If the secret has changed, add the former one to \
-         the secret's file; to start empty, run `kagero reset` on each node",
+        "no cluster is formed: the newest copy of its state cannot be read ({}). If the secret has changed, add the \
+         former one as a further line of the secret's file; to give these copies up, run `kagero reset` on each node",
         .0.join("; ")
     )]
     NoReadableCopy(Vec<String>),
@@ -170,11 +171,18 @@ impl RestorePlanner {
             });
         }
         loaded.remembered = Some(dead_epoch(reunion));
-        let (copy, _) = disk.read_newest_copy().await.map_err(ArchiveError::from)?;
+        let (copy, skipped) = disk.read_newest_copy().await.map_err(ArchiveError::from)?;
         let copy = copy.filter(|copy| copy.header.cluster == on_disk);
         let position = |snapshot: &Option<FoundSnapshot>| {
             snapshot.as_ref().map(|found| position_of(&found.header))
         };
+        // A copy that only lacks its secret is intact. To go on from an older state would be a rollback.
+        let is_outdated = position(&copy) >= position(&loaded.snapshot)
+            || position(&loaded.snapshot)
+                .is_some_and(|archived| archived.epoch < reunion.dead_epoch);
+        if is_outdated && skipped.iter().any(|line| line.contains(OTHER_SECRET)) {
+            return Err(RestorePlanError::NoReadableCopy(skipped));
+        }
         if position(&copy) >= position(&loaded.snapshot) {
             (loaded.snapshot, loaded.url) = (copy, disk.url().to_owned());
         }

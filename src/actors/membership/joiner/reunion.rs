@@ -173,7 +173,7 @@ pub(super) fn waiting_for<'a>(nodes: impl IntoIterator<Item = &'a ListedNode>) -
         .collect();
     format!(
         "waiting for {}, where the cluster may still run, or have a newer state. Start that; if it is gone for good, \
-         add --init to another node of the cluster, and restart that",
+         restart one of the nodes that answer with --init added, which gives up what only it had",
         Vec::from_iter(nodes).join(" and ")
     )
 }
