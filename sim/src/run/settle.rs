@@ -115,15 +115,14 @@ async fn check_membership(world: &World, replicas_wanted: usize) -> Option<()> {
         ));
         let has_all_voters = voters_wanted.is_none_or(|wanted| voters == wanted);
         // A dead voter keeps its place until a machine replaces it (`raft/membership_plan.rs`).
-        let unreplaced = match voters_wanted {
-            Some(_) => 0,
-            None => {
-                let voters = nodes_in_role(&api, &["voter"]).await?;
-                voters
-                    .iter()
-                    .filter(|name| !machines.contains(name))
-                    .count()
-            }
+        let unreplaced = if voters_wanted.is_some() {
+            0
+        } else {
+            let voters = nodes_in_role(&api, &["voter"]).await?;
+            voters
+                .iter()
+                .filter(|name| !machines.contains(name))
+                .count()
         };
         return (has_all_voters && roles.len() == replicas_wanted + unreplaced).then_some(());
     }
