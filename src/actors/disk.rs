@@ -313,7 +313,7 @@ impl Disk {
         if let Ok(copies) = &mut copies {
             copies.sort_by_key(|name| unreadable.iter().any(|line| line.contains(name.as_str())));
         }
-        // Removing first makes room on a full disk, and the file system commits both steps with one write.
+        // Removing first makes room on a full disk.
         self.remove_old(copies, FILES_KEPT - 1).await;
         self.create(&name, archive::encode(header, body)).await
     }
