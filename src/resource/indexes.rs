@@ -150,8 +150,11 @@ impl fmt::Display for Indexes {
         for (position, (first, last)) in self.0.iter().enumerate() {
             let comma = if position == 0 { "" } else { "," };
             write!(f, "{comma}{first}")?;
-            if last > first {
-                write!(f, "-{last}")?;
+            // As in Kubernetes, only three or more numbers are written as an interval.
+            match last - first {
+                0 => {}
+                1 => write!(f, ",{last}")?,
+                _ => write!(f, "-{last}")?,
             }
         }
         Ok(())
@@ -205,7 +208,7 @@ mod tests {
                 (common, common)
             );
         }
-        assert_eq!(indexes.below(5).to_string(), "0-1,3-4");
+        assert_eq!(indexes.below(5).to_string(), "0,1,3,4");
         assert_eq!(indexes.last(), Some(12));
     }
 

@@ -7,7 +7,9 @@ use k8s_openapi::api::batch::v1::{
 };
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 use kagero_resource::ObjectKey;
-use kagero_resource::cache::pods::{condition, has_finished_without_containers, phase};
+use kagero_resource::cache::pods::{
+    condition, has_finished_without_containers, is_terminated, phase,
+};
 
 /// What a pod's end means.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +24,8 @@ pub(super) enum Verdict {
     FailsIndex,
     /// The Job has failed, with this message.
     FailsJob(String),
+    /// The Job had failed, and stopped the pod. The pod counts as failed, whatever its exit code.
+    Stopped,
 }
 
 /// Decides what the end of this pod means for its Job.
@@ -52,26 +56,31 @@ pub(super) fn verdict(spec: &JobSpec, key: &ObjectKey, pod: &Pod) -> Verdict {
 
 /// Whether the pod ended for an outside reason: the pod was deleted, or its node rejected, evicted or lost it.
 pub(super) fn was_disrupted(pod: &Pod) -> bool {
-    let is_disruption_target =
-        condition(pod, "DisruptionTarget").is_some_and(|c| c.status == "True");
     let is_lost = |(_, state): (_, &ContainerStateTerminated)| {
         state.reason.as_deref() == Some("ContainerStatusUnknown")
     };
-    was_deleted_before_its_end(pod)
-        || is_disruption_target
+    deletion_before_its_end(pod).is_some()
+        || is_disruption_target(pod)
         || has_finished_without_containers(pod)
         || terminated_containers(pod).any(is_lost)
 }
 
-/// Whether the pod was deleted while it ran, and not after it had failed.
-fn was_deleted_before_its_end(pod: &Pod) -> bool {
-    let Some(grace_end) = &pod.metadata.deletion_timestamp else {
-        return false;
-    };
+/// Whether the pod's Job, which failed at `failed_at`, stopped the pod.
+pub(super) fn was_stopped(pod: &Pod, failed_at: Timestamp) -> bool {
+    !is_disruption_target(pod) && deletion_before_its_end(pod).is_some_and(|at| at >= failed_at)
+}
+
+fn is_disruption_target(pod: &Pod) -> bool {
+    condition(pod, "DisruptionTarget").is_some_and(|c| c.status == "True")
+}
+
+/// When the pod was deleted, if that was while it ran, and not after it had ended.
+fn deletion_before_its_end(pod: &Pod) -> Option<Timestamp> {
+    let grace_end = pod.metadata.deletion_timestamp.as_ref()?;
     let grace = pod.metadata.deletion_grace_period_seconds;
     let deleted_at = grace_end.0 - SignedDuration::from_secs(grace.unwrap_or_default());
     // Times are whole seconds. If the pod ended in the same second as it was deleted, the deletion counts as the cause.
-    phase(pod) != "Failed" || ended_at(pod) >= deleted_at
+    (!is_terminated(pod) || ended_at(pod) >= deleted_at).then_some(deleted_at)
 }
 
 /// The time at which the pod's last container ended. If no container has ended, this is the time of the last change of

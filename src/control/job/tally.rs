@@ -11,7 +11,7 @@ use k8s_openapi::api::batch::v1::UncountedTerminatedPods;
 use k8s_openapi::api::core::v1::Pod;
 use kagero_resource::indexes::Indexes;
 
-use super::policy::{Verdict, verdict};
+use super::policy::{Verdict, verdict, was_stopped};
 use super::{JobSync, OwnedPod, has_ended, is_tracked};
 
 /// The maximum number of pods counted in one reconciliation, as in Kubernetes. This limits the list in the status.
@@ -76,7 +76,7 @@ impl<'a> Tally<'a> {
     /// Counts the pods as they are now.
     pub(super) fn of(job_sync: &JobSync<'a>) -> Self {
         let mut tally = Self::from_status(job_sync);
-        let ended = ended_pods(job_sync);
+        let ended = ended_pods(job_sync, &tally);
         for pod in &ended {
             tally.apply_result(job_sync, pod);
         }
@@ -197,6 +197,15 @@ impl<'a> Tally<'a> {
         }
     }
 
+    /// Whether the status already has this pod's success, or the final result of its index.
+    fn has_result_of(&self, pod: &Pod, index: Option<i32>) -> bool {
+        let is_finished =
+            |index| self.completed_indexes.contains(index) || self.failed_indexes.contains(index);
+        let uid = pod.metadata.uid.as_ref();
+        index.is_some_and(is_finished)
+            || uid.is_some_and(|uid| self.uncounted_uids[SUCCEEDED].contains(uid))
+    }
+
     /// The value for `status.uncountedTerminatedPods`.
     pub(super) fn uncounted(&self) -> UncountedTerminatedPods {
         let list = |uids: &BTreeSet<String>| {
@@ -216,8 +225,10 @@ impl<'a> Tally<'a> {
     }
 }
 
-/// The pods that have ended and still have the finalizer.
-fn ended_pods<'a>(job_sync: &JobSync<'a>) -> Vec<EndedPod<'a>> {
+/// The pods that have ended and still have the finalizer. `stored` has the counts of the Job's status.
+fn ended_pods<'a>(job_sync: &JobSync<'a>, stored: &Tally<'_>) -> Vec<EndedPod<'a>> {
+    let failure = job_sync.condition("FailureTarget");
+    let failed_at = failure.and_then(|failure| failure.last_transition_time.as_ref());
     let pods = job_sync.pods.iter().copied();
     let ended = pods.filter(|(_, pod)| is_tracked(pod) && has_ended(pod));
     ended
@@ -226,6 +237,10 @@ fn ended_pods<'a>(job_sync: &JobSync<'a>) -> Vec<EndedPod<'a>> {
                 index_of(pod).filter(|index| job_sync.is_indexed() && job_sync.has_index(*index));
             let verdict = if job_sync.is_indexed() && index.is_none() {
                 Verdict::Ignored
+            } else if failed_at.is_some_and(|at| was_stopped(pod, at.0))
+                && !stored.has_result_of(pod, index)
+            {
+                Verdict::Stopped
             } else {
                 verdict(job_sync.spec, key, pod)
             };

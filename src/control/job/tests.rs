@@ -243,6 +243,25 @@ fn a_suspended_job_has_no_pods_and_no_deadline() {
 }
 
 #[test]
+fn a_failed_job_counts_the_pods_that_it_stopped_but_not_those_deleted_earlier() {
+    let mut world = world(json!({"parallelism": 3, "activeDeadlineSeconds": 60}));
+    world.run_pods();
+    let [deleted_earlier, first, second] = <[String; 3]>::try_from(active_names(&world)).unwrap();
+    // Its replacement is never bound to a node.
+    world.delete(&format!("pods/default/{deleted_earlier}"), "Background");
+    settle(&mut world);
+    world.advance_clock(Duration::from_secs(60));
+    settle(&mut world);
+    for (name, code) in [(deleted_earlier, 137), (first, 137), (second, 0)] {
+        end_pod(&mut world, &name, code);
+    }
+    settle(&mut world);
+    assert_eq!(conditions(&world)[1], "Failed DeadlineExceeded");
+    assert_eq!(status(&world)["failed"], 3);
+    assert_eq!(status(&world)["succeeded"], Value::Null);
+}
+
+#[test]
 fn a_finished_job_is_deleted_after_its_ttl() {
     let mut world = world(json!({"ttlSecondsAfterFinished": 5}));
     let name = active_names(&world).remove(0);

@@ -127,7 +127,7 @@ fn check_results(status: &Value, exit_counts: &ExitCounts) -> Result<(), String>
     let fields = ["completedIndexes", "failedIndexes", "succeeded", "failed"];
     let results = json!(fields.map(|field| status[field].clone()));
     let (succeeded, failed) = (INDEX_COUNT - failing_count, ATTEMPTS * failing_count);
-    let expected = json!(["1-2,4-5,7-8", "0,3,6", succeeded, failed]);
+    let expected = json!(["1,2,4,5,7,8", "0,3,6", succeeded, failed]);
     if results != expected {
         return Err(format!("the Job ended with {results}, not {expected}"));
     }
