@@ -4,6 +4,7 @@
 //! The nodes measure the CPU and memory usage of each container. All other metrics come from extension API servers
 //! (`outside.rs`).
 
+mod events;
 mod outside;
 mod pace;
 mod replicas;
@@ -29,7 +30,7 @@ use kagero_resource::{Cache, ObjectKey, Request, Writer};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::{Controller, EventSource, Level, Outcome, ReconcileError, event};
+use super::{Controller, Outcome, ReconcileError, Write};
 pub use outside::metric_queries;
 use pace::{Bounds, Explanation, HISTORY_ANNOTATION, History};
 use replicas::{Goal, Proposal, Sample, propose};
@@ -138,7 +139,7 @@ impl Controller for Autoscalers {
                 let desired = status.desired_replicas;
                 if desired != target.replicas {
                     let message = format!("New size: {desired}; reason: {reason}");
-                    let event = rescale_event(scaler, &message, now, entropy);
+                    let event = events::rescaled(scaler, &message, now, entropy);
                     outcome.write_with_event((target.scale_request)(&target_key, desired), event);
                     status.last_scale_time = Some(Time(whole_second(now)));
                 }
@@ -157,18 +158,20 @@ impl Controller for Autoscalers {
                 );
             }
         }
-        save_history_and_status(&mut outcome, key, scaler, &history, &status);
+        let warning = events::new_failure(scaler, &status, now, entropy);
+        save_history_and_status(&mut outcome, key, scaler, &history, &status, warning);
         Ok(outcome)
     }
 }
 
-/// Writes an autoscaler's history and status, if they have changed.
+/// Writes an autoscaler's history and status, if they have changed. `event` is created with the status.
 fn save_history_and_status(
     outcome: &mut Outcome,
     key: &ObjectKey,
     scaler: &HorizontalPodAutoscaler,
     history: &History,
     status: &HorizontalPodAutoscalerStatus,
+    event: Option<Request>,
 ) {
     if *history != History::of(scaler) {
         let text = json!(history).to_string();
@@ -177,34 +180,13 @@ fn save_history_and_status(
     }
     if scaler.status.as_ref() != Some(status) {
         let mut patch = json!(status);
-        if status.current_metrics.is_none() {
-            patch["currentMetrics"] = Value::Null;
-        }
-        outcome.write(WRITER.patch_status::<HorizontalPodAutoscaler>(key, patch));
+        // A merge patch removes only the fields that it sets to null.
+        patch["currentMetrics"] = json!(status.current_metrics);
+        patch["currentReplicas"] = json!(status.current_replicas);
+        patch["observedGeneration"] = json!(status.observed_generation);
+        let request = WRITER.patch_status::<HorizontalPodAutoscaler>(key, patch);
+        outcome.writes.push(Write { request, event });
     }
-}
-
-/// The request that creates the Event about the workload's new size.
-fn rescale_event(
-    scaler: &HorizontalPodAutoscaler,
-    message: &str,
-    now: Timestamp,
-    entropy: &mut dyn RngCore,
-) -> Request {
-    let source = EventSource {
-        component: "horizontal-pod-autoscaler",
-        api_version: "autoscaling/v2",
-        kind: "HorizontalPodAutoscaler",
-        meta: &scaler.metadata,
-    };
-    event(
-        source,
-        Level::Normal,
-        "SuccessfulRescale",
-        message,
-        now,
-        entropy,
-    )
 }
 
 /// Finds the workload that an autoscaler scales, or returns why that is impossible.

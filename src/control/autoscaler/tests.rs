@@ -153,6 +153,14 @@ fn autoscaler_reports_why_it_does_nothing() {
     world.delete("deployments.apps/default/web", "Background");
     world.settle(&[&Autoscalers]);
     assert!(conditions(&world).starts_with("AbleToScale=False FailedGetScale"));
+    world.advance_clock(SYNC_INTERVAL);
+    world.settle(&[&Autoscalers]);
+    let events = world.events.iter();
+    let warnings: Vec<_> = events.filter(|e| e.starts_with("FailedGetScale")).collect();
+    assert_eq!(
+        warnings,
+        [r#"FailedGetScale deployments.apps "web" not found"#]
+    );
 }
 
 #[test]
