@@ -198,13 +198,7 @@ fn sync_slices(
 ) {
     let group_for_node = |(name, api): &NodeApi| {
         let family = if api.is_ipv4() { "IPv4" } else { "IPv6" };
-        let port = k8s_openapi::api::discovery::v1::EndpointPort {
-            name: Some(PORT_NAME.into()),
-            port: Some(i32::from(api.port())),
-            protocol: Some("TCP".into()),
-            ..Default::default()
-        };
-        let mut group = EndpointGroup::new(family, vec![port]);
+        let mut group = empty_group(family, i32::from(api.port()));
         group.add(Endpoint {
             addresses: vec![api.ip().to_string()],
             conditions: Some(EndpointConditions {
@@ -221,15 +215,27 @@ fn sync_slices(
         .as_ref()
         .and_then(|spec| spec.cluster_ip.as_ref());
     let is_ipv6 = cluster_ip.is_some_and(|address| address.contains(':'));
+    let family = if is_ipv6 { "IPv6" } else { "IPv4" };
     let owner = SliceOwner {
         writer: WRITER,
         manager: "api-service-controller.kagero.dev",
         service: key,
         reference: controller_reference("v1", "Service", &service.metadata),
         labels: BTreeMap::new(),
-        families_needing_a_slice: vec![if is_ipv6 { "IPv6" } else { "IPv4" }],
+        families_needing_a_slice: vec![family],
     };
-    owner.sync(cache, nodes.iter().map(group_for_node).collect(), outcome);
+    let groups = nodes.iter().map(group_for_node).collect();
+    owner.sync_with_named_slice(cache, groups, &empty_group(family, TARGET_PORT), outcome);
+}
+
+fn empty_group(family: &'static str, port: i32) -> EndpointGroup {
+    let port = k8s_openapi::api::discovery::v1::EndpointPort {
+        name: Some(PORT_NAME.into()),
+        port: Some(port),
+        protocol: Some("TCP".into()),
+        ..Default::default()
+    };
+    EndpointGroup::new(family, vec![port])
 }
 
 #[cfg(test)]
@@ -322,5 +328,25 @@ mod tests {
             slices.to_string().contains(r#"[6443,["192.0.2.1"]]"#),
             "{slices}"
         );
+        assert_eq!(world.names::<EndpointSlice>(), [NAME]);
+    }
+
+    #[test]
+    fn the_named_slice_replaces_one_with_a_generated_name_and_follows_the_port() {
+        const SLICES: &str = "endpointslices.discovery.k8s.io";
+        let mut world = World::new();
+        world.settle(&[&ApiService]);
+        assert_eq!(addresses(&world), json!([[6443, []]]));
+        add_node(&mut world, "n1", "0.0.0.0:7443", "192.0.2.1");
+        world.settle(&[&ApiService]);
+        let named_key = format!("{SLICES}/default/{NAME}");
+        let mut generated = world.get(&named_key).unwrap();
+        generated["metadata"]["name"] = json!("kubernetes-abcde");
+        generated["metadata"]["resourceVersion"] = Value::Null;
+        world.create(SLICES, generated);
+        world.remove(&named_key);
+        world.settle(&[&ApiService]);
+        assert_eq!(world.names::<EndpointSlice>(), [NAME]);
+        assert_eq!(addresses(&world), json!([[7443, ["192.0.2.1"]]]));
     }
 }

@@ -58,7 +58,7 @@ pub use custom_resources::CustomResources;
 pub use daemon_set::DaemonSets;
 pub use deployment::Deployments;
 pub use disruption::DisruptionBudgets;
-pub use endpoints::{EndpointSlices, EndpointsMirror, WholeEndpoints};
+pub use endpoints::{EndpointSlices, EndpointsMirror, LeftoverEndpoints, WholeEndpoints};
 pub use event_filter::EventFilter;
 pub use event_ttl::EventTtl;
 pub use events::{EventSource, Level, event};
@@ -113,6 +113,7 @@ pub fn controllers(bootstrap: Bootstrap) -> Vec<Box<dyn Controller>> {
         Box::new(EphemeralVolumes),
         Box::new(EndpointSlices),
         Box::new(WholeEndpoints),
+        Box::new(LeftoverEndpoints),
         Box::new(EndpointsMirror),
         Box::new(ApiService),
         Box::new(LoadBalancers),

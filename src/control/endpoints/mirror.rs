@@ -7,11 +7,10 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort
 use kagero_resource::cache::{Cached, Change};
 use kagero_resource::{Cache, ObjectKey, Writer};
 use rand::RngCore;
-use serde_json::json;
 
-use super::{EndpointGroup, SliceOwner, is_live, uid};
+use super::{EndpointGroup, SliceOwner, is_live};
 use crate::claim::owners;
-use crate::patches::{controller_reference, version_precondition};
+use crate::patches::controller_reference;
 use crate::{Controller, Outcome, ReconcileError};
 
 const WRITER: Writer = Writer {
@@ -59,10 +58,8 @@ impl Controller for EndpointsMirror {
             return Ok(outcome);
         };
         let service = cache.get::<Service>(key).filter(|s| is_live(&***s));
-        let service = service.filter(|service| should_mirror(endpoints, service));
         let mut groups = Vec::new();
-        if let Some(service) = service {
-            add_service_as_owner(key, endpoints, service, &mut outcome);
+        if service.is_some_and(|service| should_mirror(endpoints, service)) {
             let subsets = endpoints.subsets.iter().flatten();
             groups.extend(
                 subsets.flat_map(|subset| ["IPv4", "IPv6"].map(|family| to_group(subset, family))),
@@ -95,30 +92,6 @@ fn should_mirror(endpoints: &Endpoints, service: &Service) -> bool {
     let selector = spec.and_then(|spec| spec.selector.as_ref());
     let has_selector = selector.is_some_and(|selector| !selector.is_empty());
     !has_selector && !is_leader_lock && skip_label.is_none_or(|skip_label| skip_label != "true")
-}
-
-/// Makes the Service an owner of the Endpoints, so that the Endpoints are deleted together with the Service, as in
-/// Kubernetes.
-fn add_service_as_owner(
-    key: &ObjectKey,
-    endpoints: &Endpoints,
-    service: &Service,
-    outcome: &mut Outcome,
-) {
-    let meta = &endpoints.metadata;
-    let mut owners = meta.owner_references.clone().unwrap_or_default();
-    if owners
-        .iter()
-        .any(|owner| owner.uid == uid(&service.metadata))
-    {
-        return;
-    }
-    let mut owner = controller_reference("v1", "Service", &service.metadata);
-    owner.controller = None;
-    owners.push(owner);
-    let mut metadata = version_precondition(meta);
-    metadata.insert("ownerReferences".into(), json!(owners));
-    outcome.write(WRITER.patch::<Endpoints>(key, json!({ "metadata": metadata })));
 }
 
 /// Converts the addresses of one IP family in a subset into a group of endpoints with the same ports.

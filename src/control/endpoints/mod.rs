@@ -15,13 +15,12 @@ mod whole;
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 pub use mirror::EndpointsMirror;
 pub(super) use packing::{EndpointGroup, SliceOwner};
 pub use slices::EndpointSlices;
 pub(super) use whole::DesiredEndpoints;
-pub use whole::WholeEndpoints;
+pub use whole::{LeftoverEndpoints, WholeEndpoints};
 
 use kagero_resource::cache::{Cached, Change, SERVICE_NAME_LABEL};
 use kagero_resource::{Cache, ObjectKey};
@@ -94,8 +93,4 @@ fn merge_patch_for_map(
     let updated = updated.map(|(key, value)| (key.clone(), value.as_str().into()));
     let changes: serde_json::Map<_, _> = removed.chain(updated).collect();
     (!changes.is_empty()).then(|| changes.into())
-}
-
-fn uid(meta: &ObjectMeta) -> &str {
-    meta.uid.as_deref().unwrap_or_default()
 }

@@ -102,12 +102,7 @@ struct PlannedSlice<'a> {
 impl SliceOwner {
     /// Creates, updates and deletes the owner's slices, so that they contain exactly the endpoints of `groups`.
     pub(crate) fn sync(mut self, cache: &Cache, groups: Vec<EndpointGroup>, outcome: &mut Outcome) {
-        if self.labels.len() > COPIED_LABELS_MAX {
-            self.labels.retain(|key, _| key == HEADLESS);
-        }
-        self.labels
-            .insert(SERVICE_NAME_LABEL.into(), self.service.name.clone());
-        self.labels.insert(MANAGED_BY.into(), self.manager.into());
+        self.complete_labels();
         let existing =
             cache.owned_by::<EndpointSlice>(&self.service.namespace, &self.reference.uid);
         let mut existing: Vec<_> = existing
@@ -152,6 +147,44 @@ impl SliceOwner {
         for family in required_empty_families {
             self.create(&EndpointGroup::new(family, Vec::new()), Vec::new(), outcome);
         }
+    }
+
+    /// Like [`Self::sync`], but one slice has the name of the Service. Its name sorts first, so it keeps its endpoints,
+    /// and the slices that had them before are deleted. `placeholder` gives it a family and ports if `groups` is empty.
+    pub(crate) fn sync_with_named_slice(
+        mut self,
+        cache: &Cache,
+        groups: Vec<EndpointGroup>,
+        placeholder: &EndpointGroup,
+        outcome: &mut Outcome,
+    ) {
+        let groups = merge_groups(groups);
+        if cache.get::<EndpointSlice>(&self.service).is_none() {
+            self.complete_labels();
+            let group = groups.first().unwrap_or(placeholder);
+            let endpoints = group.endpoints.values().take(SLICE_ENDPOINTS_MAX);
+            let mut object = self.new_slice(group, endpoints.cloned().collect());
+            object["metadata"]["name"] = json!(self.service.name);
+            self.write_new(object, outcome);
+            // Existing slices must stay up to date even if the new one is refused.
+            if cache
+                .owned_keys::<EndpointSlice>(&self.reference.uid, None)
+                .next()
+                .is_none()
+            {
+                return;
+            }
+        }
+        self.sync(cache, groups, outcome);
+    }
+
+    fn complete_labels(&mut self) {
+        if self.labels.len() > COPIED_LABELS_MAX {
+            self.labels.retain(|key, _| key == HEADLESS);
+        }
+        self.labels
+            .insert(SERVICE_NAME_LABEL.into(), self.service.name.clone());
+        self.labels.insert(MANAGED_BY.into(), self.manager.into());
     }
 
     /// Distributes a group's endpoints over the existing slices that have the group's family and ports (`matching`),
@@ -238,11 +271,17 @@ impl SliceOwner {
         if created_ports.sum::<usize>() >= BURST_PORTS_MAX {
             return;
         }
-        let object: Value = json!({
+        let mut object = self.new_slice(group, endpoints);
+        object["metadata"]["generateName"] = json!(format!("{}-", self.service.name));
+        self.write_new(object, outcome);
+    }
+
+    /// A slice that has no name yet.
+    fn new_slice(&self, group: &EndpointGroup, endpoints: Vec<Endpoint>) -> Value {
+        json!({
             "apiVersion": "discovery.k8s.io/v1",
             "kind": "EndpointSlice",
             "metadata": {
-                "generateName": format!("{}-", self.service.name),
                 "namespace": self.service.namespace,
                 "labels": self.labels,
                 "ownerReferences": [self.reference],
@@ -250,7 +289,10 @@ impl SliceOwner {
             "addressType": group.family,
             "ports": group.ports,
             "endpoints": endpoints,
-        });
+        })
+    }
+
+    fn write_new(&self, object: Value, outcome: &mut Outcome) {
         let resource = ResourceName::of::<EndpointSlice>();
         outcome.write(
             self.writer

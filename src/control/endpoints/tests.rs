@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::{Endpoints, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kagero_resource::cache::pods::is_ready;
 use proptest::prelude::*;
@@ -48,7 +48,7 @@ fn controllers() -> [Box<dyn Controller>; 5] {
         Box::new(WholeEndpoints),
         Box::new(EndpointsMirror),
         Box::new(GarbageCollector::<EndpointSlice>::default()),
-        Box::new(GarbageCollector::<Endpoints>::default()),
+        Box::new(LeftoverEndpoints),
     ]
 }
 
@@ -273,12 +273,32 @@ fn hand_written_endpoints_are_mirrored_into_a_slice() {
         json!({"metadata": meta, "subsets": subset("192.0.2.1")}),
     );
     settle(&mut world);
+    let stored = world.get("endpoints/default/db").unwrap();
+    assert_eq!(stored["metadata"]["ownerReferences"], Value::Null);
     world.delete("services/default/db", "Background");
     settle(&mut world);
     assert!(
         world.get("endpoints/default/db").is_none(),
         "the Endpoints should be deleted with their Service"
     );
+}
+
+#[test]
+fn endpoints_without_a_service_are_deleted_only_if_the_controller_wrote_them() {
+    let mut world = World::new();
+    create_service(&mut world, "web", json!({}));
+    let meta = json!({"name": "early", "namespace": "default"});
+    world.create("endpoints", json!({ "metadata": meta }));
+    settle(&mut world);
+    let stored = world.get("endpoints/default/web").unwrap();
+    assert_eq!(stored["metadata"]["ownerReferences"], Value::Null);
+    world.remove("services/default/web");
+    settle(&mut world);
+    assert!(world.get("endpoints/default/web").is_some());
+    world.advance_clock(std::time::Duration::from_secs(60));
+    settle(&mut world);
+    assert!(world.get("endpoints/default/web").is_none());
+    assert!(world.get("endpoints/default/early").is_some());
 }
 
 #[test]

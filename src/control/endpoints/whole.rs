@@ -3,6 +3,8 @@
 //!
 //! Kagero itself does not read these objects. When one pod changes, the whole object must be written again, so large
 //! objects are written less often.
+//!
+//! As in Kubernetes, Endpoints have no owner: the API removes them together with their Service.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,12 +23,16 @@ use serde_json::{Value, json};
 use super::{
     endpoint_labels, is_live, members, merge_patch_for_map, selector, services_selecting_pod,
 };
-use crate::patches::{controller_reference, version_precondition};
+use crate::patches::version_precondition;
 use crate::{Controller, Outcome, ReconcileError};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:endpoint-controller",
 };
+/// The controller's name. It is also the value of [`MANAGED_BY`].
+const NAME: &str = "endpoint-controller";
+/// The label that tells this controller's Endpoints from those of users.
+const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 /// The maximum number of addresses in one object, as in Kubernetes. The EndpointSlices still list all pods.
 const ADDRESSES_MAX: usize = 1_000;
 /// This annotation marks an object whose list of addresses was truncated.
@@ -37,6 +43,8 @@ const LAST_CHANGE_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time
 const UNTHROTTLED_ADDRESSES_MAX: usize = 100;
 /// After a write of a larger object, the next write waits this long per address, e.g. 5 s for 1,000 addresses.
 const DELAY_PER_ADDRESS: SignedDuration = SignedDuration::from_millis(5);
+/// Younger Endpoints are no leftovers: a user may apply a copy of them, with the label, just before their Service.
+const LEFTOVER_AGE_MIN: SignedDuration = SignedDuration::from_secs(60);
 
 /// The controller of Endpoints. The keys that it reconciles are those of Services; a Service and its Endpoints have the
 /// same name.
@@ -45,7 +53,7 @@ pub struct WholeEndpoints;
 
 impl Controller for WholeEndpoints {
     fn name(&self) -> &'static str {
-        "endpoint-controller"
+        NAME
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
@@ -81,9 +89,59 @@ impl Controller for WholeEndpoints {
             service,
             subsets,
             is_complete,
-            labels: BTreeMap::new(),
+            labels: BTreeMap::from([(MANAGED_BY.into(), NAME.into())]),
         };
         desired.write(cache, now, &mut outcome);
+        Ok(outcome)
+    }
+}
+
+/// Deletes Endpoints that [`WholeEndpoints`] wrote and whose Service is gone. They remain if they were created just
+/// after the Service was removed, or if they have a finalizer.
+#[derive(Debug, Default)]
+pub struct LeftoverEndpoints;
+
+impl Controller for LeftoverEndpoints {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
+        let kinds = [Service::KIND_PREFIX, Endpoints::KIND_PREFIX];
+        let may_be_left = kinds.contains(&change.kind_prefix.as_str())
+            && cache.get::<Service>(&change.key).is_none();
+        may_be_left
+            .then(|| change.key.clone())
+            .into_iter()
+            .collect()
+    }
+
+    fn kind_prefix(&self) -> &'static str {
+        Endpoints::KIND_PREFIX
+    }
+
+    fn reconcile(
+        &self,
+        cache: &Cache,
+        key: &ObjectKey,
+        now: Timestamp,
+        _entropy: &mut dyn RngCore,
+    ) -> Result<Outcome, ReconcileError> {
+        let mut outcome = Outcome::default();
+        let Some(endpoints) = cache.get::<Endpoints>(key).filter(|e| is_live(&***e)) else {
+            return Ok(outcome);
+        };
+        let labels = endpoints.metadata.labels.as_ref();
+        let manager = labels.and_then(|labels| labels.get(MANAGED_BY));
+        if manager.is_none_or(|name| name != NAME) || cache.get::<Service>(key).is_some() {
+            return Ok(outcome);
+        }
+        let created = endpoints.metadata.creation_timestamp.as_ref();
+        let age = created.map_or(LEFTOVER_AGE_MIN, |at| now.duration_since(at.0));
+        match Duration::try_from(LEFTOVER_AGE_MIN - age) {
+            Ok(wait) if !wait.is_zero() => outcome.requeue_within(wait),
+            _ => outcome.write(WRITER.delete::<Endpoints>(key, &endpoints.metadata)),
+        }
         Ok(outcome)
     }
 }
@@ -167,7 +225,6 @@ pub(crate) struct DesiredEndpoints<'a> {
 impl DesiredEndpoints<'_> {
     /// Creates the Endpoints object, or patches the stored object if it differs.
     pub(crate) fn write(mut self, cache: &Cache, now: Timestamp, outcome: &mut Outcome) {
-        let owner = controller_reference("v1", "Service", &self.service.metadata);
         self.labels.extend(endpoint_labels(self.service));
         let Some(current) = cache.get::<Endpoints>(self.key) else {
             let metadata = json!({
@@ -175,7 +232,6 @@ impl DesiredEndpoints<'_> {
                 "namespace": self.key.namespace,
                 "labels": self.labels,
                 "annotations": self.annotations(now),
-                "ownerReferences": [owner],
             });
             let object = json!({
                 "apiVersion": "v1", "kind": "Endpoints", "metadata": metadata, "subsets": self.subsets,
@@ -187,9 +243,7 @@ impl DesiredEndpoints<'_> {
         let meta = &current.metadata;
         let subsets_differ = current.subsets.as_deref().unwrap_or_default() != self.subsets;
         let labels = merge_patch_for_map(meta.labels.as_ref(), &self.labels);
-        let owners = meta.owner_references.as_deref().unwrap_or_default();
-        let is_owned = owners.iter().any(|other| other.uid == owner.uid);
-        if !is_live(&**current) || !subsets_differ && labels.is_none() && is_owned {
+        if !is_live(&**current) || !subsets_differ && labels.is_none() {
             return;
         }
         if let Some(wait) = remaining_delay(current, now) {
@@ -199,9 +253,6 @@ impl DesiredEndpoints<'_> {
         let mut metadata = version_precondition(meta);
         metadata.insert("annotations".into(), self.annotations(now));
         metadata.extend(labels.map(|labels| ("labels".to_owned(), labels)));
-        if !is_owned {
-            metadata.insert("ownerReferences".into(), json!([owner]));
-        }
         let patch = json!({"metadata": metadata, "subsets": self.subsets});
         outcome.write(WRITER.patch::<Endpoints>(self.key, patch));
     }
