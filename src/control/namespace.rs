@@ -155,23 +155,53 @@ fn delete_all<T: Cached>(
     }
 }
 
-/// Writes conditions that list the stuck objects, unless the namespace already has these conditions.
-fn report_remaining(
-    key: &ObjectKey,
-    namespace: &Namespace,
-    remaining: &RemainingContent,
-    now: Timestamp,
-    outcome: &mut Outcome,
-) {
-    let stored = namespace
-        .status
-        .as_ref()
-        .and_then(|s| s.conditions.as_ref());
-    if stored.is_none() && remaining.stuck.is_empty() {
-        return;
+/// A condition's type, status, reason and message.
+type Report = (&'static str, &'static str, &'static str, String);
+
+/// Kubernetes' five conditions of a terminating namespace. `is_all_deleted` says that no object waits for its request
+/// to be deleted. Until then it is unknown whether these requests succeed, so the condition about them is left out.
+fn reports(remaining: &RemainingContent, is_all_deleted: bool) -> Vec<Report> {
+    let fine = |kind, reason, message: &str| (kind, "False", reason, message.to_owned());
+    let listing = |kind, reason, heading: &str, items: Vec<String>| {
+        (!items.is_empty()).then(|| {
+            (
+                kind,
+                "True",
+                reason,
+                format!("{heading}: {}", items.join(", ")),
+            )
+        })
+    };
+    // This controller knows all kinds without discovery, so the first two steps cannot fail.
+    let mut reports = vec![
+        fine(
+            "NamespaceDeletionDiscoveryFailure",
+            "ResourcesDiscovered",
+            "All resources successfully discovered",
+        ),
+        fine(
+            "NamespaceDeletionGroupVersionParsingFailure",
+            "ParsedGroupVersions",
+            "All legacy kube types successfully parsed",
+        ),
+    ];
+    if is_all_deleted {
+        let message = "All content successfully deleted, may be waiting on finalization";
+        reports.push(fine(
+            "NamespaceDeletionContentFailure",
+            "ContentDeleted",
+            message,
+        ));
     }
+
     let resources = remaining.stuck.iter();
     let resources = resources.map(|(name, count)| format!("{name} has {count} resource instances"));
+    let (kind, heading) = ("NamespaceContentRemaining", "Some resources are remaining");
+    let none = || fine(kind, "ContentRemoved", "All content successfully removed");
+    reports.push(
+        listing(kind, "SomeResourcesRemain", heading, resources.collect()).unwrap_or_else(none),
+    );
+
     let unlisted_count = remaining
         .finalizers
         .len()
@@ -180,44 +210,54 @@ fn report_remaining(
     let finalizers = finalizers
         .map(|(name, count)| format!("{name} in {count} resource instances"))
         .chain((unlisted_count > 0).then(|| format!("{unlisted_count} more")));
-    // Each entry has a condition's type, its reason, the heading of its message, and the items that the message lists.
-    let conditions = [
-        (
-            "NamespaceContentRemaining",
-            "SomeResourcesRemain",
-            "Some resources are remaining",
-            resources.collect(),
-        ),
-        (
-            "NamespaceFinalizersRemaining",
-            "SomeFinalizersRemain",
-            "Some finalizers are remaining",
-            finalizers.collect::<Vec<_>>(),
-        ),
-    ];
-    let conditions = conditions.map(|(kind, reason, heading, items): (_, _, _, Vec<String>)| {
-        let current = stored.into_iter().flatten().find(|c| c.type_ == kind);
-        let (status, reason, message) = if items.is_empty() {
-            (
-                "False",
-                "ContentRemoved",
-                "All content successfully removed".to_owned(),
-            )
-        } else {
-            ("True", reason, format!("{heading}: {}", items.join(", ")))
-        };
+    let kind = "NamespaceFinalizersRemaining";
+    let heading = "Some content in the namespace has finalizers remaining";
+    let none = || {
+        fine(
+            kind,
+            "ContentHasNoFinalizers",
+            "All content-preserving finalizers finished",
+        )
+    };
+    reports.push(
+        listing(kind, "SomeFinalizersRemain", heading, finalizers.collect()).unwrap_or_else(none),
+    );
+    reports
+}
+
+/// Writes conditions that list the stuck objects, unless the namespace already has these conditions. Keeps the
+/// conditions of other writers.
+fn report_remaining(
+    key: &ObjectKey,
+    namespace: &Namespace,
+    remaining: &RemainingContent,
+    now: Timestamp,
+    outcome: &mut Outcome,
+) {
+    let status = namespace.status.as_ref();
+    let stored = status.and_then(|s| s.conditions.as_ref());
+    if stored.is_none() && remaining.stuck.is_empty() {
+        return;
+    }
+    let mut conditions = stored.cloned().unwrap_or_default();
+    for (kind, status, reason, message) in reports(remaining, outcome.writes.is_empty()) {
+        let index = conditions.iter().position(|c| c.type_ == kind);
+        let current = index.map(|index| &conditions[index]);
         let since = current.filter(|c| c.status == status);
         let since = since.and_then(|c| c.last_transition_time.clone());
-        NamespaceCondition {
+        let condition = NamespaceCondition {
             type_: kind.to_owned(),
             status: status.to_owned(),
             reason: Some(reason.to_owned()),
             message: Some(message),
             last_transition_time: since.or_else(|| Some(Time(whole_second(now)))),
+        };
+        match index {
+            Some(index) => conditions[index] = condition,
+            None => conditions.push(condition),
         }
-    });
-    let is_stored = |condition| stored.is_some_and(|stored| stored.contains(condition));
-    if !conditions.iter().all(is_stored) {
+    }
+    if stored != Some(&conditions) {
         let status = json!({ "conditions": conditions });
         outcome.write(WRITER.merge_status::<Namespace>(key, status));
     }

@@ -317,9 +317,9 @@ fn a_namespace_that_cannot_be_deleted_says_what_is_left() {
     let messages: Vec<_> = conditions.iter().map(|one| &one["message"]).collect();
     let expected = [
         "Some resources are remaining: configmaps. has 1 resource instances",
-        "Some finalizers are remaining: example.com/hold in 1 resource instances",
+        "Some content in the namespace has finalizers remaining: example.com/hold in 1 resource instances",
     ];
-    assert_eq!(messages, expected);
+    assert_eq!(messages[3..], expected);
 }
 
 /// Conformance: `namespace-delete-pods`, `namespace-delete-services`.

@@ -59,12 +59,24 @@ fn object_held_by_a_finalizer_is_reported_and_the_others_are_deleted() {
     world.advance_clock(Duration::from_secs(3));
     world.settle(&[&NamespaceDeletion]);
     let expected = [
-        "Some resources are remaining: configmaps. has 1 resource instances",
-        "Some finalizers are remaining: example.com/hold in 1 resource instances",
+        ("False", "All resources successfully discovered"),
+        ("False", "All legacy kube types successfully parsed"),
+        (
+            "False",
+            "All content successfully deleted, may be waiting on finalization",
+        ),
+        (
+            "True",
+            "Some resources are remaining: configmaps. has 1 resource instances",
+        ),
+        (
+            "True",
+            "Some content in the namespace has finalizers remaining: example.com/hold in 1 resource instances",
+        ),
     ];
     assert_eq!(
         conditions(&world),
-        expected.map(|message| ("True".to_owned(), message.to_owned()))
+        expected.map(|(status, message)| (status.to_owned(), message.to_owned()))
     );
     let phase = world.get(NAMESPACE_KEY).unwrap()["status"]["phase"].clone();
     assert_eq!(phase, "Terminating");
@@ -90,6 +102,6 @@ fn finalizers_beyond_the_limit_are_counted_but_not_listed() {
     world.settle(&[&NamespaceDeletion]);
     world.advance_clock(Duration::from_secs(3));
     world.settle(&[&NamespaceDeletion]);
-    let (_, message) = conditions(&world).remove(1);
+    let (_, message) = conditions(&world).pop().unwrap();
     assert!(message.ends_with(", 5 more"), "{message}");
 }
