@@ -23,6 +23,9 @@ use kagero_resource::{Cache, ObjectKey, ResourceName};
 /// How many old revisions are kept by default, as in Kubernetes.
 const DEFAULT_HISTORY_LIMIT: i32 = 10;
 
+/// The label with the hash of a StatefulSet's revision. A DaemonSet's revision has [`REVISION_LABEL`] instead.
+const STATEFUL_HASH_LABEL: &str = "controller.kubernetes.io/hash";
+
 /// The revisions of one DaemonSet or StatefulSet.
 pub(crate) struct History<'a> {
     /// All revisions, sorted from the oldest to the latest.
@@ -119,7 +122,11 @@ fn new_revision(
         .as_ref()
         .and_then(|meta| meta.labels.as_ref());
     let mut labels = json!(labels.cloned().unwrap_or_default());
-    labels[REVISION_LABEL] = json!(hash);
+    let hash_label = match workload.kind {
+        "StatefulSet" => STATEFUL_HASH_LABEL,
+        _ => REVISION_LABEL,
+    };
+    labels[hash_label] = json!(hash);
     // Copy the owner's annotations, because `kubectl rollout history` shows one of them as the cause of a revision.
     let annotations = owner.annotations.clone().unwrap_or_default();
     let annotations = annotations.into_iter();
@@ -161,7 +168,7 @@ impl<'a> History<'a> {
     }
 
     /// Deletes the oldest revisions that exceed the limit. Never deletes the latest revision, or a revision whose hash
-    /// or name is in `in_use`.
+    /// or name is in `in_use`. A negative limit keeps all revisions.
     pub(crate) fn clean_up(
         &self,
         workload: Workload,
@@ -169,7 +176,7 @@ impl<'a> History<'a> {
         in_use: &BTreeSet<&str>,
         outcome: &mut Outcome,
     ) {
-        let limit = usize::try_from(limit.unwrap_or(DEFAULT_HISTORY_LIMIT)).unwrap_or_default();
+        let limit = usize::try_from(limit.unwrap_or(DEFAULT_HISTORY_LIMIT)).unwrap_or(usize::MAX);
         let is_unused = |(key, revision): &(&ObjectKey, &Arc<CachedRevision>)| {
             let is_used = in_use.contains(key.name.as_str())
                 || in_use.contains(revision_label(&revision.metadata));

@@ -1,6 +1,8 @@
 //! The PersistentVolumeClaims of a StatefulSet's pods. A pod's claims are created before the pod. They are kept or
 //! deleted according to the StatefulSet's retention policy.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kagero_resource::{ObjectKey, ResourceName};
@@ -12,11 +14,13 @@ use crate::patches::{controller_reference, owners_patch};
 use crate::pod_control::PodControl;
 
 impl StatefulPods<'_> {
-    fn claim_templates(&self) -> &[PersistentVolumeClaim] {
-        self.spec
-            .volume_claim_templates
-            .as_deref()
-            .unwrap_or_default()
+    /// The templates that count: of several with one name, only the last.
+    fn claim_templates(&self) -> Vec<&PersistentVolumeClaim> {
+        let mut names = BTreeSet::new();
+        let all = self.spec.volume_claim_templates.iter().flatten().rev();
+        let mut templates: Vec<_> = all.filter(|t| names.insert(&t.metadata.name)).collect();
+        templates.reverse();
+        templates
     }
 
     /// Creates the claims of one pod that do not exist yet.
@@ -53,12 +57,16 @@ impl StatefulPods<'_> {
 
     /// Adds a volume for each of the pod's claims to the pod's `spec`.
     pub(super) fn add_claim_volumes(&self, ordinal: i32, spec: &mut Value) {
-        let templates = self.claim_templates();
+        let templates = self
+            .spec
+            .volume_claim_templates
+            .as_deref()
+            .unwrap_or_default();
         if templates.is_empty() {
             return;
         }
         let mut volumes = volumes_without_claim_template(&spec["volumes"], templates);
-        volumes.extend(templates.iter().map(|template| {
+        volumes.extend(self.claim_templates().into_iter().map(|template| {
             let claim = json!({"claimName": claim_name(template, &self.key.name, ordinal)});
             json!({"name": template.metadata.name, "persistentVolumeClaim": claim})
         }));
@@ -73,7 +81,7 @@ impl StatefulPods<'_> {
         let is_delete = |when: Option<&String>| when.is_some_and(|when| when == "Delete");
         let deletes_with_set = is_delete(policy.and_then(|policy| policy.when_deleted.as_ref()));
         let deletes_with_pod = is_delete(policy.and_then(|policy| policy.when_scaled.as_ref()));
-        let desired_ordinals = self.ordinals();
+        let (desired_ordinals, templates) = (self.ordinals(), self.claim_templates());
         for (ordinal, (_, pod)) in &self.pods {
             if outcome.is_full() {
                 return;
@@ -85,7 +93,7 @@ impl StatefulPods<'_> {
                     controller_reference(WORKLOAD.api_version, WORKLOAD.kind, &self.set.metadata)
                 })
             };
-            for template in self.claim_templates() {
+            for template in &templates {
                 let name = claim_name(template, &self.key.name, *ordinal);
                 self.set_claim_owner(
                     &ObjectKey::new(&self.key.namespace, name),

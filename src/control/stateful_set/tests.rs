@@ -135,7 +135,43 @@ fn parallel_scaling_does_not_wait_for_pods_to_become_ready() {
     assert_eq!(live_pods(&world), ["db-0"]);
 }
 
-/// Conformance: `statefulset-replaces-failed`.
+#[test]
+fn of_two_claim_templates_with_one_name_only_the_last_counts() {
+    let claim = |size: &str| {
+        json!({"metadata": {"name": "data"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}}})
+    };
+    let world = world(json!({"volumeClaimTemplates": [claim("1Gi"), claim("2Gi")]}));
+    let claim = world
+        .get("persistentvolumeclaims/default/data-db-0")
+        .unwrap();
+    assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "2Gi");
+    assert_eq!(live_pods(&world), ["db-0"]);
+}
+
+#[test]
+fn a_negative_history_limit_keeps_all_revisions() {
+    let mut world = world(json!({"revisionHistoryLimit": -1}));
+    set_image(&mut world, "db:2");
+    run_to_completion(&mut world);
+    assert_eq!(
+        world
+            .names::<kagero_resource::cache::CachedRevision>()
+            .len(),
+        2
+    );
+}
+
+#[test]
+fn a_revision_has_its_hash_in_the_label_that_kubernetes_uses() {
+    let world = world(json!({}));
+    let status = world.get(SET_KEY).unwrap()["status"].clone();
+    let name = status["updateRevision"].as_str().unwrap();
+    let revision = world.get(&format!("controllerrevisions.apps/default/{name}"));
+    let expected = json!({"app": "db", "controller.kubernetes.io/hash": name.strip_prefix("db-")});
+    assert_eq!(revision.unwrap()["metadata"]["labels"], expected);
+}
+
 #[test]
 fn a_failed_pod_is_created_again_with_the_same_name() {
     let mut world = world(json!({"replicas": 1}));
