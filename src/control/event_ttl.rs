@@ -13,7 +13,7 @@ use kagero_resource::{Deletion, ObjectKey, Request, ResourceName, Verb, Writer};
 use kagero_store as store;
 use serde::Deserialize;
 
-/// How long an Event is kept after it last occurred (kube-apiserver's `--event-ttl` default).
+/// How long an Event is kept after its last write (kube-apiserver's `--event-ttl` default).
 const EVENT_AGE_MAX: Duration = Duration::from_secs(3_600);
 /// The maximum number of Events. They take about 10 MB of memory on every node that stores the cluster's state.
 const EVENTS_MAX: usize = 10_000;
@@ -28,7 +28,7 @@ const WRITER: Writer = Writer {
     user: "system:kagero:event-ttl",
 };
 
-/// Tracks when each Event was last seen, which is the time of its last occurrence.
+/// Tracks when each Event was last seen, which is the time of its last write.
 ///
 /// Invariant: `by_age` and `last_seen` hold the same pairs.
 #[derive(Debug, Default)]
@@ -42,7 +42,14 @@ pub struct EventTtl {
 struct EventTimes {
     last_timestamp: Option<Timestamp>,
     event_time: Option<Timestamp>,
+    series: Option<SeriesTimes>,
     metadata: MetadataTimes,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SeriesTimes {
+    last_observed_time: Option<Timestamp>,
 }
 
 #[derive(Deserialize)]
@@ -60,7 +67,7 @@ impl EventTtl {
             .iter()
             .filter(|c| c.key.starts_with(EVENT_KEY_PREFIX))
         {
-            self.track(&change.key, change.current.as_ref(), now);
+            self.track(change, now);
         }
     }
 
@@ -85,14 +92,16 @@ impl EventTtl {
         deletes.take(SWEEP_EVENTS_MAX).collect()
     }
 
-    fn track(&mut self, key: &str, record: Option<&store::Record>, now: Timestamp) {
-        let Some((_, key)) = split_key(key) else {
+    fn track(&mut self, change: &store::Event, now: Timestamp) {
+        let Some((_, key)) = split_key(&change.key) else {
             return;
         };
         if let Some(old_seen_at) = self.last_seen.remove(&key) {
             self.by_age.remove(&(old_seen_at, key.clone()));
         }
-        let Some(record) = record else { return };
+        let Some(record) = &change.current else {
+            return;
+        };
         let times = serde_json::from_slice::<EventTimes>(&record.value).ok();
         // An Event that is already being deleted waits for a finalizer. Deleting it again would only delay the deletion
         // of other Events.
@@ -100,8 +109,9 @@ impl EventTtl {
         if times.as_ref().is_some_and(is_terminating) {
             return;
         }
+        let updated_at = change.previous.is_some().then_some(now);
         // An Event that cannot be parsed is of no use, so it counts as very old.
-        let seen_at = times.and_then(|times| last_seen(&times, now));
+        let seen_at = times.and_then(|times| updated_at.or_else(|| last_seen(&times, now)));
         let seen_at = seen_at.unwrap_or(Timestamp::UNIX_EPOCH);
         self.by_age.insert((seen_at, key.clone()));
         self.last_seen.insert(key, seen_at);
@@ -112,12 +122,13 @@ fn is_expired(seen_at: Timestamp, now: Timestamp) -> bool {
     now.duration_since(seen_at).unsigned_abs() > EVENT_AGE_MAX && now > seen_at
 }
 
-/// When an Event was last seen. A client may write any time, and an Event dated far in the future would outlive all
-/// other Events. So if the reported time is missing or too far in the future, the creation time is used.
+/// When an Event was last written, as far as the Event itself tells: a new leader has not seen its updates. A client may
+/// write any time, so a reported time counts only if it is after the creation, and not far in the future.
 fn last_seen(times: &EventTimes, now: Timestamp) -> Option<Timestamp> {
-    let reported = times.last_timestamp.or(times.event_time);
+    let in_series = times.series.as_ref().and_then(|s| s.last_observed_time);
+    let reported = in_series.or(times.last_timestamp).or(times.event_time);
     let reported = reported.filter(|time| time.duration_since(now) <= CLOCK_SKEW_MAX);
-    let seen_at = reported.or(times.metadata.creation_timestamp)?;
+    let seen_at = reported.max(times.metadata.creation_timestamp)?;
     Some(seen_at.min(now))
 }
 
@@ -185,6 +196,20 @@ mod tests {
         };
         observe(&mut ttl, &[deletion], NEXT_DAY);
         assert!(names_to_delete(&ttl, "2026-01-01T01:59:00Z").is_empty());
+    }
+
+    #[test]
+    fn an_event_is_kept_for_an_hour_after_its_last_write_whatever_time_it_names() {
+        let mut ttl = EventTtl::default();
+        let mut change = event("a", None);
+        let value = json!({"metadata": {"creationTimestamp": NEXT_DAY}, "lastTimestamp": "2020-01-01T00:00:00Z"});
+        change.current.as_mut().unwrap().value = Bytes::from(value.to_string());
+        observe(&mut ttl, std::slice::from_ref(&change), NEXT_DAY);
+        assert!(names_to_delete(&ttl, "2026-01-02T01:00:00Z").is_empty());
+        change.previous = change.current.clone();
+        observe(&mut ttl, &[change], "2026-01-02T00:30:00Z");
+        assert!(names_to_delete(&ttl, "2026-01-02T01:30:00Z").is_empty());
+        assert_eq!(names_to_delete(&ttl, "2026-01-02T01:30:01Z"), ["a"]);
     }
 
     #[test]

@@ -34,13 +34,24 @@ fn start_host(
 }
 
 fn unstarted_host(leader: &LeaderHandle, controllers: Vec<Box<dyn Controller>>) -> ControllerHost {
+    host_at(leader, controllers, LEADER_DATE)
+}
+
+fn host_at(
+    leader: &LeaderHandle,
+    controllers: Vec<Box<dyn Controller>>,
+    date: &'static str,
+) -> ControllerHost {
     let submit = leader.0.clone().recipient();
-    let clock = Rc::new(FixedDateClock(SystemClock::new()));
+    let clock = Rc::new(FixedDateClock(SystemClock::new(), date));
     ControllerHost::new(controllers, submit, clock, Entropy::from_seed(1))
 }
 
-/// A clock whose monotonic time is real. Its wall time is the fixed date that the test leader writes into objects.
-struct FixedDateClock(SystemClock);
+/// The date that the test leader writes into objects.
+const LEADER_DATE: &str = "2026-01-01T00:00:00Z";
+
+/// A clock whose monotonic time is real. Its wall time is a fixed date.
+struct FixedDateClock(SystemClock, &'static str);
 
 impl Clock for FixedDateClock {
     fn now(&self) -> Duration {
@@ -48,7 +59,7 @@ impl Clock for FixedDateClock {
     }
 
     fn wall_time(&self) -> jiff::Timestamp {
-        "2026-01-01T00:00:00Z".parse().unwrap()
+        self.1.parse().unwrap()
     }
 
     fn since_boot(&self) -> Duration {
@@ -292,13 +303,12 @@ async fn expired_events_are_deleted_without_delay() {
     for index in 0..2_500 {
         let metadata = json!({"name": format!("e{index}"), "namespace": "default"});
         let involved_object = json!({"kind": "Pod", "name": "p", "namespace": "default"});
-        let event = json!({
-            "metadata": metadata, "involvedObject": involved_object, "lastTimestamp": "2020-01-01T00:00:00Z",
-        });
+        let event = json!({"metadata": metadata, "involvedObject": involved_object});
         leader.create("events", event).await;
     }
     assert_eq!(leader.objects("events/").await.len(), 2_500);
-    leader.connect(&start_host(&leader, Vec::new())).await;
+    let next_day = host_at(&leader, Vec::new(), "2026-01-02T00:00:00Z");
+    leader.connect(&next_day.start()).await;
     leader.wait_for("events/", 0, |_| true).await;
 }
 
