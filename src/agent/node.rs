@@ -8,6 +8,7 @@
 //! - A *unique* pod, such as a pod of a StatefulSet, must never run on two nodes at once. It may only run while the
 //!   node holds a *lease*: a permission from the leader that expires.
 
+mod admission;
 mod claims;
 mod definitions;
 mod pressure;
@@ -22,7 +23,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kagero_resource::cache::pods::{Requests, has_finished_without_containers, is_unique};
 
-use super::bounds::{CONTAINERS_PER_POD, CONTAINERS_PER_TICK_MAX, NODE_CONTAINERS_MIN};
+use super::bounds::CONTAINERS_PER_TICK_MAX;
 use super::links::ServiceLinks;
 use super::machine_resources::Resource;
 use super::maps::Maps;
@@ -32,7 +33,7 @@ use super::operation::{
 use super::pod::{PodState, RenderLimiter, Slot, StepContext};
 use super::render::{self, NodeInfo};
 use super::status;
-use super::types::{ContainerRecord, Inventory, PodRef, SandboxRecord, Uid};
+use super::types::{Assignment, ContainerRecord, Inventory, PodRef, SandboxRecord, Uid};
 
 /// A node's agent.
 ///
@@ -224,6 +225,19 @@ impl Agent {
         counts
     }
 
+    /// The wanted pods whose sandbox runs.
+    pub fn running_pods(&self) -> impl Iterator<Item = &Assignment> {
+        let has_sandbox = |state: &&PodState| state.sandbox.as_ref().is_some_and(|one| one.running);
+        let pods = self.pods.values().filter(has_sandbox);
+        pods.filter_map(|state| state.desired.as_ref())
+    }
+
+    /// How many containers run.
+    pub fn running_container_count(&self) -> usize {
+        let slots = self.pods.values().flat_map(PodState::all_slots);
+        slots.filter(|slot| slot.is_running()).count()
+    }
+
     /// Takes an input and returns what to do. A refused [`Input::Desired`] (see [`Self::check_leader`]) changes nothing.
     pub fn step(&mut self, input: Input, now: Duration, wall_time: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();
@@ -371,48 +385,7 @@ impl Agent {
             }
         }
         self.reject_excess_pods(&new_uids);
-    }
-
-    /// The maximum number of containers in all active pods.
-    fn containers_max(&self) -> u64 {
-        let for_all_pods = self.node.pods_max.saturating_mul(CONTAINERS_PER_POD);
-        for_all_pods.max(NODE_CONTAINERS_MIN)
-    }
-
-    /// The number of containers in all active pods.
-    fn container_count(&self) -> u64 {
-        let active = self.pods.values().filter(|pod| pod.is_active());
-        active.map(PodState::container_count).sum()
-    }
-
-    /// Rejects the newest pods if the node has more pods or containers than its limits allow. The scheduler respects
-    /// the limit of pods, but a user may write `nodeName` into a pod directly.
-    fn reject_excess_pods(&mut self, new_uids: &[Uid]) {
-        let pods_max = self.node.pods_max;
-        let containers_max = self.containers_max();
-        let mut pods = self.pods.values().filter(|pod| pod.is_active()).count() as u64;
-        let mut containers = self.container_count();
-        for uid in new_uids.iter().rev() {
-            let Some(pod) = self.pods.get_mut(uid).filter(|pod| pod.is_active()) else {
-                continue;
-            };
-            let requested = pod.container_count();
-            if pods > pods_max {
-                let (requested, used) = (1, pods_max);
-                pod.reject("pods", requested, used, pods_max);
-            } else if containers > containers_max {
-                pod.reject(
-                    "containers",
-                    requested,
-                    containers - requested,
-                    containers_max,
-                );
-            } else {
-                return;
-            }
-            pods -= 1;
-            containers -= requested;
-        }
+        self.reject_pods_with_taken_ports(&new_uids);
     }
 
     fn on_lease_grant(&mut self, grant: LeaseGrant) {

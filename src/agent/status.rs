@@ -31,19 +31,35 @@ pub(super) fn status(
     node: &NodeInfo,
     wall_time: Timestamp,
 ) -> PodStatus {
-    let context = pod_state.context(assignment, node);
-    let has_container_instance = pod_state.all_slots().any(|slot| slot.current.is_some());
-    let pod_ips = if has_container_instance || pod_state.sandbox.is_some() {
-        context.pod_ips()
-    } else {
-        Vec::new()
+    let terminal_phase = pod_state.terminal_phase.as_ref();
+    let summary = PodStatus {
+        message: terminal_phase.and_then(|e| e.message.clone()),
+        observed_generation: assignment.pod.metadata.generation,
+        phase: terminal_phase.map(|e| e.phase.to_owned()),
+        reason: terminal_phase.and_then(|e| e.reason.clone()),
+        start_time: Some(api_time(pod_state.started_at)),
+        ..PodStatus::default()
     };
+    if pod_state.is_rejected() {
+        // kubectl would show a waiting container's reason instead of the pod's.
+        return summary;
+    }
+    let context = pod_state.context(assignment, node);
     let host_ips = context.host_ips();
     let previous = pod_state.reported.as_ref().map(|report| &report.status);
     let previous = previous.or(assignment.pod.status.as_ref());
+    let has_sandbox = pod_state.sandbox.as_ref().is_some_and(|one| one.running);
+    let uses_host_network = context.spec().host_network == Some(true);
+    let pod_ips = if has_sandbox || uses_host_network || !pod_state.ips.is_empty() {
+        context.pod_ips()
+    } else {
+        // After a reboot, only the stored status knows the address that the pod had.
+        let stored = previous.and_then(|status| status.pod_ips.as_ref());
+        let stored = stored.into_iter().flatten();
+        stored.map(|address| address.ip.clone()).collect()
+    };
     let builder = StatusBuilder::new(pod_state, assignment, node, previous);
     let phase = builder.phase();
-    let terminal_phase = pod_state.terminal_phase.as_ref();
     let init: Vec<ContainerStatus> = render::init_containers(assignment)
         .map(|container| builder.init_container_status(container))
         .collect();
@@ -62,15 +78,11 @@ pub(super) fn status(
         host_ip: host_ips.first().cloned(),
         host_ips: Some(host_ips.into_iter().map(|ip| HostIP { ip }).collect()),
         init_container_statuses: (!init.is_empty()).then_some(init),
-        message: terminal_phase.and_then(|e| e.message.clone()),
-        observed_generation: assignment.pod.metadata.generation,
-        reason: terminal_phase.and_then(|e| e.reason.clone()),
         phase: Some(phase.to_owned()),
         pod_ip: pod_ips.first().cloned(),
         pod_ips: (!pod_ips.is_empty())
             .then(|| pod_ips.into_iter().map(|ip| PodIP { ip }).collect()),
-        start_time: Some(api_time(pod_state.started_at)),
-        ..PodStatus::default()
+        ..summary
     }
 }
 
@@ -167,10 +179,18 @@ impl<'a> StatusBuilder<'a> {
         let unready = self.unready_containers();
         let ready = unready.is_empty() && !has_ended;
         let gates_pass = are_readiness_gates_met(&self.assignment.pod);
-        let containers_ready = ConditionValue {
-            is_true: ready,
-            reason: completed_reason.or(Some("ContainersNotReady")),
-            message: format!("containers with unready status: [{}]", unready.join(" ")),
+        let containers_ready = if phase == "Failed" {
+            ConditionValue {
+                is_true: false,
+                reason: Some("PodFailed"),
+                message: String::new(),
+            }
+        } else {
+            ConditionValue {
+                is_true: ready,
+                reason: completed_reason.or(Some("ContainersNotReady")),
+                message: format!("containers with unready status: [{}]", unready.join(" ")),
+            }
         };
         let initialized = ConditionValue {
             is_true: self.is_initialized() || completed_reason.is_some(),
@@ -265,14 +285,11 @@ impl<'a> StatusBuilder<'a> {
         sidecars.chain(render::main_containers(self.assignment))
     }
 
-    /// The resources of a running container. During a resize, these are the previously reported resources. Otherwise
+    /// The resources of a container that was started. During a resize, these are the previously reported resources. Otherwise
     /// they are the resources in the container's definition.
     fn resources(&self, container: &Container) -> Option<ResourceRequirements> {
         let current = self.slot(container)?.current.as_ref()?;
         let is_postponed = self.pod_state.postponed_resize.is_some();
-        if !current.is_running() {
-            return None;
-        }
         if is_postponed || self.pod_state.pending_limits(current, container).is_some() {
             let init = self.previous?.init_container_statuses.iter().flatten();
             let mut statuses = init.chain(self.previous?.container_statuses.iter().flatten());
@@ -345,10 +362,10 @@ impl<'a> StatusBuilder<'a> {
                 slot.previous.as_ref().and_then(terminated),
             ),
             Some((instance, ContainerState::Exited(_))) => {
-                (self.waiting_state(slot, is_init), terminated(instance))
+                (self.waiting_state(slot), terminated(instance))
             }
             Some((_, ContainerState::Created | ContainerState::Running { .. })) | None => (
-                self.waiting_state(slot, is_init),
+                self.waiting_state(slot),
                 slot.previous.as_ref().and_then(terminated),
             ),
         };
@@ -385,7 +402,8 @@ impl<'a> StatusBuilder<'a> {
         (!id.is_empty()).then(|| format!("{}://{id}", self.node.runtime))
     }
 
-    fn waiting_state(&self, slot: &Slot, is_init: bool) -> ApiState {
+    fn waiting_state(&self, slot: &Slot) -> ApiState {
+        let has_init_containers = render::init_containers(self.assignment).next().is_some();
         let waiting = match &slot.waiting {
             Some(waiting) => ContainerStateWaiting {
                 reason: Some(waiting.reason.to_owned()),
@@ -393,7 +411,7 @@ impl<'a> StatusBuilder<'a> {
             },
             None => ContainerStateWaiting {
                 reason: Some(
-                    if !is_init && !self.is_initialized() {
+                    if has_init_containers {
                         "PodInitializing"
                     } else {
                         "ContainerCreating"
@@ -465,7 +483,8 @@ impl ConditionValue {
             !self.is_true || (has_pod_succeeded && self.reason == Some("PodCompleted"));
         PodCondition {
             last_transition_time: Some(since.unwrap_or_else(|| api_time(wall_time))),
-            message: (!self.is_true && !has_pod_succeeded).then(|| self.message.clone()),
+            message: (!self.is_true && !has_pod_succeeded && !self.message.is_empty())
+                .then(|| self.message.clone()),
             reason: self.reason.filter(|_| has_reason).map(ToOwned::to_owned),
             status: status.to_owned(),
             type_: name.to_owned(),

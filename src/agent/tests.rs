@@ -13,12 +13,16 @@ use serde_json::{Value, json};
 
 use super::*;
 
+mod admission;
 mod assignments;
 mod limits;
 mod machine_resources;
+mod specs;
+mod status;
 mod summary;
 mod words;
 
+pub(crate) use specs::mounting_all;
 use summary::{format_limits, summary};
 use words::Args;
 
@@ -27,7 +31,7 @@ const STEPS_MAX: usize = 1_000;
 
 type ScriptError = Box<dyn Error>;
 
-fn node() -> NodeInfo {
+pub(crate) fn node() -> NodeInfo {
     NodeInfo {
         name: "n1".to_owned(),
         addresses: vec!["10.0.0.1".parse().unwrap()],
@@ -289,7 +293,7 @@ impl World {
 }
 
 fn pod_json(uid: &str, spec: &str) -> Result<Value, ScriptError> {
-    let spec: Value = serde_json::from_str(spec)?;
+    let spec = mounting_all(serde_json::from_str(spec)?);
     Ok(json!({"metadata": {"name": uid, "namespace": "default", "uid": uid}, "spec": spec}))
 }
 
@@ -575,25 +579,4 @@ fn a_unique_pod_runs_only_while_it_has_a_lease() {
 #[test]
 fn a_deleted_pod_is_stopped_and_removed() {
     run_script("deletion");
-}
-
-#[test]
-fn a_container_that_never_ran_reports_the_unix_epoch_as_its_start_time() {
-    let mut world = World::new();
-    world.now = Duration::from_secs(1_000_000);
-    let spec = r#"{"restartPolicy":"Never","containers":[{"name":"bad","image":"i:1"}]}"#;
-    world.pods.insert("p".into(), pod_json("p", spec).unwrap());
-    world.failures.insert("bad".into(), Failure::Start);
-    world.feed(world.inventory_input());
-    world.send_desired(true, &["p"], Vec::new());
-    let terminated = "/status/containerStatuses/0/state/terminated";
-    let first = world.pods["p"].pointer(terminated).unwrap().clone();
-    assert_eq!(first["reason"], "StartError");
-    assert_eq!(first["startedAt"], "1970-01-01T00:00:00Z");
-    assert_eq!(first["finishedAt"], "1970-01-12T13:46:40Z");
-    // A restarted agent knows only the pod's stored status, and should report the same state.
-    world.agent = Agent::new(node());
-    world.feed(world.inventory_input());
-    world.send_desired(true, &["p"], Vec::new());
-    assert_eq!(world.pods["p"].pointer(terminated), Some(&first));
 }

@@ -1,12 +1,12 @@
 //! [`VolumeStore`]: pods' volumes as directories on the node, for runtimes that mount paths.
 //!
 //! The files of ConfigMaps, Secrets and tokens are stored in the run directory, which should be a tmpfs, so that
-//! Secrets are never written to a disk. Each file is replaced by a rename, so a reader sees either the old or the new
-//! file. But the files of a volume are replaced one by one, not all at once.
+//! Secrets are never written to a disk. `volumes/files.rs` writes them.
 
 pub mod beneath;
 mod disk;
 mod errors;
+mod files;
 mod folder;
 mod host_path;
 #[cfg(any(test, feature = "testing"))]
@@ -18,10 +18,10 @@ mod moved;
 mod reserve;
 mod sized;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown};
+use std::io;
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -37,21 +37,16 @@ use kagero_agent::{File, Mount, MountSource, PodDiskUse, Supply, Volume, VolumeC
 
 use super::trees;
 
-/// Suffix of a file that is being written. No ConfigMap key can contain it.
-const TEMPORARY_SUFFIX: &str = "~kagero";
-
 /// Mode of the directories in a ConfigMap, Secret or token volume, as in Kubernetes. Each file's own mode says who may
 /// read it, because a container may run as any user.
 const VOLUME_MODE: u32 = 0o755;
 /// Mode of an emptyDir, as in Kubernetes.
 const EMPTY_DIR_MODE: u32 = 0o777;
+/// Mode of an emptyDir in memory, as in Kubernetes: that of any new tmpfs.
+const MEMORY_DIR_MODE: u32 = 0o1777;
 /// Mode bits that are added if the volume's group (the pod's `fsGroup`) may write. They allow reading, writing and
 /// entering a directory. They also include the setgid bit, which gives new files the same group.
 const GROUP_WRITE_BITS: u32 = 0o2770;
-/// Mode bits that are added to directories that the volume's group may only read.
-const GROUP_READ_DIR_BITS: u32 = 0o2550;
-/// Mode bits that are added to files if the volume has a group.
-const GROUP_READ_FILE_BITS: u32 = 0o440;
 /// Mode of the directories above the volumes. No other user of the node may enter these directories. Containers are not
 /// affected, because each volume is mounted directly into its container.
 pub const CLOSED_MODE: u32 = 0o700;
@@ -154,7 +149,7 @@ impl VolumeStore {
                         if has_large_files {
                             self.replace_large_files(&path, files, volume.group)
                         } else {
-                            replace_files(&path, files, volume.group)
+                            files::replace(&path, files, volume.group)
                         }
                     })
                 }
@@ -165,12 +160,14 @@ impl VolumeStore {
                         self.disk_dir(uid)
                     };
                     let path = self.make_parent_dirs(&pod_dir, volume);
-                    path.and_then(|path| {
-                        make_dir_with_group(&path, EMPTY_DIR_MODE, GROUP_WRITE_BITS, volume.group)
-                    })
+                    path.and_then(|path| make_empty_dir(&path, EMPTY_DIR_MODE, volume.group))
                 }
                 VolumeContent::Memory { bytes } => {
-                    self.make_mounted_volume(uid, volume, |path| mounted::mount_tmpfs(path, *bytes))
+                    let path = self.make_parent_dirs(&self.memory_dir(uid), volume);
+                    path.and_then(|path| {
+                        make_empty_dir(&path, MEMORY_DIR_MODE, volume.group)?;
+                        mounted::mount_tmpfs(&path, *bytes)
+                    })
                 }
                 VolumeContent::Nfs { source, options } => {
                     self.make_mounted_volume(uid, volume, |path| {
@@ -201,7 +198,7 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// Like [`replace_files`], but fails if the files would use space that is reserved for pods with small files.
+    /// Like [`files::replace`], but fails if the files would use space that is reserved for pods with small files.
     fn replace_large_files(
         &self,
         path: &Path,
@@ -213,10 +210,10 @@ impl VolumeStore {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         reserve::check(&self.run_dir, path, files)?;
-        replace_files(path, files, group)
+        files::replace(path, files, group)
     }
 
-    /// Creates a volume that is a file system of its own.
+    /// Mounts a volume of a file server. The server decides who owns its files.
     fn make_mounted_volume(
         &self,
         uid: &str,
@@ -227,12 +224,7 @@ impl VolumeStore {
         if !path.is_dir() {
             make_dir(&path, EMPTY_DIR_MODE)?;
         }
-        mount(&path)?;
-        match volume.content {
-            // The file server decides who owns its files.
-            VolumeContent::Nfs { .. } | VolumeContent::Smb { .. } => Ok(()),
-            _ => make_dir_with_group(&path, EMPTY_DIR_MODE, GROUP_WRITE_BITS, volume.group),
-        }
+        mount(&path)
     }
 
     /// Creates the directories above a volume. Returns the volume's path.
@@ -253,7 +245,8 @@ impl VolumeStore {
     }
 
     /// The path on the host that `mount` refers to. For a `subPath`, missing directories are created, and the result
-    /// has no symbolic links. The path stays inside the volume, unless the volume is changed after this call.
+    /// has no symbolic links that a container could change. The path stays inside the volume, unless the volume is
+    /// changed after this call.
     pub fn resolve(&self, uid: &str, mount: &Mount) -> io::Result<PathBuf> {
         let base = match &mount.source {
             MountSource::HostPath { path, .. } => PathBuf::from(path),
@@ -268,7 +261,15 @@ impl VolumeStore {
         }
         // The same mode as the volume itself, as in Kubernetes.
         let mode = fs::metadata(&base)?.permissions().mode() & 0o7777;
-        beneath::resolve(&base, &mount.sub_path, mode)
+        let resolved = beneath::resolve(&base, &mount.sub_path, mode)?;
+        if !matches!(mount.source, MountSource::Volume(_)) || !files::is_rendered(&base) {
+            return Ok(resolved);
+        }
+        if resolved.is_dir() {
+            files::note_mount(&base, Path::new(&mount.sub_path))?;
+        }
+        // The resolved path is in a generation of the files, which the next change removes.
+        Ok(base.join(&mount.sub_path))
     }
 
     /// Creates the folder of a PersistentVolume, unless it exists, and returns its path. `size` limits its content, in
@@ -408,6 +409,17 @@ fn check_paths_inside(files: &[File]) -> Result<(), VolumeError> {
     Ok(())
 }
 
+/// Creates the directory of an emptyDir. An existing one is not changed, because its mode and owner are the pod's to set.
+fn make_empty_dir(path: &Path, mode: u32, group: Option<u32>) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    // It gets its name only when it is complete. No volume's name contains `~`.
+    let new_dir = path.with_extension("new~");
+    make_dir_with_group(&new_dir, mode, GROUP_WRITE_BITS, group)?;
+    fs::rename(new_dir, path)
+}
+
 /// Creates a directory. If it has a `group`, that group gets the permissions `group_bits` in addition to `mode`.
 fn make_dir_with_group(
     path: &Path,
@@ -428,79 +440,6 @@ fn set_group(path: &Path, group: u32) -> io::Result<()> {
         let message = format!("cannot give it to group {group} (fsGroup): {error}");
         io::Error::new(error.kind(), message)
     })
-}
-
-/// Writes `files` below `root`, and removes all other files there. A file that is a mount point is overwritten or
-/// emptied instead.
-fn replace_files(root: &Path, files: &[File], group: Option<u32>) -> io::Result<()> {
-    make_dir_with_group(root, VOLUME_MODE, GROUP_READ_DIR_BITS, group)?;
-    let kept_paths = mount_points::listed_files(root)?;
-    let mut current_paths = BTreeSet::new();
-    for file in files {
-        let path = root.join(&file.path);
-        let parent = path.strip_prefix(root).ok().and_then(Path::parent);
-        let mut dir = root.to_path_buf();
-        for part in parent.into_iter().flat_map(Path::components) {
-            dir.push(part);
-            make_dir_with_group(&dir, VOLUME_MODE, GROUP_READ_DIR_BITS, group)?;
-        }
-        let mut name = path.clone().into_os_string();
-        name.push(TEMPORARY_SUFFIX);
-        let temporary = PathBuf::from(name);
-        let written = write_file(&temporary, file, group);
-        let renamed = written.and_then(|()| {
-            if kept_paths.contains(&path) && path.exists() {
-                mount_points::overwrite(&temporary, &path)
-            } else {
-                fs::rename(&temporary, &path)
-            }
-        });
-        if renamed.is_err() {
-            // Remove the incomplete file: if the disk is full, the file would take space from other pods.
-            let _ = fs::remove_file(&temporary);
-        }
-        renamed?;
-        current_paths.insert(path);
-    }
-    for path in kept_paths {
-        if !current_paths.contains(&path) && path.is_file() {
-            mount_points::allow_writing(&path)?;
-            fs::write(&path, "")?;
-        }
-        current_paths.insert(path);
-    }
-    remove_stale_files(root, &current_paths)
-}
-
-fn write_file(path: &Path, file: &File, group: Option<u32>) -> io::Result<()> {
-    // Remove an incomplete file that an earlier process may have left.
-    let _ = fs::remove_file(path);
-    let mut options = fs::OpenOptions::new();
-    let mut out = options
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)?;
-    out.write_all(&file.content)?;
-    let mut mode = file.mode;
-    if let Some(group) = group {
-        set_group(path, group)?;
-        mode |= GROUP_READ_FILE_BITS;
-    }
-    out.set_permissions(fs::Permissions::from_mode(mode))
-}
-
-fn remove_stale_files(dir: &Path, current_paths: &BTreeSet<PathBuf>) -> io::Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        let path = entry.path();
-        if entry.file_type()?.is_dir() {
-            remove_stale_files(&path, current_paths)?;
-        } else if !current_paths.contains(&path) {
-            fs::remove_file(path)?;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -99,7 +99,11 @@ pub(super) fn image_hashes(pod: &Pod) -> Vec<u64> {
 }
 
 fn host_ports(pod: &Pod) -> Vec<HostPort> {
-    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let containers = pod.spec.iter().flat_map(|spec| {
+        let init = spec.init_containers.iter().flatten();
+        let sidecars = init.filter(|init| init.restart_policy.as_deref() == Some("Always"));
+        spec.containers.iter().chain(sidecars)
+    });
     let ports = containers.flat_map(|c| c.ports.iter().flatten());
     let host_ports = ports.filter_map(|port| {
         let number = port.host_port.filter(|&number| number > 0)?;

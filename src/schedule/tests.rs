@@ -358,6 +358,18 @@ fn a_host_port_is_assigned_once_per_node() {
     );
 }
 
+#[test]
+fn a_sidecar_holds_its_host_port_and_an_init_container_does_not() {
+    let cache = cache(&[node("n1", "4", "8Gi")]);
+    for (policy, pod_count) in [(json!("Always"), 1), (json!(null), 2)] {
+        let ports = json!([{"containerPort": 80, "hostPort": 80}]);
+        let init = json!({"name": "i", "ports": ports, "restartPolicy": policy});
+        let spec = json!({"containers": [{"name": "c"}], "initContainers": [init]});
+        let plan = make_plan(&cache, &replicas("web", 2, &spec));
+        assert_eq!(plan.bindings.len(), pod_count);
+    }
+}
+
 /// Conformance: `hostport-no-conflict`.
 #[test]
 fn pods_can_share_a_host_port_if_address_or_protocol_differ() {

@@ -138,6 +138,7 @@ async fn a_container_of_another_user_can_access_only_its_own_files() {
     let runtime = runtime(dir.path());
     let file = File {
         path: "key".to_owned(),
+        owner: None,
         mode: 0o644,
         content: "value\n".into(),
     };

@@ -9,6 +9,9 @@ use super::super::render::fingerprint;
 use super::super::types::{Assignment, ContainerRecord, SandboxRecord};
 use super::{PodState, Slot, TerminalPhase};
 
+/// The beginning of a rejected pod's message, as in the kubelet.
+const REJECTED: &str = "Pod was rejected: ";
+
 /// Whether a pod needs more reports, and whether it is *compact*: its definition was replaced by an empty one.
 ///
 /// A `u64` is the hash of the last reported status. It is only set while the report itself is dropped to save memory.
@@ -45,13 +48,24 @@ impl PodState {
     /// Ends the pod with `OutOfpods`, `OutOfcontainers` or `OutOfdefinitions`: the node is full.
     pub(crate) fn reject(&mut self, resource: &str, requested: u64, used: u64, capacity: u64) {
         let amounts = format!("requested: {requested}, used: {used}, capacity: {capacity}");
+        let why = format!("Node didn't have enough resource: {resource}, {amounts}");
+        self.reject_because(format!("OutOf{resource}"), &why);
+    }
+
+    /// Ends the pod before anything of it has started.
+    pub(crate) fn reject_because(&mut self, reason: String, why: &str) {
         self.terminal_phase = Some(TerminalPhase {
             phase: "Failed",
-            reason: Some(format!("OutOf{resource}")),
-            message: Some(format!(
-                "Pod was rejected: Node didn't have enough resource: {resource}, {amounts}"
-            )),
+            reason: Some(reason),
+            message: Some(format!("{REJECTED}{why}")),
         });
+    }
+
+    /// Whether this node has rejected the pod.
+    pub(crate) fn is_rejected(&self) -> bool {
+        let phase = self.terminal_phase.as_ref();
+        let message = phase.and_then(|phase| phase.message.as_deref());
+        message.is_some_and(|message| message.starts_with(REJECTED))
     }
 
     /// Whether the runtime has no sandbox or container of this pod, and no operation is in flight.

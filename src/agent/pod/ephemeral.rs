@@ -1,7 +1,7 @@
 //! Ephemeral containers (`kubectl debug`): they are added to a running pod, and they are never restarted.
 
 use super::super::types::{Assignment, DesiredPod};
-use super::{PodState, Slot, StepContext};
+use super::{InFlight, PodState, Slot, StepContext};
 
 impl PodState {
     /// Admits the pod's new ephemeral containers while the node has room. `free_count` is the number of containers that
@@ -33,7 +33,13 @@ impl PodState {
 
     /// Starts the ephemeral containers that have not run yet, regardless of the pod's restart policy.
     pub(super) fn run_ephemeral(&mut self, assignment: &Assignment, step: &mut StepContext<'_>) {
+        let is_writing = |entry: &InFlight| matches!(entry, InFlight::Volumes(_));
+        let are_volumes_written = !self.volumes_dirty && !self.in_flight.values().any(is_writing);
         for container in &assignment.ephemeral {
+            // It may be the first container that mounts a volume.
+            if container.volume_mounts.is_some() && !are_volumes_written {
+                continue;
+            }
             let has_ended = |slot: &Slot| slot.exit().is_some();
             if !self.slot(&container.name).is_some_and(has_ended) {
                 let is_init = false;

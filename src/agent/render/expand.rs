@@ -12,6 +12,30 @@ pub fn expand(
     variables: &BTreeMap<String, String>,
     bytes_max: usize,
 ) -> Option<String> {
+    expand_with(input, |name| variables.get(name), bytes_max)
+}
+
+/// The first `$(NAME)` in `input` whose variable is unknown or empty.
+pub fn first_without_value<'a>(
+    input: &'a str,
+    variables: &BTreeMap<String, String>,
+) -> Option<&'a str> {
+    let mut found = None;
+    let note_missing = |name: &'a str| {
+        if variables.get(name).is_none_or(String::is_empty) {
+            found.get_or_insert(name);
+        }
+        None
+    };
+    expand_with(input, note_missing, input.len());
+    found
+}
+
+fn expand_with<'a, 'v>(
+    input: &'a str,
+    mut value_of: impl FnMut(&'a str) -> Option<&'v String>,
+    bytes_max: usize,
+) -> Option<String> {
     let mut output = String::with_capacity(input.len().min(bytes_max));
     let mut append = |piece: &str| {
         let fits = output.len() + piece.len() <= bytes_max;
@@ -30,7 +54,7 @@ pub fn expand(
         } else if is_before_last_bracket
             && let Some((name, after)) = rest.strip_prefix('(').and_then(|t| t.split_once(')'))
         {
-            match variables.get(name) {
+            match value_of(name) {
                 Some(value) => append(value)?,
                 None => ["$(", name, ")"].into_iter().try_for_each(&mut append)?,
             }

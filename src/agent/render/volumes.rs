@@ -4,7 +4,7 @@
 //! `image` becomes only a mount, because each container mounts the image directly. Any volume type that this file does
 //! not handle causes an error.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::{
@@ -22,16 +22,21 @@ use kagero_resource::schema::quantity::Quantity;
 
 use super::super::bounds::{FILE_BYTES_MIN, FILES_BYTES_MAX, PATH_BYTES_MAX, PATH_PARTS_MAX};
 use super::super::maps::Data;
-use super::super::types::{File, HostPathType, Mount, MountSource, Volume, VolumeContent};
+use super::super::types::{
+    File, HostPathType, Mount, MountSource, Propagation, Volume, VolumeContent,
+};
 use super::env::Budget;
-use super::expand::expand;
+use super::expand::{expand, first_without_value};
 use super::{ConfigError, Context, field, file_servers};
 
 /// Permission bits of a file if the pod does not set them (Kubernetes' `defaultMode`).
 const MODE_DEFAULT: i32 = 0o644;
+/// Mode of a token, key or trust bundle if the pod names the user or the group that reads it.
+const MODE_PRIVATE: i32 = 0o600;
 
-/// Renders the volumes that the runtime must create for a pod, or says why that is impossible now. Also returns how
-/// many bytes were rendered, so that the agent can limit its work per step.
+/// Renders the volumes that the runtime must create for a pod, or says why that is impossible now. As in Kubernetes, a
+/// volume that no container mounts is left out. Also returns how many bytes were rendered, so that the agent can limit
+/// its work per step.
 pub fn volumes(context: &Context<'_>) -> (Result<Vec<Volume>, ConfigError>, usize) {
     let mut pod_files = PodFilesState::default();
     let rendered = render_all(context, &mut pod_files);
@@ -57,16 +62,45 @@ fn render_all(
     let group =
         group.map(|group| u32::try_from(group).map_err(|_| ConfigError::InvalidGroup(group)));
     let group = group.transpose()?;
+    pod_files.user = common_user(context);
+    pod_files.has_group = group.is_some();
+    let containers = regular_containers(context).chain(&context.assignment.ephemeral);
+    let mounts = containers.flat_map(|container| container.volume_mounts.iter().flatten());
+    let mounted: BTreeSet<&String> = mounts.map(|mount| &mount.name).collect();
     let volumes = context.spec().volumes.iter().flatten();
-    let volumes = volumes.filter(|volume| volume.image.is_none());
+    let volumes = volumes.filter(|volume| volume.image.is_none() && mounted.contains(&volume.name));
     let rendered = volumes.map(|volume| {
+        let is_read_only = claim_reference(context, volume).is_some_and(|claim| claim.read_only);
         Ok(Volume {
             name: volume.name.clone(),
-            group,
+            // The files of a claim that the pod may only read keep their group.
+            group: group.filter(|_| !is_read_only),
             content: content(context, volume, group, pod_files)?,
         })
     });
     rendered.collect()
+}
+
+/// The pod's containers, without ephemeral ones.
+fn regular_containers<'a>(context: &Context<'a>) -> impl Iterator<Item = &'a Container> + use<'a> {
+    let spec = context.spec();
+    spec.init_containers
+        .iter()
+        .flatten()
+        .chain(&spec.containers)
+}
+
+/// The `runAsUser` of the pod's containers, if all have the same.
+fn common_user(context: &Context<'_>) -> Option<u32> {
+    let of_pod = context.spec().security_context.as_ref();
+    let mut users = regular_containers(context).map(|container| {
+        let own = container.security_context.as_ref();
+        own.and_then(|own| own.run_as_user)
+            .or_else(|| of_pod?.run_as_user)
+    });
+    let first = users.next()??;
+    let is_common = users.all(|user| user == Some(first));
+    u32::try_from(first).ok().filter(|_| is_common)
 }
 
 /// Renders the content of a volume. `group` is the pod's `fsGroup`.
@@ -199,6 +233,10 @@ struct PodFilesState {
     field_values: BTreeMap<String, Bytes>,
     /// Caches the result of [`pod_memory_max`], which reads the limits of all containers.
     memory_max: Option<u64>,
+    /// The result of [`common_user`].
+    user: Option<u32>,
+    /// Whether the pod has an `fsGroup`.
+    has_group: bool,
 }
 
 impl PodFilesState {
@@ -228,21 +266,38 @@ struct FileCollector<'a> {
 
 impl FileCollector<'_> {
     fn add(&mut self, path: &str, mode: i32, content: &[u8]) -> Result<(), ConfigError> {
-        let is_plain_name = |part: &str| !matches!(part, "" | "." | "..");
-        if !path.split('/').all(is_plain_name) {
+        check_depth(path)?;
+        let parts = path.split('/').filter(|part| !matches!(*part, "" | "."));
+        let parts: Vec<&str> = parts.collect();
+        if path.starts_with('/') || parts.is_empty() || parts.contains(&"..") {
             return Err(ConfigError::Path(path.to_owned()));
         }
-        check_depth(path)?;
         let bytes = content.len().max(1).next_multiple_of(FILE_BYTES_MIN);
         if self.pod_files.bytes + bytes > FILES_BYTES_MAX {
             return Err(ConfigError::FilesTooLarge(self.volume.to_owned()));
         }
         self.pod_files.bytes += bytes;
         self.entries.push(File {
-            path: path.to_owned(),
+            path: parts.join("/"),
+            owner: None,
             mode: u32::try_from(mode).unwrap_or_default() & 0o777,
             content: Bytes::copy_from_slice(content),
         });
+        Ok(())
+    }
+
+    /// Adds a token, a key or a trust bundle. If the pod says who runs its containers, only they may read the file.
+    fn add_private(&mut self, path: &str, mode: i32, content: &[u8]) -> Result<(), ConfigError> {
+        let owner = self.pod_files.user;
+        let is_reader_known = owner.is_some() || self.pod_files.has_group;
+        self.add(
+            path,
+            if is_reader_known { MODE_PRIVATE } else { mode },
+            content,
+        )?;
+        if let Some(file) = self.entries.last_mut() {
+            file.owner = owner;
+        }
         Ok(())
     }
 
@@ -338,7 +393,7 @@ impl FileCollector<'_> {
             (&source.certificate_chain_path, chain),
         ];
         let mut requested_files = files.into_iter().filter(|(path, _)| !path.is_empty());
-        requested_files.try_for_each(|(path, content)| self.add(path, mode, content))
+        requested_files.try_for_each(|(path, content)| self.add_private(path, mode, content))
     }
 
     /// Adds the files of one source of a `projected` volume.
@@ -362,7 +417,7 @@ impl FileCollector<'_> {
             // Tokens are signed with a key that is derived from the cluster's secret, so a cluster without a secret
             // issues no tokens. In that case the file is left out.
             match context.node_generated_data()?.get(&key) {
-                Some(token) => self.add(&source.path, mode, token.value),
+                Some(token) => self.add_private(&source.path, mode, token.value),
                 None => Ok(()),
             }
         } else if let Some(source) = carrier::source(projection) {
@@ -370,8 +425,8 @@ impl FileCollector<'_> {
             self.add_certificate(context.node_generated_data()?, &source, mode)
         } else if let Some(source) = &projection.cluster_trust_bundle {
             match context.node_generated_data()?.get(&bundle_key(source)) {
-                Some(bundle) => self.add(&source.path, mode, bundle.value),
-                None if source.optional == Some(true) => self.add(&source.path, mode, b""),
+                Some(bundle) => self.add_private(&source.path, mode, bundle.value),
+                None if source.optional == Some(true) => self.add_private(&source.path, mode, b""),
                 None => Err(ConfigError::Missing {
                     kind: "clustertrustbundle",
                     name: source
@@ -422,8 +477,17 @@ pub(super) fn mounts(
             _ => MountSource::Volume(mount.name.clone()),
         };
         let sub_path = match &mount.sub_path_expr {
-            Some(expression) => expand(expression, variables, PATH_BYTES_MAX)
-                .ok_or_else(|| ConfigError::Path(expression.clone()))?,
+            Some(expression) => {
+                // Without the value, the container would get a folder that it shares with others, or the whole volume.
+                if let Some(name) = first_without_value(expression, variables) {
+                    return Err(ConfigError::Missing {
+                        kind: "subPathExpr: a value for the variable",
+                        name: truncated(name),
+                    });
+                }
+                expand(expression, variables, PATH_BYTES_MAX)
+                    .ok_or_else(|| ConfigError::Path(expression.clone()))?
+            }
             None => mount.sub_path.clone().unwrap_or_default(),
         };
         if sub_path.starts_with('/') || sub_path.split('/').any(|part| part == "..") {
@@ -442,6 +506,11 @@ pub(super) fn mounts(
             source,
             sub_path,
             read_only: is_always_read_only || is_claim_read_only || mount.read_only == Some(true),
+            propagation: match mount.mount_propagation.as_deref() {
+                Some("HostToContainer") => Propagation::HostToContainer,
+                Some("Bidirectional") => Propagation::Bidirectional,
+                _ => Propagation::None,
+            },
         };
         budget.count_other_bytes(mount.bytes());
         mounts.push(mount);
@@ -486,3 +555,6 @@ fn host_path_type(source: &HostPathVolumeSource) -> Result<HostPathType, ConfigE
         unknown => return Err(ConfigError::HostPathType(unknown.to_owned())),
     })
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,7 +10,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
-use super::{Mount, MountSource, VolumeStore, beneath};
+use super::{Mount, MountSource, VolumeStore, beneath, files};
 
 /// The type of tmpfs in `statfs`.
 const TMPFS_MAGIC: u64 = 0x0102_1994;
@@ -59,6 +59,7 @@ impl VolumeStore {
         // A link that leads out of the volume is left to the runtime, which follows it inside the container. The lookup
         // also refuses a NUL byte, which would split an entry of the list.
         let is_missing = beneath::is_missing(root, path)?;
+        files::note_mount(root, path)?;
         if is_file && !listed_files(root)?.contains(&root.join(path)) {
             let mut list = fs::File::options()
                 .create(true)
@@ -103,19 +104,4 @@ pub(super) fn listed_files(root: &Path) -> io::Result<BTreeSet<PathBuf>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
         Err(error) => Err(error),
     }
-}
-
-/// Moves the content and mode of the file `source` to `mount_point`, which keeps its inode.
-pub(super) fn overwrite(source: &Path, mount_point: &Path) -> io::Result<()> {
-    if fs::read(source)? != fs::read(mount_point)? {
-        allow_writing(mount_point)?;
-        fs::copy(source, mount_point)?;
-    }
-    fs::remove_file(source)
-}
-
-/// Lets the owner write a file. A node without root cannot otherwise change a file with mode 0400.
-pub(super) fn allow_writing(file: &Path) -> io::Result<()> {
-    let mode = fs::metadata(file)?.mode();
-    fs::set_permissions(file, fs::Permissions::from_mode(mode | 0o200))
 }

@@ -11,15 +11,15 @@ use std::process::Command;
 use kagero_agent::Login;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-use super::EMPTY_DIR_MODE;
-
-/// Mounts an empty tmpfs with a size of `bytes`. If this process has no permission to mount, `path` remains an ordinary
-/// directory without a size limit.
+/// Mounts an empty tmpfs with a size of `bytes`, and the mode and the group of the directory `path`. If this process has
+/// no permission to mount, `path` remains an ordinary directory without a size limit.
 pub(super) fn mount_tmpfs(path: &Path, bytes: u64) -> io::Result<()> {
     if is_mounted(path)? {
         return Ok(());
     }
-    let options = std::ffi::CString::new(format!("size={bytes},mode={EMPTY_DIR_MODE:o}"))?;
+    let dir = fs::metadata(path)?;
+    let (mode, group) = (dir.mode() & 0o7777, dir.gid());
+    let options = std::ffi::CString::new(format!("size={bytes},mode={mode:o},gid={group}"))?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
     match mount("tmpfs", path, "tmpfs", flags, Some(options.as_c_str())) {
         Err(rustix::io::Errno::PERM) => Ok(()),

@@ -2,11 +2,14 @@
 
 use std::os::unix::fs::MetadataExt;
 
+use kagero_agent::Propagation;
+
 use super::*;
 
 fn file(path: &str, content: &'static str) -> File {
     File {
         path: path.to_owned(),
+        owner: None,
         mode: 0o640,
         content: content.into(),
     }
@@ -46,6 +49,107 @@ fn files_are_replaced_and_removed() {
     store.remove_blocking("u").unwrap();
 }
 
+/// The names in a directory, with `..TIME` for a generation and `@` after a link.
+fn names(dir: &Path) -> String {
+    let name = |entry: io::Result<fs::DirEntry>| {
+        let entry = entry.unwrap();
+        match entry.file_name().into_string().unwrap() {
+            name if name.starts_with("..2") => "..TIME".to_owned(),
+            name if entry.path().is_symlink() => name + "@",
+            name => name,
+        }
+    };
+    let mut names: Vec<String> = fs::read_dir(dir).unwrap().map(name).collect();
+    names.sort();
+    names.join(" ")
+}
+
+#[test]
+fn the_link_to_all_files_changes_exactly_when_a_file_changes() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
+    let root = store.memory_dir("u").join("volumes/v");
+    let write = |files| {
+        store.write_blocking("u", &one_volume_with(files)).unwrap();
+        fs::read_link(root.join("..data")).unwrap()
+    };
+    let first = write(vec![file("a", "0"), file("a", "1"), file("d/b", "2")]);
+    assert_eq!(names(&root), "..TIME ..data@ a@ d@");
+    assert_eq!(
+        fs::read_link(root.join("d")).unwrap(),
+        Path::new("..data/d")
+    );
+    assert_eq!(write(vec![file("a", "1"), file("d/b", "2")]), first);
+    // What a process leaves that ends in the middle of a change.
+    fs::create_dir_all(root.join("..new/a")).unwrap();
+    fs::create_dir(root.join("..2020_01_01_00_00_00.1")).unwrap();
+    let second = write(vec![file("a/x", "3"), file("d", "4")]);
+    assert_ne!(second, first);
+    assert_eq!(names(&root), "..TIME ..data@ a@ d@");
+    assert_eq!(fs::read_to_string(root.join("a/x")).unwrap(), "3");
+    assert_ne!(write(vec![file("d", "4")]), second);
+    assert_eq!(names(&root), "..TIME ..data@ d@");
+}
+
+#[test]
+fn a_volume_of_an_older_release_is_still_updated() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
+    let root = store.memory_dir("u").join("volumes/v");
+    fs::create_dir_all(root.join("d")).unwrap();
+    for path in ["a", "d/b", "d/gone", "gone"] {
+        fs::write(root.join(path), "old").unwrap();
+    }
+    let files = vec![file("a", "1"), file("d/b", "2"), file("new", "3")];
+    store.write_blocking("u", &one_volume_with(files)).unwrap();
+    assert_eq!(names(&root), "..TIME ..data@ a d new@");
+    assert_eq!(names(&root.join("d")), "b");
+    let texts = ["a", "d/b", "new"].map(|path| fs::read_to_string(root.join(path)).unwrap());
+    assert_eq!(texts, ["1", "2", "3"]);
+}
+
+#[test]
+fn a_sub_path_outlives_a_change_of_the_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
+    let write = |text| {
+        let volumes = one_volume_with(vec![file("a", text), file("d/b", text)]);
+        store.write_blocking("u", &volumes).unwrap();
+    };
+    write("old");
+    let [of_file, of_dir] =
+        ["a", "./d"].map(|path| store.resolve("u", &read_only_mount("/m", path)).unwrap());
+    let mounted_inode = fs::metadata(&of_dir).unwrap().ino();
+    write("new");
+    assert_eq!(fs::metadata(&of_dir).unwrap().ino(), mounted_inode);
+    for path in [of_file, of_dir.join("b")] {
+        assert_eq!(fs::read_to_string(path).unwrap(), "new");
+    }
+    assert_eq!(names(&store.path("u", "v")), "..TIME ..data@ a@ d");
+}
+
+#[test]
+fn an_empty_dir_keeps_the_mode_that_its_pod_has_set() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
+    for (content, first_mode) in [
+        (VolumeContent::Empty { memory: false }, 0o777),
+        (VolumeContent::Memory { bytes: 1 << 20 }, 0o1777),
+    ] {
+        let mut volumes = one_volume_with(Vec::new());
+        volumes[0].content = content;
+        let write = || {
+            store.write_blocking("u", &volumes).unwrap();
+            fs::metadata(store.path("u", "v")).unwrap().mode() & 0o7777
+        };
+        let first = write();
+        fs::set_permissions(store.path("u", "v"), fs::Permissions::from_mode(0o700)).unwrap();
+        let second = write();
+        store.remove_blocking("u").unwrap();
+        assert_eq!((first, second), (first_mode, 0o700));
+    }
+}
+
 #[test]
 fn volumes_are_open_to_containers_but_their_parent_directories_are_closed() {
     let dir = tempfile::tempdir().unwrap();
@@ -77,6 +181,7 @@ fn volumes_are_open_to_containers_but_their_parent_directories_are_closed() {
         source: MountSource::Volume("e".to_owned()),
         sub_path: "a/b".to_owned(),
         read_only: false,
+        propagation: Propagation::None,
     };
     assert_eq!(mode(&store.resolve("u", &mount).unwrap()), 0o777);
 }
@@ -202,6 +307,7 @@ fn read_only_mount(target: &str, sub_path: &str) -> Mount {
         source: MountSource::Volume("v".to_owned()),
         sub_path: sub_path.to_owned(),
         read_only: true,
+        propagation: Propagation::None,
     }
 }
 

@@ -25,7 +25,9 @@ fn source() -> Value {
 
 fn pod_spec(node: &str) -> Value {
     let volume = json!({"name": "v", "projected": {"sources": [{"podCertificate": source()}]}});
-    json!({"nodeName": node, "containers": [{"name": "c", "image": "i"}], "volumes": [volume]})
+    let mounts = json!([{"name": "v", "mountPath": "/v"}]);
+    let container = json!({"name": "c", "image": "i", "volumeMounts": mounts});
+    json!({"nodeName": node, "containers": [container], "volumes": [volume]})
 }
 
 /// Waits until the list at `path` has exactly `count` items, and all items match `predicate`.

@@ -91,8 +91,9 @@ impl Machines {
 
     async fn create_pod(&self) {
         let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "db"}});
+        let mounts = json!([{"name": "v", "mountPath": "/v"}]);
         let spec = json!({
-            "containers": [{"name": "c", "image": "i"}], "volumes": [volume], "automountServiceAccountToken": false,
+            "containers": [{"name": "c", "image": "i", "volumeMounts": mounts}], "volumes": [volume], "automountServiceAccountToken": false,
         });
         let pod = json!({"metadata": {"name": "db"}, "spec": spec});
         self.client().post(PODS, &pod).await.unwrap();

@@ -143,7 +143,8 @@ macro_rules! empty_dir_tests {
                 let script = format!("{{ {script}; }} || true");
                 let printed = cluster.script_output(volume, &script, pod_overrides).await;
                 let tmpfs_mounts = u8::from($medium == "Memory");
-                assert_eq!(printed, format!("{tmpfs_mounts}\n777\n{} {}\ncontent\n", $mode, $user));
+                let dir_mode = if $medium == "Memory" { "1777" } else { "777" };
+                assert_eq!(printed, format!("{tmpfs_mounts}\n{dir_mode}\n{} {}\ncontent\n", $mode, $user));
             });
         }
     )*};

@@ -65,8 +65,13 @@ fn each_reference_to_a_config_map_counts_towards_the_size_limit() {
         let volume = |n| json!({"name": format!("v{n}"), "configMap": {"name": "cfg"}});
         (0..number).map(volume).collect()
     };
-    let spec_with_volumes =
-        |volumes| json!({"containers": [{"name": "c", "image": "i"}], "volumes": volumes});
+    let spec_with_volumes = |volumes| {
+        // Only the second container mounts them, because the first is rendered too.
+        let mut spec = crate::tests::mounting_all(json!({"containers": [], "volumes": volumes}));
+        let first = json!({"name": "first", "image": "i"});
+        spec["containers"].as_array_mut().unwrap().insert(0, first);
+        spec
+    };
     assert_eq!(render(spec_with_volumes(volumes(16))), (Ok(()), Ok(16)));
     let expected_error = ConfigError::FilesTooLarge("v16".to_owned());
     assert_eq!(
