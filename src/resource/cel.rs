@@ -1,19 +1,21 @@
 //! The Common Expression Language (CEL), in which users of Kubernetes write validation and admission rules.
 //! <https://cel.dev>
 //!
-//! This interpreter supports the part of CEL that rules for objects need: all operators and macros, and Kubernetes'
-//! functions for strings, lists, sets, quantities, addresses and URLs. Types are not checked before an expression
-//! runs, so a wrong type is a run-time error.
+//! This interpreter has CEL's operators and macros, and Kubernetes' functions: `cel/signatures.txt` lists them. Types
+//! are checked when an expression is stored (`check`), but the evaluation does not rely on that.
 //!
 //! Untrusted clients may send expressions, so the interpreter counts evaluation steps and stops at a limit. Kagero does
 //! not use the crate `cel`, because that crate has no such limit. For example, five nested `all` macros, each over ten
 //! items, take a quarter of a second in that crate. A time limit would not help: a thread cannot be stopped, and
 //! Kagero's simulation tests need deterministic results.
 
+mod arithmetic;
 mod authorizer;
 mod authz_value;
+mod check;
 mod duration;
 mod eval;
+mod expression;
 mod functions;
 mod names;
 mod parse;
@@ -22,6 +24,8 @@ mod steps;
 mod tests;
 mod text;
 mod tokens;
+mod typed;
+mod types;
 mod value;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,10 +35,13 @@ use serde_json::Value;
 pub use super::custom::pattern::Patterns;
 pub use authorizer::authorizer;
 pub use authz_value::AuthzValue;
-pub(super) use duration::parse_duration;
+pub(super) use duration::parse_schema_duration;
 use eval::Scope;
-use parse::Expression;
+use expression::Expression;
 pub use text::Text;
+pub use typed::Typed;
+pub(crate) use typed::{from_schema, has_own_type};
+pub(crate) use types::Type;
 pub use value::Val;
 
 /// The longest result of a `messageExpression`, in bytes. A longer result is ignored, as in Kubernetes.
@@ -54,7 +61,7 @@ pub enum CompileError {
     #[error("Syntax error: {0}")]
     Syntax(String),
     /// The expression calls a function that this interpreter does not have.
-    #[error("function {0:?} is not served by Kagero")]
+    #[error("undeclared reference to the function '{0}'")]
     UnknownFunction(String),
     /// The expression reads a variable that does not exist.
     #[error("undeclared reference to '{0}'")]
@@ -98,6 +105,27 @@ impl Program {
         match unknown.map(str::to_owned) {
             Some(name) => Err(CompileError::Undeclared(name)),
             None => Ok(program),
+        }
+    }
+
+    /// The type of the result if the variables have these types, or the first mistake in the types.
+    pub(crate) fn check<'s>(
+        &self,
+        variables: &BTreeMap<&str, Type<'s>>,
+    ) -> Result<Type<'s>, String> {
+        check::type_of(&self.0, variables)
+    }
+
+    /// Like [`Self::check`], but also fails unless the result may have the type `expected`.
+    pub(crate) fn check_result<'s>(
+        &self,
+        variables: &BTreeMap<&str, Type<'s>>,
+        expected: &Type<'s>,
+    ) -> Result<(), String> {
+        let found = self.check(variables)?;
+        match expected.join(&found) {
+            Some(_) => Ok(()),
+            None => Err(format!("must evaluate to {expected} but got {found}")),
         }
     }
 

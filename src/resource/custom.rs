@@ -15,10 +15,16 @@ mod cost;
 mod definition;
 pub(crate) mod definition_rules;
 mod expressions;
+pub(crate) mod formats;
 mod json_path;
+pub(crate) mod keywords;
+pub(crate) mod mistakes;
 mod names;
 pub(super) mod pattern;
+#[cfg(test)]
+mod recorded_tests;
 mod rule;
+mod schema_parser;
 pub mod structure;
 #[cfg(test)]
 mod tests;
@@ -313,6 +319,11 @@ impl Resource {
         object["apiVersion"] = self.api_version(self.version_index).into();
     }
 
+    /// Adds the defaults of absent fields.
+    pub(crate) fn set_defaults(&self, object: &mut Value) {
+        coerce::set_defaults(object, self.schema());
+    }
+
     /// Removes unknown fields. Returns a message for each removed field.
     pub fn prune(&self, object: &mut Value) -> Vec<String> {
         coerce::prune_root(object, self.schema())
@@ -326,7 +337,7 @@ impl Resource {
     pub fn normalize(&self, object: &mut Value) -> Result<Vec<String>, Exceeded> {
         let unknown = self.prune(object);
         coerce::drop_nulls(object, self.schema());
-        coerce::set_defaults(object, self.schema());
+        self.set_defaults(object);
         document::check(object)?;
         Ok(unknown)
     }

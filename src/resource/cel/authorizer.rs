@@ -22,24 +22,6 @@ const CHECK_STEPS: usize = 20_000;
 /// The cost in evaluation steps of creating one [`AuthzValue`], based on its size in memory.
 const VALUE_STEPS: usize = 32;
 
-/// The names of the functions in the library `authz`. All of them are called as methods.
-pub(super) const METHOD_NAMES: [&str; 14] = [
-    "allowed",
-    "check",
-    "error",
-    "errored",
-    "fieldSelector",
-    "group",
-    "labelSelector",
-    "name",
-    "namespace",
-    "path",
-    "reason",
-    "resource",
-    "serviceAccount",
-    "subresource",
-];
-
 /// Creates the value of the variable `authorizer`. `rbac` decides the permission checks. `request` has the fields of an
 /// `AdmissionRequest`.
 pub fn authorizer<'a>(rbac: &'a Authorizer<'a>, request: &'a Value) -> Val<'a> {

@@ -5,17 +5,22 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::functions;
-use super::parse::{Expression, Loop, LoopKind, Operator};
+use super::arithmetic::{arithmetic, negate};
+use super::expression::{Expression, Loop, LoopKind, Operator};
 use super::steps::{COMPARISONS_PER_STEP, Steps};
 use super::text::Text;
 use super::value::{Val, no_overload};
+use super::{functions, typed};
+use crate::custom::pattern::Pattern;
 use crate::limits::truncated;
 
 type EvalResult<'a> = Result<Val<'a>, String>;
 
+/// The cost of comparing values by their schemas, for each unit of their weight.
+const STEPS_PER_KEYED_WEIGHT: usize = 4;
+
 /// The names of types, which may be used like variables.
-pub(super) const TYPE_NAMES: [&str; 12] = [
+pub(super) const TYPE_NAMES: [&str; 13] = [
     "bool",
     "int",
     "uint",
@@ -25,6 +30,7 @@ pub(super) const TYPE_NAMES: [&str; 12] = [
     "list",
     "map",
     "null_type",
+    "optional_type",
     "type",
     "duration",
     "timestamp",
@@ -48,11 +54,7 @@ impl<'a, 's> Scope<'a, 's> {
         self.steps.spend(1)?;
         match expression {
             Expression::Variable(name) => self.variable(name),
-            Expression::List(items) => {
-                self.steps.spend_on_items(items.len())?;
-                let items: Result<Vec<_>, _> = items.iter().map(|item| self.eval(item)).collect();
-                items.map(Val::list)
-            }
+            Expression::List(items) => self.eval_list(items),
             Expression::Map(entries) => self.eval_map(entries),
             Expression::Field {
                 target,
@@ -90,14 +92,11 @@ impl<'a, 's> Scope<'a, 's> {
                 let (a, b) = (self.eval(a)?, self.eval(b)?);
                 self.apply_operator(*operator, &a, &b)
             }
-            Expression::Matches(target, pattern) => match self.eval(target)? {
-                Val::Text(text) => {
-                    self.steps.spend_on_regex(pattern.max_steps(&text))?;
-                    Ok(Val::Bool(pattern.matches(&text)))
-                }
-                other => Err(no_overload("matches", &[&other])),
-            },
-            Expression::Call { name, arguments } => self.eval_call(name, arguments),
+            Expression::Call {
+                name,
+                arguments,
+                pattern,
+            } => self.eval_call(name, arguments, pattern.as_deref()),
             Expression::Loop(inner) => self.eval_loop(inner),
             Expression::Bind { name, value, body } => {
                 let value = self.eval(value)?;
@@ -111,40 +110,115 @@ impl<'a, 's> Scope<'a, 's> {
         }
     }
 
+    /// Evaluates an item of a list or a value of a map; `None` if it is left out.
+    fn eval_element(&mut self, element: &'a Expression) -> Result<Option<Val<'a>>, String> {
+        let Expression::IfPresent(inner) = element else {
+            return self.eval(element).map(Some);
+        };
+        match self.eval(inner)? {
+            Val::Optional(value) => Ok(value.as_deref().cloned()),
+            other => Err(no_overload("?", &[&other])),
+        }
+    }
+
+    fn eval_list(&mut self, items: &'a [Expression]) -> EvalResult<'a> {
+        self.steps.spend_on_items(items.len())?;
+        let mut list = Vec::with_capacity(items.len());
+        for item in items {
+            list.extend(self.eval_element(item)?);
+        }
+        Ok(Val::list(list))
+    }
+
     fn eval_map(&mut self, entries: &'a [(Expression, Expression)]) -> EvalResult<'a> {
         self.steps.spend_on_items(entries.len())?;
-        let mut map: Vec<(Val<'a>, Val<'a>)> = Vec::with_capacity(entries.len());
+        let mut map = Vec::with_capacity(entries.len());
         for (key, value) in entries {
-            let (key, value) = (self.eval(key)?, self.eval(value)?);
-            // The new key is compared with all earlier keys.
-            let comparisons = map.len().saturating_mul(self.steps.weight(&key));
-            self.steps.spend(comparisons / COMPARISONS_PER_STEP)?;
-            if map.iter().any(|(earlier, _)| earlier.equals(&key)) {
-                return Err("duplicate key in a map".to_owned());
+            if let (key, Some(value)) = (self.eval(key)?, self.eval_element(value)?) {
+                self.insert(&mut map, key, value)?;
             }
-            map.push((key, value));
         }
         Ok(Val::Map(Rc::new(map)))
     }
 
-    fn eval_call(&mut self, name: &str, arguments: &'a [Expression]) -> EvalResult<'a> {
-        let arguments = arguments.iter().map(|item| self.eval(item));
-        let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
-        for argument in &arguments {
-            let weight = self.steps.weight(argument);
-            self.steps.spend(weight)?;
+    /// Adds an entry to a map that the expression builds.
+    fn insert(
+        &mut self,
+        map: &mut Vec<(Val<'a>, Val<'a>)>,
+        key: Val<'a>,
+        value: Val<'a>,
+    ) -> Result<(), String> {
+        // The new key is compared with all earlier keys.
+        let comparisons = map.len().saturating_mul(self.steps.weight(&key));
+        self.steps.spend(comparisons / COMPARISONS_PER_STEP)?;
+        if map.iter().any(|(earlier, _)| earlier.equals(&key)) {
+            return Err("duplicate key in a map".to_owned());
         }
-        functions::call(name, &arguments, &mut self.steps)
+        map.push((key, value));
+        Ok(())
     }
 
-    /// Spends the steps for a look-up in `target`. Only a map that the expression has built costs steps, because only
-    /// such a map is searched linearly.
+    /// `pattern` is the second argument, if the parser has compiled it.
+    fn eval_call(
+        &mut self,
+        name: &str,
+        arguments: &'a [Expression],
+        pattern: Option<&Pattern>,
+    ) -> EvalResult<'a> {
+        let mut values: Vec<Val<'a>> = Vec::with_capacity(arguments.len());
+        for argument in arguments {
+            // The alternative of an optional value is evaluated only if it is needed.
+            match (name, values.as_slice()) {
+                ("or", [first @ Val::Optional(Some(_))]) => return Ok(first.clone()),
+                ("orValue", [Val::Optional(Some(value))]) => return Ok((**value).clone()),
+                _ => values.push(self.eval(argument)?),
+            }
+        }
+        if let (Some(pattern), [Val::Text(text), _, limit @ ..]) = (pattern, values.as_slice()) {
+            return functions::search(name, text, pattern, limit, &mut self.steps);
+        }
+        for value in &values {
+            let weight = self.steps.weight(value);
+            self.steps.spend(weight)?;
+            self.spend_on_parsing(value)?;
+        }
+        functions::call(name, &values, &mut self.steps)
+    }
+
+    /// Spends the steps to convert all items or entries of a value to the types of their schema.
+    fn spend_on_parsing(&mut self, value: &Val<'a>) -> Result<(), String> {
+        match value {
+            Val::Typed(typed) => self.steps.spend_on_text(typed.parsed_bytes(None)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Spends the steps to compare or merge two values by their schemas, which builds a key for each item.
+    fn spend_on_keys(&mut self, a: &Val<'a>, b: &Val<'a>) -> Result<(), String> {
+        let weight = self.steps.weight(a) + self.steps.weight(b);
+        self.steps.spend(weight * STEPS_PER_KEYED_WEIGHT)
+    }
+
+    fn are_equal(&mut self, a: &Val<'a>, b: &Val<'a>) -> Result<bool, String> {
+        if a.equals(b) {
+            return Ok(true);
+        }
+        if !matches!((a, b), (Val::Typed(_), _) | (_, Val::Typed(_))) || a.size() != b.size() {
+            return Ok(false);
+        }
+        self.spend_on_keys(a, b)?;
+        Ok(typed::equals(a, b))
+    }
+
+    /// Spends the steps for a look-up in `target`. A map that the expression has built is searched linearly, and a
+    /// string with a format is parsed.
     fn spend_on_lookup(&mut self, target: &Val<'a>, key: &Val<'a>) -> Result<(), String> {
         match target {
             Val::Map(entries) => {
                 let comparisons = entries.len().max(1).saturating_mul(self.steps.weight(key));
                 self.steps.spend(comparisons / COMPARISONS_PER_STEP)
             }
+            Val::Typed(typed) => self.steps.spend_on_text(typed.parsed_bytes(Some(key))),
             Val::Optional(Some(inner)) => {
                 self.steps.spend(1)?;
                 self.spend_on_lookup(inner, key)
@@ -157,6 +231,7 @@ impl<'a, 's> Scope<'a, 's> {
     fn literal(expression: &'a Expression) -> EvalResult<'a> {
         match expression {
             Expression::Null => Ok(Val::Null),
+            Expression::Type(name) => Ok(Val::Type(name)),
             Expression::Bool(value) => Ok(Val::Bool(*value)),
             Expression::Int(value) => Ok(Val::Int(*value)),
             Expression::Uint(value) => Ok(Val::Uint(*value)),
@@ -235,14 +310,15 @@ impl<'a, 's> Scope<'a, 's> {
             order.map(|order| Val::Bool(predicate(order)))
         };
         match operator {
-            Equal => Ok(Val::Bool(a.equals(b))),
-            NotEqual => Ok(Val::Bool(!a.equals(b))),
+            Equal => Ok(Val::Bool(self.are_equal(a, b)?)),
+            NotEqual => Ok(Val::Bool(!self.are_equal(a, b)?)),
             Less => compare(Ordering::is_lt),
             LessOrEqual => compare(Ordering::is_le),
             Greater => compare(Ordering::is_gt),
             GreaterOrEqual => compare(Ordering::is_ge),
             In => {
                 self.steps.spend(self.steps.weight(b))?;
+                self.spend_on_parsing(b)?;
                 if let Some(items) = b.items() {
                     return Ok(Val::Bool(items.iter().any(|item| item.equals(a))));
                 }
@@ -250,6 +326,11 @@ impl<'a, 's> Scope<'a, 's> {
                 Ok(Val::Bool(entries.iter().any(|(key, _)| key.equals(a))))
             }
             _ => {
+                if let (Operator::Add, Val::Typed(_), _) | (Operator::Add, _, Val::Typed(_)) =
+                    (operator, a, b)
+                {
+                    self.spend_on_keys(a, b)?;
+                }
                 // The result of a concatenation is as long as both operands together.
                 if let (Val::Text(a), Val::Text(b)) = (a, b) {
                     self.steps.spend_on_text(a.len() + b.len())?;
@@ -264,7 +345,7 @@ impl<'a, 's> Scope<'a, 's> {
 
     fn eval_loop(&mut self, loop_macro: &'a Loop) -> EvalResult<'a> {
         let collection = self.eval(&loop_macro.collection)?;
-        if loop_macro.kind == LoopKind::OptMap {
+        if matches!(loop_macro.kind, LoopKind::OptMap | LoopKind::OptFlatMap) {
             let Val::Optional(value) = collection else {
                 return Err(no_overload("optMap", &[&collection]));
             };
@@ -274,8 +355,12 @@ impl<'a, 's> Scope<'a, 's> {
             let mapped = self.with_variable(&loop_macro.item, (*value).clone(), |scope| {
                 scope.eval(&loop_macro.body)
             })?;
+            if loop_macro.kind == LoopKind::OptFlatMap {
+                return Ok(mapped);
+            }
             return Ok(Val::Optional(Some(Rc::new(mapped))));
         }
+        self.spend_on_parsing(&collection)?;
         let keys_and_items: Vec<(Val<'a>, Val<'a>)> =
             match (collection.items(), collection.entries()) {
                 (Some(items), _) => items
@@ -293,10 +378,19 @@ impl<'a, 's> Scope<'a, 's> {
             };
         self.steps.spend_on_items(keys_and_items.len())?;
         let (mut results, mut match_count, mut last_error) = (Vec::new(), 0, None);
+        let mut entries = Vec::new();
         for (key, item) in keys_and_items {
-            let outcome = self.eval_body(loop_macro, key, &item);
+            let outcome = self.eval_body(loop_macro, key.clone(), &item);
             match (loop_macro.kind, outcome) {
-                (LoopKind::Map, mapped) => results.extend(mapped?),
+                (LoopKind::Map | LoopKind::TransformList, mapped) => results.extend(mapped?),
+                (LoopKind::TransformMap, mapped) => {
+                    entries.extend(mapped?.map(|value| (key, value)));
+                }
+                (LoopKind::TransformMapEntry, mapped) => {
+                    if let Some(map) = mapped? {
+                        self.insert_all(&mut entries, &map)?;
+                    }
+                }
                 (LoopKind::Filter, Ok(Some(Val::Bool(true)))) => results.push(item),
                 (LoopKind::All, Ok(Some(Val::Bool(false)))) => return Ok(Val::Bool(false)),
                 (LoopKind::Exists, Ok(Some(Val::Bool(true)))) => return Ok(Val::Bool(true)),
@@ -317,12 +411,28 @@ impl<'a, 's> Scope<'a, 's> {
             LoopKind::All => Val::Bool(true),
             LoopKind::Exists => Val::Bool(false),
             LoopKind::ExistsOne => Val::Bool(match_count == 1),
-            LoopKind::Filter | LoopKind::Map | LoopKind::OptMap => Val::list(results),
+            LoopKind::TransformMap | LoopKind::TransformMapEntry => Val::Map(Rc::new(entries)),
+            _ => Val::list(results),
         })
     }
 
-    /// Evaluates the loop body for one item; `None` if the macro is `map(item, condition, body)` and the condition is
-    /// false.
+    /// Adds the entries of `other` to a map that the expression builds.
+    fn insert_all(
+        &mut self,
+        map: &mut Vec<(Val<'a>, Val<'a>)>,
+        other: &Val<'a>,
+    ) -> Result<(), String> {
+        self.spend_on_parsing(other)?;
+        let entries = other
+            .entries()
+            .ok_or_else(|| no_overload("transformMapEntry", &[other]))?;
+        self.steps.spend_on_items(entries.len())?;
+        entries
+            .into_iter()
+            .try_for_each(|(key, value)| self.insert(map, key, value))
+    }
+
+    /// Evaluates the loop body for one item; `None` if the macro has a condition, and that is false.
     fn eval_body(
         &mut self,
         loop_macro: &'a Loop,
@@ -370,15 +480,19 @@ fn item_of<'a>(target: &Val<'a>, index: &Val<'a>, optional: bool) -> EvalResult<
             None => Ok(Val::Optional(None)),
         };
     }
-    let found = match index {
-        Val::Text(name) => target.field(name),
-        Val::Int(index) => {
-            let position = usize::try_from(*index).ok();
-            match target {
-                Val::Array(items) => position.and_then(|index| items.get(index)).map(Val::from),
-                Val::List(items) => position.and_then(|index| items.get(index)).cloned(),
-                _ => None,
-            }
+    let position = |index: i64| usize::try_from(index).ok();
+    let found = match (target, index) {
+        (Val::Typed(typed), _) => typed.get(index),
+        (_, Val::Text(name)) => target.field(name),
+        (Val::Array(items), Val::Int(index)) => {
+            position(*index).and_then(|at| items.get(at)).map(Val::from)
+        }
+        (Val::List(items), Val::Int(index)) => {
+            position(*index).and_then(|at| items.get(at)).cloned()
+        }
+        (Val::Map(entries), _) => {
+            let entry = entries.iter().find(|(key, _)| key.equals(index));
+            entry.map(|(_, value)| value.clone())
         }
         _ => None,
     };
@@ -389,85 +503,4 @@ fn item_of<'a>(target: &Val<'a>, index: &Val<'a>, optional: bool) -> EvalResult<
         Val::Text(name) => format!("no such key: {}", truncated(name)),
         _ => "index out of bounds".to_owned(),
     })
-}
-
-fn arithmetic<'a>(operator: Operator, a: &Val<'a>, b: &Val<'a>) -> EvalResult<'a> {
-    use Operator::{Add, Divide, Multiply, Remainder, Subtract};
-    let type_error = || no_overload("an operator", &[a, b]);
-    match (a, b) {
-        (Val::Int(a), Val::Int(b)) => {
-            if *b == 0 && matches!(operator, Divide | Remainder) {
-                return Err("division by zero".to_owned());
-            }
-            let result = match operator {
-                Add => a.checked_add(*b),
-                Subtract => a.checked_sub(*b),
-                Multiply => a.checked_mul(*b),
-                Divide => a.checked_div(*b),
-                _ => a.checked_rem(*b),
-            };
-            result.map(Val::Int).ok_or_else(overflow)
-        }
-        (Val::Uint(a), Val::Uint(b)) => {
-            if *b == 0 && matches!(operator, Divide | Remainder) {
-                return Err("division by zero".to_owned());
-            }
-            let result = match operator {
-                Add => a.checked_add(*b),
-                Subtract => a.checked_sub(*b),
-                Multiply => a.checked_mul(*b),
-                Divide => a.checked_div(*b),
-                _ => a.checked_rem(*b),
-            };
-            result.map(Val::Uint).ok_or_else(overflow)
-        }
-        (Val::Text(a), Val::Text(b)) if operator == Add => Ok(Val::text(format!("{a}{b}"))),
-        (Val::Time(a), Val::Duration(b)) if operator == Add => {
-            a.checked_add(*b).map(Val::Time).map_err(|_| overflow())
-        }
-        (Val::Time(a), Val::Duration(b)) if operator == Subtract => {
-            a.checked_sub(*b).map(Val::Time).map_err(|_| overflow())
-        }
-        (Val::Time(a), Val::Time(b)) if operator == Subtract => {
-            Ok(Val::Duration(a.duration_since(*b)))
-        }
-        (Val::Duration(a), Val::Duration(b)) if operator == Add => {
-            a.checked_add(*b).map(Val::Duration).ok_or_else(overflow)
-        }
-        (Val::Duration(a), Val::Duration(b)) if operator == Subtract => {
-            a.checked_sub(*b).map(Val::Duration).ok_or_else(overflow)
-        }
-        _ => {
-            if operator == Add
-                && let (Some(mut items), Some(b_items)) = (a.items(), b.items())
-            {
-                items.extend(b_items);
-                return Ok(Val::list(items));
-            }
-            let (a, b) = a.double().zip(b.double()).ok_or_else(type_error)?;
-            Ok(Val::Double(match operator {
-                Add => a + b,
-                Subtract => a - b,
-                Multiply => a * b,
-                Divide => a / b,
-                _ => return Err(type_error()),
-            }))
-        }
-    }
-}
-
-fn negate<'a>(value: &Val<'a>) -> EvalResult<'a> {
-    match value {
-        Val::Int(number) => number.checked_neg().map(Val::Int).ok_or_else(overflow),
-        Val::Double(number) => Ok(Val::Double(-*number)),
-        Val::Duration(duration) => duration
-            .checked_neg()
-            .map(Val::Duration)
-            .ok_or_else(overflow),
-        other => Err(no_overload("-_", &[other])),
-    }
-}
-
-fn overflow() -> String {
-    "integer overflow".to_owned()
 }

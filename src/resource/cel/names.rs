@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::parse::Expression;
+use super::expression::Expression;
 
 impl Expression {
     /// Adds the variables that this expression reads to `found`. Skips the variables in `locals`, which the enclosing
@@ -37,7 +37,7 @@ impl Expression {
             | Self::Has { target, .. }
             | Self::Not(target)
             | Self::Negative(target)
-            | Self::Matches(target, _) => target.collect_variables(locals, found),
+            | Self::IfPresent(target) => target.collect_variables(locals, found),
             Self::Item { target, index, .. } => {
                 target.collect_variables(locals, found);
                 index.collect_variables(locals, found);
@@ -71,6 +71,7 @@ impl Expression {
             | Self::Uint(_)
             | Self::Double(_)
             | Self::Text(_)
+            | Self::Type(_)
             | Self::Bytes(_) => {}
         }
     }

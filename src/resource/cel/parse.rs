@@ -2,13 +2,14 @@
 //! they parse.
 
 use std::iter::Peekable;
-use std::sync::Arc;
 use std::vec::IntoIter;
 
 use super::CompileError;
-use super::functions;
+use super::expression::{Expression, Loop, LoopKind, Operator};
+use super::functions::SEARCHES;
 use super::tokens::{Token, syntax_error, tokens};
-use crate::custom::pattern::{Pattern, Patterns};
+use super::types::is_function;
+use crate::custom::pattern::Patterns;
 use crate::limits::truncated;
 
 /// The maximum nesting depth, so that a hostile expression cannot overflow the stack.
@@ -25,100 +26,7 @@ const CONSTRUCTORS_MAX: usize = 500;
 /// The estimated memory that a parsed expression needs for each token, in bytes.
 const MEMORY_BYTES_PER_TOKEN: usize = 64;
 
-/// An expression.
-#[derive(Debug)]
-pub(super) enum Expression {
-    Null,
-    Bool(bool),
-    Int(i64),
-    Uint(u64),
-    Double(f64),
-    Text(String),
-    Bytes(Vec<u8>),
-    Variable(String),
-    List(Vec<Expression>),
-    Map(Vec<(Expression, Expression)>),
-    /// `target.field` or `target.?field`.
-    Field {
-        target: Box<Expression>,
-        field: String,
-        optional: bool,
-    },
-    /// `has(target.field)`.
-    Has {
-        target: Box<Expression>,
-        field: String,
-    },
-    /// `target[index]` or `target[?index]`.
-    Item {
-        target: Box<Expression>,
-        index: Box<Expression>,
-        optional: bool,
-    },
-    Not(Box<Expression>),
-    Negative(Box<Expression>),
-    And(Box<Expression>, Box<Expression>),
-    Or(Box<Expression>, Box<Expression>),
-    /// `a ? b : c`.
-    Conditional(Box<[Expression; 3]>),
-    Binary(Operator, Box<Expression>, Box<Expression>),
-    /// `text.matches('…')` with a literal pattern, which is compiled once.
-    Matches(Box<Expression>, Arc<Pattern>),
-    Call {
-        name: String,
-        arguments: Vec<Expression>,
-    },
-    Loop(Box<Loop>),
-    /// `cel.bind(name, value, body)`.
-    Bind {
-        name: String,
-        value: Box<Expression>,
-        body: Box<Expression>,
-    },
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Operator {
-    Add,
-    Subtract,
-    Multiply,
-    Divide,
-    Remainder,
-    Equal,
-    NotEqual,
-    Less,
-    LessOrEqual,
-    Greater,
-    GreaterOrEqual,
-    In,
-}
-
-/// A looping macro, such as `collection.all(item, body)`.
-#[derive(Debug)]
-pub(super) struct Loop {
-    pub kind: LoopKind,
-    pub collection: Expression,
-    /// The name of the variable for the current item.
-    pub item: String,
-    /// The name of the variable for the index or map key, if the macro declares two variables.
-    pub key: Option<String>,
-    /// For `map` with three arguments: the condition that selects the items.
-    pub condition: Option<Expression>,
-    pub body: Expression,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LoopKind {
-    All,
-    Exists,
-    ExistsOne,
-    Filter,
-    Map,
-    /// `optional.optMap(value, body)`.
-    OptMap,
-}
-
-const LOOPS: [(&str, LoopKind); 7] = [
+const LOOPS: [(&str, LoopKind); 11] = [
     ("all", LoopKind::All),
     ("exists", LoopKind::Exists),
     ("exists_one", LoopKind::ExistsOne),
@@ -126,6 +34,18 @@ const LOOPS: [(&str, LoopKind); 7] = [
     ("filter", LoopKind::Filter),
     ("map", LoopKind::Map),
     ("optMap", LoopKind::OptMap),
+    ("optFlatMap", LoopKind::OptFlatMap),
+    ("transformList", LoopKind::TransformList),
+    ("transformMap", LoopKind::TransformMap),
+    ("transformMapEntry", LoopKind::TransformMapEntry),
+];
+
+/// The types whose names have dots, each with the name that `type()` gives it here.
+const QUALIFIED_TYPES: [(&str, &str); 4] = [
+    ("google.protobuf.Duration", "duration"),
+    ("google.protobuf.Timestamp", "timestamp"),
+    ("net.CIDR", "net.CIDR"),
+    ("net.IP", "net.IP"),
 ];
 
 pub(super) fn parse(text: &str, patterns: &mut Patterns) -> Result<Expression, CompileError> {
@@ -250,19 +170,14 @@ impl Parser<'_> {
     fn relation(&mut self) -> ParseResult {
         use Operator::{Equal, Greater, GreaterOrEqual, In, Less, LessOrEqual, NotEqual};
         let mut left = self.sum()?;
-        let symbols = [
-            ("==", Equal),
-            ("!=", NotEqual),
-            ("<=", LessOrEqual),
-            (">=", GreaterOrEqual),
-            ("<", Less),
-            (">", Greater),
-        ];
+        let operators = [Equal, NotEqual, LessOrEqual, GreaterOrEqual, Less, Greater];
         loop {
-            let found = symbols.into_iter().find(|(symbol, _)| self.consume(symbol));
+            let found = operators
+                .into_iter()
+                .find(|operator| self.consume(operator.symbol()));
             let in_keyword = || Token::Name("in".to_owned());
             let operator = match found {
-                Some((_, operator)) => operator,
+                Some(operator) => operator,
                 None if self.tokens.next_if_eq(&in_keyword()).is_some() => In,
                 None => return Ok(left),
             };
@@ -329,40 +244,17 @@ impl Parser<'_> {
         loop {
             self.count_operator()?;
             if self.consume(".") {
-                let name = self.name()?;
-                target = if self.consume("(") {
-                    self.method_call(target, name)?
-                } else {
-                    Expression::Field {
-                        target: Box::new(target),
-                        field: unescaped(&name),
-                        optional: false,
-                    }
-                };
-            } else if self.consume(".?") {
-                let field = unescaped(&self.name()?);
-                target = Expression::Field {
-                    target: Box::new(target),
-                    field,
-                    optional: true,
-                };
+                target = self.selection(target)?;
             } else if is_type_name(&target) && self.consume("{") {
                 target = self.object_literal()?;
-            } else if self.consume("[?") {
-                let index = Box::new(self.conditional()?);
-                self.expect("]")?;
-                target = Expression::Item {
-                    target: Box::new(target),
-                    index,
-                    optional: true,
-                };
             } else if self.consume("[") {
+                let optional = self.consume("?");
                 let index = Box::new(self.conditional()?);
                 self.expect("]")?;
                 target = Expression::Item {
                     target: Box::new(target),
                     index,
-                    optional: false,
+                    optional,
                 };
             } else {
                 return Ok(target);
@@ -370,14 +262,43 @@ impl Parser<'_> {
         }
     }
 
+    /// Parses what follows a dot: a field or a method call.
+    fn selection(&mut self, target: Expression) -> ParseResult {
+        let optional = self.consume("?");
+        let name = self.name()?;
+        if !optional && self.consume("(") {
+            return self.method_call(target, name);
+        }
+        let field = Expression::Field {
+            target: Box::new(target),
+            field: unescaped(&name),
+            optional,
+        };
+        let found = QUALIFIED_TYPES
+            .into_iter()
+            .find(|(name, _)| is_path(&field, name));
+        Ok(found.map_or(field, |(_, name)| Expression::Type(name)))
+    }
+
+    /// Parses an item of a list or a value of a map. `is_optional` is true if it has a `?`.
+    fn element(&mut self, is_optional: bool) -> ParseResult {
+        let value = self.conditional()?;
+        Ok(if is_optional {
+            Expression::IfPresent(Box::new(value))
+        } else {
+            value
+        })
+    }
+
     /// Parses the fields of a literal such as `Object.spec{replicas: 1}`. The result is a map; the type name is ignored.
     fn object_literal(&mut self) -> ParseResult {
         self.count_constructor()?;
         let mut entries = Vec::new();
         while !self.consume("}") {
+            let is_optional = self.consume("?");
             let name = Expression::Text(unescaped(&self.name()?));
             self.expect(":")?;
-            entries.push((name, self.conditional()?));
+            entries.push((name, self.element(is_optional)?));
             if !self.consume(",") {
                 self.expect("}")?;
                 break;
@@ -397,7 +318,8 @@ impl Parser<'_> {
     fn arguments(&mut self, end: &'static str) -> Result<Vec<Expression>, CompileError> {
         let mut arguments = Vec::new();
         while !self.consume(end) {
-            arguments.push(self.conditional()?);
+            let is_optional = end == "]" && self.consume("?");
+            arguments.push(self.element(is_optional)?);
             if !self.consume(",") {
                 self.expect(end)?;
                 break;
@@ -423,6 +345,7 @@ impl Parser<'_> {
                 self.arguments("]").map(Expression::List)
             }
             Some(Token::Symbol("{")) => self.map(),
+            Some(Token::Symbol(".")) => self.name().map(Expression::Variable),
             Some(Token::Name(name)) => match name.as_str() {
                 "true" => Ok(Expression::Bool(true)),
                 "false" => Ok(Expression::Bool(false)),
@@ -438,9 +361,10 @@ impl Parser<'_> {
         self.count_constructor()?;
         let mut entries = Vec::new();
         while !self.consume("}") {
+            let is_optional = self.consume("?");
             let key = self.conditional()?;
             self.expect(":")?;
-            entries.push((key, self.conditional()?));
+            entries.push((key, self.element(is_optional)?));
             if !self.consume(",") {
                 self.expect("}")?;
                 break;
@@ -460,7 +384,7 @@ impl Parser<'_> {
                 _ => Err(syntax_error("has() needs a field")),
             };
         }
-        build_call(name, arguments)
+        self.build_call(name, arguments)
     }
 
     /// Parses a method call, `target.name(…)`.
@@ -480,8 +404,8 @@ impl Parser<'_> {
                 let (value, body) = (Box::new(value), Box::new(body));
                 return Ok(Expression::Bind { name, value, body });
             }
-            if functions::exists(&full_name) {
-                return build_call(full_name, arguments);
+            if is_function(&full_name) {
+                return self.build_call(full_name, arguments);
             }
         }
         let found = LOOPS.iter().find(|(macro_name, _)| *macro_name == name);
@@ -490,14 +414,41 @@ impl Parser<'_> {
         {
             return loop_macro(*kind, target, arguments);
         }
-        if name == "matches"
-            && let [Expression::Text(pattern)] = arguments.as_slice()
-        {
-            let pattern = self.patterns.compile(pattern).map_err(syntax_error)?;
-            return Ok(Expression::Matches(Box::new(target), pattern));
-        }
         arguments.insert(0, target);
-        build_call(name, arguments)
+        self.build_call(name, arguments)
+    }
+
+    /// Builds the expression for a call. Fails if there is no function with this name.
+    fn build_call(&mut self, name: String, arguments: Vec<Expression>) -> ParseResult {
+        if !is_function(&name) {
+            return Err(CompileError::UnknownFunction(truncated(&name)));
+        }
+        let pattern = match arguments.get(1) {
+            Some(Expression::Text(text)) if name == "matches" => {
+                Some(self.patterns.compile(text).map_err(syntax_error)?)
+            }
+            // The check of types reports an invalid pattern. A stored expression fails only if it reaches the call.
+            Some(Expression::Text(text)) if SEARCHES.contains(&name.as_str()) => {
+                self.patterns.compile(text).ok()
+            }
+            _ => None,
+        };
+        Ok(Expression::Call {
+            name,
+            arguments,
+            pattern,
+        })
+    }
+}
+
+/// Whether the expression consists of exactly these names and dots.
+fn is_path(expression: &Expression, path: &str) -> bool {
+    match (expression, path.rsplit_once('.')) {
+        (Expression::Variable(name), None) => name == path,
+        (Expression::Field { target, field, .. }, Some((start, last))) => {
+            field == last && is_path(target, start)
+        }
+        _ => false,
     }
 }
 
@@ -511,15 +462,8 @@ fn is_type_name(expression: &Expression) -> bool {
     }
 }
 
-/// Builds the expression for a call. Fails if there is no function with this name.
-fn build_call(name: String, arguments: Vec<Expression>) -> ParseResult {
-    if functions::exists(&name) {
-        return Ok(Expression::Call { name, arguments });
-    }
-    Err(CompileError::UnknownFunction(truncated(&name)))
-}
-
-/// Builds a loop from the arguments of its macro: `(item, body)`, `(key, item, body)` or `(item, condition, body)`.
+/// Builds a loop from the arguments of its macro: `(item, body)`, `(key, item, body)`, `(item, condition, body)` or
+/// `(key, item, condition, body)`.
 fn loop_macro(
     kind: LoopKind,
     collection: Expression,
@@ -533,7 +477,9 @@ fn loop_macro(
     };
     let (item, key, condition) = match arguments.next() {
         None => (first_name, None, None),
-        Some(Expression::Variable(item)) if kind != LoopKind::Map => (item, Some(first_name), None),
+        Some(Expression::Variable(item)) if kind != LoopKind::Map => {
+            (item, Some(first_name), arguments.next())
+        }
         Some(condition) => (first_name, None, Some(condition)),
     };
     Ok(Expression::Loop(Box::new(Loop {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::duration::parse_duration;
 use super::*;
 
 /// Evaluates an expression with `object` as the variable `self`. Returns the result in its `Debug` form, and the number
@@ -85,7 +86,7 @@ fn errors_are_reported() {
         ("self.a == ", "Syntax error: unexpected None"),
         (
             "frobnicate(1)",
-            "function \"frobnicate\" is not served by Kagero",
+            "undeclared reference to the function 'frobnicate'",
         ),
         ("other", "undeclared reference to 'other'"),
     ];

@@ -15,9 +15,9 @@ pub(super) enum Token {
 }
 
 /// Operators and punctuation. Longer ones come first, so that the longest match wins.
-const SYMBOLS: [&str; 26] = [
-    "&&", "||", "==", "!=", "<=", ">=", ".?", "[?", "(", ")", "[", "]", "{", "}", ".", ",", ":",
-    "?", "<", ">", "!", "+", "-", "*", "/", "%",
+const SYMBOLS: [&str; 24] = [
+    "&&", "||", "==", "!=", "<=", ">=", "(", ")", "[", "]", "{", "}", ".", ",", ":", "?", "<", ">",
+    "!", "+", "-", "*", "/", "%",
 ];
 
 pub(super) fn syntax_error(why: impl Into<String>) -> CompileError {
@@ -56,7 +56,11 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, CompileError> {
                 )
             });
             rest = after;
-        } else if first.is_ascii_digit() {
+        } else if rest
+            .strip_prefix('.')
+            .unwrap_or(rest)
+            .starts_with(|c: char| c.is_ascii_digit())
+        {
             let (token, after) = parse_number(rest)?;
             tokens.push(token);
             rest = after;
@@ -84,6 +88,10 @@ fn parse_number(text: &str) -> Result<(Token, &str), CompileError> {
         let end = hex
             .find(|c: char| !c.is_ascii_hexdigit())
             .unwrap_or(hex.len());
+        if let Some(rest) = hex[end..].strip_prefix(['u', 'U']) {
+            let value = u64::from_str_radix(&hex[..end], 16).map_err(|_| invalid())?;
+            return Ok((Token::Uint(value), rest));
+        }
         let value = i64::from_str_radix(&hex[..end], 16).map_err(|_| invalid())?;
         return Ok((Token::Int(value), &hex[end..]));
     }

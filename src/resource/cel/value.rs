@@ -11,6 +11,7 @@ use super::authz_value::AuthzValue;
 use super::duration::parse_duration;
 use super::steps::{COMPARISONS_PER_STEP, Steps};
 use super::text::Text;
+use super::typed::Typed;
 use crate::schema::quantity::Quantity;
 
 /// The maximum [`Val::weight`] (roughly, the size) of a value that is converted to JSON. The largest Kubernetes object
@@ -52,6 +53,8 @@ pub enum Val<'a> {
     Object(&'a Map<String, Value>),
     /// A map that the expression built.
     Map(Rc<Vec<(Val<'a>, Val<'a>)>>),
+    /// A list or an object of a custom resource, with its schema.
+    Typed(Typed<'a>),
     /// A length of time.
     Duration(SignedDuration),
     /// A point in time.
@@ -64,8 +67,12 @@ pub enum Val<'a> {
     Ip(IpAddr),
     /// `cidr('10.0.0.0/8')`: the address and the prefix length.
     Cidr(IpAddr, u8),
-    /// `url('https://example.com')`.
+    /// `url('https://example.com')`: the text, which is valid for Go. Go's URLs differ from those of the crate `url`.
+    Uri(Text<'a>),
+    /// A URL that the caller of [`super::Program::run`] has parsed.
     Url(Rc<url::Url>),
+    /// `format.dns1123Label()`: the name of the format.
+    Format(&'static str),
     /// The variable `authorizer`, or the result of one of its methods.
     AuthzValue(Rc<AuthzValue<'a>>),
     /// A type, such as `int` or the result of `type(x)`.
@@ -121,9 +128,28 @@ impl<'a> Val<'a> {
             Self::Quantity(_) => "quantity",
             Self::Ip(_) => "net.IP",
             Self::Cidr(..) => "net.CIDR",
-            Self::Url(_) => "URL",
+            Self::Uri(_) | Self::Url(_) => "URL",
+            Self::Format(_) => "format",
+            Self::Typed(typed) => typed.plain().type_name(),
             Self::AuthzValue(authz) => authz.type_name(),
             Self::Type(_) => "type",
+        }
+    }
+
+    /// The text of a string.
+    pub(super) fn as_text(&self) -> Option<&str> {
+        match self {
+            Self::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// The text of a URL.
+    pub(super) fn as_url(&self) -> Option<&str> {
+        match self {
+            Self::Uri(text) => Some(text),
+            Self::Url(url) => Some(url.as_str()),
+            _ => None,
         }
     }
 
@@ -132,6 +158,7 @@ impl<'a> Val<'a> {
         match self {
             Self::Array(items) => Some(items.iter().map(Self::from).collect()),
             Self::List(items) => Some(items.to_vec()),
+            Self::Typed(typed) => typed.items(),
             _ => None,
         }
     }
@@ -146,6 +173,7 @@ impl<'a> Val<'a> {
                 Some(members.iter().map(entry).collect())
             }
             Self::Map(entries) => Some(entries.to_vec()),
+            Self::Typed(typed) => typed.entries(),
             _ => None,
         }
     }
@@ -159,6 +187,7 @@ impl<'a> Val<'a> {
             Self::List(items) => Some(items.len()),
             Self::Object(members) => Some(members.len()),
             Self::Map(entries) => Some(entries.len()),
+            Self::Typed(typed) => typed.plain().size(),
             _ => None,
         }
     }
@@ -176,6 +205,7 @@ impl<'a> Val<'a> {
                     .find(|(key, _)| matches!(key, Self::Text(text) if **text == *name));
                 found.map(|(_, value)| value.clone())
             }
+            Self::Typed(typed) => typed.get(&Val::Text(Text::Borrowed(name))),
             Self::Optional(Some(inner)) => inner.field(name),
             Self::AuthzValue(authz) => authz.field(name).map(Rc::new).map(Self::AuthzValue),
             _ => None,
@@ -193,7 +223,8 @@ impl<'a> Val<'a> {
     /// Subtracts the weight of the value from `remaining`. Stops early when `remaining` reaches zero.
     fn subtract_weight(&self, remaining: &mut usize) {
         let own_weight = match self {
-            Self::Text(text) => text.len() / BYTES_PER_WEIGHT + 1,
+            Self::Typed(typed) => return typed.plain().subtract_weight(remaining),
+            Self::Text(text) | Self::Uri(text) => text.len() / BYTES_PER_WEIGHT + 1,
             Self::Bytes(bytes) => bytes.len() / BYTES_PER_WEIGHT + 1,
             Self::Url(url) => url.as_str().len() / BYTES_PER_WEIGHT + 1,
             Self::Double(number) if number.abs() > u64::MAX as f64 => LONG_DOUBLE_WEIGHT,
@@ -249,6 +280,7 @@ impl<'a> Val<'a> {
             Self::Uint(number) => (*number).into(),
             Self::Double(number) => (*number).into(),
             Self::Text(text) => (**text).into(),
+            Self::Typed(typed) => typed.plain().to_json_unchecked()?,
             Self::Array(items) => items.to_vec().into(),
             Self::Object(members) => Value::Object((*members).clone()),
             Self::Optional(Some(inner)) => inner.to_json_unchecked()?,
@@ -280,7 +312,7 @@ impl<'a> Val<'a> {
             (Self::Duration(a), Self::Duration(b)) => Some(a.cmp(b)),
             (Self::Time(a), Self::Time(b)) => Some(a.cmp(b)),
             (Self::Quantity(a), Self::Quantity(b)) => Some(a.cmp(b)),
-            // Kubernetes objects store `date-time` and `duration` fields as strings, so parse the string first.
+            // Without a schema, a time or a duration in an object is a string, so parse the string first.
             (Self::Text(text), Self::Time(_) | Self::Duration(_)) => {
                 Self::parse_as_type_of(text, other)?.order(other)
             }
@@ -321,16 +353,20 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// Whether two values are equal. Values of different types are never equal, except for numbers.
+    /// Whether two values are equal. Values of different types are never equal, except for numbers. Schemas are
+    /// ignored: the operator `==` also asks `typed::equals`.
     pub(super) fn equals(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Null, Self::Null) => true,
             (Self::Array(a), Self::Array(b)) => a == b,
             (Self::Object(a), Self::Object(b)) => a == b,
-            (Self::Type(a), Self::Type(b)) => a == b,
+            (Self::Typed(typed), other) | (other, Self::Typed(typed)) => {
+                typed.plain().equals(other)
+            }
+            (Self::Type(a), Self::Type(b)) | (Self::Format(a), Self::Format(b)) => a == b,
             (Self::Ip(a), Self::Ip(b)) => a == b,
             (Self::Cidr(a, m), Self::Cidr(b, n)) => (a, m) == (b, n),
-            (Self::Url(a), Self::Url(b)) => a == b,
+            (Self::Uri(_) | Self::Url(_), _) => self.as_url() == other.as_url(),
             (Self::Optional(a), Self::Optional(b)) => match (a, b) {
                 (Some(a), Some(b)) => a.equals(b),
                 (a, b) => a.is_none() && b.is_none(),

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Map, Value};
 
-use super::structure::{Schema, Type};
+use super::structure::Schema;
 use crate::limits::{BODY_BYTES_MAX, VALUES_MAX};
 use crate::schema::json::without_zero_fraction;
 use crate::schema::normalize::normalize_metadata;
@@ -27,6 +27,16 @@ pub(super) fn prune_root(object: &mut Value, schema: &Schema) -> Vec<String> {
         Level::Root,
     );
     pruner.messages
+}
+
+/// Whether pruning would remove a field from a value. The metadata of embedded objects does not count.
+pub(super) fn has_unknown_fields(value: &Value, schema: &Schema) -> bool {
+    let mut pruner = Pruner::default();
+    pruner.prune_value(&mut value.clone(), Some(schema), false);
+    pruner
+        .messages
+        .iter()
+        .any(|message| !message.contains("metadata."))
 }
 
 /// Where a JSON object is in a custom resource.
@@ -123,20 +133,17 @@ impl Pruner {
     }
 }
 
-/// Removes null fields, unless the schema allows null for the field. Also rewrites `2.0` as `2` in integer fields,
+/// Removes null fields, unless the schema allows null for the field or has a default for it. Also rewrites `2.0` as `2`,
 /// because typed clients cannot read `2.0` as an integer.
 pub(super) fn drop_nulls(value: &mut Value, schema: &Schema) {
     match value {
-        Value::Number(_) if schema.ty == Some(Type::Integer) => {
-            *value = without_zero_fraction(value);
-        }
+        Value::Number(_) => *value = without_zero_fraction(value),
         Value::Object(members) => members.retain(|name, value| {
             let Some(schema) = schema.member(name) else {
                 return true;
             };
             drop_nulls(value, schema);
-            let allows_any_value = schema.preserves_unknown_fields && schema.ty.is_none();
-            !value.is_null() || schema.nullable || allows_any_value
+            !value.is_null() || schema.nullable || schema.default.is_some()
         }),
         Value::Array(items) => {
             if let Some(schema) = &schema.items {
@@ -149,7 +156,7 @@ pub(super) fn drop_nulls(value: &mut Value, schema: &Schema) {
     }
 }
 
-/// Adds the defaults of absent fields. Stops after adding [`VALUES_MAX`] values or [`BODY_BYTES_MAX`] bytes. Without
+/// Adds the defaults of absent fields, and of nulls that the schema does not allow. Stops after adding [`VALUES_MAX`] values or [`BODY_BYTES_MAX`] bytes. Without
 /// these limits, a list of thousands of empty objects could use all memory, because each of them may get a long
 /// default. An object that reaches a limit is too large to be stored, so it is refused later.
 pub(super) fn set_defaults(value: &mut Value, schema: &Schema) {
@@ -177,6 +184,13 @@ impl Budget {
     }
 
     fn add_defaults(&mut self, value: &mut Value, schema: &Schema) {
+        if let (Value::Null, Some(default)) = (&*value, &schema.default)
+            && !schema.nullable
+            && !self.is_exhausted()
+        {
+            self.charge("", default);
+            *value = (**default).clone();
+        }
         if !schema.has_defaults || self.is_exhausted() {
             return;
         }
@@ -236,7 +250,7 @@ fn text_bytes(value: &Value) -> usize {
 mod tests {
     use serde_json::json;
 
-    use super::super::structure::SchemaParser;
+    use super::super::schema_parser::SchemaParser;
     use super::*;
 
     #[test]

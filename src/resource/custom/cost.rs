@@ -59,8 +59,14 @@ pub(super) fn measure_defaults(schema: &mut Schema) -> usize {
         Some(bytes.saturating_add(added_bytes(default, property)))
     });
     schema.defaults_bytes = default_sizes.fold(0, usize::saturating_add);
-    // In the worst case, the stored value is an empty object, which gets all defaults.
-    child_growth.max(schema.defaults_bytes / "{}".len())
+    // In the worst case, the stored value is an empty object, which gets all defaults, or a null that becomes the default.
+    let own_default = schema.default.as_deref().filter(|_| !schema.nullable);
+    let own_bytes = own_default.map_or(0, |default| {
+        min_encoded_bytes(default).saturating_add(added_bytes(default, schema))
+    });
+    child_growth
+        .max(schema.defaults_bytes / "{}".len())
+        .max(own_bytes / "null".len())
 }
 
 /// The maximum number of bytes that defaults can add to this value.

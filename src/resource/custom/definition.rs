@@ -14,7 +14,8 @@ use super::columns::Column;
 use super::conversion::ConversionWebhook;
 use super::cost;
 use super::names;
-use super::structure::{Schema, SchemaParser};
+use super::schema_parser::SchemaParser;
+use super::structure::Schema;
 use crate::fnv;
 
 /// A parsed CustomResourceDefinition (CRD).

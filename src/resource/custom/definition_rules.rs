@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::json_path::JsonPath;
-use super::structure::SchemaParser;
+use super::json_path::{self, JsonPath};
+use super::schema_parser::SchemaParser;
 use crate::kinds::registry::kinds;
+use crate::limits::truncated;
 use crate::request::names;
-use crate::schema::json::{items_mut, non_empty_str, set_default};
+use crate::schema::json::{items, items_mut, non_empty_str, set_default};
 use crate::validate::webhook::check_client_config;
 use crate::validate::{Causes, check_name};
 
 /// A definition must have this annotation if its API group belongs to Kubernetes (`k8s.io`, `kubernetes.io`).
-const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
+pub(super) const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
 /// The maximum number of versions in one definition. The largest known operators define five versions.
 const VERSIONS_MAX: usize = 64;
 /// The maximum length of each of the lists `shortNames` and `categories`. The limit is needed because API discovery
@@ -118,12 +119,7 @@ fn validate_group(group: &str, annotations: &Value, causes: &mut Causes) {
         let detail = "the cluster itself serves this group";
         causes.invalid("spec.group", &json!(group), detail);
     }
-    let protected_domains = ["k8s.io", "kubernetes.io"];
-    let is_protected = protected_domains.iter().any(|domain| {
-        let prefix = group.strip_suffix(domain);
-        prefix.is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('.'))
-    });
-    if is_protected && non_empty_str(&annotations[APPROVAL_ANNOTATION]).is_none() {
+    if is_protected(group) && non_empty_str(&annotations[APPROVAL_ANNOTATION]).is_none() {
         let detail = "protected groups must have approval annotation \"api-approved.kubernetes.io\", see \
                       https://github.com/kubernetes/enhancements/pull/1111";
         causes.required(
@@ -131,6 +127,14 @@ fn validate_group(group: &str, annotations: &Value, causes: &mut Causes) {
             detail,
         );
     }
+}
+
+/// Whether an API group belongs to Kubernetes.
+pub(super) fn is_protected(group: &str) -> bool {
+    ["k8s.io", "kubernetes.io"].iter().any(|domain| {
+        let prefix = group.strip_suffix(domain);
+        prefix.is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('.'))
+    })
 }
 
 fn validate_names(names: &Value, causes: &mut Causes) {
@@ -237,13 +241,12 @@ fn validate_json_paths(version: &Value, path: &str, causes: &mut Causes) {
     }
     for (index, column) in columns.iter().enumerate() {
         let path = format!("{path}.additionalPrinterColumns[{index}]");
-        let json_path = &column["jsonPath"];
-        if JsonPath::parse(json_path.as_str().unwrap_or_default()).is_none() {
-            causes.invalid(
-                format!("{path}.jsonPath"),
-                json_path,
-                "must be a JSON path that starts with a dot",
-            );
+        match non_empty_str(&column["jsonPath"]) {
+            None => causes.required(format!("{path}.jsonPath"), ""),
+            Some(text) if text.len() > json_path::PATH_BYTES_MAX => {
+                causes.too_long(format!("{path}.jsonPath"), json_path::PATH_BYTES_MAX);
+            }
+            Some(_) => {}
         }
         let types = ["integer", "number", "string", "boolean", "date"];
         if !types.iter().any(|name| column["type"] == **name) {
@@ -262,12 +265,11 @@ fn validate_json_paths(version: &Value, path: &str, causes: &mut Causes) {
         match non_empty_str(&scale[field]) {
             None if is_required => causes.required(path, ""),
             None => {}
-            Some(text) if is_simple_path(text) && text.starts_with(prefix) => {
+            Some(text) if text.len() > 1 && text.starts_with(prefix) => {
                 check_path_length(text, &path, causes);
             }
             Some(text) => {
-                let detail =
-                    format!("should be a json path under {prefix}, without array notation");
+                let detail = format!("should be a json path under {prefix}");
                 causes.invalid(path, &json!(text), &detail);
             }
         }
@@ -339,33 +341,30 @@ pub(crate) fn validate_update(new: &Value, current: &Value, causes: &mut Causes)
     }
 }
 
-/// Warns about parts of the schemas that are ignored.
+/// Warns about each column whose path Kagero cannot read. Kubernetes does not refuse such a path either.
 pub(crate) fn warn(object: &Value, before: Option<&Value>) -> Vec<String> {
-    if before.is_some_and(|before| before["spec"]["versions"] == object["spec"]["versions"]) {
+    let versions = &object["spec"]["versions"];
+    if before.is_some_and(|before| before["spec"]["versions"] == *versions) {
         return Vec::new();
     }
-    let mut parser = SchemaParser::default();
-    let versions = object["spec"]["versions"].as_array().into_iter().flatten();
-    for (index, version) in versions.enumerate() {
-        let path = format!("spec.versions[{index}].schema.openAPIV3Schema");
-        parser.parse_root(&version["schema"]["openAPIV3Schema"], &path);
-    }
-    let unknown_fields = parser
-        .unknown_fields
+    let columns = items(versions)
         .iter()
-        .map(|path| format!("unknown field {path:?}"));
-    let mut warnings: Vec<String> = unknown_fields.collect();
-    if let [first, rest @ ..] = parser.unchecked_rules.as_slice() {
-        let more = if rest.is_empty() {
-            String::new()
-        } else {
-            format!(" and {} more", rest.len())
-        };
-        warnings.push(format!(
-            "{first}{more}: not served by Kagero yet; the rule is not checked"
-        ));
-    }
-    warnings
+        .flat_map(|version| items(&version["additionalPrinterColumns"]));
+    let paths = columns.filter_map(|column| column["jsonPath"].as_str());
+    let unreadable: BTreeSet<&str> = paths
+        .filter(|path| JsonPath::parse(path).is_none())
+        .collect();
+    let warning = |path| {
+        format!(
+            "additionalPrinterColumns: the jsonPath {:?} is invalid or not served by Kagero, so its column stays empty",
+            truncated(path)
+        )
+    };
+    unreadable
+        .into_iter()
+        .take(COLUMNS_MAX)
+        .map(warning)
+        .collect()
 }
 
 /// The name of the version in which objects are stored, if the definition has one.

@@ -19,14 +19,27 @@ const BYTES_PER_STEP: usize = 4;
 /// Adds an error to `causes` for each violated rule. `before` is the object before the update. As in Kubernetes, an
 /// unchanged value is checked only by transition rules, which are the rules that use `oldSelf`.
 pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, causes: &mut Causes) {
+    check_at(object, before, schema, "", &mut 0, causes);
+}
+
+/// Like [`check`], for a value at `path`. `steps` counts the steps of all calls that share one limit.
+pub(super) fn check_at(
+    value: &Value,
+    before: Option<&Value>,
+    schema: &Schema,
+    path: &str,
+    steps: &mut usize,
+    causes: &mut Causes,
+) {
     let mut checker = Checker {
         causes,
-        path: String::new(),
-        remaining_steps: STEPS_MAX,
+        path: path.to_owned(),
+        remaining_steps: STEPS_MAX - *steps,
         is_unchanged: false,
         has_stopped: false,
     };
-    checker.check_value(object, before, schema);
+    checker.check_value(value, before, schema);
+    *steps = STEPS_MAX - checker.remaining_steps;
 }
 
 struct Checker<'a> {
@@ -67,7 +80,7 @@ impl Checker<'_> {
             if self.is_unchanged && !rule.uses_old_self {
                 continue;
             }
-            if let Some(message) = rule.check(value, before, &mut self.remaining_steps) {
+            if let Some(message) = rule.check(value, before, schema, &mut self.remaining_steps) {
                 self.report(rule, value, &message);
                 if self.has_stopped {
                     return;
@@ -108,6 +121,7 @@ impl Checker<'_> {
         match rule.reason.as_str() {
             "FieldValueRequired" => self.causes.required(field, message),
             "FieldValueForbidden" => self.causes.forbidden(field, message),
+            "FieldValueDuplicate" => self.causes.duplicate(field, &type_name(value).into()),
             _ => self
                 .causes
                 .invalid(field, &type_name(value).into(), message),

@@ -1,13 +1,13 @@
 //! [`JsonPath`]: selects the value of a custom object that `kubectl get` shows in a column.
 //!
-//! Supports the part of Kubernetes' JSONPath that CRDs use: `.spec.replicas`, `['a']`, `[0]`, `[-1:]`, `[*]` and
+//! Supports the part of Kubernetes' JSONPath that CRDs use: `.spec.replicas`, `['a']`, `[0]`, `[]`, `[-1:]`, `[*]` and
 //! `[?(@.type=="Ready")]`. Only the first match is used, as in Kubernetes.
 
 use serde_json::Value;
 
 /// The maximum length of a path in bytes. This also limits the number of steps in a path. The limit is needed because
 /// the path of every column is evaluated for every listed object.
-const PATH_BYTES_MAX: usize = 1_024;
+pub(super) const PATH_BYTES_MAX: usize = 1_024;
 
 /// A parsed path.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -118,6 +118,9 @@ fn find_closing_bracket(text: &str) -> Option<usize> {
 
 /// Parses the text between `[` and `]`.
 fn parse_bracket(text: &str) -> Option<Step> {
+    if text.is_empty() {
+        return Some(Step::Element(0));
+    }
     if text == "*" {
         return Some(Step::Wildcard);
     }
@@ -244,6 +247,7 @@ mod tests {
         });
         let cases = [
             (".status.conditions[0].type", json!("Synced")),
+            (".status.conditions[].type", json!("Synced")),
             (".status.conditions[-1].type", json!("Ready")),
             (".status.conditions[-1:].type", json!("Ready")),
             (".status.conditions[*].status", json!("False")),

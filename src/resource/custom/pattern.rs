@@ -1,12 +1,18 @@
 //! Regular expressions from untrusted schemas. They are matched in linear time, and their memory is limited.
 //!
-//! Kubernetes uses Go's syntax, in which `\d`, `\w` and `\s` match only ASCII. `regex-lite` does the same.
+//! Kubernetes uses Go's syntax. `syntax` reads it, and `alphabet` writes the same expression for `regex-lite`.
 
+mod alphabet;
+mod syntax;
+
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use alphabet::Alphabet;
 use regex_lite::{Regex, RegexBuilder};
+use syntax::Work;
 
 /// The size limits, in bytes, that are tried in turn when an expression is compiled. `regex-lite` does not report the
 /// size of a compiled expression, so the smallest limit that succeeds is taken as the size. The largest limit refuses
@@ -20,7 +26,7 @@ const TOTAL_BYTES_MAX: usize = 4 << 20;
 const FAILURES_MAX: usize = 100;
 /// Estimated memory for one instruction of a compiled expression.
 const INSTRUCTION_BYTES: usize = 32;
-/// The maximum length of an expression, in bytes. The time to parse it grows with the square of the number of named groups.
+/// The maximum length of an expression, in bytes.
 const TEXT_BYTES_MAX: usize = 16 << 10;
 /// Each byte of an expression counts as at least this much memory. That limits the time to parse all expressions,
 /// even those that compile to nothing, like `(…){0}`.
@@ -30,22 +36,26 @@ const BYTES_PER_TEXT_BYTE: usize = 16;
 #[derive(Debug)]
 pub struct Pattern {
     pub(super) text: String,
+    /// Why Go would refuse the expression. Such an expression is read in the syntax of `regex-lite`, because stored
+    /// definitions and policies may have it. New ones are refused.
+    pub(crate) go_error: Option<String>,
     regex: Regex,
+    alphabet: Alphabet,
     /// The estimated memory of the compiled expression.
     bytes: usize,
 }
 
 impl Pattern {
     pub(crate) fn matches(&self, text: &str) -> bool {
-        self.regex.is_match(text)
+        self.regex.is_match(&self.searchable(text))
     }
 
-    /// The first match; "" if there is none.
-    pub(crate) fn find<'a>(&self, text: &'a str) -> &'a str {
-        self.regex.find(text).map_or("", |found| found.as_str())
+    /// The form of a text that [`Self::find_all`] needs. Each character keeps its position.
+    pub(crate) fn searchable<'a>(&self, text: &'a str) -> Cow<'a, str> {
+        self.alphabet.translate(text)
     }
 
-    /// All matches, one after the other.
+    /// All matches in a text from [`Self::searchable`], one after the other.
     pub(crate) fn find_all(&self, text: &str) -> impl Iterator<Item = Range<usize>> {
         self.regex.find_iter(text).map(|found| found.range())
     }
@@ -99,7 +109,11 @@ impl Patterns {
                 "a regular expression may have at most {TEXT_BYTES_MAX} bytes"
             ));
         }
-        let translated = translate_go_syntax(text);
+        let mut work = Work::default();
+        let (alphabet, translated, go_error) = match translate(text, &mut work) {
+            Ok((alphabet, translated)) => (alphabet, translated, None),
+            Err(why) => (Alphabet::default(), text.to_owned(), Some(why)),
+        };
         let compile_within = |size: &usize| {
             let regex = RegexBuilder::new(&translated).size_limit(*size).build();
             regex.map(|regex| (regex, *size))
@@ -108,15 +122,18 @@ impl Patterns {
         for size in &SIZE_LIMITS[1..] {
             result = result.or_else(|_| compile_within(size));
         }
-        let (regex, bytes) = result.map_err(|error| error.to_string())?;
+        let (regex, bytes) =
+            result.map_err(|error| go_error.clone().unwrap_or_else(|| error.to_string()))?;
         // Matching stores the position of each capturing group for each instruction, so the memory grows with the
         // number of groups. `captures_len` counts the whole match as one group.
         let matching_bytes = bytes * regex.captures_len();
-        self.reserve(matching_bytes.max(text.len() * BYTES_PER_TEXT_BYTE))?;
+        self.reserve(matching_bytes.max(text.len() * BYTES_PER_TEXT_BYTE) + work.0)?;
         let text = text.to_owned();
         let pattern = Arc::new(Pattern {
             text: text.clone(),
+            go_error,
             regex,
+            alphabet,
             bytes,
         });
         self.compiled.insert(text, pattern.clone());
@@ -124,53 +141,12 @@ impl Patterns {
     }
 }
 
-/// Translates Go's syntax to the syntax of `regex-lite`. Inside a character class, Go reads `[`, `&&`, `--` and `~~` as
-/// literals, but `regex-lite` needs a backslash before them. Unnamed groups become non-capturing groups, because
-/// nothing reads the captured text, and capturing takes much memory.
-fn translate_go_syntax(text: &str) -> String {
-    let mut translated = String::with_capacity(text.len());
-    let mut chars = text.chars().peekable();
-    let mut in_class = false;
-    while let Some(c) = chars.next() {
-        match c {
-            '\\' => {
-                translated.push(c);
-                translated.extend(chars.next());
-                continue;
-            }
-            '(' if !in_class && chars.peek() != Some(&'?') => {
-                translated.push_str("(?:");
-                continue;
-            }
-            '[' if !in_class => {
-                in_class = true;
-                translated.push(c);
-                translated.extend(chars.next_if_eq(&'^'));
-                // A `]` at the start of a class is a literal.
-                if chars.next_if_eq(&']').is_some() {
-                    translated.push_str("\\]");
-                }
-                continue;
-            }
-            // A named class such as `[:alpha:]` is copied unchanged.
-            '[' if chars.peek() == Some(&':') => {
-                translated.push(c);
-                for c in chars.by_ref() {
-                    translated.push(c);
-                    if c == ']' {
-                        break;
-                    }
-                }
-                continue;
-            }
-            '[' => translated.push('\\'),
-            ']' => in_class = false,
-            '&' | '-' | '~' if in_class && chars.peek() == Some(&c) => translated.push('\\'),
-            _ => {}
-        }
-        translated.push(c);
-    }
-    translated
+/// Translates Go's syntax to that of `regex-lite`.
+fn translate(text: &str, work: &mut Work) -> Result<(Alphabet, String), String> {
+    let pieces = syntax::parse(text, work)?;
+    let alphabet = Alphabet::new(&pieces, work)?;
+    let translated = alphabet.write(&pieces);
+    Ok((alphabet, translated))
 }
 
 #[cfg(test)]
@@ -215,13 +191,26 @@ mod tests {
     }
 
     #[test]
-    fn unnamed_groups_do_not_capture_and_too_many_named_groups_are_refused() {
+    fn groups_do_not_capture() {
+        let groups = "()(?P<a>)".repeat(1_000);
+        let pattern = Patterns::default().compile(&groups).unwrap();
+        assert_eq!(pattern.regex.captures_len(), 1);
+    }
+
+    #[test]
+    fn a_repeated_unicode_class_is_small_but_many_different_ones_are_refused() {
         let mut patterns = Patterns::default();
-        let unnamed_groups = patterns.compile(&"()".repeat(2_000)).unwrap();
-        assert_eq!(unnamed_groups.regex.captures_len(), 1);
-        assert!(patterns.compile(r"^[(]\((?P<a>b)$").unwrap().matches("((b"));
-        let named_groups: Vec<String> = (0..1_000).map(|n| format!("(?P<g{n}>)")).collect();
-        assert!(patterns.compile(&named_groups.concat()).is_err());
+        patterns.compile(r"^[\p{L}\p{N}]{1,256}$").unwrap();
+        assert!(patterns.bytes < 128 << 10, "{}", patterns.bytes);
+        let error = patterns.compile(&r"\pL".repeat(1_000)).unwrap_err();
+        assert!(error.contains("too many large classes"), "{error}");
+    }
+
+    #[test]
+    fn a_stored_pattern_that_go_refuses_still_matches() {
+        let pattern = Patterns::default().compile(r"(?x) ^\u0041$").unwrap();
+        assert!(pattern.go_error.is_some());
+        assert!(pattern.matches("A") && !pattern.matches("B"));
     }
 
     #[test]

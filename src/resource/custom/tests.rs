@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 
 /// A custom resource of the kind `Frog`, whose field `spec` has this schema.
-fn resource_with_spec(schema: &Value) -> Resource {
+pub(super) fn resource_with_spec(schema: &Value) -> Resource {
     let schema = json!({"type": "object", "properties": {"spec": schema}});
     let version = json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}});
     let names = json!({"kind": "Frog", "plural": "frogs"});
@@ -183,5 +183,45 @@ fn the_bytes_that_a_format_reads_count_towards_the_limit_on_steps() {
         invalid_fields(&schema, Value::Null, text.clone())
     };
     assert_eq!(errors(10), [""; 0]);
-    assert_eq!(errors(100), [""]);
+    assert_eq!(errors(400), [""]);
+}
+
+#[test]
+fn a_stored_rule_that_was_written_for_the_types_of_json_still_runs() {
+    let rules = json!([{"rule": "self.startsWith('2026')"}, {"rule": "self.unheardOf()"}]);
+    let schema = json!({"type": "string", "format": "date", "x-kubernetes-validations": rules});
+    assert_eq!(
+        invalid_fields(&schema, Value::Null, json!("2026-01-01")),
+        [""; 0]
+    );
+    assert_eq!(
+        invalid_fields(&schema, Value::Null, json!("2027-01-01")),
+        ["spec"]
+    );
+}
+
+#[test]
+fn a_reordered_set_equals_its_previous_value() {
+    let set =
+        json!({"type": "array", "items": {"type": "string"}, "x-kubernetes-list-type": "set"});
+    let schema = json!({"type": "object", "properties": {"s": set}, "x-kubernetes-validations": [{"rule": "self == oldSelf"}]});
+    let errors = |after| invalid_fields(&schema, json!({"s": ["a", "b"]}), json!({ "s": after }));
+    assert_eq!(errors(["b", "a"]), [""; 0]);
+    assert_eq!(errors(["b", "c"]), ["spec"]);
+}
+
+#[test]
+fn decoding_bytes_again_and_again_counts_towards_the_limit_on_steps() {
+    let fields = json!({"b": {"type": "string", "format": "byte"}, "l": {"type": "array", "items": {"type": "integer"}}});
+    let rules = json!([{"rule": "self.l.all(x, has(self.b))"}]);
+    let schema = json!({"type": "object", "properties": fields, "x-kubernetes-validations": rules});
+    let errors = |count| {
+        invalid_fields(
+            &schema,
+            Value::Null,
+            json!({"b": "YWJj".repeat(100_000), "l": vec![0; count]}),
+        )
+    };
+    assert_eq!(errors(2), [""; 0]);
+    assert_eq!(errors(100), ["spec"]);
 }

@@ -5,14 +5,12 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
+use super::formats::has_format;
 use super::structure::{Constraints, Ownership, Schema, Type};
-use crate::cel;
 use crate::request::names;
-use crate::schema::json::min_encoded_bytes;
-use crate::schema::quantity::Quantity;
+use crate::schema::json::{min_encoded_bytes, non_empty_str, without_zero_fraction};
 use crate::schema::strict::{self, ProblemKind};
-use crate::urls;
-use crate::validate::Causes;
+use crate::validate::{Causes, check_annotations, check_labels, check_name};
 
 /// The maximum number of steps in one validation. That many steps take about 0.2 s. A step compares a value with a
 /// schema, or one character with one part of a regular expression. Without this limit, nested schemas could keep a node
@@ -26,8 +24,8 @@ const STEPS_PER_ERROR: usize = 100;
 const STEPS_PER_NAME: usize = 8;
 /// Reading or copying this many bytes counts as one step. Each byte of an error message counts as a whole step.
 const BYTES_PER_STEP: usize = 16;
-/// The steps for each byte of a string with `format: uri`. The other formats take one step for each byte.
-const URL_STEPS_PER_BYTE: usize = 16;
+/// The steps for each byte of a string with a format.
+const FORMAT_STEPS_PER_BYTE: usize = 4;
 
 /// Adds an error to `causes` for each schema violation. `before` is the object before the update; unchanged values are
 /// not checked.
@@ -36,6 +34,7 @@ pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, cau
         causes,
         path: String::new(),
         steps: 0,
+        allows_duplicates: false,
     };
     checker.check_value(object, before, schema);
     if checker.total_steps() > STEPS_MAX {
@@ -44,12 +43,33 @@ pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, cau
     }
 }
 
+/// Like [`check`], for a schema's default at `path`. `steps` counts the steps of all calls that share one limit. Beyond
+/// that limit, nothing is checked.
+pub(super) fn check_default(
+    default: &Value,
+    schema: &Schema,
+    path: &str,
+    steps: &mut usize,
+    causes: &mut Causes,
+) {
+    let mut checker = Checker {
+        causes,
+        path: path.to_owned(),
+        steps: *steps,
+        allows_duplicates: true,
+    };
+    checker.check_value(default, None, schema);
+    *steps = checker.total_steps();
+}
+
 struct Checker<'a> {
     causes: &'a mut Causes,
     /// The path of the current value, such as `spec.ports[0]`.
     path: String,
     /// The number of steps taken so far, without [`STEPS_PER_ERROR`] for each of `causes`.
     steps: usize,
+    /// Whether a set may have equal items. Kubernetes does not look for them in a default.
+    allows_duplicates: bool,
 }
 
 impl Checker<'_> {
@@ -73,7 +93,14 @@ impl Checker<'_> {
         if self.total_steps() > STEPS_MAX || before == Some(value) {
             return;
         }
+        if schema.is_forbidden {
+            return self.report_with_path(value, "is a forbidden property");
+        }
         if value.is_null() && schema.nullable {
+            // As in Kubernetes, an `enum` must list null to allow it.
+            if let Some(constraints) = &schema.constraints {
+                self.check_enum(value, &constraints.allowed);
+            }
             return;
         }
         if let Some(expected) = type_mismatch(value, schema) {
@@ -85,7 +112,9 @@ impl Checker<'_> {
         if schema.is_embedded_resource {
             self.check_embedded(value);
         }
-        self.check_unique(value, &schema.ownership);
+        if !self.allows_duplicates {
+            self.check_unique(value, &schema.ownership);
+        }
         self.check_children(value, before, schema);
     }
 
@@ -94,16 +123,20 @@ impl Checker<'_> {
         match value {
             Value::Object(members) => {
                 self.steps += members.len();
+                // The schema may restrict the object's name. The metadata as a whole is validated as for all kinds.
+                let is_root = schema.is_root;
                 for (name, value) in members {
-                    // The object's own metadata is validated elsewhere, in the same way for all kinds.
-                    let is_root_metadata = self.path.is_empty() && name == "metadata";
-                    let Some(schema) = schema.member(name).filter(|_| !is_root_metadata) else {
+                    let Some(schema) = schema.member(name) else {
                         continue;
                     };
                     let dot = if self.path.is_empty() { "" } else { "." };
                     let before = before.and_then(|before| before.get(name));
                     self.with_path(format_args!("{dot}{name}"), |checker| {
-                        checker.check_value(value, before, schema);
+                        if is_root && name == "metadata" {
+                            checker.check_children(value, before, schema);
+                        } else {
+                            checker.check_value(value, before, schema);
+                        }
                     });
                 }
             }
@@ -145,6 +178,9 @@ impl Checker<'_> {
 
     /// Checks that the value is one of the values of `enum`.
     fn check_enum(&mut self, value: &Value, allowed: &[Value]) {
+        if allowed.is_empty() {
+            return;
+        }
         let bytes = min_encoded_bytes(value);
         self.steps += allowed.len() * (1 + bytes / BYTES_PER_STEP);
         if self.total_steps() > STEPS_MAX || allowed.contains(value) {
@@ -159,9 +195,7 @@ impl Checker<'_> {
 
     fn check_constraints(&mut self, value: &Value, constraints: &Constraints) {
         self.steps += self.path.len() / BYTES_PER_STEP;
-        if !constraints.allowed.is_empty() {
-            self.check_enum(value, &constraints.allowed);
-        }
+        self.check_enum(value, &constraints.allowed);
         match value {
             Value::String(text) => self.check_string(text, value, constraints),
             Value::Number(number) => {
@@ -227,12 +261,7 @@ impl Checker<'_> {
             }
         }
         if let Some(format) = constraints.format.as_deref() {
-            let steps_per_byte = if format == "uri" {
-                URL_STEPS_PER_BYTE
-            } else {
-                1
-            };
-            self.steps += text.len() * steps_per_byte;
+            self.steps += STEPS_PER_NAME + text.len() * FORMAT_STEPS_PER_BYTE;
             if self.total_steps() <= STEPS_MAX && !has_format(text, format) {
                 self.report_with_path(value, &format!("must be of type {format}: {text:?}"));
             }
@@ -258,10 +287,6 @@ impl Checker<'_> {
             if (quotient - quotient.round()).abs() > 1e-9 {
                 self.report_with_path(value, &format!("should be a multiple of {factor}"));
             }
-        }
-        let fits_int32 = i32::try_from(value.as_i64().unwrap_or_default()).is_ok();
-        if constraints.format.as_deref() == Some("int32") && !fits_int32 {
-            self.report_with_path(value, "must be of type int32");
         }
     }
 
@@ -306,9 +331,9 @@ impl Checker<'_> {
         let mut causes = Causes::default();
         let mut checker = Checker {
             causes: &mut causes,
-            // An empty path would mean the root of the object, where `metadata` is skipped. So use a non-empty path.
-            path: ".".to_owned(),
+            path: String::new(),
             steps: self.total_steps(),
+            allows_duplicates: true,
         };
         checker.check_value(value, None, schema);
         self.steps += checker.total_steps() - self.total_steps();
@@ -323,6 +348,7 @@ impl Checker<'_> {
                     .required(format!("{}.{field}", self.path), "must not be empty");
             }
         }
+        self.check_embedded_names(object);
         let problems = strict::check_metadata(&object["metadata"]);
         for problem in problems
             .iter()
@@ -331,6 +357,46 @@ impl Checker<'_> {
             let path = format!("{}.{}", self.path, problem.path);
             self.causes.invalid(path, &Value::Null, &problem.message);
         }
+    }
+
+    fn check_embedded_names(&mut self, object: &Value) {
+        let metadata = &object["metadata"];
+        let rules: [(&str, &Value, names::Rule); 4] = [
+            ("apiVersion", &object["apiVersion"], |text| {
+                (text.matches('/').count() > 1)
+                    .then(|| "must be a version, or a group and a version".to_owned())
+            }),
+            ("kind", &object["kind"], |text| {
+                names::dns_1035_label_error(&text.to_lowercase())
+            }),
+            (
+                "metadata.name",
+                &metadata["name"],
+                names::path_segment_error,
+            ),
+            (
+                "metadata.namespace",
+                &metadata["namespace"],
+                names::dns_label_error,
+            ),
+        ];
+        let path = &self.path;
+        self.steps += (rules.len() * path.len() + min_encoded_bytes(metadata)) / BYTES_PER_STEP;
+        for (field, value, rule) in rules {
+            if let Some(text) = non_empty_str(value) {
+                check_name(self.causes, format!("{path}.{field}"), text, rule);
+            }
+        }
+        check_labels(
+            &metadata["labels"],
+            &format!("{path}.metadata.labels"),
+            self.causes,
+        );
+        check_annotations(
+            &metadata["annotations"],
+            &format!("{path}.metadata.annotations"),
+            self.causes,
+        );
     }
 
     /// Checks that a list has no duplicates: no equal items in a set, and no equal keys in a list with keys.
@@ -359,7 +425,7 @@ fn type_mismatch(value: &Value, schema: &Schema) -> Option<&'static str> {
     let has_expected_type = match expected {
         Type::Array => value.is_array(),
         Type::Boolean => value.is_boolean(),
-        Type::Integer => value.as_f64().is_some_and(|number| number.fract() == 0.0),
+        Type::Integer => value.is_number() && without_zero_fraction(value).is_i64(),
         Type::Number => value.is_number(),
         Type::Object => value.is_object(),
         Type::String => value.is_string(),
@@ -384,41 +450,4 @@ fn unquoted(value: &Value) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)
-}
-
-/// Whether a string has this format. As in Kubernetes, an unknown format accepts every string.
-fn has_format(text: &str, format: &str) -> bool {
-    let is_hex = |text: &str| text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    match format {
-        "date-time" | "datetime" => text.parse::<jiff::Timestamp>().is_ok(),
-        "date" => text.parse::<jiff::civil::Date>().is_ok(),
-        "ipv4" => text.parse::<std::net::Ipv4Addr>().is_ok(),
-        "ipv6" => text.parse::<std::net::Ipv6Addr>().is_ok(),
-        "cidr" => text.split_once('/').is_some_and(|(address, bits)| {
-            let address = address.parse::<std::net::IpAddr>();
-            address.is_ok_and(|address| {
-                let max = if address.is_ipv4() { 32 } else { 128 };
-                bits.parse::<u8>().is_ok_and(|bits| bits <= max)
-            })
-        }),
-        // The name check returns an error message, so `None` means that the name is valid.
-        "hostname" => names::dns_subdomain_error(&text.to_lowercase()).is_none(),
-        "email" => text
-            .split_once('@')
-            .is_some_and(|(name, host)| !name.is_empty() && !host.is_empty()),
-        "uri" => text.starts_with('/') || urls::parse(text).is_ok(),
-        "uuid" | "uuid3" | "uuid4" | "uuid5" => {
-            let digits = text.replace('-', "");
-            digits.len() == 32 && is_hex(&digits)
-        }
-        "byte" => {
-            use base64::Engine as _;
-            base64::engine::general_purpose::STANDARD
-                .decode(text)
-                .is_ok()
-        }
-        "duration" => cel::parse_duration(text).is_some(),
-        "quantity" => Quantity::parse(text).is_ok(),
-        _ => true,
-    }
 }

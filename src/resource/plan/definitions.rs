@@ -34,7 +34,17 @@ pub(super) fn require_active_definition(ctx: &Context<'_>) -> Result<Option<Comp
 
 /// Fills in the status of a definition. Accepts its names unless another definition uses them, sets the conditions
 /// `NamesAccepted` and `Established`, and records the storage version.
+///
+/// A new object of a custom resource gets the default status from its schema, as it would when it is read.
 pub(super) fn fill_status(ctx: &Context<'_>, object: &mut Value, now: Timestamp) {
+    if let Some(resource) = ctx
+        .kind
+        .rules
+        .custom
+        .filter(|_| object.get("status").is_none())
+    {
+        resource.set_defaults(object);
+    }
     if ctx.kind.built_in_kind() != "CustomResourceDefinition" {
         return;
     }

@@ -8,6 +8,7 @@
 use serde_json::Value;
 
 use super::{Field, Leaf, Presence, Shape, Type};
+use crate::custom::keywords;
 
 /// Removes unknown fields, nulls, and zero values that mean the same as an absent field. Values of a wrong type are
 /// left as they are.
@@ -17,6 +18,9 @@ pub fn prune(object: &mut Value, ty: &Type) {
     let Value::Object(map) = object else { return };
     map.retain(|name, value| match ty.field(name) {
         Some(field) => {
+            if keywords::holds_schema(field) {
+                keywords::prune(value, keywords::SCHEMA);
+            }
             prune_nested(value, field.shape);
             differs_from_absent(field, value)
         }

@@ -7,10 +7,12 @@
 use std::fmt::Write as _;
 
 use base64::Engine as _;
+use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use serde_json::Value;
 
 use super::quantity::{Quantity, QuantityError};
 use super::{Leaf, Shape, Type};
+use crate::custom::keywords;
 
 /// Maximum number of reported problems, as in Kubernetes' decoder.
 const MAX_PROBLEMS: usize = 100;
@@ -53,6 +55,13 @@ pub fn check_metadata(metadata: &Value) -> Vec<Problem> {
     checker.path_steps.push(Step::Field("metadata"));
     checker.check_object(metadata, super::metadata(), "");
     checker.problems
+}
+
+/// Decodes base64 as Go does: it skips line breaks, and ignores the unused bits of the last character.
+pub(crate) fn decode_base64(text: &str) -> Result<Vec<u8>, base64::DecodeError> {
+    let config = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
+    let engine = GeneralPurpose::new(&base64::alphabet::STANDARD, config);
+    engine.decode(text.replace(['\r', '\n'], ""))
 }
 
 /// One step of a path into an object.
@@ -119,11 +128,26 @@ impl<'a> Checker<'a> {
         for (key, value) in map {
             self.path_steps.push(Step::Field(key));
             match ty.field(key) {
+                Some(field) if keywords::holds_schema(field) => self.check_keywords(value),
                 Some(field) => self.check_shape(value, field.shape, ty.short_name()),
                 None => self.report_unknown(),
             }
             self.path_steps.pop();
         }
+    }
+
+    /// Finds the unknown keywords in a definition's schema. Wrong types are left to `custom/mistakes.rs`, because a stored
+    /// definition may have them.
+    fn check_keywords(&mut self, schema: &Value) {
+        keywords::inspect(schema, self.path(), &mut |path, problem| {
+            if matches!(problem, keywords::Problem::Unknown) && !self.has_max_problems() {
+                self.report(
+                    path.to_owned(),
+                    format!("unknown field {path:?}"),
+                    ProblemKind::Unknown,
+                );
+            }
+        });
     }
 
     fn check_shape(&mut self, value: &'a Value, shape: Shape, parent_type: &str) {
@@ -190,13 +214,7 @@ impl<'a> Checker<'a> {
     }
 
     fn check_base64(&mut self, text: &str) {
-        let standard = base64::engine::general_purpose::STANDARD;
-        // Go's decoder ignores line breaks, so the text may contain line breaks.
-        let bytes: Vec<u8> = text
-            .bytes()
-            .filter(|b| !matches!(b, b'\r' | b'\n'))
-            .collect();
-        if let Err(error) = standard.decode(bytes) {
+        if let Err(error) = decode_base64(text) {
             let offset = match error {
                 base64::DecodeError::InvalidByte(index, _)
                 | base64::DecodeError::InvalidLastSymbol(index, _) => index,

@@ -1,10 +1,12 @@
 //! Validates admission policies and their bindings.
 
+mod types;
+
 use serde_json::{Value, json};
 
-use super::Causes;
 use super::fields::{check_one_of, items_with_paths};
 use super::webhook::check_matching;
+use super::{Causes, check_name};
 use crate::request::names;
 use crate::schema::json::{is_non_empty_list, non_empty_str};
 use crate::selector::Labels;
@@ -42,6 +44,19 @@ pub(crate) fn validating(object: &Value, causes: &mut Causes) {
         check_one_of(rule, &path, "reason", &REASONS, causes);
     }
     check_audit_annotations(object, &variables, causes);
+}
+
+/// Adds the mistakes in the spec of a `ValidatingAdmissionPolicy` (see `mistakes.rs`).
+pub(crate) fn find_mistakes(spec: &Value, path: &str, causes: &mut Causes) {
+    if let Some(api_version) = non_empty_str(&spec["paramKind"]["apiVersion"]) {
+        let path = format!("{path}.paramKind.apiVersion");
+        let (group, version) = api_version.rsplit_once('/').unwrap_or(("", api_version));
+        if !group.is_empty() {
+            check_name(causes, &path, group, names::dns_subdomain_error);
+        }
+        check_name(causes, path, version, names::dns_1035_label_error);
+    }
+    types::check(spec, path, causes);
 }
 
 /// Validates a policy's audit annotations.

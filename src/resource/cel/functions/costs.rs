@@ -16,7 +16,8 @@ const URL_STEPS_PER_BYTE: usize = 4;
 /// The cost of parsing a time or a duration.
 const TIME_STEPS: usize = 20;
 /// The functions that go through a string one character after the other. That takes as long as building the string.
-const SCANNING_FUNCTIONS: [&str; 9] = [
+const SCANNING_FUNCTIONS: [&str; 11] = [
+    "bytes",
     "charAt",
     "contains",
     "format",
@@ -25,6 +26,7 @@ const SCANNING_FUNCTIONS: [&str; 9] = [
     "replace",
     "reverse",
     "split",
+    "strings.quote",
     "substring",
 ];
 
@@ -60,7 +62,17 @@ pub(super) fn spend_in_advance(
             steps.spend(count_doubles(values) * DOUBLE_STEPS)
         }
         ("url" | "isURL", [Val::Text(text), ..]) => steps.spend(text.len() * URL_STEPS_PER_BYTE),
-        ("jsonpatch.escapeKey", [Val::Text(text), ..]) => steps.spend_on_text(2 * text.len()),
+        (
+            "getEscapedPath" | "getHost" | "getHostname" | "getPort" | "getQuery" | "getScheme",
+            [url],
+        ) => steps.spend(url.as_url().map_or(0, str::len) * URL_STEPS_PER_BYTE),
+        ("validate", [_, Val::Text(text)]) => steps.spend(TIME_STEPS + text.len()),
+        ("optional.unwrap" | "unwrapOpt", [list]) => {
+            steps.spend_on_items(list.size().unwrap_or_default())
+        }
+        ("jsonpatch.escapeKey" | "strings.quote", [Val::Text(text), ..]) => {
+            steps.spend_on_text(2 * text.len())
+        }
         ("sets.contains" | "sets.intersects" | "sets.equivalent", [a, b]) => {
             let item_count = b.size().unwrap_or_default();
             steps.spend(item_count.saturating_mul(steps.weight(a)))

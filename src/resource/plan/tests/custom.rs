@@ -277,3 +277,24 @@ fn a_custom_kind_named_like_a_built_in_kind_gets_no_special_treatment() {
         assert!(created["status"].is_null(), "{kind}");
     }
 }
+
+#[test]
+fn a_definition_that_was_stored_with_mistakes_is_served_and_can_change() {
+    let rules = json!([{"rule": "self.unheardOf()"}, {"rule": "self.misspelt == 1 || self.n < 9"}]);
+    let number = json!({"type": "integer", "minimum": "1", "default": "none"});
+    let spec =
+        json!({"type": "object", "properties": {"n": number}, "x-kubernetes-validations": rules});
+    let schema = json!({"type": "object", "properties": {"spec": spec}});
+    let mut request = post("customresourcedefinitions", definition(&schema));
+    let mut cluster = Cluster::new();
+    assert_eq!(cluster.send(&request).unwrap_err().code, 422);
+    // Mistakes in manifest files are tolerated, so this stores what an earlier release would have stored.
+    request.user = crate::request::MANIFESTS_USER.to_owned();
+    cluster.send(&request).unwrap();
+    let refusal = cluster.send(&post_thing(json!({"n": 9}))).unwrap_err();
+    assert_eq!(refusal.code, 422);
+    cluster.send(&post_thing(json!({"n": 0}))).unwrap();
+    let change = json!({"spec": {"names": {"shortNames": ["th"]}}});
+    let request = merge("customresourcedefinitions", "things.example.com", change);
+    assert_eq!(cluster.send(&request).unwrap().warnings.len(), 4);
+}
