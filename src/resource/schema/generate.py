@@ -72,7 +72,7 @@ kube-aggregator.pkg.apis.apiregistration.v1: APIService
 
 # Types that are values of their own, not objects with fields.
 VALUES = {
-    # A schema may contain itself and any value. `resource/custom/structure.rs` reads it.
+    # A schema may contain itself and any value. `resource/custom/keywords.rs` describes it.
     "apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps": "raw",
     "apimachinery.pkg.api.resource.Quantity": "quantity",
     "apimachinery.pkg.apis.meta.v1.FieldsV1": "fields",
@@ -93,7 +93,7 @@ POINTER_INTS = """activeDeadlineSeconds averageUtilization backoffLimit backoffL
 VolumeNodeResources.count errorCode nodeAllocatableUpdatePeriodSeconds
 completions currentCPUUtilizationPercentage defaultMode deletionGracePeriodSeconds endPort expirationSeconds
 failedJobsHistoryLimit fsGroup gracePeriodSeconds leaseDurationSeconds leaseTransitions lun maxFailedIndexes minDomains
-minReplicas mode parallelism EndpointPort.port priority progressDeadlineSeconds ready revisionHistoryLimit runAsGroup
+minReplicas mode parallelism EndpointPort.port PodSpec.priority progressDeadlineSeconds ready revisionHistoryLimit runAsGroup
 remainingItemCount runAsUser stabilizationWindowSeconds startingDeadlineSeconds succeededCount successfulJobsHistoryLimit
 targetCPUUtilizationPercentage terminating terminatingReplicas terminationGracePeriodSeconds tolerationSeconds
 ttlSecondsAfterFinished RollingUpdateStatefulSetStrategy.partition ClientIPConfig.timeoutSeconds
@@ -104,7 +104,7 @@ nominalConcurrencyShares DeviceAttribute.int""".split()
 
 # Optional strings that are pointers in Go, so that "" is another thing than absent.
 POINTER_STRINGS = """failurePolicy matchPolicy sideEffects reinvocationPolicy RuleWithOperations.scope
-parameterNotFoundAction Validation.reason
+parameterNotFoundAction Validation.reason deprecationWarning
 ServiceReference.path WebhookClientConfig.url appProtocol cachingMode AzureDiskVolumeSource.kind AzureDiskVolumeSource.fsType
 CSIVolumeSource.fsType LocalVolumeSource.fsType ClusterTrustBundleProjection.name completionMode
 PodFailurePolicyOnExitCodesRequirement.containerName currentVolumeAttributesClassName PortStatus.error
@@ -134,7 +134,7 @@ PLAIN_OBJECTS = """conditions daemonEndpoints deprecatedSource divisor kubeletEn
 nodeInfo data regarding resources source spec state status strategy targetPort template updateStrategy user userInfo
 AllocationResult.devices IngressServiceBackend.port ResourceClaimSpec.devices""".split()
 POINTER_OBJECTS = """flowcontrol.v1.Subject.user ContainerStatus.resources ContainerStatus.user PodSpec.resources PodStatus.resources
-ReplicationControllerSpec.template""".split()
+ReplicationControllerSpec.template CustomResourceSubresources.status""".split()
 
 
 def named(lists, type_name, field):

@@ -10,6 +10,7 @@
 //! Kagero has no protobuf encoder, because every client can read JSON. A `RawExtension` field must contain JSON. A
 //! second envelope in such a field is not supported, because no client sends one.
 
+mod json_schema;
 mod wire;
 
 use base64::Engine as _;
@@ -17,6 +18,7 @@ use serde_json::{Map, Value};
 
 use super::document::{self, DocumentError};
 use super::{Field, Leaf, Presence, Shape, Type};
+use crate::custom::keywords;
 use crate::limits::{Exceeded, Limit, SizeCounter, truncated};
 use wire::{Reader, WireValue};
 
@@ -186,6 +188,9 @@ fn read_field(
 ) -> Result<(), DecodeError> {
     let name = field.name;
     match field.shape {
+        _ if keywords::holds_schema(field) => {
+            object.insert(name.to_owned(), json_schema::read(&wire_value)?)
+        }
         Shape::One(leaf) => {
             match read_leaf(wire_value, leaf)?.filter(|value| should_keep(field, leaf, value)) {
                 Some(value) => object.insert(name.to_owned(), value),

@@ -262,3 +262,56 @@ proptest! {
         let _ = decode(&body);
     }
 }
+
+/// Encodes a length-delimited field of any tag and length.
+fn long_field(tag: usize, bytes: &[u8]) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    for mut number in [tag << 3 | 2, bytes.len()] {
+        while number >= 128 {
+            encoded.push(number as u8 | 128);
+            number >>= 7;
+        }
+        encoded.push(number as u8);
+    }
+    [&encoded, bytes].concat()
+}
+
+/// Decodes a CustomResourceDefinition with this encoded schema, and returns the schema.
+fn decode_schema(schema: Vec<u8>) -> Result<Value, DecodeError> {
+    // The tags of `openAPIV3Schema`, `schema`, `versions` and `spec`, and that of the object in its envelope.
+    let raw = [1, 4, 7, 2, 2]
+        .into_iter()
+        .fold(schema, |inner, tag| long_field(tag, &inner));
+    let head = envelope("apiextensions.k8s.io/v1", "CustomResourceDefinition", &[]);
+    Ok(decode(&[head, raw].concat())?["spec"]["versions"][0]["schema"]["openAPIV3Schema"].take())
+}
+
+/// Validation refuses these keywords, so they must not get lost.
+#[test]
+fn the_forbidden_keywords_of_a_schema_are_decoded() {
+    let entry = |value: &[u8]| [field(1, b"k"), field(2, value)].concat();
+    let schema = [
+        field(1, b"i"),
+        field(2, b"s"),
+        field(3, b""),
+        vec![0x90, 1, 1], // The flag with the tag 18.
+        long_field(24, &field(2, &[])),
+        long_field(31, &entry(&[])),
+        long_field(32, &entry(&field(2, b"d"))),
+        long_field(33, &[8, 0]),
+        long_field(34, &entry(&[])),
+    ];
+    let expected = json!({
+        "id": "i", "$schema": "s", "$ref": "", "uniqueItems": true, "items": [{}], "patternProperties": {"k": {}},
+        "dependencies": {"k": ["d"]}, "additionalItems": false, "definitions": {"k": {}},
+    });
+    assert_eq!(decode_schema(schema.concat()), Ok(expected));
+}
+
+#[test]
+fn a_schema_that_is_nested_without_end_is_refused() {
+    let nested = |depth| (0..depth).fold(Vec::new(), |inner, _| long_field(28, &inner));
+    assert_eq!(decode_schema(nested(2)), Ok(json!({"not": {"not": {}}})));
+    let error = decode_schema(nested(10_000)).unwrap_err();
+    assert!(error.to_string().contains("nested too deeply"), "{error}");
+}
