@@ -24,7 +24,7 @@ fn condition_status<'a>(object: &'a Value, name: &str) -> &'a Value {
 
 /// A new definition is established at once. While it is being deleted, no objects of its kind can be created.
 #[actix_web::test]
-async fn crd_create_delete() {
+async fn a_definition_is_established_at_once_and_refuses_objects_while_it_is_deleted() {
     let (_backend, api) = start().await;
     get(&api, CRON_TABS).await.assert_fails(404, "NotFound");
     let crd = create_crd(&api, &definition(&schema())).await;
@@ -50,7 +50,6 @@ async fn crd_create_delete() {
     get(&api, CRON_TABS).await.assert_fails(404, "NotFound");
 }
 
-/// Conformance: `crd-discovery`, `aggregated-discovery-raw`, `aggregated-discovery-raw-crd`.
 #[actix_web::test]
 async fn discovery_lists_built_in_and_custom_kinds() {
     let (_backend, api) = start().await;
@@ -163,7 +162,7 @@ async fn strict_validation_refuses_only_objects_with_unknown_or_duplicate_fields
         "spec.template.metadata.odd",
     ] {
         assert!(
-            message.contains(&format!("unknown field {field:?}")),
+            message.contains(&format!(" .{field}: field not declared in schema")),
             "{message}"
         );
     }
@@ -174,7 +173,7 @@ async fn strict_validation_refuses_only_objects_with_unknown_or_duplicate_fields
         refused["message"]
             .as_str()
             .unwrap()
-            .contains(r#"duplicate field "spec.extra.a""#)
+            .contains(r#"line 3: key "a" already set in map"#)
     );
     let object = cron_tab("a", &json!({}));
     let created = apply(&api, &strict_uri, "m", &object.to_string()).await;
@@ -312,6 +311,72 @@ async fn cel_validation_rules_are_enforced() {
         .assert_fails(422, "Invalid");
     let message = r#"CronTab.stable.example.com "a" is invalid: spec.cronSpec: Forbidden: it was * * * * */5"#;
     assert_eq!(refused["message"], message);
+}
+
+#[actix_web::test]
+async fn the_answer_to_a_create_has_the_default_status() {
+    let (_backend, api) = start().await;
+    let mut schema = schema();
+    schema["properties"]["status"]["default"] = json!({"replicas": -1});
+    create_crd(&api, &definition(&schema)).await;
+    let mut object = cron_tab("a", &json!({}));
+    object["status"] = json!({"replicas": 5});
+    let created = post(&api, CRON_TABS, &object).await.json();
+    assert_eq!(created["status"], json!({"replicas": -1}));
+}
+
+#[actix_web::test]
+async fn an_unknown_keyword_of_a_schema_is_reported_and_dropped() {
+    let (_backend, api) = start().await;
+    let mut schema = schema();
+    schema["properties"]["status"]["requird"] = json!(["replicas"]);
+    let strict_uri = format!("{DEFINITIONS}?fieldValidation=Strict");
+    let refused = post(&api, &strict_uri, &definition(&schema)).await;
+    refused.assert_fails(400, "BadRequest");
+    let created = post(&api, DEFINITIONS, &definition(&schema)).await;
+    let warning = created.header("warning").to_owned();
+    assert!(warning.contains("properties.status.requird"), "{warning}");
+    let stored = created.json()["spec"]["versions"][0]["schema"]["openAPIV3Schema"].take();
+    assert_eq!(stored, self::schema());
+}
+
+/// Conformance: `crd-openapi-no-schema`.
+#[actix_web::test]
+async fn a_kind_that_allows_any_fields_is_only_an_object_in_openapi_v2() {
+    let (_backend, api) = start().await;
+    let open_schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    create_crd(&api, &definition(&open_schema)).await;
+    let document = get(&api, "/openapi/v2").await.json();
+    let kind = json!({"group": "stable.example.com", "version": "v1", "kind": "CronTab"});
+    assert_eq!(
+        document["definitions"]["com.example.stable.v1.CronTab"],
+        json!({"type": "object", "x-kubernetes-group-version-kind": [kind]})
+    );
+}
+
+/// Conformance: `crd-openapi-schema`.
+#[actix_web::test]
+async fn openapi_describes_the_fields_that_all_kinds_have() {
+    let (_backend, api) = start().await;
+    create_crd(&api, &definition(&schema())).await;
+    let document = get(&api, "/openapi/v3/apis/stable.example.com/v1")
+        .await
+        .json();
+    let schemas = &document["components"]["schemas"];
+    let fields = &schemas["com.example.stable.v1.CronTab"]["properties"];
+    let metadata = &schemas["io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"]["properties"];
+    for (field, start) in [
+        (&fields["apiVersion"], "APIVersion defines"),
+        (&fields["kind"], "Kind is a string"),
+        (&fields["metadata"], "Standard object's metadata"),
+        (
+            &metadata["creationTimestamp"],
+            "CreationTimestamp is a timestamp",
+        ),
+    ] {
+        let description = field["description"].as_str().unwrap_or_default();
+        assert!(description.starts_with(start), "{field}");
+    }
 }
 
 /// Conformance: `crd-openapi-many-groups`, `crd-openapi-many-kinds`, `crd-openapi-many-versions`.

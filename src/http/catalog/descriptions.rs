@@ -4,6 +4,7 @@
 //! whenever an OpenAPI document is built, which happens once for each group and version.
 
 use std::io::Read;
+use std::sync::LazyLock;
 
 use flate2::read::ZlibDecoder;
 use serde_json::Value;
@@ -12,11 +13,36 @@ use serde_json::Value;
 /// with a space. Each line has a name, a tab, and the description as a JSON string.
 static COMPRESSED_DESCRIPTIONS: &[u8] = include_bytes!("descriptions.zz");
 
+/// The lines for the types that the documents of custom resources have too, such as `ObjectMeta`.
+static COMMON_DESCRIPTIONS: LazyLock<String> = LazyLock::new(|| {
+    let (text, mut is_common) = (unpack(), false);
+    let lines = text.split_inclusive('\n').filter(|line| {
+        if !line.starts_with(' ') {
+            is_common = line.starts_with("apimachinery.");
+        }
+        is_common
+    });
+    lines.collect()
+});
+
 /// Adds the descriptions to the schemas of an OpenAPI v3 document.
 pub(crate) fn add(document: &mut Value) {
+    add_from(&unpack(), document);
+}
+
+/// Like [`add`], but quicker, for a document of custom resources.
+pub(crate) fn add_common(document: &mut Value) {
+    add_from(&COMMON_DESCRIPTIONS, document);
+}
+
+fn unpack() -> String {
     let mut text = String::new();
     let unpacked = ZlibDecoder::new(COMPRESSED_DESCRIPTIONS).read_to_string(&mut text);
     unpacked.expect("the embedded descriptions are valid zlib, which a test checks");
+    text
+}
+
+fn add_from(text: &str, document: &mut Value) {
     let mut type_name = "";
     for line in text.lines() {
         let Some((name, description)) = line.split_once('\t') else {

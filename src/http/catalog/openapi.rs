@@ -12,7 +12,7 @@ use kagero_resource::discovery::extensions::Extension;
 use kagero_resource::discovery::openapi;
 use serde_json::{Value, json};
 
-use super::documents;
+use super::{descriptions, documents};
 use crate::auth::identity::Identity;
 use crate::context::Context;
 use crate::extension;
@@ -199,7 +199,10 @@ async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String
         let url = paths.values().next()?["serverRelativeURL"].as_str()?;
         // The URL ends with `?hash=<hash>`.
         let hash = url.rsplit('=').next()?.to_owned();
-        Some((openapi::custom::document(&resources), hash))
+        Some((
+            openapi::custom::described_document(&resources, &descriptions::add_common),
+            hash,
+        ))
     };
     let document = context.state.workers.run(work_bytes, build).await?;
     let (body, hash) = document.ok_or_else(not_found)?;

@@ -116,7 +116,7 @@ impl<'a> Served<'a> {
 
 /// A part of every document's hash. Increase this number whenever a code change alters the generated documents,
 /// because clients cache a document until its hash changes.
-const FORMAT_VERSION: u8 = 3;
+const FORMAT_VERSION: u8 = 4;
 
 /// The body of `GET /openapi/v3`: the URLs of the documents.
 ///

@@ -31,7 +31,28 @@ pub fn index_entries(resources: &[Resource]) -> Map<String, Value> {
 
 /// The document of these custom resources, as JSON.
 pub fn document(resources: &[Resource]) -> String {
-    let all_parts = parts::from_documents(resource_documents(resources));
+    described_document(resources, &|_| {})
+}
+
+/// Like [`document`]. `describe` adds the descriptions of built-in types, such as `ObjectMeta`, to a part of it.
+pub fn described_document(resources: &[Resource], describe: &dyn Fn(&mut Value)) -> String {
+    let documents = resource_documents(resources)
+        .zip(resources)
+        .map(|(mut document, resource)| {
+            describe(&mut document);
+            // These fields have the same descriptions in all kinds.
+            let schemas = &mut document["components"]["schemas"];
+            for field in ["apiVersion", "kind"] {
+                let described =
+                    schemas[component_name("apimachinery.pkg.apis.meta.v1.Status")]["properties"]
+                        [field]
+                        .clone();
+                schemas[served_kind(resource).custom_schema_name()]["properties"][field] =
+                    described;
+            }
+            document
+        });
+    let all_parts = parts::from_documents(documents);
     // `paths` and `schemas` are JSON text without the outer braces.
     let (paths, schemas, info) = parts::to_json(all_parts, DOCUMENT_BYTES_MAX);
     format!(
@@ -68,7 +89,8 @@ fn served_kind(resource: &Resource) -> Served<'_> {
 
 /// The schema from the CustomResourceDefinition, with `apiVersion`, `kind` and `metadata` added.
 fn full_schema(mut root_schema: Value, kind: &Served<'_>) -> Value {
-    let metadata = component_name(schema::metadata().name);
+    let mut metadata = reference(&component_name(schema::metadata().name));
+    metadata["description"] = "Standard object's metadata.".into();
     let string_schema = || json!({"type": "string"});
     if !root_schema["properties"].is_object() {
         root_schema["properties"] = json!({});
@@ -76,7 +98,7 @@ fn full_schema(mut root_schema: Value, kind: &Served<'_>) -> Value {
     for (name, schema) in [
         ("apiVersion", string_schema()),
         ("kind", string_schema()),
-        ("metadata", reference(&metadata)),
+        ("metadata", metadata),
     ] {
         root_schema["properties"][name] = schema;
     }

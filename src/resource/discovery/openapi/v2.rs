@@ -12,6 +12,8 @@ use super::{Served, custom, document_of};
 use crate::custom::Resource;
 use crate::fnv;
 
+/// The keyword that names the kind whose whole schema this is.
+const KINDS: &str = "x-kubernetes-group-version-kind";
 /// The length, in bytes, of the hash that [`document_with_hash_prefix`] puts before the document.
 pub const HASH_BYTES: usize = 16;
 /// If the schemas of all custom resources together are larger than this, the document leaves out their descriptions.
@@ -183,6 +185,13 @@ fn to_v2_schema(schema: Value) -> Value {
         return Value::Object(translated);
     }
     let is_set = |keyword: &str| schema.get(keyword) == Some(&Value::Bool(true));
+    // As in Kubernetes, a kind that allows any fields has no schema at all.
+    if let Some(kinds) = schema
+        .get(KINDS)
+        .filter(|_| is_set("x-kubernetes-preserve-unknown-fields"))
+    {
+        return json!({"type": "object", KINDS: kinds});
+    }
     let is_nullable = is_set("nullable");
     // kubectl refuses any field that `properties` does not list, even the `kind` and `metadata` of an embedded object.
     // So if a schema allows unknown fields, its `properties` are removed below.
