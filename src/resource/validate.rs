@@ -1,7 +1,7 @@
 //! Validation errors ([`Causes`]), each with its field path, and the checks of metadata that all kinds share.
 //!
 //! The messages and their order are the same as in Kubernetes' `field.ErrorList`. The rules of each kind are in
-//! `validate/`.
+//! `validate/`. Rules on which Kagero's own code does not depend are tables in [`mistakes`].
 
 mod address;
 pub(crate) mod admission;
@@ -19,6 +19,7 @@ mod fields;
 pub(crate) mod flow_control;
 pub mod ingress;
 pub(crate) mod kept;
+pub(crate) mod mistakes;
 pub(crate) mod network_policy;
 pub(crate) mod node;
 pub(crate) mod pod;
@@ -161,13 +162,17 @@ impl Causes {
     /// Adds the errors of another check.
     pub fn append(&mut self, others: Self) {
         for cause in others.reported {
-            if self.reported.len() == CAUSES_MAX {
-                self.omitted_count += 1;
-            } else {
-                self.reported.push(cause);
-            }
+            self.add(cause);
         }
         self.omitted_count += others.omitted_count;
+    }
+
+    fn add(&mut self, cause: Cause) {
+        if self.reported.len() == CAUSES_MAX {
+            self.omitted_count += 1;
+        } else {
+            self.reported.push(cause);
+        }
     }
 
     /// The value has the wrong type. `actual_type` is the name of the type that the value has, as a JSON string.

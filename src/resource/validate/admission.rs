@@ -61,7 +61,7 @@ pub(crate) fn limit_range(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Checks that 0 ≤ minimum ≤ default request ≤ default limit ≤ maximum, and that each `maxLimitRequestRatio` is at
+/// Checks that minimum ≤ default request ≤ default limit ≤ maximum, and that each `maxLimitRequestRatio` is at
 /// least 1.
 fn check_limit_order(item: &Value, path: &str, causes: &mut Causes) {
     /// The fields in ascending order, each with its name in error messages.
@@ -77,13 +77,6 @@ fn check_limit_order(item: &Value, path: &str, causes: &mut Causes) {
             let Some(lower) = amount(lower_field, name) else {
                 continue;
             };
-            if lower.is_negative() {
-                causes.invalid(
-                    format!("{path}.{lower_field}[{name}]"),
-                    text,
-                    NEGATIVE_ERROR,
-                );
-            }
             for (higher_field, higher_label) in &FIELDS[index + 1..] {
                 if amount(higher_field, name).is_some_and(|higher| lower > higher) {
                     let text = text.as_str().unwrap_or_default();

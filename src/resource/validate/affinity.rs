@@ -83,18 +83,23 @@ fn count_inter_pod_requirements(spec: &Value) -> usize {
 
 fn check_node_affinity(affinity: &Value, path: &str, causes: &mut Causes) {
     let required = &affinity[REQUIRED];
-    let terms_path = format!("{path}.{REQUIRED}.nodeSelectorTerms");
-    if !required.is_null() && !is_non_empty_list(&required["nodeSelectorTerms"]) {
-        causes.required(terms_path, "must have at least one node selector term");
-    }
-    for (path, term) in
-        items_with_paths(required, &format!("{path}.{REQUIRED}"), "nodeSelectorTerms")
-    {
-        check_node_selector_term(term, &path, causes);
+    if !required.is_null() {
+        check_node_selector(required, &format!("{path}.{REQUIRED}"), causes);
     }
     for (path, term) in items_with_paths(affinity, path, PREFERRED) {
         check_weight(term, &path, causes);
         check_node_selector_term(&term["preference"], &format!("{path}.preference"), causes);
+    }
+}
+
+/// Validates the `NodeSelector` at `path`.
+pub(super) fn check_node_selector(selector: &Value, path: &str, causes: &mut Causes) {
+    if !is_non_empty_list(&selector["nodeSelectorTerms"]) {
+        let detail = "must have at least one node selector term";
+        causes.required(format!("{path}.nodeSelectorTerms"), detail);
+    }
+    for (path, term) in items_with_paths(selector, path, "nodeSelectorTerms") {
+        check_node_selector_term(term, &path, causes);
     }
 }
 
@@ -209,7 +214,10 @@ fn check_spread(spec: &Value, path: &str, causes: &mut Causes) {
                 );
             }
         }
-        check_topology_key(constraint, &path, causes);
+        // Unlike the key of an affinity term, this key may be any text.
+        if non_empty_str(&constraint["topologyKey"]).is_none() {
+            causes.required(format!("{path}.topologyKey"), "can not be empty");
+        }
         let allowed = ["DoNotSchedule", "ScheduleAnyway"];
         let policy = &constraint["whenUnsatisfiable"];
         if !allowed.iter().any(|name| policy == *name) {

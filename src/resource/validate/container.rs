@@ -132,10 +132,12 @@ pub(super) fn check_host_ports(
     }
 }
 
-/// Checks a container of a pod with `hostNetwork`: each `containerPort` must equal its `hostPort`.
+/// Checks a container of a pod with `hostNetwork`: each `containerPort` must equal its `hostPort`. A template may
+/// leave `hostPort` out; its pods get it as a default.
 pub(super) fn check_host_network_ports(container: &Value, path: &str, causes: &mut Causes) {
     for (path, port) in items_with_paths(container, path, "ports") {
-        if port["hostPort"] != port["containerPort"] {
+        let has_host_port = port["hostPort"].as_i64().is_some_and(|number| number != 0);
+        if has_host_port && port["hostPort"] != port["containerPort"] {
             let detail = "must match `hostPort` when `hostNetwork` is true";
             causes.invalid(
                 format!("{path}.containerPort"),

@@ -81,7 +81,10 @@ fn check_address(address_type: &Value, address: &Value, path: &str, causes: &mut
         Some("IPv4") if is_ipv6 => causes.invalid(path, address, "must be an IPv4 address"),
         Some("IPv6") if !is_ipv6 => causes.invalid(path, address, "must be an IPv6 address"),
         Some("IPv4" | "IPv6") => address::check_destination(address, path, causes),
-        Some("FQDN") => check_name(causes, path, text, names::dns_subdomain_error),
+        Some("FQDN") => {
+            let name = text.strip_suffix('.').unwrap_or(text);
+            check_name(causes, path, name, names::dns_subdomain_error);
+        }
         _ => {}
     }
 }

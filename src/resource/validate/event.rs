@@ -36,7 +36,11 @@ const IMMUTABLE_FIELDS: [&str; 13] = [
 pub(crate) fn check(object: &Value, causes: &mut Causes) {
     let involved_namespace = &object["involvedObject"]["namespace"];
     let has_namespace = non_empty_str(involved_namespace).is_some();
-    if has_namespace && *involved_namespace != object["metadata"]["namespace"] {
+    // An Event with `eventTime` follows the rules of `events.k8s.io`, and may be about an object in any namespace.
+    if has_namespace
+        && object["eventTime"].is_null()
+        && *involved_namespace != object["metadata"]["namespace"]
+    {
         let detail = "does not match event.namespace";
         causes.invalid("involvedObject.namespace", involved_namespace, detail);
     }
@@ -52,6 +56,9 @@ pub(crate) fn check(object: &Value, causes: &mut Causes) {
 /// Validates an Event that is created through `events.k8s.io`. As in Kubernetes, errors use the field names of the core
 /// group.
 pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
+    if let Some(name) = non_empty_str(&object["metadata"]["name"]) {
+        check_name(causes, "metadata.name", name, names::dns_subdomain_error);
+    }
     for field in ["eventTime", "reportingInstance", "action", "reason"] {
         if non_empty_str(&object[field]).is_none() {
             causes.required(field, "");

@@ -5,11 +5,8 @@ use serde_json::{Value, json};
 use super::container::check_port_number;
 use super::{Causes, check_name};
 use crate::discovery::extensions::is_built_in;
-use crate::external_calls::decode_base64;
 use crate::request::names;
 use crate::schema::json::non_empty_str;
-
-const PEM_HEADER: &str = "-----BEGIN CERTIFICATE-----";
 
 /// Validates an `apiregistration.k8s.io/v1 APIService`.
 pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
@@ -69,11 +66,6 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
         let detail = "may not be true if caBundle is present";
         causes.invalid("spec.insecureSkipTLSVerify", &json!(true), detail);
     }
-    let is_pem = String::from_utf8_lossy(&decode_base64(&spec["caBundle"])).contains(PEM_HEADER);
-    if has_ca_bundle && !is_pem {
-        let detail = "must be certificates in PEM, as base64";
-        causes.invalid("spec.caBundle", &json!("…"), detail);
-    }
 }
 
 /// Warns if an APIService tries to replace an API that Kagero serves itself. For example, the manifest of
@@ -129,7 +121,7 @@ mod tests {
             (
                 "caBundle",
                 json!("eA=="),
-                "[spec.insecureSkipTLSVerify: Invalid value: true: may not be true if caBundle is present, spec.caBundle: ",
+                "spec.insecureSkipTLSVerify: Invalid value: true: may not be true if caBundle is present",
             ),
         ] {
             let mut spec = valid_spec.clone();

@@ -17,10 +17,25 @@ pub(super) fn items_with_paths<'a>(
         .collect()
 }
 
-/// Appends `field` to `path`. The path of the top-level object is "".
-fn field_path(path: &str, field: &str) -> String {
-    let dot = if path.is_empty() { "" } else { "." };
+/// Appends `field` to `path`. The path of the top-level object is "", and the field "" is the object itself.
+pub(super) fn field_path(path: &str, field: &str) -> String {
+    let dot = if path.is_empty() || field.is_empty() {
+        ""
+    } else {
+        "."
+    };
     format!("{path}{dot}{field}")
+}
+
+/// Whether a value is present, and is not an empty text, list or map.
+pub(super) fn is_set(value: &Value) -> bool {
+    match value {
+        Value::Null => false,
+        Value::String(text) => !text.is_empty(),
+        Value::Array(items) => !items.is_empty(),
+        Value::Object(members) => !members.is_empty(),
+        Value::Bool(_) | Value::Number(_) => true,
+    }
 }
 
 /// Adds an error if `object[field]` is set and its value is not in `allowed`.

@@ -14,7 +14,7 @@ const QUEUES_MAX: i64 = 10_000_000;
 /// The number of usable bits in the hash of a flow (a group of related requests), as in Kubernetes. The hash selects
 /// `handSize` queues for the flow, and each selection uses log2(`queues`) bits. So this number limits `handSize`.
 const FLOW_HASH_BITS: f64 = 60.0;
-const VERBS: [&str; 10] = [
+pub(super) const VERBS: [&str; 10] = [
     "*",
     "create",
     "delete",

@@ -43,8 +43,9 @@ const NGINX_ACCESS_RESTRICTIONS: [(&str, &str); 5] = [
 ];
 /// The prefix of the annotations of ingress-nginx.
 pub const NGINX_PREFIX: &str = "nginx.ingress.kubernetes.io/";
-/// Prefixes of other controllers' annotations. Kagero ignores these annotations, unless they restrict access.
-const OTHER_CONTROLLER_PREFIXES: [&str; 8] = [
+/// Prefixes of the annotations of other ingress controllers. Programs that work beside any controller, such as
+/// cert-manager, do not belong here.
+const OTHER_CONTROLLER_PREFIXES: [&str; 7] = [
     "alb.ingress.kubernetes.io/",
     "haproxy-ingress.github.io/",
     "haproxy.org/",
@@ -52,7 +53,6 @@ const OTHER_CONTROLLER_PREFIXES: [&str; 8] = [
     "konghq.com/",
     "nginx.org/",
     "traefik.ingress.kubernetes.io/",
-    "cert-manager.io/",
 ];
 /// The deprecated annotation that names the class of an Ingress.
 pub const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
@@ -131,12 +131,13 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Validates a new Ingress. It may name its class in `spec.ingressClassName` or in [`CLASS_ANNOTATION`], but not in
-/// both. An existing Ingress may have both.
+/// Validates a new Ingress. If it names its class both in `spec.ingressClassName` and in [`CLASS_ANNOTATION`], the
+/// names must be equal. In an existing Ingress they may differ.
 pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
     let annotation = &object["metadata"]["annotations"][CLASS_ANNOTATION];
-    if !annotation.is_null() && !object["spec"]["ingressClassName"].is_null() {
-        let detail = "can not be set when the class field is also set";
+    let class = &object["spec"]["ingressClassName"];
+    if !annotation.is_null() && !class.is_null() && annotation != class {
+        let detail = "must match `ingressClassName` when both are specified";
         causes.invalid(
             format!("annotations.{CLASS_ANNOTATION}"),
             annotation,
@@ -335,19 +336,17 @@ pub(crate) fn warnings(object: &Value, current: Option<&Value>) -> Vec<String> {
             return None;
         }
         let value = value.as_str().unwrap_or_default();
+        let mut prefixes = OTHER_CONTROLLER_PREFIXES.iter();
+        let is_for_other_controller = prefixes.any(|prefix| key.starts_with(prefix));
         let consequence = match key.strip_prefix(NGINX_PREFIX) {
             Some(name) if SUPPORTED_NGINX_ANNOTATIONS.contains(&name) => return None,
             _ if is_unenforced_access_rule(key, value, |other| annotations[other].as_str()) => {
-                "not served by Kagero yet; it restricts access, so this Ingress answers 503 to everybody"
+                "not served by Kagero yet; it restricts access, so Kagero's own Ingress answers 503 to everybody"
             }
-            Some(_) => "not served by Kagero yet; ignored",
-            None if OTHER_CONTROLLER_PREFIXES
-                .iter()
-                .any(|prefix| key.starts_with(prefix)) =>
-            {
-                "not served by Kagero's own Ingress; ignored"
+            None if !is_for_other_controller => return None,
+            _ => {
+                "not served by Kagero's own Ingress; only another ingress controller can act on it"
             }
-            None => return None,
         };
         Some(format!("metadata.annotations[{key}]: {consequence}"))
     };
@@ -480,6 +479,7 @@ mod tests {
             "nginx.ingress.kubernetes.io/server-snippet",
             "traefik.ingress.kubernetes.io/router.tls",
             "example.com/mine",
+            "cert-manager.io/cluster-issuer",
         ]);
         let messages = warnings(&object, None);
         let expected = [

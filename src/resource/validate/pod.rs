@@ -1,8 +1,5 @@
 //! Validates a pod's spec, in a Pod or in a template. The rules for containers are in `container.rs`, and the rules for
-//! affinity are in `affinity.rs`.
-//!
-//! Only two parts of a security context are checked: the names of sysctls (here), and the user and group IDs (in
-//! `volume.rs`).
+//! affinity are in `affinity.rs`. More rules are in `mistakes/`.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::affinity;
 use super::container::{self, VolumeNames};
-use super::fields::{check_one_of, items_with_paths};
+use super::fields::{check_one_of, is_set, items_with_paths};
 use super::node::TAINT_EFFECTS;
 use super::pod_certificate;
 use super::pod_counts;
@@ -18,7 +15,7 @@ use super::pod_dns;
 use super::pod_resources;
 use super::storage::check_pvc_spec;
 use super::volume;
-use super::{Causes, check_labels, check_name, check_non_negative};
+use super::{Causes, check_labels, check_name};
 use crate::request::names;
 
 /// The largest `activeDeadlineSeconds`, as in Kubernetes.
@@ -45,7 +42,6 @@ pub(crate) fn check_spec(spec: &Value, path: &str, causes: &mut Causes) {
     );
     let policies = ["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"];
     check_one_of(spec, path, "dnsPolicy", &policies, causes);
-    check_non_negative(spec, path, "terminationGracePeriodSeconds", causes);
     let deadline = &spec["activeDeadlineSeconds"];
     if deadline
         .as_i64()
@@ -172,7 +168,7 @@ fn check_containers(spec: &Value, path: &str, volumes: &VolumeNames, causes: &mu
         check_unique_name(container, &path, &mut seen, causes);
         container::check_container(container, &path, volumes, causes);
         for field in FORBIDDEN_IN_EPHEMERAL {
-            if is_non_empty(&container[field]) {
+            if is_set(&container[field]) {
                 let detail = "cannot be set for an Ephemeral Container";
                 causes.forbidden(format!("{path}.{field}"), detail);
             }
@@ -194,7 +190,7 @@ const SIDECAR_ONLY_FIELDS: [&str; 4] = [
 ];
 
 /// The fields that an ephemeral container (a container that is added to a running pod) must not have.
-const FORBIDDEN_IN_EPHEMERAL: [&str; 9] = [
+const FORBIDDEN_IN_EPHEMERAL: [&str; 8] = [
     "lifecycle",
     "livenessProbe",
     "ports",
@@ -203,17 +199,7 @@ const FORBIDDEN_IN_EPHEMERAL: [&str; 9] = [
     "resources",
     "restartPolicy",
     "startupProbe",
-    "volumeDevices",
 ];
-
-fn is_non_empty(value: &Value) -> bool {
-    match value {
-        Value::Null => false,
-        Value::Array(items) => !items.is_empty(),
-        Value::Object(members) => !members.is_empty(),
-        _ => true,
-    }
-}
 
 /// Validates the pod's volumes, and returns their names.
 fn check_volumes(spec: &Value, path: &str, causes: &mut Causes) -> VolumeNames {
@@ -292,7 +278,8 @@ fn check_volume_source(kind: &str, source: &Value, path: &str, causes: &mut Caus
     }
 }
 
-fn check_tolerations(spec: &Value, path: &str, causes: &mut Causes) {
+/// Validates the list `tolerations` of the object at `path`.
+pub(super) fn check_tolerations(spec: &Value, path: &str, causes: &mut Causes) {
     for (path, toleration) in items_with_paths(spec, path, "tolerations") {
         let key = toleration["key"].as_str().unwrap_or_default();
         let operator = toleration["operator"].as_str().unwrap_or_default();
@@ -444,11 +431,6 @@ mod tests {
                 "restartPolicy",
                 json!("Sometimes"),
                 "spec.restartPolicy: Unsupported value: \"Sometimes\": supported values: \"Always\", \"OnFailure\", \"Never\"",
-            ),
-            (
-                "terminationGracePeriodSeconds",
-                json!(-1),
-                "spec.terminationGracePeriodSeconds: Invalid value: -1: must be greater than or equal to 0",
             ),
             (
                 "activeDeadlineSeconds",

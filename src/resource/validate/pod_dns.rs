@@ -74,13 +74,18 @@ fn check_search_domains(config: &Value, path: &str, causes: &mut Causes) {
     }
     for (path, search) in searches {
         let text = search.as_str().unwrap_or_default();
-        // A trailing dot is allowed. It marks a fully qualified name.
-        let text = text
-            .strip_suffix('.')
-            .filter(|rest| !rest.is_empty())
-            .unwrap_or(text);
-        check_name(causes, path, text, names::dns_subdomain_error);
+        check_name(causes, path, text, search_domain_error);
     }
+}
+
+/// Checks a search domain. It may be the root, may end with a dot, and may have labels such as `_tcp` and `a_b`.
+fn search_domain_error(text: &str) -> names::NameError {
+    if text == "." {
+        return None;
+    }
+    let labels = text.strip_suffix('.').unwrap_or(text).split('.');
+    let labels = labels.map(|label| label.strip_prefix('_').unwrap_or(label).replace('_', "-"));
+    names::dns_subdomain_error(&labels.collect::<Vec<_>>().join("."))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::{Causes, address, check_count};
-use crate::schema::json::{is_non_empty_list, items_mut, non_empty_str};
+use crate::schema::json::{is_non_empty_list, items, items_mut, non_empty_str};
 
 const IMMUTABLE_SPEC_ERROR: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
@@ -50,6 +50,9 @@ pub(crate) fn check(new: &Value, current: &Value, causes: &mut Causes) {
     check_deadline(spec, old_spec, causes);
     check_tolerations(spec, old_spec, causes);
     check_gates(spec, old_spec, causes);
+    if is_non_empty_list(&old_spec["schedulingGates"]) {
+        check_node_affinity(spec, old_spec, causes);
+    }
     if old_spec_with_allowed_changes(spec, old_spec) != *spec {
         causes.forbidden("spec", IMMUTABLE_SPEC_ERROR);
     }
@@ -104,18 +107,31 @@ fn copy_allowed_scheduling_changes(allowed_spec: &mut Value, spec: &Value, old_s
     if old_selector.all(|(key, value)| spec["nodeSelector"][key] == *value) {
         copy_field(allowed_spec, "nodeSelector");
     }
-    let required_affinity_path =
-        "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution";
-    if old_spec
-        .pointer(required_affinity_path)
-        .is_none_or(Value::is_null)
-    {
-        let pod_affinities = |spec: &Value| {
-            ["podAffinity", "podAntiAffinity"].map(|kind| spec["affinity"][kind].clone())
-        };
-        if pod_affinities(spec) == pod_affinities(old_spec) {
-            copy_field(allowed_spec, "affinity");
-        }
+    // `check_node_affinity` checks how the affinity to nodes changes.
+    let pod_affinities = |spec: &Value| {
+        ["podAffinity", "podAntiAffinity"].map(|kind| spec["affinity"][kind].clone())
+    };
+    if pod_affinities(spec) == pod_affinities(old_spec) {
+        copy_field(allowed_spec, "affinity");
+    }
+}
+
+/// Checks that the required node affinity of a pod with scheduling gates only becomes stricter: each term may get more
+/// requirements, but a new term would allow more nodes.
+fn check_node_affinity(spec: &Value, old_spec: &Value, causes: &mut Causes) {
+    const TERMS: &str =
+        "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
+    let [terms, old_terms] =
+        [spec, old_spec].map(|spec| spec.pointer(TERMS).map(items).unwrap_or_default());
+    let is_extended = |(term, old_term): (&Value, &Value)| {
+        let mut lists = ["matchExpressions", "matchFields"].into_iter();
+        lists.all(|list| items(&term[list]).starts_with(items(&old_term[list])))
+    };
+    let is_stricter =
+        terms.len() == old_terms.len() && terms.iter().zip(old_terms).all(is_extended);
+    if !old_terms.is_empty() && !is_stricter {
+        let detail = "only additions to the requirements of the existing terms are allowed";
+        causes.forbidden(format!("spec{}", TERMS.replace('/', ".")), detail);
     }
 }
 

@@ -187,6 +187,7 @@ pub(crate) fn claim_update(new: &Value, current: &Value, causes: &mut Causes) {
     if is_bound {
         for spec in [&mut new_immutable_fields, &mut old_immutable_fields] {
             remove(spec, "resources");
+            remove(spec, "volumeAttributesClassName");
         }
     }
     if new_immutable_fields != old_immutable_fields {

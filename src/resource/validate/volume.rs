@@ -12,7 +12,7 @@ const MODE_MAX: i64 = 0o777;
 /// The highest user or group ID, as in Kubernetes.
 const ID_MAX: i64 = i32::MAX as i64;
 /// The allowed values of `hostPath.type`, including "".
-const HOST_PATH_TYPES: [&str; 8] = [
+pub(super) const HOST_PATH_TYPES: [&str; 8] = [
     "",
     "DirectoryOrCreate",
     "Directory",

@@ -8,7 +8,6 @@ use url::Url;
 use super::Causes;
 use super::container::check_port_number;
 use super::fields::{check_one_of, items_with_paths};
-use crate::external_calls::decode_base64;
 use crate::request::names;
 use crate::schema::json::{is_non_empty_list, non_empty_str};
 use crate::selector::Labels;
@@ -181,13 +180,7 @@ pub(crate) fn check_client_config(config: &Value, path: &str, causes: &mut Cause
             check_port_number(&service["port"], &format!("{path}.service.port"), causes);
         }
     }
-    let bundle = decode_base64(&config["caBundle"]);
-    let is_pem = String::from_utf8_lossy(&bundle).contains("-----BEGIN CERTIFICATE-----");
-    if !bundle.is_empty() && !is_pem {
-        let detail = "unable to load root certificates: unable to parse bytes as PEM block";
-        // The bundle is long, so the error shows "…" in its place.
-        causes.invalid(format!("{path}.caBundle"), &json!("…"), detail);
-    }
+    // `caBundle` is not checked: many manifests have a placeholder until an operator writes the certificate.
 }
 
 fn url_error(text: &str) -> Option<String> {
@@ -265,10 +258,6 @@ mod tests {
                 "clientConfig.url",
             ),
             (json!({"clientConfig": {"url": null}}), "clientConfig"),
-            (
-                json!({"clientConfig": {"caBundle": "eA=="}}),
-                "clientConfig.caBundle",
-            ),
             (
                 json!({"clientConfig": {"url": null, "service": {"name": "a", "namespace": "b", "path": "c"}}}),
                 "clientConfig.service.path",

@@ -1,5 +1,7 @@
 //! Validates long-running workloads, such as Deployments and StatefulSets, and also PodDisruptionBudgets.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::fields::{check_one_of, items_with_paths};
@@ -7,6 +9,7 @@ use super::pod;
 use super::{Causes, check_annotations, check_labels, check_name, check_non_negative};
 use crate::cache::templates::{HASH_LABEL, REVISION_LABEL};
 use crate::request::names;
+use crate::schema::json::items;
 use crate::selector::Labels;
 
 /// Validates an `apps/v1 Deployment`.
@@ -116,7 +119,6 @@ pub fn stateful_set(object: &Value, causes: &mut Causes) {
     let spec = &with_pvc_volumes(&object["spec"]);
     let selector = check_common_spec(spec, "statefulset", causes);
     forbid_hash_label(spec, selector, REVISION_LABEL, "revision", causes);
-    check_non_negative(spec, "spec", "revisionHistoryLimit", causes);
     check_one_of(
         spec,
         "spec",
@@ -159,12 +161,10 @@ pub fn stateful_set(object: &Value, causes: &mut Causes) {
 /// containers may mount these volumes.
 fn with_pvc_volumes(spec: &Value) -> Value {
     let mut spec = spec.clone();
-    let claims = spec["volumeClaimTemplates"].as_array().cloned();
-    let names = claims
-        .into_iter()
-        .flatten()
-        .map(|claim| claim["metadata"]["name"].clone());
-    let names: Vec<Value> = names.filter(Value::is_string).collect();
+    let claims = items(&spec["volumeClaimTemplates"]).iter();
+    let names = claims.filter_map(|claim| claim["metadata"]["name"].as_str());
+    // Of several templates with one name, only the last is used.
+    let names: BTreeSet<String> = names.map(str::to_owned).collect();
     if names.is_empty() {
         return spec;
     }
@@ -172,7 +172,7 @@ fn with_pvc_volumes(spec: &Value) -> Value {
     let volumes = pod["volumes"].as_array().cloned().unwrap_or_default();
     let other_volumes = volumes
         .into_iter()
-        .filter(|volume| !names.contains(&volume["name"]));
+        .filter(|volume| !names.contains(volume["name"].as_str().unwrap_or_default()));
     let claim_volumes = names.iter().map(|name| {
         let claim = json!({ "claimName": name });
         json!({"name": name, "persistentVolumeClaim": claim})

@@ -16,6 +16,7 @@ fn object_with_name(plural: &str, name: &str) -> Value {
         | "replicasets"
         | "replicationcontrollers"
         | "statefulsets" => workloads::object(plural, "x"),
+        "controllerrevisions" => json!({"data": {}}),
         "events" => json!({"involvedObject": {"namespace": "default"}}),
         "services" => json!({"spec": {"ports": [{"port": 80}]}}),
         "ipaddresses" => json!({"spec": {"parentRef": {"resource": "services", "name": "x"}}}),
@@ -68,7 +69,6 @@ fn every_kind_accepts_the_same_names_as_kubernetes() {
         vec!["a", "a-0"],
         vec!["0-a", "a.b", "A", "a-", long.as_str()],
     );
-    let csi_driver = (vec!["a", "a.b-c"], vec!["A", "a_b", long.as_str()]);
     let address = (vec!["fd00::1"], vec!["a", "010.0.0.1", "fd00:0::1"]);
     let path_segment = (
         vec!["a", "My_Event 1", too_long.as_str()],
@@ -91,7 +91,8 @@ fn every_kind_accepts_the_same_names_as_kubernetes() {
         ("ipaddresses", &address),
         ("jobs", &job),
         ("namespaces", &label),
-        ("csidrivers", &csi_driver),
+        ("poddisruptionbudgets", &path_segment),
+        ("statefulsets", &label),
         ("services", &service),
     ]);
     let mut cluster = Cluster::new();
