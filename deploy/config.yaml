@@ -100,7 +100,8 @@ seeds:
 #pod-network: auto
 
 # Pod Security level for namespaces without the label pod-security.kubernetes.io/enforce: privileged (unrestricted),
-# baseline or restricted. The same on all nodes. Permission to create a privileged pod gives full control of the machine. A
+# warn (the same, with a warning about what baseline forbids), baseline or restricted.
+# The same on all nodes. Permission to create a privileged pod gives full control of the machine. A
 # pod that needs more than baseline is rejected, and the error shows the command that allows it in its namespace.
 #pod-security: baseline
 
@@ -135,6 +136,13 @@ seeds:
 
 # With `runtime: kagero`: OCI runtime to use instead of the built-in one.
 #oci-runtime: /usr/sbin/runc
+
+# With `runtime: kagero`: which pods get a user namespace, so that their root is not the machine's. `requested`: those with
+# `hostUsers: false`, as in Kubernetes. `auto`: also those without `hostUsers` that need nothing of the machine.
+#user-namespaces: requested
+
+# With `runtime: kagero`: keep containers' logs in /var/log/pods, where log shippers read them. If false, they are in `data-dir`.
+#pod-log-files: true
 
 # Upstream DNS servers for pods' queries for names outside the cluster, with a port if it is not 53. Default: those in the
 # host's /etc/resolv.conf, which is reread for each query.

@@ -8,7 +8,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::rc::Rc;
-use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -50,6 +49,9 @@ and saves the cluster's state. Containers keep running, and the next process ado
 Every option can also be set in the environment as KAGERO_<OPTION> (KAGERO_NODE_LABELS=zone=a)
 or in the YAML file of --config under its name (node-labels: {zone: a}).
 Flags override the environment, and the environment overrides the file.";
+
+/// The parent of `pods` and `containers`, in which log shippers look for logs.
+pub(super) const LOG_DIR: &str = "/var/log";
 
 /// Values of `--voter`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -109,8 +111,9 @@ pub struct RunArgs {
     #[command(flatten)]
     pub network: network::NetworkArgs,
     /// Pod Security level for namespaces without the label pod-security.kubernetes.io/enforce: privileged (unrestricted,
-    /// including full control of the node), baseline or restricted. All nodes need the same value
-    #[arg(long, env = "KAGERO_POD_SECURITY", value_name = "LEVEL", default_value = "baseline", value_parser = PodSecurity::from_str)]
+    /// including full control of the node), warn (the same, with a warning about what baseline forbids), baseline or
+    /// restricted. All nodes need the same value
+    #[arg(long, env = "KAGERO_POD_SECURITY", value_name = "LEVEL", default_value = "baseline", value_parser = PodSecurity::parse_default)]
     pub pod_security: PodSecurity,
     /// CPU reserved for the system and unavailable to pods, e.g. 500m or 1
     #[arg(long, env = "KAGERO_RESERVED_CPU", value_name = "QUANTITY", default_value = "0", value_parser = machine::parse_cpu_millis)]
@@ -130,6 +133,10 @@ pub struct RunArgs {
     /// [default: /var/lib/kagero/NAME]
     #[arg(long, env = "KAGERO_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
+    /// With --runtime kagero: keep containers' logs in /var/log/pods, where log shippers read them. If false, they are in
+    /// --data-dir
+    #[arg(long, env = "KAGERO_POD_LOG_FILES", value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
+    pub pod_log_files: bool,
     /// Containers and their images
     #[command(flatten)]
     pub containers: containers::ContainersArgs,
@@ -287,11 +294,9 @@ impl RunArgs {
                 .context("--run-dir")?,
             data_dir: directory_or_default(self.data_dir.as_ref(), real_env::DATA_DIR, name)
                 .context("--data-dir")?,
-            image_dir: self.containers.image_dir.clone(),
-            registry_mirrors: containers::mirrors_by_registry(&self.containers.registry_mirrors),
-            oci_runtime: self.containers.oci_runtime.clone(),
-            over_ipv6: false,
+            log_dir: self.pod_log_files.then(|| LOG_DIR.into()),
             reserved_memory_bytes: self.reserved_memory,
+            ..self.containers.runtime_options()
         })
     }
 

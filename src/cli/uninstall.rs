@@ -5,7 +5,6 @@
 
 pub(super) mod settings;
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::{ErrorKind, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -27,8 +26,8 @@ pub(super) const EXAMPLES: &str = "Examples:
   kagero uninstall                                                   asks, then removes everything
   kagero uninstall --yes                                             for scripts
 
-It stops the service, and removes the node's containers, images, volumes, network rules, configuration and secret, and this
-program or its Debian package. From directories that the configuration names, it removes only what the node created.
+It stops the service, and removes the node's containers, logs, images, volumes, network rules, configuration and secret,
+and this program or its Debian package. From directories that the configuration names, it removes only what the node created.
 Then `kubectl delete node NAME` makes the cluster forget the node.
 
 Exit codes: 0 nothing is left, 1 failed or declined, 2 bad usage.";
@@ -93,6 +92,10 @@ impl UninstallArgs {
                 print_stderr(format_args!("removed {path}"));
             }
         }
+        for name in ["pods", "containers"] {
+            // The logs ended with their containers. If a folder is not empty, another program uses it.
+            let _ = fs::remove_dir(Path::new(super::run::LOG_DIR).join(name));
+        }
         // Make systemd forget the removed unit. On a machine without systemd this call fails, which is fine.
         let _ = systemctl(&["daemon-reload"]);
         if is_package_installed {
@@ -146,13 +149,8 @@ fn local_nodes(configured_node: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> 
     names.sort();
     names.dedup();
     let default_nodes = names.into_iter().map(|name| RuntimeOptions {
-        run_dir: PathBuf::from(RUN_DIR).join(&name),
-        data_dir: PathBuf::from(DATA_DIR).join(name),
-        image_dir: real_env::IMAGE_DIR.into(),
-        registry_mirrors: BTreeMap::new(),
-        oci_runtime: None,
-        over_ipv6: false,
-        reserved_memory_bytes: 0,
+        data_dir: PathBuf::from(DATA_DIR).join(&name),
+        ..RuntimeOptions::in_directory(&PathBuf::from(RUN_DIR).join(name))
     });
     let differs_from_configured = |node: &RuntimeOptions| {
         configured_node.is_none_or(|configured| {

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, BufRead, Read, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -65,6 +65,14 @@ struct JsonEntry<'a> {
 }
 
 impl Format {
+    /// The file that has the entries before those of the file at `path`, if there is one.
+    fn rotated(self, path: &Path) -> Option<PathBuf> {
+        match self {
+            Self::Json => Some(path.with_extension("log.1")).filter(|rotated| rotated.exists()),
+            Self::Cri => kagero_containers::rotated_log(path),
+        }
+    }
+
     /// Reads an entry; `None` if it is damaged.
     fn parse(self, line: &[u8]) -> Option<Entry<'_>> {
         match self {
@@ -98,7 +106,7 @@ impl Format {
 /// A log that is being read.
 pub(super) struct Reader {
     format: Format,
-    /// The path of the current log file. After a rotation, the previous file has this path with the suffix `.1`.
+    /// The path of the current log file.
     path: PathBuf,
     /// The files to read, the oldest first. The last file was the current log file at the time when it was opened.
     files: VecDeque<File>,
@@ -117,7 +125,7 @@ impl Reader {
     /// Opens a log at the first line that the query requests. If the query has `tail_lines`, this reads the whole log
     /// to count the lines.
     pub(super) fn open(format: Format, path: PathBuf, query: &LogQuery) -> io::Result<Self> {
-        let mut files = open_all(&path)?;
+        let mut files = open_all(format, &path)?;
         if let Some(lines) = query.tail_lines {
             seek_tail(format, &mut files, lines)?;
         }
@@ -200,12 +208,15 @@ impl Reader {
     /// Opens the files that a rotation has created since the last file was opened. Returns whether there are such
     /// files.
     fn open_newer_files(&mut self) -> io::Result<bool> {
-        let mut files = open_all(&self.path)?;
         let inode = |file: &File| file.metadata().map(|meta| meta.ino());
         let last_inode = self.files.back().map(inode).transpose()?;
-        if files.back().map(inode).transpose()? == last_inode {
-            return Ok(false);
+        match std::fs::metadata(&self.path) {
+            Ok(current) if Some(current.ino()) == last_inode => return Ok(false),
+            // A rotation has renamed the file, and is about to create the next one.
+            Err(_) if self.format.rotated(&self.path).is_some() => return Ok(false),
+            _ => {}
         }
+        let mut files = open_all(self.format, &self.path)?;
         if files.front().map(inode).transpose()? == last_inode {
             files.pop_front();
         }
@@ -217,15 +228,13 @@ impl Reader {
 
 /// Opens the files of a log, the oldest first. Retries if the log is rotated meanwhile, so that no file is missed or
 /// opened twice.
-fn open_all(path: &PathBuf) -> io::Result<VecDeque<File>> {
-    let mut rotated_path = path.clone().into_os_string();
-    rotated_path.push(".1");
+fn open_all(format: Format, path: &Path) -> io::Result<VecDeque<File>> {
     loop {
         let current = File::open(path)?;
         let inode = current.metadata()?.ino();
-        let older = match File::open(&rotated_path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            opened => Some(opened?),
+        let older = match format.rotated(path).map(File::open) {
+            Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => None,
+            opened => opened.transpose()?,
         };
         // If the log was rotated between the two opens, `older` and `current` are the same file. Then start again.
         if std::fs::metadata(path).is_ok_and(|meta| meta.ino() == inode) {
@@ -319,7 +328,6 @@ pub(super) fn stream(
 mod tests {
     use std::fs;
     use std::io::Write;
-    use std::path::Path;
 
     use super::*;
 
@@ -398,6 +406,26 @@ mod tests {
         rotate(&path);
         append_entry(&path, "6\n");
         assert_eq!(read_to_end(&mut follower), "5\n6\n");
+    }
+
+    #[test]
+    fn a_follower_of_a_pods_log_waits_while_it_is_renamed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("0.log");
+        let write =
+            |text: &str| fs::write(&path, format!("2026-01-02T03:04:05Z stdout F {text}\n"));
+        write("1").unwrap();
+        let query = LogQuery {
+            follow: true,
+            ..LogQuery::default()
+        };
+        let open = || Reader::open(Format::Cri, path.clone(), &query).unwrap();
+        let mut follower = open();
+        fs::rename(&path, path.with_extension("log.20260102-030405")).unwrap();
+        assert_eq!(read_to_end(&mut follower), "1\n");
+        write("2").unwrap();
+        assert_eq!(read_to_end(&mut follower), "2\n");
+        assert_eq!(read_to_end(&mut open()), "1\n2\n");
     }
 
     #[test]

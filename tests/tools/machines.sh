@@ -123,7 +123,7 @@ set_up() {
   for n; do
     machine="$files/$n"
     if [[ ! -d "$machine" ]]; then
-      mkdir -p "$machine/disk"
+      mkdir -p "$machine"/{disk,var-log}
       cp -a "$images" "$machine/disk/images"
       tr -d - </proc/sys/kernel/random/uuid >"$machine/id"
     fi
@@ -140,6 +140,7 @@ first_process() {
   # A user namespace may mount /proc only if one mount of it has no part covered, as the boot id is below.
   mount -t proc proc /run/proc
   mount --bind "$machine/disk" /var/lib/kagero
+  mount --bind "$machine/var-log" /var/log
   mount --bind "$machine/boot" /proc/sys/kernel/random/boot_id
   [[ ! -f /etc/machine-id ]] || mount --bind "$machine/id" /etc/machine-id
   mount --make-rshared /

@@ -4,16 +4,16 @@
 //! final newline. With these tags, readers can reconstruct the exact output. The format is that of CRI and of the
 //! kubelet's `logs.go`.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use jiff::Timestamp;
 
+use crate::pod_log::{self, FILE_BYTES_MAX};
+
 /// The maximum length of the text in one entry, as in containerd.
 const ENTRY_TEXT_BYTES_MAX: usize = 16 << 10;
-/// At this size the log is renamed to `log.1`, replacing an older one. This is the kubelet's `containerLogMaxSize`.
-const FILE_BYTES_MAX: u64 = 10 << 20;
 
 /// Turns one of a container's outputs into log entries, and buffers the line that has not ended yet.
 #[derive(Debug, Default)]
@@ -84,17 +84,12 @@ pub(super) struct Log {
     lost_bytes: u64,
 }
 
-/// Returns the file and its current length.
-fn open_for_append(path: &Path) -> io::Result<(File, u64)> {
-    let file = OpenOptions::new().create(true).append(true).open(path)?;
-    let length = file.metadata()?.len();
-    Ok((file, length))
-}
-
 impl Log {
-    /// Opens a log for appending.
+    /// Opens a log for appending. If `path` is a link, the file that it names is written and rotated.
     pub(super) fn open(path: PathBuf) -> io::Result<Self> {
-        let (file, length) = open_for_append(&path)?;
+        let path = pod_log::take_over(path)?;
+        let file = pod_log::open_for_append(&path)?;
+        let length = file.metadata()?.len();
         Ok(Self {
             path,
             file,
@@ -127,27 +122,19 @@ impl Log {
             // the broken line.
             let _ = self.file.set_len(self.length);
         }
-        if self.length >= FILE_BYTES_MAX {
-            self.rotate();
-        }
-    }
-
-    /// Starts a new file. If that fails, the old file keeps growing.
-    fn rotate(&mut self) {
-        let rotated_path = self.path.with_extension("1");
-        if fs::rename(&self.path, &rotated_path).is_err() {
-            return;
-        }
-        match open_for_append(&self.path) {
-            Ok((file, length)) => (self.file, self.length) = (file, length),
-            // Rename the file back, because readers expect the current log under this name.
-            Err(_) => drop(fs::rename(&rotated_path, &self.path)),
+        // If the rotation fails, the old file keeps growing.
+        if self.length >= FILE_BYTES_MAX
+            && let Ok(file) = pod_log::rotate(&self.path, now)
+        {
+            (self.file, self.length) = (file, 0);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     /// Returns the log entries for these pieces of output, without the time and the output's name.
