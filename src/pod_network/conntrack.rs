@@ -72,6 +72,14 @@ impl Conntrack {
         )
     }
 
+    /// Deletes the UDP flows to this address and port that are not translated, so that a new rule applies to them.
+    pub fn delete_untranslated_udp_flows(&mut self, to: (IpAddr, u16)) -> Result<(), NetlinkError> {
+        let flows = self.udp_flows(IpFamily::of(to.0))?;
+        let is_untranslated =
+            |flow: &&Flow| flow.original_destination == to && flow.translated_destination == to;
+        self.delete(flows.iter().filter(is_untranslated))
+    }
+
     /// All UDP flows of a family.
     pub fn udp_flows(&mut self, family: IpFamily) -> Result<Vec<Flow>, Errno> {
         const PROTOCOL_NUMBER: u16 = 1;

@@ -8,6 +8,8 @@
 //!   set cloud          { type ipv4_addr }                                                         # pods that may use the metadata service
 //!   chain host_ports   { dnat to ip daddr . meta l4proto . th dport map @address_ports
 //!                        dnat to meta l4proto . th dport map @ports }
+//!   chain names_prerouting { type nat hook prerouting priority -110                               # before all nodes' host ports
+//!                        ip daddr GATEWAY udp dport 53 dnat to GATEWAY:10253; … }                 # the same in names_output
 //!   chain prerouting   { type nat hook prerouting priority dstnat; fib daddr type local jump host_ports }
 //!   chain output       { type nat hook output priority -100; fib daddr type local jump host_ports }
 //!   chain postrouting  { type nat hook postrouting priority srcnat
@@ -20,7 +22,7 @@
 //!                        # pods cannot reach the host's 127.0.0.1, and other machines cannot reach the pods' DNS server
 //!                        iifname "kg*" ip daddr 127.0.0.0/8 ct state != established,related drop
 //!                        ip daddr GATEWAY iifname != "kg*" iifname != "lo" ct state != established,related drop
-//!                        iifname "kg0" ip daddr GATEWAY th dport 53 drop; … }
+//!                        iifname "kg0" ip daddr GATEWAY th dport 10253 drop; … }
 //! }
 //! ```
 //!
@@ -45,8 +47,8 @@ use crate::host_port::{Binding, Protocol};
 use crate::netlink::NetlinkError;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, Verdict, both_addresses, compare_range, destination_is_local,
-    differs, dnat, equal, is_new_connection, lookup, lookup_absent, map, masquerade, meta, payload,
-    port_key, reject, source_is_forged, verdict,
+    differs, dnat, dnat_to, equal, is_new_connection, lookup, lookup_absent, map, masquerade, meta,
+    payload, port_key, reject, source_is_forged, verdict,
 };
 use crate::netlink::nftables::{
     Element, Field, Hook, HookPoint, Nftables, Transaction, Value, ValueType,
@@ -60,7 +62,10 @@ const METADATA_CLIENTS: &str = "cloud";
 const IPTABLES_TABLE: &str = "filter";
 const FORWARD: &str = "FORWARD";
 const RULE_COMMENT: &str = "kagero pods";
-const DNS_PORT: u16 = 53;
+pub const DNS_PORT: u16 = 53;
+/// The port at which a node's DNS server listens. Pods send their queries to port 53 of the gateway, and the node's table
+/// translates that. So port 53 of the machine is free for a pod, such as a DNS server for the local network.
+pub const DNS_SERVER_PORT: u16 = 10_253;
 
 /// A host port, together with the pod address and pod port to which it is forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -333,6 +338,16 @@ fn base_table(table: Transaction, range: Range) -> Transaction {
         .add_chain("output", hook("nat", HookPoint::Output, -100))
         .add_rule("output", &to_host_ports)
         .add_chain("postrouting", hook("nat", HookPoint::PostRouting, 100));
+    let dns_hooks = [
+        ("names_prerouting", HookPoint::PreRouting),
+        ("names_output", HookPoint::Output),
+    ];
+    let table = dns_hooks.into_iter().fold(table, |table, (chain, point)| {
+        // Each node of a machine forwards host ports at all addresses, the gateways of the others included.
+        let [udp, tcp] = to_dns_server(gateway);
+        let table = table.add_chain(chain, hook("nat", point, -110));
+        table.add_rule(chain, &udp).add_rule(chain, &tcp)
+    });
     let table = masquerade_rules(range)
         .iter()
         .fold(table, |table, rule| table.add_rule("postrouting", rule))
@@ -354,6 +369,21 @@ fn base_table(table: Transaction, range: Range) -> Transaction {
             .add_chain("sources", hook("filter", HookPoint::PreRouting, -300))
             .add_rule("sources", &drop_forged_source()),
     }
+}
+
+/// The rules that send the queries for port 53 of the gateway to [`DNS_SERVER_PORT`].
+fn to_dns_server(gateway: IpAddr) -> [Vec<Expression>; 2] {
+    [Protocol::Udp, Protocol::Tcp].map(|protocol| {
+        let is_query = [
+            payload(Part::Destination(IpFamily::of(gateway)), R0),
+            equal(R0, &octets(gateway)),
+            meta(Meta::Protocol, R0),
+            equal(R0, &[protocol.number()]),
+            payload(Part::DestinationPort, R0),
+            equal(R0, &DNS_PORT.to_be_bytes()),
+        ];
+        [&is_query[..], &dnat_to(gateway, DNS_SERVER_PORT, R0)].concat()
+    })
 }
 
 /// The masquerade rules: for packets from a pod to itself, from the host's 127.0.0.1 to pods, and from pods to the
@@ -490,7 +520,7 @@ fn drop_tunneled_dns(gateway: IpAddr, tunnel: &str) -> Vec<Expression> {
         payload(Part::Destination(IpFamily::of(gateway)), R0),
         equal(R0, &octets(gateway)),
         payload(Part::DestinationPort, R0),
-        equal(R0, &DNS_PORT.to_be_bytes()),
+        equal(R0, &DNS_SERVER_PORT.to_be_bytes()),
         verdict(&Verdict::Drop),
     ]
 }

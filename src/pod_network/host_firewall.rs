@@ -7,8 +7,8 @@
 //! table ip kagero_counters {
 //!   set nodes             { type ipv4_addr }
 //!   # The next two chains count DNS queries.
-//!   chain before_names    { type filter hook input priority -5;   iifname "kgp*" udp dport 53 counter }
-//!   chain after_names     { type filter hook input priority 1000; iifname "kgp*" udp dport 53 counter }
+//!   chain before_names    { type filter hook input priority -5;   iifname "kgp*" udp dport 10253 counter }
+//!   chain after_names     { type filter hook input priority 1000; iifname "kgp*" udp dport 10253 counter }
 //!   chain before_port_7443 { …; ip saddr @nodes udp dport 7443 counter }   # and so on
 //! }
 //! ```
@@ -19,7 +19,7 @@ use std::net::IpAddr;
 use crate::address::{IpFamily, Ranges};
 use crate::device_names::{DEVICE_PREFIX, POD_DEVICE_PREFIX};
 use crate::error::{KernelError, Step};
-use crate::firewall::{address_element, elements};
+use crate::firewall::{DNS_SERVER_PORT, address_element, elements};
 use crate::kernel;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, counter, differs, equal, lookup, meta, payload,
@@ -37,7 +37,6 @@ const POSITIONS: [(&str, i32); 2] = [("before", -5), ("after", 1_000)];
 /// The firewall is blamed only if at least this many packets are missing. A single packet may just be on its way from the
 /// first counter to the second.
 const MISSING_PACKETS_MIN: u64 = 2;
-const DNS_PORT: u16 = 53;
 const R0: Register = Register(0);
 
 /// Packets that a firewall must let pass.
@@ -69,7 +68,7 @@ impl Traffic {
                 let from_pod = [meta(Meta::InputDevice, R0), equal(R0, device)];
                 (
                     HookPoint::Input,
-                    [&to_udp_port(DNS_PORT)[..], &from_pod].concat(),
+                    [&to_udp_port(DNS_SERVER_PORT)[..], &from_pod].concat(),
                 )
             }
             Self::Tunnel(port) => {

@@ -64,6 +64,7 @@ pub use dns::{
     ZoneError, resolv_conf,
 };
 pub use error::{AttachError, KernelError, OpenError, PublishError};
+pub use firewall::DNS_SERVER_PORT;
 pub use host_firewall::HostFirewall;
 pub use host_port::{Binding, HostPort, Protocol, is_port_taken};
 pub use network::PodNetwork;

@@ -17,7 +17,7 @@ use crate::device_names::{VXLAN_DEVICE, WIREGUARD_DEVICE};
 use crate::error::{
     AttachError, KernelError, NODE_NAME_BYTES_MAX, OpenError, POD_ID_BYTES_MAX, PublishError, Step,
 };
-use crate::firewall::{Firewall, Forwarding};
+use crate::firewall::{DNS_PORT, Firewall, Forwarding};
 use crate::host_port::{Binding, HostPort, Protocol, ReservedPort, reserve_port};
 use crate::kernel::errno;
 use crate::links::{LOOPBACK_INDEX, Link, Links};
@@ -116,7 +116,7 @@ impl PodNetwork {
             .families()
             .for_each(legacy_iptables::add_accept_rules);
         let generation = firewall.generation().step("read nftables")?;
-        let state = State {
+        let mut state = State {
             ranges,
             links,
             firewall,
@@ -127,6 +127,7 @@ impl PodNetwork {
             forwardings: forwardings.into_iter().map(reserve_again).collect(),
             generation,
         };
+        state.redirect_dns_clients()?;
         Ok(Self {
             wiring,
             state: Mutex::new(state),
@@ -469,7 +470,16 @@ impl State {
         self.firewall
             .load(&pods, &metadata_clients, &forwardings)
             .step("write nftables")?;
+        self.redirect_dns_clients()?;
         Ok(true)
+    }
+
+    /// Ends the DNS flows that began without the table's rule for port 53, as under an older release. A client that
+    /// keeps its socket would otherwise never reach the server.
+    fn redirect_dns_clients(&mut self) -> Result<(), KernelError> {
+        let server = (gateway(self.ranges.first()), DNS_PORT);
+        let deleted = self.conntrack.delete_untranslated_udp_flows(server);
+        deleted.step("end the flows to port 53")
     }
 
     /// Removes the devices, rules and addresses of these pods. Unknown pods are ignored.

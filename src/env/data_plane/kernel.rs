@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use kagero_pod_network::{
-    Backends, Binding, DnsPort, DnsRecords, DnsServer, DnsService, HostFirewall, IpFamily,
-    KernelError, NodeRoutes, Policies, Protocol, Ranges, RouteOptions, ServiceName, Services,
-    Upstream,
+    Backends, Binding, DNS_SERVER_PORT, DnsPort, DnsRecords, DnsServer, DnsService, HostFirewall,
+    IpFamily, KernelError, NodeRoutes, Policies, Protocol, Ranges, RouteOptions, ServiceName,
+    Services, Upstream,
 };
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -212,7 +212,7 @@ fn with_dns_binding(wanted: &ServiceChanges, services: Ranges, gateway: Gateway)
             port: DNS_PORT,
         };
         all.entry(binding).or_insert_with(|| Backends {
-            endpoints: [(gateway.address, DNS_PORT)].into(),
+            endpoints: [(gateway.address, DNS_SERVER_PORT)].into(),
             sticky: false,
         });
     }
@@ -267,7 +267,7 @@ impl DnsTask {
                 let Some(gateway) = gateway else {
                     return std::future::pending().await;
                 };
-                let address = SocketAddr::from((gateway.address, DNS_PORT));
+                let address = SocketAddr::from((gateway.address, DNS_SERVER_PORT));
                 let server =
                     DnsServer::bind(address, self.records.clone(), self.upstream.clone()).await;
                 let problem = server

@@ -57,7 +57,7 @@ fn hint(error: &io::Error) -> &'static str {
             " (ports below 1024 need root, or the capability CAP_NET_BIND_SERVICE)"
         }
         io::ErrorKind::AddrInUse => {
-            " (another DNS server of this machine listens there, perhaps on all addresses)"
+            " (another program of this machine listens there, perhaps on all addresses)"
         }
         io::ErrorKind::AddrNotAvailable => {
             " (`PodNetwork::open` gives the machine its gateway's address)"
@@ -83,7 +83,8 @@ struct Resolver {
 }
 
 impl DnsServer {
-    /// Listens by UDP and TCP, usually at port 53 of [`PodNetwork::gateway`](crate::PodNetwork::gateway).
+    /// Listens by UDP and TCP, usually at [`DNS_SERVER_PORT`](crate::DNS_SERVER_PORT) of
+    /// [`PodNetwork::gateway`](crate::PodNetwork::gateway).
     ///
     /// `records` may be changed at any time. The server holds the lock only while it looks up one query.
     pub async fn bind(

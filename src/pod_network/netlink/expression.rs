@@ -304,6 +304,24 @@ pub fn dnat(family: IpFamily, address: Register) -> Expression {
     )
 }
 
+/// Translates the destination to this address and port.
+pub fn dnat_to(address: IpAddr, port: u16, scratch: Register) -> [Expression; 3] {
+    let family = IpFamily::of(address);
+    [
+        constant(&octets(address), scratch),
+        constant(&port.to_be_bytes(), scratch.after_address(family)),
+        dnat(family, scratch),
+    ]
+}
+
+/// Loads these bytes.
+fn constant(bytes: &[u8], to: Register) -> Expression {
+    let data = Attributes::new()
+        .big_endian(1, to.number())
+        .nested(2, &Attributes::new().bytes(1, bytes));
+    Expression::new("immediate", &data)
+}
+
 /// Translates the source address to itself, so that later chains cannot masquerade the connection.
 pub fn keep_source(family: IpFamily, scratch: Register) -> [Expression; 2] {
     const SOURCE: u32 = 0;
@@ -326,10 +344,7 @@ pub fn clamp_mss(family: IpFamily, mtu: u32, scratch: Register) -> [Expression; 
         IpFamily::V4 => 40,
         IpFamily::V6 => 60,
     };
-    let size = Attributes::new().bytes(1, &((mtu - header_bytes) as u16).to_be_bytes());
-    let load = Attributes::new()
-        .big_endian(1, scratch.number())
-        .nested(2, &size);
+    let size = ((mtu - header_bytes) as u16).to_be_bytes();
     // Attribute 3 is the offset of the value within the TCP option, and attribute 4 is the value's length.
     let option = Attributes::new()
         .bytes(2, &[MSS])
@@ -338,10 +353,7 @@ pub fn clamp_mss(family: IpFamily, mtu: u32, scratch: Register) -> [Expression; 
     let write = option
         .big_endian(6, TCP_OPTION)
         .big_endian(7, scratch.number());
-    [
-        Expression::new("immediate", &load),
-        Expression::new("exthdr", &write),
-    ]
+    [constant(&size, scratch), Expression::new("exthdr", &write)]
 }
 
 /// Translates the source address to the address of the outgoing device.

@@ -18,8 +18,8 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use super::lab::Machine;
 use crate::namespace::Namespace;
 use crate::{
-    Backends, Binding, DnsEndpoint, DnsRecords, DnsServer, DnsService, PodNetwork, Protocol,
-    ServiceName, Services, Upstream, resolv_conf,
+    Backends, Binding, DNS_SERVER_PORT, DnsEndpoint, DnsRecords, DnsServer, DnsService, HostPort,
+    PodNetwork, Protocol, ServiceName, Services, Upstream, resolv_conf,
 };
 
 const ZONE: &str = "cluster.local";
@@ -47,7 +47,7 @@ impl Node {
             .collect();
         start_dns_server(
             &node,
-            (network.gateway(), 53).into(),
+            (network.gateway(), DNS_SERVER_PORT).into(),
             records.clone(),
             Upstream::Servers(upstream),
         );
@@ -255,7 +255,7 @@ fn the_kube_dns_service_reaches_the_dns_server_of_the_same_node() {
         .run(|| Services::open("10.43.0.0/16".parse().unwrap(), gateway))
         .unwrap();
     let backends = Backends {
-        endpoints: [(gateway, 53)].into(),
+        endpoints: [(gateway, DNS_SERVER_PORT)].into(),
         sticky: false,
     };
     let kube_dns = |protocol| Binding {
@@ -277,6 +277,65 @@ fn the_kube_dns_service_reaches_the_dns_server_of_the_same_node() {
             1
         );
     }
+}
+
+#[test]
+fn port_53_of_the_machine_is_free_for_pods() {
+    let node = Node::new(&[]);
+    node.set_service("web", cluster_ip([10, 43, 0, 20]));
+    let query = new_query("web.default.svc.cluster.local.", RecordType::A);
+    let assert_cluster_names_resolve = || {
+        for client in [&node.pod, &node.machine] {
+            for ask in [query_by_udp, query_by_tcp] {
+                assert_eq!(ask(client, "10.42.1.1:53", &query).answers.len(), 1);
+            }
+        }
+    };
+    // A pod in the host's network.
+    let sockets = node.machine.run(|| {
+        let tcp = std::net::TcpListener::bind("0.0.0.0:53").unwrap();
+        (UdpSocket::bind("0.0.0.0:53").unwrap(), tcp)
+    });
+    assert_cluster_names_resolve();
+    drop(sockets);
+
+    // A pod with host ports, on another node of the same machine.
+    let (other_node, blocker) = (
+        node.machine.open_network("10.42.2.0/24", "b"),
+        Machine::new(),
+    );
+    other_node.attach(&blocker.path(), "blocker", None).unwrap();
+    blocker.serve("0.0.0.0:53", "blocker");
+    let ports = [Protocol::Udp, Protocol::Tcp].map(|protocol| HostPort {
+        host: Binding {
+            address: None,
+            protocol,
+            port: 53,
+        },
+        pod_port: 53,
+    });
+    other_node.publish("blocker", &ports).unwrap();
+    let answer = node.outside.ask("198.51.100.1:53").unwrap();
+    assert_eq!(answer, "blocker saw 198.51.100.2");
+    assert_cluster_names_resolve();
+}
+
+/// An older release listened at port 53 itself.
+#[test]
+fn a_client_that_keeps_its_socket_finds_the_server_after_an_upgrade() {
+    let node = Node::new(&[]);
+    node.machine
+        .sh("nft flush chain ip kagero-a names_prerouting");
+    let old_server = node.machine.listen_udp("10.42.1.1:53");
+    let socket = node.pod.udp_to("10.42.1.1:53");
+    socket.send(b"?").unwrap();
+    old_server.recv_from(&mut [0]).unwrap();
+    drop((old_server, node.network));
+
+    let _network = node.machine.open_network("10.42.1.0/24", "a");
+    let query = new_query("web.default.svc.cluster.local.", RecordType::A);
+    socket.send(&query.to_vec().unwrap()).unwrap();
+    socket.recv(&mut [0; 512]).unwrap();
 }
 
 /// The host's `resolv.conf` changes when a laptop joins another network, or when a server's network comes up late.

@@ -110,10 +110,10 @@ fn a_pod_cannot_forge_its_address_or_reach_the_metadata_service() {
     let device = spoofer.sh("ip -o link show eth0");
     let link_local = format!("[fe80::77%{}]:0", device.split(':').next().unwrap());
     for (machine, server) in [
-        (&other, "[fd42:0:0:1::3]:53"),
-        (&node, "[fd42:0:0:1::1]:53"),
+        (&other, "[fd42:0:0:1::3]:99"),
+        (&node, "[fd42:0:0:1::1]:99"),
     ] {
-        let listener = machine.listen_udp("[::]:53");
+        let listener = machine.listen_udp("[::]:99");
         for source in ["[fd42:0:0:1::77]:0", &link_local, "[fd42:0:0:1::2]:0"] {
             spoofer.udp_from(source, server).send(b"?").unwrap();
         }

@@ -95,7 +95,7 @@ fn pods_of_two_machines_reach_each_other() {
 #[test]
 fn pods_of_other_machines_cannot_reach_a_nodes_dns_server() {
     let (one, two) = Node::pair();
-    two.machine.serve("10.42.2.1:53", "dns");
+    two.machine.serve("10.42.2.1:10253", "dns");
     two.machine.serve("10.42.2.1:6443", "api");
     assert!(two.pod.ask("10.42.2.1:53").is_ok());
     assert!(one.pod.ask("10.42.2.1:6443").is_ok());

@@ -291,7 +291,7 @@ fn a_pod_that_has_an_eth0_already_is_refused_and_left_alone() {
 fn other_machines_do_not_reach_the_nodes_dns_server() {
     let (node, outside) = Machine::node_and_outside();
     let network = node.open_network("10.42.1.0/24", "a");
-    node.serve(&format!("{}:53", network.gateway()), "dns");
+    node.serve(&format!("{}:10253", network.gateway()), "dns");
     assert_eq!(node.ask("10.42.1.1:53").unwrap(), "dns saw 10.42.1.1");
     outside.sh("ip route add 10.42.1.0/24 via 198.51.100.1");
     assert!(outside.times_out("10.42.1.1:53"));

@@ -49,6 +49,18 @@ const TABLE: &str = r#"table ip kagero-a {
 		ip saddr 10.42.1.0/24 oifname != "kg*" masquerade fully-random
 	}
 
+	chain names_prerouting {
+		type nat hook prerouting priority dstnat - 10; policy accept;
+		ip daddr 10.42.1.1 udp dport 53 dnat to 10.42.1.1:10253
+		ip daddr 10.42.1.1 tcp dport 53 dnat to 10.42.1.1:10253
+	}
+
+	chain names_output {
+		type nat hook output priority -110; policy accept;
+		ip daddr 10.42.1.1 udp dport 53 dnat to 10.42.1.1:10253
+		ip daddr 10.42.1.1 tcp dport 53 dnat to 10.42.1.1:10253
+	}
+
 	chain forward {
 		type filter hook forward priority filter; policy accept;
 		iifname "kg*" ip daddr 169.254.169.254 th dport != 53 ip saddr != @cloud ct state ! established,related drop
@@ -59,8 +71,8 @@ const TABLE: &str = r#"table ip kagero-a {
 		type filter hook input priority filter; policy accept;
 		iifname "kg*" ip daddr 127.0.0.0/8 ct state ! established,related drop
 		ip daddr 10.42.1.1 iifname != "kg*" iifname != "lo" ct state ! established,related drop
-		iifname "kg0" ip daddr 10.42.1.1 th dport 53 drop
-		iifname "kg1" ip daddr 10.42.1.1 th dport 53 drop
+		iifname "kg0" ip daddr 10.42.1.1 th dport 10253 drop
+		iifname "kg1" ip daddr 10.42.1.1 th dport 10253 drop
 		iifname "kg*" ip saddr 127.0.0.0/8 drop
 	}
 }
