@@ -3,6 +3,7 @@
 
 pub mod bucket;
 mod cgroup_usage;
+mod counters;
 pub mod docker;
 mod freeze;
 mod image_user;

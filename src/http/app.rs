@@ -9,6 +9,7 @@ use actix_web::middleware::{Next, NormalizePath, TrailingSlash, from_fn};
 use actix_web::{
     App, Error, FromRequest, Handler, HttpMessage, HttpRequest, HttpResponse, Responder, web,
 };
+use kagero_actors::protocol::streams::NodeReport;
 use kagero_resource::Status;
 
 use super::context::Context;
@@ -17,9 +18,9 @@ use crate::auth::identity::Identity;
 use crate::auth::{access_control, audit, tokens};
 use crate::catalog::{discovery, openapi};
 use crate::limits::flow;
-use crate::objects::resources;
+use crate::objects::{paths, resources};
 use crate::operations::metrics::RequestLabels;
-use crate::operations::{backups, eviction, health, recovery};
+use crate::operations::{backups, eviction, health, node_reports, recovery};
 use crate::request::route::OriginalUri;
 use crate::response::answer;
 
@@ -84,13 +85,17 @@ async fn decode_path<B: MessageBody>(
 }
 
 fn routes(config: &mut web::ServiceConfig) {
+    for report in NodeReport::ALL {
+        config.service(route_get(report.path(), node_reports::at_node_port));
+    }
     config
         .service(route_get("/version", discovery::version))
         // Load balancers and monitors may send HEAD requests.
         .service(route_get("/healthz", health::live).route(web::head().to(health::live)))
         .service(route_get("/livez", health::live).route(web::head().to(health::live)))
         .service(route_get("/readyz", health::ready).route(web::head().to(health::ready)))
-        .service(route_get("/metrics", health::metrics))
+        .service(route_get("/{probe:healthz|livez|readyz}/{check}", paths::single_check))
+        .service(route_get("/", paths::index))
         .service(route_get("/kagero/v1/status", health::cluster_status))
         .service(
             web::resource("/kagero/v1/recovery")

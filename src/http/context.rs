@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use actix::{Message, Recipient};
 use kagero_actors::protocol::messages::{Consistency, GetView, Submit, Subscription, Watch};
+use kagero_actors::protocol::streams::NodeReport;
 use kagero_env::fair_semaphore::{FairPermit, FairSemaphore};
 use kagero_env::turns::Turns;
 use kagero_resource::bound_objects::BoundMetadataCache;
@@ -25,6 +26,7 @@ use crate::limits::flow::{Flow, FlowControl, Seat};
 use crate::objects::continuation::ViewCache;
 use crate::objects::convert::ConversionPermits;
 use crate::operations::metrics::{Metrics, register_flow_rejections};
+use crate::operations::node_reports::LocalNode;
 use crate::response::failure;
 use crate::transport::connections::Connections;
 
@@ -68,8 +70,10 @@ pub(crate) struct Context {
     pub(crate) extension_discovery: ExtensionDiscoveryCache,
     /// Held by the one request that works with a copy of all APIServices.
     pub(crate) all_extensions_lock: tokio::sync::Mutex<()>,
-    /// Allows one request at a time to render `/metrics`.
-    pub(crate) scrape_permits: FairSemaphore,
+    /// Allows one request at a time for each report of this node, such as `/metrics`.
+    pub(crate) report_permits: [FairSemaphore; NodeReport::ALL.len()],
+    /// This node; `None` if the API runs without one.
+    pub(crate) local_node: Option<LocalNode>,
     /// The cached RBAC policy and flow control configuration.
     pub(crate) policy_cache: PolicyCache,
     /// The cached metadata of large objects, such as pods, that ServiceAccount tokens are bound to.
@@ -88,7 +92,8 @@ impl Context {
             turns: Turns::new(state.clock.clone()),
             state,
             list_views: ViewCache::default(),
-            scrape_permits: FairSemaphore::new(1),
+            report_permits: NodeReport::ALL.map(|_| FairSemaphore::new(1)),
+            local_node: None,
             bodies: Bodies::new(shortage.clone()),
             large_body_permits: FairSemaphore::new(LARGE_BODIES_MAX),
             delete_collection_permits: FairSemaphore::new(1),

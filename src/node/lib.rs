@@ -37,6 +37,7 @@ use kagero_actors::raft::peer::RaftPeer;
 use kagero_actors::recovery::{Dependencies, RecoveryCoordinator};
 use kagero_actors::server;
 use kagero_actors::worker::agent::{LeaseStore, NodeAgent, TokenIssuer};
+use kagero_actors::worker::node_report::Reporter;
 use kagero_actors::worker::session::assigning::IsDrained;
 use kagero_actors::worker::session::{LeaderSession, TerminationNotice};
 use kagero_agent::NodeInfo;
@@ -336,7 +337,8 @@ async fn start_parts(
     let metrics_registry = Registry::new();
     env.machine.register(&metrics_registry)?;
     env.machine.measure_event_loop_lag(&metrics_registry)?;
-    let actors = NodeActors::start(&env, &options, (id, &contact), disk, &metrics_registry)?;
+    let metrics = (&metrics_registry, api_address.port());
+    let actors = NodeActors::start(&env, &options, (id, &contact), disk, metrics)?;
     let cluster_for_proxy = if options.may_vote {
         readiness::cluster_once_settled(
             actors.cluster_id.clone(),
@@ -363,6 +365,10 @@ async fn start_parts(
     background::start_pod_network(&actors, &env, &options, id);
     let mut http_state = actors.http_state(&env, &options, metrics_registry.clone(), api_address);
     http_state.backups = backups;
+    let local_node = http::LocalNode {
+        name: options.name.clone(),
+        agent: actors.agent.clone().recipient(),
+    };
     actors.serve_ingresses(&env, options, id, &metrics_registry)?;
     let readiness = http_state.readiness.clone();
     let proxy = ApiProxy::new(
@@ -372,9 +378,10 @@ async fn start_parts(
         cluster_for_proxy,
         actors.joiner.clone(),
     );
-    kagero_env::task::spawn(http::serve(
+    kagero_env::task::spawn(http::serve_on_node(
         env.network.with_client_handshake(Box::new(proxy)),
         http_state,
+        Some(local_node),
     ));
     Ok(Node {
         peer_address,
@@ -429,6 +436,7 @@ struct NodeActors {
 fn start_agent(
     env: &Env,
     info: NodeInfo,
+    reporter: Reporter,
     boot_id: String,
     id: PeerId,
     (joiner, rpc_client): (Addr<Joiner>, Addr<RpcClient>),
@@ -445,6 +453,7 @@ fn start_agent(
         let node_agent = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
         let node_agent = node_agent.with_leases(leases).with_workers(&env.workers);
         let node_agent = node_agent.with_machine(env.machine.clone());
+        let node_agent = node_agent.with_reporter(reporter);
         let node_agent = node_agent.with_cloud(env.cloud.clone());
         let node_agent = node_agent.with_policy_wait(env.data_plane.clone());
         let pod_events = ctx.address().recipient();
@@ -496,7 +505,7 @@ impl NodeActors {
         options: &Options,
         (id, contact): (PeerId, &Contact),
         disk: Option<Disk>,
-        metrics: &Registry,
+        (metrics, api_port): (&Registry, u16),
     ) -> Result<Self, StartError> {
         let rpc_client = RpcClient::new(env.network.clone()).start();
         let Consensus {
@@ -546,7 +555,8 @@ impl NodeActors {
         let partial_view = background::start_follower(env, &joiner, &cluster_view, &cluster_id);
         let clients = (joiner.clone(), rpc_client.clone());
         let views = (cluster_view.clone(), partial_view.clone());
-        let (leader_session, agent) = start_agent(env, info, boot_id, id, clients, views);
+        let reporter = Reporter::new(env, api_port, metrics.clone());
+        let (leader_session, agent) = start_agent(env, info, reporter, boot_id, id, clients, views);
         let recovery_coordinator = RecoveryCoordinator::new(Dependencies {
             id,
             contact: contact.clone(),

@@ -6,6 +6,7 @@ pub mod extension;
 pub mod leader_client;
 pub mod leader_only;
 pub mod logs;
+pub mod nodes;
 pub mod ports;
 pub mod proxy;
 mod status;

@@ -53,6 +53,7 @@ pub(super) fn node_status(
         "allocatable": resources,
         "addresses": addresses.chain([host_name]).chain(replace_directive).collect::<Vec<_>>(),
         "conditions": conditions,
+        "daemonEndpoints": { "kubeletEndpoint": { "Port": description.report_port } },
         "nodeInfo": {
             "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
             "bootID": machine.boot_id,

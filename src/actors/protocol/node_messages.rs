@@ -217,6 +217,9 @@ pub struct NodeDescription {
     /// The node's wall clock, in milliseconds since 1970; `None` from versions that do not report it.
     #[serde(default)]
     pub wall_ms: Option<i64>,
+    /// The port at which clients get the node's reports; 0 from versions that serve none.
+    #[serde(default)]
+    pub report_port: u16,
 }
 
 /// Stream the log of a container on this node.

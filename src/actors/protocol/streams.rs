@@ -56,6 +56,42 @@ pub enum StreamTarget {
     },
     /// A TCP port.
     Port(u16),
+    /// A report about the whole node; the pod's fields are empty. Older versions do not know this target, and their Nodes
+    /// have no port in `status.daemonEndpoints`.
+    Node(NodeReport),
+}
+
+/// A text that the kubelet serves to monitoring programs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeReport {
+    /// The metrics of the node's process, the numbers of its pods, and the space in their volumes.
+    Metrics,
+    /// All metrics of containers.
+    Cadvisor,
+    /// The CPU and memory of containers, for metrics-server.
+    Resource,
+    /// The node, its pods and their volumes, in JSON.
+    Summary,
+}
+
+impl NodeReport {
+    /// All reports, in the order of their numbers.
+    pub const ALL: [Self; 4] = [Self::Metrics, Self::Cadvisor, Self::Resource, Self::Summary];
+
+    /// The path at which the report is served.
+    pub const fn path(self) -> &'static str {
+        match self {
+            Self::Metrics => "/metrics",
+            Self::Cadvisor => "/metrics/cadvisor",
+            Self::Resource => "/metrics/resource",
+            Self::Summary => "/stats/summary",
+        }
+    }
+
+    /// The report that is served at this path.
+    pub fn at(path: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|report| report.path() == path)
+    }
 }
 
 /// Frames from the client's side.

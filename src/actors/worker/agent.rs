@@ -23,6 +23,7 @@ use rand::Rng;
 use serde_json::json;
 use tracing::{debug, error, info, warn};
 
+use super::node_report::Reporter;
 use super::operations::{begin_before, is_slow, perform_with_timeout};
 use crate::periodic::every;
 use crate::protocol::lease::LEASE_CHECK_INTERVAL_MS;
@@ -136,6 +137,8 @@ pub struct NodeAgent {
     events: Option<Recipient<WritePodEvents>>,
     /// The machine that the agent runs on; `None` in tests.
     machine: Option<Rc<dyn Machine>>,
+    /// Computes the node's metrics; `None` in tests.
+    reporter: Option<Rc<Reporter>>,
     queue: FairQueue,
     slow_queue: SlowQueue,
     /// Makes operations take turns with other tasks. Hundreds of pulls may begin together, and each parses its pull
@@ -182,6 +185,7 @@ impl NodeAgent {
             reports,
             events: None,
             machine: None,
+            reporter: None,
             queue: FairQueue::default(),
             slow_queue: SlowQueue::default(),
             running_count: 0,
@@ -220,6 +224,13 @@ impl NodeAgent {
     pub fn with_machine(self, machine: Rc<dyn Machine>) -> Self {
         let machine = Some(machine);
         Self { machine, ..self }
+    }
+
+    /// Makes the agent serve the node's metrics.
+    #[must_use]
+    pub fn with_reporter(self, reporter: Reporter) -> Self {
+        let reporter = Some(Rc::new(reporter));
+        Self { reporter, ..self }
     }
 
     /// Lets the agent pull from this cloud's registries, with the machine's cloud identity.

@@ -6,6 +6,7 @@ mod checks;
 pub mod current_leader;
 pub mod folders;
 pub mod moves;
+pub mod node_report;
 mod operations;
 pub mod renewal;
 pub mod routes;

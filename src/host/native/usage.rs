@@ -5,10 +5,13 @@ use std::io;
 
 use kagero_agent::{PodUsage, Usage};
 use kagero_containers::State;
+use kagero_env::runtime::ListError;
+use kagero_env::runtime::stats::{ContainerStats, Stats};
 use kagero_env::trees;
 
 use super::Inner;
 use super::labels::Identity;
+use crate::counters;
 
 impl Inner {
     /// The bytes that each container has written, including its log, by pod UID and container name. Only the pods in
@@ -31,6 +34,28 @@ impl Inner {
             }
         }
         pods
+    }
+
+    pub(super) fn stats(&self) -> Result<Stats, ListError> {
+        let containers = self.containers.list();
+        let containers = containers.map_err(|error| ListError::Unavailable(error.to_string()))?;
+        let measured = containers.into_iter().filter_map(|info| {
+            let State::Running { pid, started_at } = info.state else {
+                return None;
+            };
+            let identity = Identity::parse(&info.labels)?;
+            let details = identity.container?;
+            Some(ContainerStats {
+                counters: counters::read(&self.containers.cgroup_path(&info.id), Some(pid))?,
+                pod: identity.pod,
+                name: details.name,
+                id: info.id,
+                sandbox_id: details.sandbox_id,
+                image: details.image,
+                started_at,
+            })
+        });
+        Ok(counters::with_machine(measured.collect()))
     }
 
     pub(super) fn usage(&self) -> io::Result<Vec<PodUsage>> {

@@ -1,8 +1,8 @@
 //! [`admit`]: authenticates the sender of each request, and refuses the request if RBAC does not allow it.
 //!
 //! Non-resource paths are checked here, before their handlers run. Requests below `/api/` and `/apis/` are checked in
-//! `resources.rs` after they are parsed, so that the check matches what the handler will do. Kagero's own components
-//! write through actors and are never checked here.
+//! `resources.rs` after they are parsed, so that the check matches what the handler will do. So are a node's reports,
+//! in `node_reports.rs`. Kagero's own components write through actors and are never checked here.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -24,6 +24,7 @@ use kagero_resource::{ObjectKey, Status};
 use super::identity::{self, Identity};
 use crate::context::Context;
 use crate::limits::flow::Flow;
+use crate::operations::node_reports;
 use crate::request::call::{Call, Verb};
 use crate::request::route::ResourcePath;
 use crate::request::selection;
@@ -198,7 +199,10 @@ async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identit
         let impersonator = std::mem::replace(&mut identity.user, user);
         identity.impersonator = Some(Box::new(impersonator));
     }
-    if !path.starts_with("/api/") && !path.starts_with("/apis/") {
+    let is_checked_by_handler = path.starts_with("/api/")
+        || path.starts_with("/apis/")
+        || node_reports::is_report(request.method(), path);
+    if !is_checked_by_handler {
         context
             .authorize_path(&identity, request.request(), path)
             .await?;

@@ -6,6 +6,7 @@ use actix_web::http::header::USER_AGENT;
 use actix_web::{HttpResponse, web};
 use kagero_actors::protocol::former_names::for_client;
 use kagero_actors::protocol::messages::DescribeCluster;
+use kagero_actors::protocol::streams::NodeReport;
 use kagero_env::pace::Pace;
 use kagero_resource::Status;
 use prometheus::TextEncoder;
@@ -53,10 +54,12 @@ fn report(request: &actix_web::HttpRequest, checks: &[(&str, Result<(), String>)
     answer::text(format!("{lines}{path} check passed\n"))
 }
 
-/// `/metrics`: the metrics in Prometheus' text format. Scrapes run one at a time, with pauses, so thousands of them
-/// delay each other but not the node's other clients.
-pub(crate) async fn metrics(context: web::Data<Context>) -> HttpResponse {
-    let _permit = context.scrape_permits.acquire().await;
+/// `/metrics` without the kubelet's series, for a client that has not called a Node's address. Scrapes run one at a
+/// time, with pauses, so thousands of them delay each other but not the node's other clients.
+pub(crate) async fn metrics(context: &Context) -> HttpResponse {
+    let _permit = context.report_permits[NodeReport::Metrics as usize]
+        .acquire()
+        .await;
     let mut pace = Pace::pausing_after(SLOW_SCRAPE_MIN);
     let text = TextEncoder::new().encode_to_string(&context.state.registry.gather());
     pace.pause_if_due().await;

@@ -2,7 +2,7 @@
 //! proxy` can show the web pages of a cluster without an Ingress.
 //!
 //! NAME may also have the form `https:NAME:PORT`, where PORT is the name or the number of a port. WebSockets are not
-//! supported. A Service's endpoints must be pods.
+//! supported. A Service's endpoints must be pods. `nodes/NAME/proxy` is passed to `node_reports.rs`.
 
 mod links;
 mod server;
@@ -31,6 +31,7 @@ use self::server::Server;
 use crate::context::ask;
 use crate::limits::budget::{CompleteBody, MemoryBudget};
 use crate::operations::metrics::RequestLabels;
+use crate::operations::node_reports;
 use crate::request::call::Call;
 use crate::response::answer;
 
@@ -103,6 +104,9 @@ pub(crate) async fn forward(
     uri: &Uri,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
+    if call.path.kind.info().plural == "nodes" {
+        return node_reports::through_proxy(call, method, uri.path()).await;
+    }
     let target = SplitUri::of(uri);
     if target.rest.is_none() && [Method::GET, Method::HEAD].contains(method) {
         // Without a slash at the end, the page's relative links would lead to the wrong place.

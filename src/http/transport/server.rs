@@ -34,6 +34,7 @@ use super::connections::{ConnectionSlot, Connections};
 use crate::app::app_with_context;
 use crate::context::Context;
 use crate::limits::budget::HeadBudget;
+use crate::operations::node_reports::LocalNode;
 use crate::state::State;
 use crate::streams::upgrade::Upgrade;
 
@@ -68,11 +69,22 @@ pub fn connections_max(open_files: Option<u64>) -> usize {
 }
 
 /// Serves the API until dropped. Must run inside a `LocalSet` (any actix system, or a simulated host).
-pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
+pub async fn serve(listener: Box<dyn Listener>, state: State) {
+    serve_on_node(listener, state, None).await;
+}
+
+/// Like [`serve`]. The API gets the reports of `local_node`, such as its metrics, without a connection.
+pub async fn serve_on_node(
+    mut listener: Box<dyn Listener>,
+    state: State,
+    local_node: Option<LocalNode>,
+) {
     let connections =
         Connections::new(state.connections_max).with_shortage(state.memory_shortage.clone());
     let unauthenticated_limiter = ConnectionLimiter::new(UNAUTHENTICATED_MAX);
-    let context = web::Data::new(Context::new(state));
+    let mut context = Context::new(state);
+    context.local_node = local_node;
+    let context = web::Data::new(context);
     let factory = map_config(app_with_context(context.clone()), |()| AppConfig::default());
     let Ok(application) = factory.new_service(()).await else {
         unreachable!("the application has no part that can fail to start");

@@ -11,6 +11,7 @@ mod pod_certificates;
 mod pools;
 mod reboots;
 mod recovery;
+mod reports;
 mod restore;
 mod state_quota;
 mod volumes;

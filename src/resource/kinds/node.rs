@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{AGE_COLUMN, NAME_COLUMN, VERBS, status_subresource, text_column, wide_column};
+use super::{
+    AGE_COLUMN, NAME_COLUMN, VERBS, proxy_subresource, status_subresource, text_column, wide_column,
+};
 use crate::kinds::info::{Kind, Rules, SelectableField};
 use crate::kinds::table::{NONE, age, name, text_or};
 use crate::validate::node;
@@ -21,7 +23,10 @@ pub(super) const KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     verbs: VERBS,
-    subresources: &[status_subresource("", "Node")],
+    subresources: &[
+        proxy_subresource("NodeProxyOptions"),
+        status_subresource("", "Node"),
+    ],
     columns: &[
         NAME_COLUMN,
         text_column("Status", "Whether it is ready and accepts pods"),

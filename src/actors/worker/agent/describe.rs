@@ -36,6 +36,7 @@ impl Handler<DescribeNode> for NodeAgent {
             unclaimed_pods: counts.unassigned,
             machine: self.machine.as_ref().and_then(|machine| machine.usage()),
             shortages: self.agent.shortages(self.clock.since_boot()),
+            report_port: self.reporter.as_ref().map_or(0, |reporter| reporter.port()),
             ..NodeDescription::default()
         };
         let now = self.clock.now();

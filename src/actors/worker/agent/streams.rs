@@ -1,4 +1,4 @@
-//! Serves `kubectl logs`, `exec`, `attach` and `port-forward` for this node's pods.
+//! Serves `kubectl logs`, `exec`, `attach` and `port-forward` for this node's pods, and the node's reports.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -79,6 +79,12 @@ impl Handler<ConnectStream> for NodeAgent {
             Cancellable::new(std::future::ready(Err(bad_request(message))))
         };
         match request.target {
+            StreamTarget::Node(report) => {
+                let reporter = self.reporter.clone();
+                let computing = reporter.map(|reporter| reporter.report(report, &self.agent));
+                let no_reports = || Status::unavailable("this node serves no metrics");
+                Cancellable::new(async move { computing.ok_or_else(no_reports)?.await })
+            }
             StreamTarget::Port(port) => {
                 let Some(id) = self.agent.sandbox_id(uid) else {
                     return not_running_error("the sandbox".to_owned());
